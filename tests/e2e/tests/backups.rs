@@ -7,13 +7,6 @@ use std::path::{Path, PathBuf};
 
 use chrono::DateTime;
 use folkmoot_e2e::{Cli, Cluster, wait_until};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto;
-use s3s::auth::SimpleAuth;
-use s3s::service::S3ServiceBuilder;
-use s3s_fs::FileSystem;
-use tokio::net::TcpListener;
-use tokio::runtime;
 
 /// Creates a node, and returns its zxid.
 fn next_zxid(cli: &Cli) -> u64 {
@@ -219,44 +212,11 @@ fn the_data_of_one_server_is_rescued() {
     assert_eq!(restored.cli().value("/kept"), "value");
 }
 
-/// An S3 server whose only bucket, `backups`, is a directory. Returns the settings for it.
-fn serve_s3(directory: &Path) -> [(&'static str, String); 4] {
-    fs::create_dir(directory.join("backups")).expect("a directory");
-    let mut service = S3ServiceBuilder::new(FileSystem::new(directory).expect("a directory"));
-    service.set_auth(SimpleAuth::from_single("user", "secret"));
-    let service = service.build();
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("an address");
-    listener.set_nonblocking(true).expect("a socket");
-    let runtime = runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.expect("a runtime");
-    // The thread ends with the test program.
-    std::thread::spawn(move || {
-        runtime.block_on(async {
-            let listener = TcpListener::from_std(listener).expect("a socket");
-            loop {
-                let (socket, _) = listener.accept().await.expect("a connection");
-                let http = auto::Builder::new(TokioExecutor::new());
-                let service = service.clone();
-                tokio::spawn(async move {
-                    let _ = http.serve_connection(TokioIo::new(socket), service).await;
-                });
-            }
-        });
-    });
-    [
-        ("AWS_ENDPOINT", format!("http://{address}")),
-        ("AWS_ALLOW_HTTP", "true".to_owned()),
-        ("AWS_ACCESS_KEY_ID", "user".to_owned()),
-        ("AWS_SECRET_ACCESS_KEY", "secret".to_owned()),
-    ]
-}
-
 /// Object stores contain backups and the log between them, like directories.
 #[test]
 fn backups_are_stored_in_s3() {
     let store = tempfile::tempdir().expect("a temporary directory");
-    let settings = serve_s3(store.path());
+    let settings = folkmoot_test_s3::serve(store.path());
     let cluster = Cluster::init(1);
     cluster.configure(1, |config| {
         let backups = toml::toml! { directory = "s3://backups/regular" };
