@@ -128,7 +128,8 @@ pub fn target_directory() -> PathBuf {
 }
 
 /// Returns the root directory of the project.
-fn root() -> &'static Path {
+#[must_use]
+pub fn root() -> &'static Path {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     package.parent().unwrap_or(package)
 }

@@ -3,7 +3,7 @@
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 
-use xtask::{Result, build_guests, cargo, run, target_directory};
+use xtask::{Result, build_guests, cargo, root, run, target_directory};
 
 const HELP: &str = "\
 Build, test, demonstrate and measure Folkmoot.
@@ -18,6 +18,8 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
   sim run --seeds 0..50  Run the simulator with other arguments, such as these
   chaos [--runs N]       Run servers and clients on separate hosts under faults of processes, disks and
                          the network, and check the clients' histories
+  compat [SUITES]        Install the test suites of ZooKeeper's clients, and run them against the
+                         gateway: kazoo, zk-shell, tooz, tools
   soak [--hours H]       Run the simulator on new seeds, and add a line to `docs/soak.md`
   mutants                Remove each rule of the kernel once, find a check that fails, and write
                          `docs/mutants.md`
@@ -82,6 +84,13 @@ fn execute(arguments: &[String]) -> Result<()> {
             build_guests(|name| ["lock", "counter"].contains(&name))?;
             run(&mut build(&["folkmoot", "chaos"]))?;
             program("chaos")
+        }
+        "compat" => {
+            run(&mut build(&["folkmoot"]))?;
+            let mut python = Command::new("python3");
+            python.arg(root().join("tests/compat/run.py"));
+            python.env("FOLKMOOT_PROGRAM", program("folkmoot").get_program());
+            python
         }
         "soak" => cargo(&[
             "run",
