@@ -2,7 +2,7 @@
 //! its length.
 #![no_main]
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 
 use folkmoot_core::execution::{ConnectionId, ExecutionAction, StreamId};
 use folkmoot_proto::client::{ClientFrame, ReadOutcome, ReadRefusal, ServerFrame};
@@ -16,18 +16,14 @@ const CLIENT: StreamId = StreamId(2);
 
 fuzz_target!(|data: &[u8]| {
     let now = Tick(1_000_000);
-    let mut gateway = Gateway::new(GatewayConfig {
-        connection: ConnectionId(1),
-        timeouts_ms: (4000, 40_000),
-        super_digest: None,
-    });
-    gateway.connected(now, CLIENT, IpAddr::V4(Ipv4Addr::LOCALHOST), None);
-    gateway.received(now, CLIENT, &[0; 44], [1; 16]);
+    let mut gateway = Gateway::new(GatewayConfig::new(ConnectionId(1)), now);
+    gateway.connected(now, CLIENT, (Ipv4Addr::LOCALHOST, 1).into(), None);
+    gateway.received(now, CLIENT, &[0; 44], || [1; 16]);
     answer(&mut gateway, now);
     let mut rest = data;
     while let Some((length, after)) = rest.split_first() {
         let (frame, after) = after.split_at(usize::from(*length).min(after.len()));
-        gateway.received(now, CLIENT, frame, [1; 16]);
+        gateway.received(now, CLIENT, frame, || [1; 16]);
         answer(&mut gateway, now);
         rest = after;
     }

@@ -148,6 +148,21 @@ pub struct ZooKeeper {
     /// `superDigest`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub super_digest: Option<String>,
+    /// Lets clients that ask for it read while this server has no leader, like ZooKeeper's
+    /// `readonlymode.enabled`.
+    #[serde(default)]
+    pub read_only_mode: bool,
+    /// Permits the command `dump`, which lists ephemeral nodes regardless of their access control
+    /// lists.
+    #[serde(default)]
+    pub dump: bool,
+    /// The number of connections from one IP address, like ZooKeeper's `maxClientCnxns`. By default,
+    /// three quarters of all that are possible.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub connections_per_address_max: Option<NonZeroUsize>,
+    /// The memory for watches. Beyond it, the client that uses the most is disconnected.
+    #[serde(default = "default_watch_bytes_max")]
+    pub watch_bytes_max: usize,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ZooKeeperTls>,
 }
@@ -166,6 +181,10 @@ pub struct ZooKeeperTls {
     pub ca: Option<PathBuf>,
 }
 
+const fn default_watch_bytes_max() -> usize {
+    folkmoot_zookeeper::WATCH_BYTES_MAX
+}
+
 impl ZooKeeper {
     /// Returns the default configuration for an address without encryption.
     #[must_use]
@@ -176,6 +195,10 @@ impl ZooKeeper {
             timeout_min_ms: default_timeout_min_ms(),
             timeout_max_ms: default_timeout_max_ms(),
             super_digest: None,
+            read_only_mode: false,
+            dump: false,
+            connections_per_address_max: None,
+            watch_bytes_max: default_watch_bytes_max(),
             tls: None,
         }
     }

@@ -3,10 +3,10 @@
 //! thread accesses the tree.
 
 use folkmoot_core::execution::Execution;
-use folkmoot_core::state::{Delta, Span, State, ViewId, ViewRecords};
-use folkmoot_proto::LogIndex;
+use folkmoot_core::state::{Delta, Span, State, View as _, ViewId, ViewRecords};
 use folkmoot_proto::limits::CHUNK_BYTES_MAX;
 use folkmoot_proto::record::{RecordChange, StateMeta};
+use folkmoot_proto::{LogIndex, SessionId};
 use tokio::sync::oneshot;
 
 use crate::clock;
@@ -23,6 +23,8 @@ pub(crate) enum StateRequest {
     /// is no answer if the state that the view belongs to was replaced.
     ReadView(OpenViewId, oneshot::Sender<Vec<RecordChange>>),
     CloseView(OpenViewId),
+    /// List the ephemeral nodes of each session.
+    Ephemerals(oneshot::Sender<Vec<(SessionId, Vec<String>)>>),
     /// Continue on the state of an installed snapshot.
     Replace(Box<State>),
 }
@@ -62,6 +64,10 @@ impl StateRequest {
                     let read = state.read_view(id.view, CHUNK_BYTES_MAX);
                     let _ = answer.send(records(read));
                 }
+            }
+            Self::Ephemerals(answer) => {
+                let sessions = state.sessions().into_iter();
+                let _ = answer.send(sessions.map(|id| (id, state.ephemerals(id))).collect());
             }
             Self::CloseView(id) => {
                 if id.is_open(state) {

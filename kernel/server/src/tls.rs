@@ -24,6 +24,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
 use x509_parser::objects::{oid_registry, oid2abbrev};
 use x509_parser::x509::AttributeTypeAndValue;
@@ -278,9 +279,19 @@ pub(crate) fn zookeeper_server(
             builder.with_client_cert_verifier(clients)
         }
     };
-    builder
-        .with_single_cert(read_certificates(&tls.certificate)?, read_key(&tls.key)?)
-        .map_err(key_error)
+    let key = builder
+        .crypto_provider()
+        .key_provider
+        .load_private_key(read_key(&tls.key)?);
+    let own = CertifiedKey::new(
+        read_certificates(&tls.certificate)?,
+        key.map_err(key_error)?,
+    );
+    // rustls cannot parse certificates of X.509 version 1, but ZooKeeper's clients accept them.
+    if let Err(error @ rustls::Error::InconsistentKeys(_)) = own.keys_match() {
+        return Err(key_error(error));
+    }
+    Ok(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own))))
 }
 
 /// Returns the subject of a certificate as Java prints it: `CN=ann,O=example`. Returns `None` if it

@@ -4,9 +4,10 @@
 //! It has a thread of its own. Execution sends it everything that concerns its clients in one
 //! queue, because the gateway relies on the order of changes and replies.
 
+mod listeners;
+
 use std::collections::HashMap;
-use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,15 +15,13 @@ use std::time::Duration;
 use bytes::{Buf as _, BytesMut};
 use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::{ClientEvent, ConnectionId, ExecutionAction, StreamId};
-use folkmoot_proto::client::ControlReply;
 use folkmoot_proto::{ServerId, Tick};
-use folkmoot_zookeeper::words::{self, Report};
+use folkmoot_zookeeper::words::{Report, Word};
 use folkmoot_zookeeper::{Action, Gateway, GatewayConfig};
 use ring::rand::{SecureRandom as _, SystemRandom};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_rustls::{Accept, TlsAcceptor};
 
@@ -31,17 +30,17 @@ use crate::config::ZooKeeper;
 use crate::execution::{ExecutionQueue, ExecutionView, ToExecution};
 use crate::fatal::Fatal;
 use crate::network::stream::{Outgoing, Unread};
-use crate::{RunError, StartError, tls};
+use crate::state_access::StateRequest;
+use crate::{RunError, tls};
+
+use self::listeners::Places;
+pub(crate) use self::listeners::{Listener, listen};
 
 /// The ids of the gateway's streams and of its connection begin here, so that execution can tell
 /// them from those of other clients.
 const FIRST_ID: u64 = 1 << 63;
 /// The number of turns of execution whose results wait for the gateway.
 const TURNS_MAX: usize = 64;
-/// Maximum number of connections.
-const CONNECTIONS_MAX: u64 = 16 * 1024;
-/// The number of open files that are left to the rest of the server.
-const OTHER_FILES: u64 = 512;
 /// Maximum bytes of a frame, as in ZooKeeper.
 const FRAME_BYTES_MAX: usize = 0xf_ffff;
 /// Minimum and maximum bytes of one read. An idle client keeps a buffer of the minimum.
@@ -57,6 +56,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a connection could not be accepted, usually because of too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The time between two warnings about refused connections, so that a flood does not fill the log.
+const WARNING_PAUSE: Duration = Duration::from_secs(10);
 
 /// Returns whether a stream belongs to the gateway.
 pub(crate) fn has_stream(stream: StreamId) -> bool {
@@ -66,53 +67,6 @@ pub(crate) fn has_stream(stream: StreamId) -> bool {
 /// Returns whether a connection is the gateway's.
 pub(crate) fn has_connection(connection: ConnectionId) -> bool {
     connection.0 >= FIRST_ID
-}
-
-/// A bound listener, with TLS or without.
-pub(crate) type Listener = (TcpListener, Option<TlsAcceptor>);
-
-/// Returns the configured listeners.
-pub(crate) fn listen(config: &ZooKeeper) -> Result<Vec<Listener>, StartError> {
-    let mut listeners = Vec::new();
-    if let Some(address) = config.listen {
-        listeners.push((bind("zookeeper", address)?, None));
-    }
-    if let Some(config) = &config.tls {
-        let acceptor = TlsAcceptor::from(Arc::new(tls::zookeeper_server(config)?));
-        listeners.push((bind("zookeeper.tls", config.listen)?, Some(acceptor)));
-    }
-    Ok(listeners)
-}
-
-fn bind(what: &'static str, address: SocketAddr) -> Result<TcpListener, StartError> {
-    let listener = TcpListener::bind(address).and_then(|listener| {
-        listener.set_nonblocking(true)?;
-        Ok(listener)
-    });
-    listener.map_err(|source| match source.kind() {
-        io::ErrorKind::AddrInUse => StartError::PortTaken { what, address },
-        _ => StartError::Listen {
-            what,
-            address,
-            source,
-        },
-    })
-}
-
-/// Returns the number of connections that are possible. Each needs a file descriptor, and a server
-/// without free ones could not write its log. Raises the limit of this process as far as permitted.
-fn connections_max() -> usize {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit {
-        current: limit.maximum,
-        maximum: limit.maximum,
-    };
-    let files = match setrlimit(Resource::Nofile, raised) {
-        Ok(()) => limit.maximum,
-        Err(_) => limit.current,
-    };
-    let places = files.map_or(CONNECTIONS_MAX, |files| files.saturating_sub(OTHER_FILES));
-    usize::try_from(places.min(CONNECTIONS_MAX)).unwrap_or(usize::MAX)
 }
 
 /// The actions of one turn of execution.
@@ -141,8 +95,6 @@ struct Shared {
     state: Mutex<State>,
     queue: ExecutionQueue,
     view: Arc<ExecutionView>,
-    /// One permit for each connection that is possible.
-    places: Arc<Semaphore>,
     next_id: AtomicU64,
     random: SystemRandom,
     /// The gateway has something to do earlier than before.
@@ -154,7 +106,7 @@ struct State {
     connections: HashMap<StreamId, Connection>,
     /// The time until which the thread sleeps.
     sleeps_until: Option<Tick>,
-    leader: Option<ServerId>,
+    places: Places,
 }
 
 #[derive(Clone)]
@@ -183,23 +135,24 @@ impl ZooKeeperThread {
     }
 
     async fn serve(mut self) {
-        let gateway = Gateway::new(GatewayConfig {
+        let config = GatewayConfig {
             connection: ConnectionId(FIRST_ID),
             timeouts_ms: (self.config.timeout_min_ms, self.config.timeout_max_ms),
             super_digest: self.config.super_digest.clone(),
-        });
+            read_only_mode: self.config.read_only_mode,
+            watch_bytes_max: self.config.watch_bytes_max,
+        };
         let shared = Arc::new(Shared {
             server: self.server,
-            config: self.config,
             state: Mutex::new(State {
-                gateway,
+                gateway: Gateway::new(config, clock::now().tick),
                 connections: HashMap::new(),
                 sleeps_until: None,
-                leader: None,
+                places: Places::new(&self.config),
             }),
+            config: self.config,
             queue: self.queue,
             view: self.view,
-            places: Arc::new(Semaphore::new(connections_max())),
             next_id: AtomicU64::new(FIRST_ID + 1),
             random: SystemRandom::new(),
             rescheduled: Notify::new(),
@@ -247,16 +200,21 @@ impl Shared {
         tls: Option<TlsAcceptor>,
         fatal: Fatal,
     ) {
+        let mut next_warning = Instant::now();
         loop {
             match listener.accept().await {
                 Ok((stream, address)) => {
-                    let Ok(place) = self.places.clone().try_acquire_owned() else {
-                        tracing::warn!(
-                            from = %address,
-                            "refused a ZooKeeper client: there are too many"
-                        );
+                    if !self.state().places.take(address.ip()) {
+                        if Instant::now() >= next_warning {
+                            next_warning = Instant::now() + WARNING_PAUSE;
+                            tracing::warn!(
+                                from = %address,
+                                "refused a ZooKeeper client, because there are too many: check \
+                                 `connections_per_address_max` and the limit of open files"
+                            );
+                        }
                         continue;
-                    };
+                    }
                     // Replies are small, and each client waits for its own.
                     let _ = stream.set_nodelay(true);
                     let (shared, tls) = (self.clone(), tls.clone());
@@ -268,7 +226,7 @@ impl Shared {
                             }
                             None => shared.connected(stream, address, None).await,
                         }
-                        drop(place);
+                        shared.state().places.release(address.ip());
                     });
                 }
                 Err(error) => {
@@ -284,12 +242,6 @@ impl Shared {
         let mut state = self.state();
         let now = clock::now().tick;
         for action in turn {
-            if let ExecutionAction::ToAllControls {
-                reply: ControlReply::Leader { leader },
-            } = &action
-            {
-                state.leader = *leader;
-            }
             state.gateway.handle_execution(now, action);
         }
         self.carry_out(&mut state);
@@ -327,6 +279,11 @@ impl Shared {
                     };
                     inputs.push(ExecutionInput::Client(event).into());
                 }
+                Action::TooManyWatches { address } => tracing::warn!(
+                    client = %address,
+                    "disconnected the ZooKeeper client with the most watches: let it watch fewer \
+                     nodes, or raise `watch_bytes_max`"
+                ),
                 Action::Event(event) => inputs.push(ExecutionInput::Client(event).into()),
             }
         }
@@ -367,11 +324,12 @@ impl Shared {
                 return;
             }
         }
-        if let Some((word, _)) = buffer.split_first_chunk::<4>()
-            && let Some(answer) = words::answer(word, &self.report())
-        {
-            let _ = stream.write_all(answer.as_bytes()).await;
-            let _ = stream.shutdown().await;
+        if let Some(word) = buffer.first_chunk().and_then(Word::parse) {
+            let answering = async {
+                stream.write_all(self.answer(word).await.as_bytes()).await?;
+                stream.shutdown().await
+            };
+            let _ = tokio::time::timeout(HELLO_TIMEOUT, answering).await;
             return;
         }
         let id = StreamId(self.next_id.fetch_add(1, Ordering::Relaxed));
@@ -386,7 +344,6 @@ impl Shared {
         {
             let mut state = self.state();
             let now = clock::now().tick;
-            let address = address.ip();
             state.gateway.connected(now, id, address, certificate);
             state.connections.insert(id, connection.clone());
         }
@@ -479,32 +436,40 @@ impl Shared {
                 is_done = true;
                 break;
             };
-            let mut password = [0; 16];
-            let filled = self.random.fill(&mut password);
-            assert!(filled.is_ok(), "the system provides no random numbers");
             let now = clock::now().tick;
-            state.gateway.received(now, id, frame, password);
+            state.gateway.received(now, id, frame, || self.password());
             buffer.advance(4 + length);
         }
         self.carry_out(&mut state);
         Some(is_done)
     }
 
-    fn report(&self) -> Report {
-        let state = self.state();
-        let (connections, watches) = state.gateway.counts();
+    fn password(&self) -> [u8; 16] {
+        let mut password = [0; 16];
+        let filled = self.random.fill(&mut password);
+        assert!(filled.is_ok(), "the system provides no random numbers");
+        password
+    }
+
+    /// Returns the answer to a command with four letters.
+    async fn answer(&self, word: Word) -> String {
+        let mut ephemerals = None;
+        if word == Word::Dump && self.config.dump {
+            let (answer, answered) = oneshot::channel();
+            self.queue
+                .send(vec![ToExecution::State(StateRequest::Ephemerals(answer))]);
+            ephemerals = answered.await.ok();
+        }
         let status = self.view.status();
-        Report {
-            is_leader: state.leader.map(|leader| leader == self.server),
+        let report = Report {
+            server: self.server,
+            port: self.config.listen.map_or(0, |address| address.port()),
             zxid: status.applied_zxid,
             nodes: status.nodes,
-            connections,
-            watches,
-            outstanding: 0,
-            port: self.config.listen.map_or(0, |address| address.port()),
-            server: self.server.0,
-            timeouts_ms: (self.config.timeout_min_ms, self.config.timeout_max_ms),
-        }
+            gateway: self.state().gateway.status(clock::now().tick),
+            ephemerals,
+        };
+        report.answer(word)
     }
 }
 

@@ -6,23 +6,27 @@
 
 mod attachment;
 mod calls;
+mod local;
+mod read_only;
 mod reads;
 mod writes;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
 
 use folkmoot_core::execution::StreamId;
 use folkmoot_proto::client::{AttachRefused, ClientFrame, Operation, ServerFrame};
 use folkmoot_proto::reply::Reply;
-use folkmoot_proto::zookeeper::{self, Identity, ReadKind, SESSION, SUPER};
+use folkmoot_proto::zookeeper::{self, Identity};
 use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, Tick, Ticket};
 
 use self::attachment::session_identity;
-use crate::acl::digest_identity;
+use self::reads::ReadsUnderWay;
 use crate::errors;
-use crate::jute::{Malformed, Reader, Write as _};
+use crate::jute::{Malformed, Reader};
 use crate::lease::{Due, Lease};
-use crate::records::{self, Auth, Call, Change, Hello, Item, Local, Purpose, Reads, Request};
+use crate::records::{self, Call, Change, Hello, Local, Request};
+use crate::words::Connection;
 use crate::{Action, Shared};
 
 /// The time within which a client must send its hello, in milliseconds.
@@ -34,16 +38,20 @@ const ATTACH_MS: u64 = 2000;
 const RETRY_MS: u64 = 50;
 /// The number of writes without a reply. The kernel keeps at least four times as many replies.
 const WRITES_MAX: usize = 1024;
-/// The number of reads that wait for a write. The kernel refuses more than 1,024.
-const LATE_READS_MAX: usize = 1000;
-/// The number of identities of a client, because each request repeats them.
-const IDENTITIES_MAX: usize = 16;
+/// The number of reads without a reply, unless they belong to one request. The kernel lets no more
+/// than 1,024 wait for a write.
+const READS_MAX: usize = 1000;
 
 #[derive(Debug)]
 pub(crate) struct Client {
     id: StreamId,
+    address: SocketAddr,
     pub(crate) identities: Vec<Identity>,
     phase: Phase,
+    pub(crate) is_read_only: bool,
+    /// The numbers of frames from and to the client.
+    received: u64,
+    sent: u64,
     /// The session, once the kernel has attached it.
     session: Option<(SessionId, ConnEpoch)>,
     password: [u8; 16],
@@ -63,7 +71,9 @@ pub(crate) struct Client {
     postponed: Vec<CallResult>,
     /// The size of the requests without a reply.
     outstanding_bytes: usize,
-    /// The number of reads under way that wait for a write.
+    /// The number of reads under way.
+    reads: usize,
+    /// The number of those that wait for a write.
     late_reads: usize,
     last_read: ReadId,
     /// The write that shows whether requests of an earlier connection are left, and a text that only
@@ -128,22 +138,6 @@ struct Answer {
     body: Vec<u8>,
 }
 
-#[derive(Debug)]
-struct ReadsUnderWay {
-    purpose: Purpose,
-    items: Vec<ReadUnderWay>,
-}
-
-#[derive(Debug)]
-struct ReadUnderWay {
-    id: ReadId,
-    item: Item,
-    /// Whether it waits for a write.
-    is_late: bool,
-    /// The part of the reply, or the error.
-    result: Option<Result<Vec<u8>, i32>>,
-}
-
 /// Writes without a reply. They are sent again after a change of the leader, and executed once.
 #[derive(Debug, Default)]
 struct Writes {
@@ -154,11 +148,20 @@ struct Writes {
 }
 
 impl Client {
-    pub(crate) fn new(id: StreamId, identities: Vec<Identity>, now: Tick) -> Self {
+    pub(crate) fn new(
+        id: StreamId,
+        address: SocketAddr,
+        identities: Vec<Identity>,
+        now: Tick,
+    ) -> Self {
         Self {
             id,
+            address,
             identities,
             phase: Phase::New,
+            is_read_only: false,
+            received: 0,
+            sent: 0,
             session: None,
             password: [0; 16],
             lease: Lease::new(now),
@@ -169,6 +172,7 @@ impl Client {
             results: BTreeMap::new(),
             postponed: Vec::new(),
             outstanding_bytes: 0,
+            reads: 0,
             late_reads: 0,
             last_read: ReadId::ZERO,
             probe: None,
@@ -189,6 +193,27 @@ impl Client {
         (count, self.outstanding_bytes + self.lease.held_bytes())
     }
 
+    /// Describes the connection for operators.
+    pub(crate) fn describe(&self) -> Connection {
+        Connection {
+            address: self.address,
+            session: self.session.map(|(session, _)| session),
+            timeout_ms: self.lease.timeout_ms(),
+            outstanding: self.outstanding().0,
+            received: self.received,
+            sent: self.sent,
+        }
+    }
+
+    /// Frees the memory of empty queues. Most clients are idle most of the time.
+    pub(crate) fn shrink(&mut self) {
+        if self.outstanding().0 == 0 {
+            self.waiting.shrink_to_fit();
+            self.under_way.shrink_to_fit();
+            self.writes.unanswered.shrink_to_fit();
+        }
+    }
+
     /// Returns whether the session should be touched soon.
     pub(crate) fn is_urgent(&self, now: Tick) -> bool {
         self.lease.is_urgent(now)
@@ -200,6 +225,7 @@ impl Client {
             Phase::Ended => return None,
             Phase::New => return Some(self.heard.plus_millis(HELLO_MS)),
             Phase::Attaching(_, until) => Some(until),
+            Phase::Open if self.is_read_only => Some(self.read_only_deadline()),
             Phase::Open => self.lease.timeout(),
         };
         let again = self.writes.again.map(|(at, _)| at);
@@ -215,6 +241,9 @@ impl Client {
                     // Nobody would use the session.
                     self.write(Operation::CloseSession, cx);
                 }
+                return self.close(cx);
+            }
+            Phase::Open if self.is_read_only && self.read_only_deadline() <= now => {
                 return self.close(cx);
             }
             Phase::Open => match self.lease.take_due(now) {
@@ -233,16 +262,7 @@ impl Client {
             if self.root_read.is_some() {
                 return self.find_root(cx);
             }
-            // Nothing else is under way besides a `sync`.
-            let frames = self.under_way.iter().filter_map(|sync| match &sync.kind {
-                Kind::Reads(reads) => reads.items.first(),
-                _ => None,
-            });
-            let frames =
-                frames.map(|read| self.read_frame(read.id, &read.item, ReadKind::Stat, true));
-            for frame in frames.collect::<Vec<_>>() {
-                self.to_kernel(frame, cx);
-            }
+            self.repeat_sync(cx);
         }
     }
 
@@ -251,16 +271,18 @@ impl Client {
         &mut self,
         now: Tick,
         bytes: &[u8],
-        password: [u8; 16],
+        random: impl FnOnce() -> [u8; 16],
         cx: &mut Shared,
     ) -> Result<(), Malformed> {
         let mut frame = Reader(bytes);
         self.heard = now;
+        self.received += 1;
+        cx.received += 1;
         match self.phase {
             Phase::Ended => {}
             Phase::New => {
                 let hello = Hello::read(frame)?;
-                self.attach(now, hello, password, cx);
+                self.attach(now, hello, random, cx);
             }
             Phase::Attaching(..) | Phase::Open => {
                 let (xid, kind) = (frame.int()?, frame.int()?);
@@ -270,40 +292,16 @@ impl Client {
                 }
                 let request = records::read_request(kind, frame, &self.identities);
                 let malformed = Request::Local(Local::Fails(errors::MARSHALLING));
-                let request = request.unwrap_or(malformed);
+                let mut request = request.unwrap_or(malformed);
+                if self.is_read_only {
+                    request = read_only::restrict(request);
+                }
                 self.outstanding_bytes += bytes.len();
                 self.waiting.push_back((xid, bytes.len(), request));
                 self.proceed(now, cx);
             }
         }
         Ok(())
-    }
-
-    fn authenticate(&mut self, now: Tick, xid: i32, auth: &Auth, cx: &mut Shared) {
-        let is_accepted = match auth.scheme.as_str() {
-            "digest" => {
-                let identity = digest_identity(&auth.credentials);
-                let is_super = cx.config.super_digest.as_ref() == Some(&identity.id);
-                let added = [is_super.then(|| Identity::new(SUPER, "")), Some(identity)];
-                for identity in added.into_iter().flatten() {
-                    if !self.identities.contains(&identity) {
-                        self.identities.insert(0, identity);
-                    }
-                }
-                self.identities.len() <= IDENTITIES_MAX
-            }
-            // The address is known.
-            scheme => scheme == "ip",
-        };
-        let error = if is_accepted { 0 } else { errors::AUTH_FAILED };
-        let mut reply = records::reply(xid, 0, error, &[]);
-        match self.phase {
-            Phase::Open => self.send(now, reply, cx),
-            _ => self.early.append(&mut reply),
-        }
-        if !is_accepted {
-            self.close(cx);
-        }
     }
 
     /// Sends the replies that are next, and the requests that need not wait.
@@ -354,7 +352,10 @@ impl Client {
                 _ => done.xid,
             };
             self.send(now, records::reply(xid, zxid, error, &body), cx);
-            if matches!(done.kind, Kind::Close | Kind::Local(Local::Unknown)) {
+            if matches!(
+                done.kind,
+                Kind::Close | Kind::Local(Local::Close | Local::Unknown)
+            ) {
                 self.close(cx);
             }
         }
@@ -365,10 +366,7 @@ impl Client {
         let is_alone = match self.under_way.back().map(|last| &last.kind) {
             // The next request may be about a node that the call creates.
             Some(Kind::Close | Kind::Call(_) | Kind::RefusedCall(..)) => true,
-            Some(Kind::Reads(reads)) => {
-                let mut items = reads.items.iter().map(|read| &read.item);
-                reads.purpose == Purpose::Sync || items.any(Item::is_costly)
-            }
+            Some(Kind::Reads(reads)) => reads.is_alone,
             _ => false,
         };
         is_alone
@@ -376,12 +374,10 @@ impl Client {
                 Some((.., Request::Write(_) | Request::Call(_) | Request::Close)) => {
                     self.late_reads > 0 || self.writes.unanswered.len() >= WRITES_MAX
                 }
-                Some((.., Request::Reads(Reads { purpose, items }))) => {
-                    // Reads behind a `sync` must see what it has waited for.
-                    let is_alone = *purpose == Purpose::Sync || items.iter().any(Item::is_costly);
-                    let is_late = !self.writes.unanswered.is_empty();
-                    (is_alone && !self.under_way.is_empty())
-                        || (is_late && self.late_reads + items.len() > LATE_READS_MAX)
+                Some((.., Request::Reads(reads))) => {
+                    let is_busy = self.reads > 0 || !self.writes.unanswered.is_empty();
+                    (reads.is_alone() && !self.under_way.is_empty())
+                        || (is_busy && self.reads + reads.items.len() > READS_MAX)
                 }
                 _ => false,
             }
@@ -411,67 +407,8 @@ impl Client {
                 Kind::Close
             }
             Request::Local(local) => Kind::Local(local),
-            Request::Reads(Reads { purpose, items }) => {
-                let is_late = !self.writes.unanswered.is_empty();
-                self.late_reads += if is_late { items.len() } else { 0 };
-                let mut under_way = Vec::with_capacity(items.len());
-                for item in items {
-                    let id = self.next_read();
-                    let kind = match purpose {
-                        // Clients may resume watches of nodes that they cannot read.
-                        Purpose::SetWatches(_) | Purpose::Sync => ReadKind::Stat,
-                        _ => item.kind,
-                    };
-                    let frame = self.read_frame(id, &item, kind, purpose == Purpose::Sync);
-                    self.to_kernel(frame, cx);
-                    under_way.push(ReadUnderWay {
-                        id,
-                        item,
-                        is_late,
-                        result: None,
-                    });
-                }
-                let items = under_way;
-                Kind::Reads(ReadsUnderWay { purpose, items })
-            }
+            Request::Reads(reads) => Kind::Reads(self.begin_reads(reads, cx)),
         }
-    }
-
-    fn answer_local(&self, local: &Local, cx: &mut Shared) -> Answer {
-        let mut body = Vec::new();
-        let (mut zxid, mut error) = (cx.zxid, 0);
-        match local {
-            Local::Ping => {}
-            Local::NoSasl => body.buffer(None),
-            Local::WhoAmI => {
-                let identities = self.identities.iter().filter(|of| of.scheme != SESSION);
-                body.count(identities.clone().count());
-                for identity in identities {
-                    body.text(&identity.scheme);
-                    let user = identity.id.split(':').next().unwrap_or_default();
-                    let is_digest = identity.scheme == "digest";
-                    body.text(if is_digest { user } else { &identity.id });
-                }
-            }
-            Local::AddWatch(path, kinds) => {
-                cx.watches.add(self.id, path, *kinds);
-                body.int(0);
-            }
-            Local::RemoveWatches {
-                path,
-                kinds,
-                checks_only,
-            } => {
-                if !cx.watches.has(self.id, path, *kinds) {
-                    error = errors::NO_WATCHER;
-                } else if !checks_only {
-                    cx.watches.remove(self.id, path, *kinds);
-                }
-            }
-            Local::Fails(code) => error = *code,
-            Local::Unknown => (zxid, error) = (u64::MAX, errors::UNIMPLEMENTED),
-        }
-        Answer { zxid, error, body }
     }
 
     /// Handles a frame of the kernel.
@@ -512,7 +449,7 @@ impl Client {
                 if let Phase::Attaching(hello, _) = self.phase
                     && has_ended
                 {
-                    let bytes = hello.answer(0, 0, &[0; 16]);
+                    let bytes = hello.answer(0, 0, &[0; 16], false);
                     let client = self.id;
                     cx.act(Action::Send { client, bytes });
                 }
@@ -557,9 +494,16 @@ impl Client {
     /// Sends bytes to the client, now or after the next confirmation of its session.
     pub(crate) fn send(&mut self, now: Tick, bytes: Vec<u8>, cx: &mut Shared) {
         let client = self.id;
-        if self.phase != Phase::Ended
-            && let Some(bytes) = self.lease.pass(now, bytes)
-        {
+        if self.phase == Phase::Ended {
+            return;
+        }
+        self.sent += 1;
+        cx.sent += 1;
+        let permitted = match self.is_read_only {
+            true => Some(bytes),
+            false => self.lease.pass(now, bytes),
+        };
+        if let Some(bytes) = permitted {
             cx.act(Action::Send { client, bytes });
         }
     }
@@ -584,26 +528,5 @@ impl Client {
             cx.watches.forget(self.id);
             cx.act(Action::Close { client: self.id });
         }
-    }
-}
-
-impl ReadsUnderWay {
-    /// Returns the reply, if all reads are answered.
-    fn answer(&self, zxid: u64) -> Option<Answer> {
-        let mut body = Vec::new();
-        let mut error = 0;
-        for read in &self.items {
-            match read.result.as_ref()? {
-                Ok(part) => body.extend_from_slice(part),
-                Err(code) if self.purpose == Purpose::Several => {
-                    records::write_error(*code, &mut body);
-                }
-                Err(code) => error = *code,
-            }
-        }
-        if self.purpose == Purpose::Several {
-            records::write_end(&mut body);
-        }
-        Some(Answer { zxid, error, body })
     }
 }

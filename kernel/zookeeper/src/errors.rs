@@ -12,6 +12,7 @@ pub(crate) const NO_NODE: i32 = -101;
 pub(crate) const NO_AUTH: i32 = -102;
 pub(crate) const NODE_EXISTS: i32 = -110;
 pub(crate) const AUTH_FAILED: i32 = -115;
+pub(crate) const NOT_READ_ONLY: i32 = -119;
 pub(crate) const NO_WATCHER: i32 = -121;
 pub(crate) const RECONFIG_DISABLED: i32 = -123;
 

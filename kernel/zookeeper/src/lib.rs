@@ -7,7 +7,8 @@
 //!
 //! - `jute`: the encoding. `records`: requests and replies. `errors`: error codes.
 //! - `client`: the session of one connection, and the order of its requests.
-//! - `lease`: when something may be sent to a client. `watches`: who watches what. `acl`: identities, and access control lists.
+//! - `lease`: when something may be sent to a client. `watches`: the table of watches.
+//! - `acl`: identities, and access control lists.
 //! - [`words`]: the commands with four letters, such as `srvr`.
 //!
 //! The caller passes in time, bytes, random passwords, and the actions of execution in their order,
@@ -25,17 +26,18 @@ mod watches;
 pub mod words;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::IpAddr;
+use std::net::SocketAddr;
 
 use folkmoot_core::execution::{ClientEvent, ConnectionId, ExecutionAction, StreamId};
 use folkmoot_core::state::NodeChange;
 use folkmoot_proto::client::{ClientFrame, ControlReply};
 use folkmoot_proto::zookeeper::{Identity, permission, permits};
-use folkmoot_proto::{SessionId, Tick, Zxid};
+use folkmoot_proto::{ServerId, SessionId, Tick, Zxid};
 
 use self::client::Client;
 pub use self::records::kernel_path;
 use self::watches::Watches;
+use self::words::Status;
 
 /// The time between two touches of the sessions whose clients have sent something, in milliseconds.
 const TOUCH_MS: u64 = 250;
@@ -43,6 +45,12 @@ const TOUCH_MS: u64 = 250;
 const URGENT_TOUCH_MS: u64 = 20;
 /// The number of touches whose acknowledgement is awaited.
 const TOUCHES_MAX: usize = 256;
+/// The time without a leader after which read-only sessions are offered, in milliseconds. An ordinary
+/// election is over by then.
+const READ_ONLY_AFTER_MS: u64 = 2000;
+
+/// The default of [`GatewayConfig::watch_bytes_max`]: about 1.5 million watches.
+pub const WATCH_BYTES_MAX: usize = 512 * 1024 * 1024;
 
 /// The settings of a gateway.
 #[derive(Clone, Debug)]
@@ -55,6 +63,24 @@ pub struct GatewayConfig {
     /// The name and hash of an identity that may do everything, as in ZooKeeper's
     /// `DigestAuthenticationProvider.superDigest`.
     pub super_digest: Option<String>,
+    /// Whether clients that ask for it can read while this server has no leader.
+    pub read_only_mode: bool,
+    /// The memory for watches. Beyond it, the client that uses the most is disconnected.
+    pub watch_bytes_max: usize,
+}
+
+impl GatewayConfig {
+    /// Returns the default settings.
+    #[must_use]
+    pub fn new(connection: ConnectionId) -> Self {
+        Self {
+            connection,
+            timeouts_ms: (4000, 40_000),
+            super_digest: None,
+            read_only_mode: false,
+            watch_bytes_max: WATCH_BYTES_MAX,
+        }
+    }
 }
 
 /// An action for the caller, to be carried out in order.
@@ -75,6 +101,9 @@ pub enum Action {
     },
     /// Pass another event to execution.
     Event(ClientEvent),
+    /// Warn the operator that a client was disconnected because of
+    /// [`GatewayConfig::watch_bytes_max`].
+    TooManyWatches { address: SocketAddr },
 }
 
 /// What the clients share.
@@ -84,12 +113,25 @@ pub(crate) struct Shared {
     watches: Watches,
     /// The last transaction that the kernel has reported.
     zxid: u64,
+    leader: Option<ServerId>,
+    /// The time at which `leader` last changed.
+    leader_changed: Tick,
+    /// The numbers of frames from and to all clients.
+    received: u64,
+    sent: u64,
     actions: VecDeque<Action>,
 }
 
 impl Shared {
     fn act(&mut self, action: Action) {
         self.actions.push_back(action);
+    }
+
+    /// Returns whether read-only sessions are offered.
+    fn is_read_only(&self, now: Tick) -> bool {
+        self.config.read_only_mode
+            && self.leader.is_none()
+            && now.millis_since(self.leader_changed) >= READ_ONLY_AFTER_MS
     }
 
     fn see(&mut self, zxid: Zxid) {
@@ -101,7 +143,8 @@ impl Shared {
 #[derive(Debug)]
 pub struct Gateway {
     shared: Shared,
-    clients: BTreeMap<StreamId, Client>,
+    /// Boxed, because half of the places in the nodes of the map stay empty.
+    clients: BTreeMap<StreamId, Box<Client>>,
     by_session: BTreeMap<SessionId, StreamId>,
     /// When each client has something to do.
     due: BTreeSet<(Tick, StreamId)>,
@@ -115,12 +158,16 @@ pub struct Gateway {
 
 impl Gateway {
     #[must_use]
-    pub fn new(config: GatewayConfig) -> Self {
+    pub fn new(config: GatewayConfig, now: Tick) -> Self {
         Self {
             shared: Shared {
                 config,
                 watches: Watches::default(),
                 zxid: 0,
+                leader: None,
+                leader_changed: now,
+                received: 0,
+                sent: 0,
                 actions: VecDeque::new(),
             },
             clients: BTreeMap::new(),
@@ -139,27 +186,34 @@ impl Gateway {
         &mut self,
         now: Tick,
         id: StreamId,
-        address: IpAddr,
+        address: SocketAddr,
         certificate: Option<String>,
     ) {
-        let mut identities = vec![Identity::new("ip", address.to_canonical().to_string())];
+        let mut identities = vec![Identity::new("ip", address.ip().to_canonical().to_string())];
         identities.extend(certificate.map(|subject| Identity::new("x509", subject)));
-        self.clients.insert(id, Client::new(id, identities, now));
-        // Its first timer begins.
-        self.with_client(id, |_, _| {});
+        let client = Client::new(id, address, identities, now);
+        self.due.extend(client.timeout().map(|due| (due, id)));
+        self.clients.insert(id, Box::new(client));
     }
 
-    /// Handles a frame of a client, without its length. `password` is random, for a new session.
-    pub fn received(&mut self, now: Tick, id: StreamId, frame: &[u8], password: [u8; 16]) {
+    /// Handles a frame of a client, without its length. `random` is called for its hello only.
+    pub fn received(
+        &mut self,
+        now: Tick,
+        id: StreamId,
+        frame: &[u8],
+        random: impl FnOnce() -> [u8; 16],
+    ) {
         self.with_client(id, |client, shared| {
-            if client.received(now, frame, password, shared).is_err() {
+            if client.received(now, frame, random, shared).is_err() {
                 client.close(shared);
             }
         });
-        self.heard.insert(id);
-        let client = self.clients.get(&id);
-        let is_urgent = client.is_some_and(|client| client.is_urgent(now));
-        self.touch_within(now, if is_urgent { URGENT_TOUCH_MS } else { TOUCH_MS });
+        if let Some(client) = self.clients.get(&id).filter(|client| !client.is_read_only) {
+            let is_urgent = client.is_urgent(now);
+            self.heard.insert(id);
+            self.touch_within(now, if is_urgent { URGENT_TOUCH_MS } else { TOUCH_MS });
+        }
     }
 
     /// Returns the number and the size of the requests that a client waits for. The caller stops
@@ -167,7 +221,7 @@ impl Gateway {
     #[must_use]
     pub fn outstanding(&self, id: StreamId) -> (usize, usize) {
         let client = self.clients.get(&id);
-        client.map_or((0, 0), Client::outstanding)
+        client.map_or((0, 0), |client| client.outstanding())
     }
 
     /// Removes a client whose connection is closed. Its session stays open.
@@ -218,10 +272,9 @@ impl Gateway {
                     self.publish(now, change);
                 }
             }
-            // Touches are lost with a leader.
             ExecutionAction::ToAllControls {
-                reply: ControlReply::Leader { leader: Some(_) },
-            } => self.touch_within(now, URGENT_TOUCH_MS),
+                reply: ControlReply::Leader { leader },
+            } => self.leader_changed(now, leader),
             ExecutionAction::ToControl {
                 reply: ControlReply::HeartbeatAck { sequence, sessions },
                 ..
@@ -234,6 +287,24 @@ impl Gateway {
                 }
             }
             _ => {}
+        }
+    }
+
+    fn leader_changed(&mut self, now: Tick, leader: Option<ServerId>) {
+        if core::mem::replace(&mut self.shared.leader, leader) != leader {
+            self.shared.leader_changed = now;
+        }
+        if leader.is_none() {
+            return;
+        }
+        // Touches are lost with a leader.
+        self.touch_within(now, URGENT_TOUCH_MS);
+        let read_only = self
+            .clients
+            .iter()
+            .filter(|(_, client)| client.is_read_only);
+        for id in read_only.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.with_client(id, Client::close);
         }
     }
 
@@ -255,7 +326,10 @@ impl Gateway {
         let Some(&id) = self.by_session.get(&session) else {
             return;
         };
-        self.with_client(id, |client, shared| client.confirm(now, sent, shared));
+        self.with_client(id, |client, shared| {
+            client.confirm(now, sent, shared);
+            client.shrink();
+        });
         if self
             .clients
             .get(&id)
@@ -290,17 +364,29 @@ impl Gateway {
         self.shared.actions.pop_front()
     }
 
-    /// Returns the numbers of connections and of watches.
+    /// Returns the status for operators.
     #[must_use]
-    pub fn counts(&self) -> (usize, usize) {
-        (self.clients.len(), self.shared.watches.len())
+    pub fn status(&self, now: Tick) -> Status {
+        Status {
+            leader: self.shared.leader,
+            is_read_only: self.shared.is_read_only(now),
+            timeouts_ms: self.shared.config.timeouts_ms,
+            connections: self
+                .clients
+                .values()
+                .map(|client| client.describe())
+                .collect(),
+            watches: self.shared.watches.counts(),
+            received: self.shared.received,
+            sent: self.shared.sent,
+        }
     }
 
     /// Tells the leader which clients have sent something, in one message for all of them. Repeats
     /// it until it is acknowledged, because it is lost with a leader.
     fn touch(&mut self, now: Tick) {
         let clients = self.heard.iter().filter_map(|id| self.clients.get(id));
-        let sessions: Vec<_> = clients.filter_map(Client::session).collect();
+        let sessions: Vec<_> = clients.filter_map(|client| client.session()).collect();
         if self.heard.is_empty() {
             return;
         }
@@ -340,6 +426,20 @@ impl Gateway {
         }
         if let Some(after) = after {
             self.due.insert((after, id));
+        }
+        self.limit_watches();
+    }
+
+    /// Disconnects the clients with the most watches until the others fit into the limit.
+    fn limit_watches(&mut self) {
+        let bytes_max = self.shared.config.watch_bytes_max;
+        if let Some(id) = self.shared.watches.largest_above(bytes_max) {
+            self.shared.watches.forget(id);
+            self.with_client(id, |client, shared| {
+                let address = client.describe().address;
+                shared.act(Action::TooManyWatches { address });
+                client.close(shared);
+            });
         }
     }
 }

@@ -34,6 +34,8 @@ pub(crate) const OWN: [&str; 4] = [
 ];
 /// Ends the operations and results of a `multi`.
 const END: i32 = -1;
+/// The number of reads in a `multiRead`, as for the writes in a `multi`.
+const MULTI_READS_MAX: usize = 1024;
 
 mod operation {
     pub(super) const CREATE: i32 = 1;
@@ -77,8 +79,8 @@ pub(crate) struct Hello {
     pub(crate) password: [u8; 16],
     /// Whether the client asks for a new session.
     pub(crate) is_new: bool,
-    /// Whether the client sends and expects the flag for read-only sessions.
-    pub(crate) has_flag: bool,
+    /// Whether the client accepts a read-only session. Old clients neither send nor expect this flag.
+    pub(crate) accepts_read_only: Option<bool>,
 }
 
 impl Hello {
@@ -94,19 +96,25 @@ impl Hello {
             session,
             password: password.try_into().unwrap_or_default(),
             is_new: session == 0,
-            has_flag: !frame.is_empty(),
+            accepts_read_only: frame.boolean().ok(),
         })
     }
 
     /// Returns the answer. A timeout of 0 tells the client that its session has ended.
-    pub(crate) fn answer(&self, timeout_ms: u32, session: u64, password: &[u8; 16]) -> Vec<u8> {
+    pub(crate) fn answer(
+        &self,
+        timeout_ms: u32,
+        session: u64,
+        password: &[u8; 16],
+        is_read_only: bool,
+    ) -> Vec<u8> {
         let mut body = Vec::new();
         body.int(0);
         body.int(i32::try_from(timeout_ms).unwrap_or(i32::MAX));
         body.long(session.cast_signed());
         body.buffer(Some(password));
-        if self.has_flag {
-            body.boolean(false);
+        if self.accepts_read_only.is_some() {
+            body.boolean(is_read_only);
         }
         framed(&body)
     }
@@ -151,6 +159,15 @@ pub(crate) struct Reads {
     pub(crate) items: Vec<Item>,
 }
 
+impl Reads {
+    /// Returns whether no other request of the client may be under way meanwhile. Reads behind a
+    /// `sync` must see what it has waited for, and counting nodes takes long.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.purpose == Purpose::Sync
+            || matches!(&self.items[..], [item] if item.kind == ReadKind::CountBelow)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     One,
@@ -173,13 +190,6 @@ pub(crate) struct Item {
     pub(crate) with_stat: bool,
 }
 
-impl Item {
-    /// Returns whether the read takes so long that a client can make only one at a time.
-    pub(crate) fn is_costly(&self) -> bool {
-        self.kind == ReadKind::CountBelow
-    }
-}
-
 /// A request that needs nothing from the kernel.
 #[derive(Debug)]
 pub(crate) enum Local {
@@ -195,6 +205,8 @@ pub(crate) enum Local {
     /// The server does not offer SASL, and the client continues without it.
     NoSasl,
     Fails(i32),
+    /// Ends a read-only session.
+    Close,
     /// Fails, and the connection is closed.
     Unknown,
 }
@@ -310,6 +322,9 @@ pub(crate) fn read_request(
                     watch: Kinds::default(),
                     with_stat: false,
                 });
+            }
+            if items.len() > MULTI_READS_MAX {
+                return Ok(Request::Local(Local::Fails(errors::BAD_ARGUMENTS)));
             }
             let purpose = Purpose::Several;
             Request::Reads(Reads { purpose, items })

@@ -1,6 +1,6 @@
 //! Tests of the gateway with replies in place of a kernel.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 
 use folkmoot_proto::client::{Operation, ReadOutcome, Request, ServerFrame};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
@@ -34,15 +34,11 @@ fn sent(gateway: &mut Gateway) -> (Vec<Request>, usize) {
 /// Otherwise, the client's first write would get the reply to that request, and not be executed.
 #[test]
 fn a_resumed_session_is_served_after_the_last_request_of_its_earlier_connection() {
-    let mut gateway = Gateway::new(GatewayConfig {
-        connection: ConnectionId(1),
-        timeouts_ms: (4000, 40_000),
-        super_digest: None,
-    });
-    gateway.connected(NOW, CLIENT, IpAddr::V4(Ipv4Addr::LOCALHOST), None);
+    let mut gateway = Gateway::new(GatewayConfig::new(ConnectionId(1)), NOW);
+    gateway.connected(NOW, CLIENT, (Ipv4Addr::LOCALHOST, 1).into(), None);
     let mut hello = vec![0; 44];
     hello[23] = 7;
-    gateway.received(NOW, CLIENT, &hello, [1; 16]);
+    gateway.received(NOW, CLIENT, &hello, || [1; 16]);
     let kernel = |gateway: &mut Gateway, frame| {
         let stream = CLIENT;
         gateway.handle_execution(NOW, ExecutionAction::ToStream { stream, frame });

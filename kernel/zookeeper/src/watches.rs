@@ -11,6 +11,8 @@ use folkmoot_proto::client::ChangeKind;
 use folkmoot_proto::split_last;
 use folkmoot_proto::zookeeper::AclEntry;
 
+use crate::words::WatchCounts;
+
 /// The watches of a client at one path, as bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Kinds(u8);
@@ -58,14 +60,48 @@ pub(crate) struct Event {
 #[derive(Debug, Default)]
 pub(crate) struct Watches {
     by_path: BTreeMap<String, BTreeMap<StreamId, Kinds>>,
-    of_client: BTreeMap<StreamId, BTreeSet<String>>,
+    of_client: BTreeMap<StreamId, Watched>,
+    /// The estimated memory of all watches.
+    bytes: usize,
     /// The number of recursive watches. Without them, no ancestors are looked up.
     recursive: usize,
 }
 
+/// The paths that a client watches.
+#[derive(Debug, Default)]
+struct Watched {
+    paths: BTreeSet<String>,
+    bytes: usize,
+}
+
+/// Estimates the memory of a watch: its path, and its entries in both tables.
+fn watch_bytes(path: &str) -> usize {
+    2 * path.len() + 256
+}
+
 impl Watches {
-    pub(crate) fn len(&self) -> usize {
-        self.of_client.values().map(BTreeSet::len).sum()
+    pub(crate) fn counts(&self) -> WatchCounts {
+        WatchCounts {
+            connections: self.of_client.len(),
+            paths: self.by_path.len(),
+            watches: self
+                .of_client
+                .values()
+                .map(|watched| watched.paths.len())
+                .sum(),
+        }
+    }
+
+    /// Returns the client whose watches take the most memory, if all take more than `bytes_max`.
+    pub(crate) fn largest_above(&self, bytes_max: usize) -> Option<StreamId> {
+        if self.bytes <= bytes_max {
+            return None;
+        }
+        let largest = self
+            .of_client
+            .iter()
+            .max_by_key(|(_, watched)| watched.bytes);
+        largest.map(|(client, _)| *client)
     }
 
     pub(crate) fn add(&mut self, client: StreamId, path: &str, kinds: Kinds) {
@@ -85,7 +121,9 @@ impl Watches {
 
     /// Removes all watches of a client.
     pub(crate) fn forget(&mut self, client: StreamId) {
-        for path in self.of_client.remove(&client).unwrap_or_default() {
+        let watched = self.of_client.remove(&client).unwrap_or_default();
+        self.bytes -= watched.bytes;
+        for path in watched.paths {
             self.put(client, &path, Kinds::default());
         }
     }
@@ -103,8 +141,11 @@ impl Watches {
         if kinds != Kinds::default() {
             let watchers = self.by_path.entry(path.to_owned()).or_default();
             watchers.insert(client, kinds);
-            let paths = self.of_client.entry(client).or_default();
-            paths.insert(path.to_owned());
+            let watched = self.of_client.entry(client).or_default();
+            if watched.paths.insert(path.to_owned()) {
+                watched.bytes += watch_bytes(path);
+                self.bytes += watch_bytes(path);
+            }
             return;
         }
         if let Some(watchers) = self.by_path.get_mut(path) {
@@ -113,9 +154,12 @@ impl Watches {
                 self.by_path.remove(path);
             }
         }
-        if let Some(paths) = self.of_client.get_mut(&client) {
-            paths.remove(path);
-            if paths.is_empty() {
+        if let Some(watched) = self.of_client.get_mut(&client)
+            && watched.paths.remove(path)
+        {
+            watched.bytes -= watch_bytes(path);
+            self.bytes -= watch_bytes(path);
+            if watched.paths.is_empty() {
                 self.of_client.remove(&client);
             }
         }
@@ -235,9 +279,9 @@ mod tests {
             (1, EventKind::ChildrenChanged, "/zk".to_owned()),
         ];
         assert_eq!(events, expected);
-        assert_eq!(watches.len(), 1);
+        assert_eq!(watches.counts().watches, 1);
         watches.forget(BOB);
-        assert_eq!((watches.len(), watches.recursive), (0, 0));
+        assert_eq!((watches.bytes, watches.recursive), (0, 0));
         assert!(watches.by_path.is_empty());
     }
 

@@ -82,7 +82,7 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ),
 ];
 const PROJECTS: &str = "it compiles the SDK, which `tests/projects.rs` does";
-const ZOOKEEPER: &str = "it needs a client of ZooKeeper, as `tests/zookeeper.rs` has";
+const ZOOKEEPER: &str = "it needs a client of ZooKeeper, as `tests/zookeeper` has";
 const BUILT: &str = "it needs a plugin that an earlier command has built";
 const SERVERS: &str = "it needs three machines, which `tests/cluster.rs` simulates";
 const CHANGES: &str =

@@ -8,7 +8,9 @@ use folkmoot_proto::peer::{ExecutionMessage, ReadContext};
 use folkmoot_proto::record::StateMeta;
 #[cfg(doc)]
 use folkmoot_proto::zookeeper::ROOT;
-use folkmoot_proto::{ConnEpoch, Digest, LogIndex, ServerId, SessionId, Tick, Zxid};
+use folkmoot_proto::{
+    ConnEpoch, Digest, LogIndex, ReadId, ServerId, SessionId, Tick, Zxid, zookeeper,
+};
 
 use crate::consensus::ProposedBatch;
 use crate::policy::{PolicyCall, PolicyCallId};
@@ -76,6 +78,13 @@ pub enum ClientEvent {
         connection: ConnectionId,
         stream: StreamId,
         frame: ClientFrame,
+    },
+    /// A read of a ZooKeeper client in read-only mode, whose stream has no session. It is answered
+    /// immediately from the applied state.
+    ReadWithoutSession {
+        stream: StreamId,
+        id: ReadId,
+        read: Box<zookeeper::Read>,
     },
     /// The stream ended. Its session stays open.
     StreamClosed {

@@ -11,7 +11,7 @@ use super::calls::hex;
 use super::{ATTACH_MS, Client, Kind, Phase, RETRY_MS, UnderWay};
 use crate::Shared;
 use crate::lease::Lease;
-use crate::records::{Hello, Item, OWN, RESULTS, kernel_path};
+use crate::records::{Hello, Item, OWN, Purpose, RESULTS, kernel_path};
 use crate::watches::Kinds;
 
 impl Client {
@@ -19,18 +19,22 @@ impl Client {
         &mut self,
         now: Tick,
         mut hello: Hello,
-        password: [u8; 16],
+        random: impl FnOnce() -> [u8; 16],
         cx: &mut Shared,
     ) {
         let (least, most) = cx.config.timeouts_ms;
-        let timeout_ms = hello.timeout_ms.clamp(least, most);
+        hello.timeout_ms = hello.timeout_ms.clamp(least, most);
+        if hello.accepts_read_only == Some(true) && cx.is_read_only(now) {
+            return self.attach_read_only(now, hello, cx);
+        }
+        let password = random();
         let frame = if hello.is_new {
             hello.password = password;
             // The leader counts the timeout from a later moment.
             self.lease.confirm(now, now);
             ClientFrame::Open {
                 secret: secret_of(&password),
-                timeout_ms: Lease::of_kernel(timeout_ms),
+                timeout_ms: Lease::of_kernel(hello.timeout_ms),
             }
         } else {
             self.probe = Some((RequestId::ZERO, hex(&password)));
@@ -72,8 +76,7 @@ impl Client {
             watch: Kinds::default(),
             with_stat: false,
         };
-        let frame = self.read_frame(id, &item, ReadKind::Stat, false);
-        self.to_kernel(frame, cx);
+        self.read(id, &item, Purpose::One, cx);
     }
 
     pub(super) fn handle_root(
@@ -91,9 +94,9 @@ impl Client {
             return;
         }
         self.root_read = None;
-        match result {
-            Ok(_) => self.open(now, cx),
-            Err(_) => self.create_root(cx),
+        match result.is_ok() || self.is_read_only {
+            true => self.open(now, cx),
+            false => self.create_root(cx),
         }
     }
 
@@ -132,11 +135,13 @@ impl Client {
 
     /// Sends the answer to the client's hello, and then handles its requests.
     pub(super) fn open(&mut self, now: Tick, cx: &mut Shared) {
-        let (Phase::Attaching(hello, _), Some((session, _))) = (self.phase, self.session) else {
+        let Phase::Attaching(hello, _) = self.phase else {
             return;
         };
         self.phase = Phase::Open;
-        let mut answer = hello.answer(self.lease.timeout_ms(), session.0, &hello.password);
+        let session = self.session.map_or(hello.session, |(session, _)| session.0);
+        let timeout_ms = self.lease.timeout_ms();
+        let mut answer = hello.answer(timeout_ms, session, &hello.password, self.is_read_only);
         answer.append(&mut self.early);
         self.send(now, answer, cx);
         for result in core::mem::take(&mut self.postponed) {

@@ -1,14 +1,69 @@
 //! Reads, and the watches that their replies arm.
 
+use folkmoot_core::execution::ClientEvent;
 use folkmoot_proto::client::{ClientFrame, Query, Read, ReadOutcome, ReadRefusal};
 use folkmoot_proto::zookeeper::{self, Found, ReadKind};
 use folkmoot_proto::{ReadId, Tick};
 
-use super::{Client, Kind, RETRY_MS};
+use super::{Answer, Client, Kind, RETRY_MS};
 use crate::jute::Write as _;
-use crate::records::{self, Item, Purpose, client_path};
+use crate::records::{self, Item, Purpose, Reads, client_path};
 use crate::watches::{Event, Kinds};
-use crate::{Shared, errors};
+use crate::{Action, Shared, errors};
+
+/// The reads of one request. They have consecutive ids.
+#[derive(Debug)]
+pub(super) struct ReadsUnderWay {
+    purpose: Purpose,
+    /// See [`Reads::is_alone`].
+    pub(super) is_alone: bool,
+    /// Whether they wait for a write.
+    is_late: bool,
+    first: ReadId,
+    items: Vec<ReadUnderWay>,
+    unanswered: usize,
+}
+
+#[derive(Debug)]
+struct ReadUnderWay {
+    item: Item,
+    /// The part of the reply, or the error.
+    result: Option<Result<Vec<u8>, i32>>,
+}
+
+impl ReadsUnderWay {
+    /// Returns the reply, if all reads are answered.
+    pub(super) fn answer(&self, zxid: u64) -> Option<Answer> {
+        if self.unanswered > 0 {
+            return None;
+        }
+        let mut body = Vec::new();
+        let mut error = 0;
+        for read in &self.items {
+            match read.result.as_ref()? {
+                Ok(part) => body.extend_from_slice(part),
+                Err(code) if self.purpose == Purpose::Several => {
+                    records::write_error(*code, &mut body);
+                }
+                Err(code) => error = *code,
+            }
+        }
+        if self.purpose == Purpose::Several {
+            records::write_end(&mut body);
+        }
+        Some(Answer { zxid, error, body })
+    }
+
+    /// Returns the position of a read that has no answer yet.
+    fn position(&self, id: ReadId) -> Option<usize> {
+        let position = usize::try_from(id.0.checked_sub(self.first.0)?).ok()?;
+        self.items
+            .get(position)?
+            .result
+            .is_none()
+            .then_some(position)
+    }
+}
 
 impl Client {
     pub(super) fn next_read(&mut self) -> ReadId {
@@ -16,24 +71,61 @@ impl Client {
         self.last_read
     }
 
-    pub(super) fn read_frame(
-        &self,
-        id: ReadId,
-        item: &Item,
-        kind: ReadKind,
-        linearizable: bool,
-    ) -> ClientFrame {
-        let read = zookeeper::Read {
+    /// Sends the reads of a request to the kernel.
+    pub(super) fn begin_reads(&mut self, reads: Reads, cx: &mut Shared) -> ReadsUnderWay {
+        let (count, first) = (reads.items.len(), self.last_read.next());
+        let is_late = !self.writes.unanswered.is_empty();
+        self.reads += count;
+        self.late_reads += if is_late { count } else { 0 };
+        for item in &reads.items {
+            let id = self.next_read();
+            self.read(id, item, reads.purpose, cx);
+        }
+        let unanswered = |item| ReadUnderWay { item, result: None };
+        ReadsUnderWay {
+            purpose: reads.purpose,
+            is_alone: reads.is_alone(),
+            is_late,
+            first,
+            items: reads.items.into_iter().map(unanswered).collect(),
+            unanswered: count,
+        }
+    }
+
+    /// Repeats a `sync` that found no leader. Nothing else is under way besides it.
+    pub(super) fn repeat_sync(&self, cx: &mut Shared) {
+        if let Some(Kind::Reads(sync)) = self.under_way.front().map(|first| &first.kind)
+            && let Some(read) = sync.items.first()
+        {
+            self.read(sync.first, &read.item, Purpose::Sync, cx);
+        }
+    }
+
+    pub(super) fn read(&self, id: ReadId, item: &Item, purpose: Purpose, cx: &mut Shared) {
+        let read = Box::new(zookeeper::Read {
             identities: self.identities.clone(),
             path: item.path.clone(),
-            kind,
-        };
-        ClientFrame::Read(Read {
+            kind: match purpose {
+                // Clients may resume watches of nodes that they cannot read.
+                Purpose::SetWatches(_) | Purpose::Sync => ReadKind::Stat,
+                Purpose::One | Purpose::Several => item.kind,
+            },
+        });
+        if self.is_read_only {
+            let stream = self.id;
+            return cx.act(Action::Event(ClientEvent::ReadWithoutSession {
+                stream,
+                id,
+                read,
+            }));
+        }
+        let read = Read {
             id,
             after: self.writes.last,
-            linearizable,
-            query: Query::ZooKeeper(Box::new(read)),
-        })
+            linearizable: purpose == Purpose::Sync,
+            query: Query::ZooKeeper(read),
+        };
+        self.to_kernel(ClientFrame::Read(read), cx);
     }
 
     pub(super) fn handle_read(
@@ -43,19 +135,17 @@ impl Client {
         result: Result<ReadOutcome, ReadRefusal>,
         cx: &mut Shared,
     ) {
-        let reads = self
+        let found = self
             .under_way
             .iter_mut()
-            .filter_map(|of| match &mut of.kind {
-                Kind::Reads(reads) => Some(reads),
+            .find_map(|request| match &mut request.kind {
+                Kind::Reads(reads) => Some((reads.position(id)?, reads)),
                 _ => None,
             });
-        let found = { reads }.find_map(|reads| {
-            let purpose = reads.purpose;
-            let read = reads.items.iter_mut().find(|read| read.id == id)?;
-            Some((purpose, read))
-        });
-        let Some((purpose, read)) = found else {
+        let Some((position, reads)) = found else {
+            return;
+        };
+        let (purpose, Some(read)) = (reads.purpose, reads.items.get_mut(position)) else {
             return;
         };
         let found = match result {
@@ -67,7 +157,9 @@ impl Client {
             Ok(ReadOutcome::ZooKeeper(found)) => Ok(*found),
             Ok(_) => Err(errors::RUNTIME_INCONSISTENCY),
         };
-        self.late_reads -= usize::from(core::mem::take(&mut read.is_late));
+        reads.unanswered -= 1;
+        self.reads -= 1;
+        self.late_reads -= usize::from(reads.is_late);
         let item = &read.item;
         let mut event = None;
         let result = match (purpose, found) {

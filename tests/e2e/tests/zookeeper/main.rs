@@ -2,8 +2,12 @@
 
 #![cfg(test)]
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+mod bad_input;
+mod rare_requests;
+mod read_only;
+mod tls;
+mod wire;
+
 use std::time::Duration;
 
 use folkmoot_client::{Client, ContextChoice, NodeKind};
@@ -18,11 +22,25 @@ type ZooKeeper = zookeeper_client::Client;
 const PERSISTENT: CreateOptions<'static> = CreateMode::Persistent.with_acls(Acls::anyone_all());
 const EPHEMERAL: CreateOptions<'static> = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
 
-/// Runs a test with a cluster and the addresses of its gateways.
-fn with_gateways(servers: usize, test: impl AsyncFnOnce(&mut Cluster, &[String])) {
+/// Starts a cluster with these settings in `[zookeeper]`. Returns it with the addresses of its gateways.
+fn start(servers: usize, settings: &str) -> (Cluster, Vec<String>) {
     let mut cluster = Cluster::init(servers);
     let gateways = cluster.serve_zookeeper();
-    let mut cluster = cluster.start_all();
+    let settings: toml::Table = toml::from_str(settings).unwrap();
+    for id in 1..=servers as u64 {
+        cluster.configure(id, |config| {
+            config["zookeeper"]
+                .as_table_mut()
+                .unwrap()
+                .extend(settings.clone());
+        });
+    }
+    (cluster.start_all(), gateways)
+}
+
+/// Runs a test with a cluster and the addresses of its gateways.
+fn with_gateways(servers: usize, test: impl AsyncFnOnce(&mut Cluster, &[String])) {
+    let (mut cluster, gateways) = start(servers, "");
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -166,32 +184,6 @@ fn a_leader_that_is_killed_costs_the_clients_of_others_nothing() {
     });
 }
 
-#[test]
-fn bad_frames_close_their_connection_only() {
-    with_gateways(1, async |_, gateways| {
-        let client = connect(&gateways[0]).await;
-        let mut state = client.state_watcher();
-        let frames: [&[u8]; 4] = [
-            // A length beyond the limit, a negative one, and a hello that ends too early.
-            &[0x7f, 0xff, 0xff, 0xff],
-            &[0xff; 8],
-            &[0, 0, 0, 4, 0, 0, 0, 0],
-            // A client from the future.
-            &[&[0, 0, 0, 44, 0, 0, 0, 0, 0x7f][..], &[0; 39]].concat(),
-        ];
-        for frame in frames {
-            let mut socket = TcpStream::connect(&gateways[0]).unwrap();
-            socket.set_read_timeout(Some(PATIENCE)).unwrap();
-            socket.write_all(frame).unwrap();
-            let mut answer = Vec::new();
-            let end = socket.read_to_end(&mut answer);
-            assert!(end.is_ok() || answer.is_empty(), "{end:?}");
-        }
-        client.create("/after", b"", &PERSISTENT).await.unwrap();
-        assert_eq!(state.state(), SessionState::SyncConnected);
-    });
-}
-
 /// Another cluster takes the place of ZooKeeper.
 #[test]
 fn an_import_copies_nodes_and_follows_changes() {
@@ -213,9 +205,7 @@ fn an_import_copies_nodes_and_follows_changes() {
         source.create("/app/closed", b"", &read_only).await.unwrap();
         source.create("/app/mine", b"", &EPHEMERAL).await.unwrap();
 
-        let mut cluster = Cluster::init(1);
-        let copies = cluster.serve_zookeeper();
-        let cluster = cluster.start_all();
+        let (cluster, copies) = start(1, "");
         cluster.cli().run_ok(&["create", "/zk"]);
         cluster.cli().run_ok(&["create", "/zk/surplus"]);
         let mut import =

@@ -1,6 +1,6 @@
 //! Scenarios of the gateway for ZooKeeper's clients.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 
 use folkmoot_core::execution::{ClientEvent, ConnectionId, ExecutionAction, StreamId};
 use folkmoot_core::state::NodeChange;
@@ -34,16 +34,12 @@ struct Connected {
 
 impl Connected {
     fn new() -> Self {
-        let mut gateway = Gateway::new(GatewayConfig {
-            connection: CONNECTION,
-            timeouts_ms: (4000, 40_000),
-            super_digest: None,
-        });
-        gateway.connected(at(0), CLIENT, IpAddr::V4(Ipv4Addr::LOCALHOST), None);
+        let mut gateway = Gateway::new(GatewayConfig::new(CONNECTION), at(0));
+        gateway.connected(at(0), CLIENT, (Ipv4Addr::LOCALHOST, 1).into(), None);
         // The version, the last zxid, the timeout, the session and its password.
         let password = [&16_i32.to_be_bytes()[..], &[0; 16]].concat();
         let hello = bytes(&[&[0; 12], &9000_i32.to_be_bytes(), &[0; 8], &password]);
-        gateway.received(at(0), CLIENT, &hello, [1; 16]);
+        gateway.received(at(0), CLIENT, &hello, || [1; 16]);
         let mut this = Self {
             gateway,
             touch: 0,
@@ -97,7 +93,7 @@ impl Connected {
 
     fn request(&mut self, now: Tick, kind: i32, body: &[u8]) {
         let frame = bytes(&[&1_i32.to_be_bytes(), &kind.to_be_bytes(), body]);
-        self.gateway.received(now, CLIENT, &frame, [0; 16]);
+        self.gateway.received(now, CLIENT, &frame, || [0; 16]);
         self.run(now);
     }
 

@@ -1,6 +1,6 @@
 //! The thread of the gateway for ZooKeeper's clients.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 
 use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::{ClientEvent, ConnectionId, ExecutionAction, StreamId};
@@ -26,11 +26,13 @@ pub(crate) enum ToGateway {
 }
 
 pub(super) fn new_gateway() -> Gateway {
-    Gateway::new(GatewayConfig {
-        connection: ConnectionId(FIRST_ID),
-        timeouts_ms: (TIMEOUT_MS, TIMEOUT_MS),
-        super_digest: None,
-    })
+    Gateway::new(
+        GatewayConfig {
+            timeouts_ms: (TIMEOUT_MS, TIMEOUT_MS),
+            ..GatewayConfig::new(ConnectionId(FIRST_ID))
+        },
+        folkmoot_proto::Tick::ZERO,
+    )
 }
 
 /// Returns whether an action of execution is for the gateway.
@@ -64,14 +66,14 @@ impl Server {
             match input {
                 ToGateway::Execution(action) => gateway.handle_execution(now, action),
                 ToGateway::Connected(stream) => {
-                    gateway.connected(now, stream, IpAddr::V4(Ipv4Addr::LOCALHOST), None);
+                    gateway.connected(now, stream, (Ipv4Addr::LOCALHOST, 1).into(), None);
                 }
                 ToGateway::Received(stream, frame) => {
                     let mut password = [0; 16];
                     let (id, random) = password.split_at_mut(8);
                     id.copy_from_slice(&stream.0.to_le_bytes());
                     random.copy_from_slice(&self.dice.bits().to_le_bytes());
-                    gateway.received(now, stream, &frame, password);
+                    gateway.received(now, stream, &frame, || password);
                 }
                 ToGateway::Disconnected(stream) => gateway.disconnected(stream),
             }
@@ -85,6 +87,7 @@ impl Server {
                 Action::Close { client } => ctx.send_to_visitor(client, None),
                 // Nothing waits to be sent.
                 Action::Silence { .. } => {}
+                Action::TooManyWatches { .. } => panic!("simulated clients have few watches"),
                 Action::ToKernel { client, frame } => {
                     let event = ClientEvent::Frame {
                         connection: ConnectionId(FIRST_ID),

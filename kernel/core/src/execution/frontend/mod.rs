@@ -98,6 +98,10 @@ impl Frontend {
                 stream,
                 frame,
             } => self.handle_frame(cx, connection, stream, frame),
+            ClientEvent::ReadWithoutSession { stream, id, read } => {
+                let result = Self::find(cx, SessionId::ZERO, *read);
+                self.send_read(cx, stream, id, result);
+            }
             ClientEvent::StreamClosed { stream, by_client } => {
                 self.stream_closed(cx, stream, by_client);
             }

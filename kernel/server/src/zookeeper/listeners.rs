@@ -1,0 +1,108 @@
+//! The listening sockets, and the limits on the number of connections.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::sync::Arc;
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use socket2::SockRef;
+use tokio_rustls::TlsAcceptor;
+
+use crate::config::ZooKeeper;
+use crate::{StartError, tls};
+
+/// Maximum number of connections.
+const CONNECTIONS_MAX: u64 = 16 * 1024;
+/// The number of open files that are left to the rest of the server.
+const OTHER_FILES: u64 = 512;
+/// The number of connections that wait to be accepted. All clients of a failed server arrive at
+/// once, and those beyond it wait for a second.
+const BACKLOG: i32 = 4096;
+
+/// A bound listener, with TLS or without.
+pub(crate) type Listener = (TcpListener, Option<TlsAcceptor>);
+
+/// Returns the configured listeners.
+pub(crate) fn listen(config: &ZooKeeper) -> Result<Vec<Listener>, StartError> {
+    let mut listeners = Vec::new();
+    if let Some(address) = config.listen {
+        listeners.push((bind("zookeeper", address)?, None));
+    }
+    if let Some(config) = &config.tls {
+        let acceptor = TlsAcceptor::from(Arc::new(tls::zookeeper_server(config)?));
+        listeners.push((bind("zookeeper.tls", config.listen)?, Some(acceptor)));
+    }
+    Ok(listeners)
+}
+
+fn bind(what: &'static str, address: SocketAddr) -> Result<TcpListener, StartError> {
+    let listener = TcpListener::bind(address).and_then(|listener| {
+        listener.set_nonblocking(true)?;
+        SockRef::from(&listener).listen(BACKLOG)?;
+        Ok(listener)
+    });
+    listener.map_err(|source| match source.kind() {
+        io::ErrorKind::AddrInUse => StartError::PortTaken { what, address },
+        _ => StartError::Listen {
+            what,
+            address,
+            source,
+        },
+    })
+}
+
+/// Returns the number of connections that are possible. Each needs a file descriptor, and a server
+/// without free ones could not write its log. Raises the limit of this process as far as permitted.
+fn connections_max() -> usize {
+    let limit = getrlimit(Resource::Nofile);
+    let raised = Rlimit {
+        current: limit.maximum,
+        maximum: limit.maximum,
+    };
+    let files = match setrlimit(Resource::Nofile, raised) {
+        Ok(()) => limit.maximum,
+        Err(_) => limit.current,
+    };
+    let places = files.map_or(CONNECTIONS_MAX, |files| files.saturating_sub(OTHER_FILES));
+    usize::try_from(places.min(CONNECTIONS_MAX)).unwrap_or(usize::MAX)
+}
+
+/// Counts the open connections, so that one machine cannot keep all others from connecting.
+#[derive(Debug)]
+pub(super) struct Places {
+    free: usize,
+    per_address_max: usize,
+    taken: HashMap<IpAddr, usize>,
+}
+
+impl Places {
+    pub(super) fn new(config: &ZooKeeper) -> Self {
+        let free = connections_max();
+        Self {
+            free,
+            per_address_max: config
+                .connections_per_address_max
+                .map_or(free / 4 * 3, usize::from),
+            taken: HashMap::new(),
+        }
+    }
+
+    /// Takes a place for a connection. Returns false if there is none.
+    pub(super) fn take(&mut self, address: IpAddr) -> bool {
+        let taken = self.taken.get(&address).copied().unwrap_or_default();
+        let has_room = self.free > 0 && taken < self.per_address_max;
+        if has_room {
+            self.free -= 1;
+            self.taken.insert(address, taken + 1);
+        }
+        has_room
+    }
+
+    pub(super) fn release(&mut self, address: IpAddr) {
+        self.free += 1;
+        if let Some(taken @ 2..) = self.taken.remove(&address) {
+            self.taken.insert(address, taken - 1);
+        }
+    }
+}

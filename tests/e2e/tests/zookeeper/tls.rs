@@ -1,0 +1,47 @@
+//! Connections with TLS, and the identity of a client's certificate.
+
+use std::sync::Arc;
+
+use folkmoot_e2e::{Cluster, free_ports};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+
+use crate::start;
+use crate::wire::*;
+
+#[test]
+fn a_certificate_admits_and_identifies_a_client() {
+    let secure = format!("127.0.0.1:{}", free_ports(1)[0]);
+    let files = r#"certificate = "server.pem", key = "server.key", ca = "ca.pem""#;
+    let (cluster, gateways) = start(1, &format!("tls = {{ listen = {secure:?}, {files} }}"));
+    let certificate =
+        |issuer: &Cluster, file| CertificateDer::from_pem_file(issuer.folder().join(file)).unwrap();
+    let open = |issuer: Option<&Cluster>| {
+        let mut roots = RootCertStore::empty();
+        roots.add(certificate(&cluster, "ca.pem")).unwrap();
+        let config = ClientConfig::builder().with_root_certificates(roots);
+        let config = match issuer {
+            None => config.with_no_client_auth(),
+            Some(issuer) => {
+                let key = PrivateKeyDer::from_pem_file(issuer.folder().join("client.key"));
+                let chain = vec![certificate(issuer, "client.pem")];
+                config.with_client_auth_cert(chain, key.unwrap()).unwrap()
+            }
+        };
+        let name = "server.folkmoot.internal".try_into().unwrap();
+        let tls = ClientConnection::new(Arc::new(config), name).unwrap();
+        Connection::open(StreamOwned::new(tls, dial(&secure)), NEW)
+    };
+    assert!(open(None).is_none());
+    assert!(open(Some(&Cluster::init(1))).is_none());
+
+    let mut client = open(Some(&cluster)).unwrap();
+    let own = body().text("/own").text("").acl("auth", "").int(0);
+    client.ask(CREATE, own).unwrap();
+    let acl = client.ask(GET_ACL, body().text("/own")).unwrap();
+    assert!(acl.0.starts_with(&body().int(1).int(31).text("x509").0));
+    let read = body().text("/own").flag(false);
+    client.ask(GET_DATA, read.clone()).unwrap();
+    assert_eq!(session(&gateways[0]).ask(GET_DATA, read), Err(NO_AUTH));
+}
