@@ -82,7 +82,7 @@ impl State {
             encode_node(&self.tree.node(id), &mut value);
             changes.push(change(key, Some(value)));
         }
-        for key in core::mem::take(&mut self.dirty) {
+        for key in core::mem::take(&mut self.dirty).into_keys() {
             if let Key::Node(path) = &key
                 && self.tree.find(path.as_str()).is_some()
             {

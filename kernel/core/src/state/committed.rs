@@ -1,5 +1,6 @@
 use core::ops::ControlFlow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapError};
@@ -41,10 +42,20 @@ pub struct State {
     records_hash: u64,
     /// The keys that changed since the last delta (rule R26). Of the nodes, only deleted ones: the
     /// tree marks those that changed.
-    pub(super) dirty: BTreeSet<Key>,
+    pub(super) dirty: BTreeMap<Key, Dirty>,
     pub(super) dirty_bytes: usize,
     pub(super) views: Views,
     buffer: Vec<u8>,
+}
+
+/// A key that has changed since the last delta.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Dirty {
+    /// The checkpoint has no such record. If it is removed before the next delta, as nearly all
+    /// replies are, the delta leaves it out.
+    New { bytes: usize },
+    /// The checkpoint has a record, which the next delta replaces or removes.
+    Stored,
 }
 
 /// A position in the log.
@@ -184,7 +195,7 @@ impl State {
             tree: Tree::default(),
             records: BTreeMap::new(),
             records_hash: 0,
-            dirty: BTreeSet::new(),
+            dirty: BTreeMap::new(),
             dirty_bytes: 0,
             buffer: Vec::new(),
         }
@@ -323,36 +334,52 @@ impl View for State {
 
 impl Store for State {
     fn put(&mut self, key: Key, value: Option<Value>) {
-        let before = self.records.get(&key);
-        self.counters.count(&key, before, value.as_ref());
+        let record = self.records.entry(key);
+        let key = record.key();
+        let before = match &record {
+            Entry::Occupied(record) => Some(record.get()),
+            Entry::Vacant(_) => None,
+        };
+        self.counters.count(key, before, value.as_ref());
         if key.is_record() {
             let is_kept = value.is_none() && mutation::is_on(Mutation::HashKeepsRemoved);
             if let Some(before) = before
                 && !is_kept
             {
-                let hash = hash_record(&key, before, &mut self.buffer);
+                let hash = hash_record(key, before, &mut self.buffer);
                 self.records_hash = self.records_hash.wrapping_sub(hash);
             }
             if self.views.any_open() {
                 let before = || before.cloned();
-                self.views.keep(&key, before);
+                self.views.keep(key, before);
             }
             let mut bytes = 0;
             if let Some(value) = &value {
-                let hash = hash_record(&key, value, &mut self.buffer);
+                let hash = hash_record(key, value, &mut self.buffer);
                 self.records_hash = self.records_hash.wrapping_add(hash);
                 bytes = self.buffer.len();
             }
             let is_left_out = matches!(key, Key::Completion(..))
                 && mutation::is_on(Mutation::CheckpointWithoutCompletions);
-            if !is_left_out && self.dirty.insert(key.clone()) {
-                self.dirty_bytes += bytes;
+            match self.dirty.entry(key.clone()) {
+                Entry::Vacant(_) if is_left_out => {}
+                Entry::Vacant(dirty) => {
+                    dirty.insert(before.map_or(Dirty::New { bytes }, |_| Dirty::Stored));
+                    self.dirty_bytes += bytes;
+                }
+                Entry::Occupied(dirty) => {
+                    if let (Dirty::New { bytes }, None) = (*dirty.get(), &value) {
+                        dirty.remove();
+                        self.dirty_bytes -= bytes;
+                    }
+                }
             }
         }
-        match value {
-            Some(value) => self.records.insert(key, value),
-            None => self.records.remove(&key),
-        };
+        match (record, value) {
+            (record, Some(value)) => _ = record.insert_entry(value),
+            (Entry::Occupied(record), None) => _ = record.remove(),
+            (Entry::Vacant(_), None) => {}
+        }
     }
 
     fn insert_node(&mut self, path: &str, fixed: NodeFixed, data: &[u8]) {
@@ -381,8 +408,11 @@ impl Store for State {
     fn remove_node(&mut self, path: &str) {
         let id = self.node_to_change(path);
         self.before_node(path, id);
+        if self.tree.is_stored(id) {
+            self.dirty
+                .insert(Key::Node(PathKey::new(path)), Dirty::Stored);
+        }
         self.tree.remove(id);
         self.counters.nodes -= 1;
-        self.dirty.insert(Key::Node(PathKey::new(path)));
     }
 }

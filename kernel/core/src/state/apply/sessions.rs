@@ -37,7 +37,11 @@ pub(super) fn open<S: Store>(
         ephemeral_bytes: 0,
         waits: 0,
     };
-    put(store, session);
+    write(
+        store,
+        Key::Session(id),
+        Some(Value::Session(Box::new(session))),
+    );
     Ok(())
 }
 
@@ -250,9 +254,10 @@ pub(super) fn expect<S: Store>(store: &S, session: SessionId) -> Result<&Session
         .ok_or(ApplyError::NoSession { session })
 }
 
+/// Replaces the record of an open session. Its index does not change.
 fn put<S: Store>(store: &mut S, session: Session) {
     let key = Key::Session(session.id);
-    write(store, key, Some(Value::Session(Box::new(session))));
+    store.put(key, Some(Value::Session(Box::new(session))));
 }
 
 fn closes(txn: &Txn, session: SessionId) -> bool {

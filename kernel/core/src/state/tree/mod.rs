@@ -58,6 +58,8 @@ struct Slot {
     name_len: u8,
     /// Whether the next checkpoint writes this node.
     dirty: bool,
+    /// Whether a checkpoint has this node, so that its removal must be written, too.
+    is_stored: bool,
 }
 
 const _: () = assert!(
@@ -291,6 +293,7 @@ impl Tree {
         slot.mzxid = record.mzxid;
         slot.mtime = record.mtime;
         slot.version = record.version;
+        slot.is_stored = true;
         if is_directory {
             let directory = self.directory_of(id);
             directory.pzxid = pzxid;
@@ -442,8 +445,17 @@ impl Tree {
     pub(super) fn take_dirty(&mut self) -> Vec<NodeId> {
         let mut dirty = core::mem::take(&mut self.dirty);
         // Freed slots are not dirty, and a reused slot can be listed twice.
-        dirty.retain(|&id| core::mem::take(&mut self.slot_mut(id).dirty));
+        dirty.retain(|&id| {
+            let slot = self.slot_mut(id);
+            slot.is_stored = true;
+            core::mem::take(&mut slot.dirty)
+        });
         dirty
+    }
+
+    /// Returns whether a checkpoint has the node.
+    pub(super) fn is_stored(&self, id: NodeId) -> bool {
+        self.slot(id).is_stored
     }
 
     pub(super) fn child(&self, parent: NodeId, name: &[u8]) -> Option<NodeId> {
@@ -503,6 +515,7 @@ impl Tree {
             extra,
             name_len,
             dirty: false,
+            is_stored: false,
         };
         self.nodes += 1;
         if let Some(id) = self.free_slots.pop() {
