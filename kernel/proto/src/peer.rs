@@ -131,7 +131,13 @@ pub enum ConsensusMessage {
     /// The leader asks the receiver to begin an election immediately (thesis §3.10).
     TimeoutNow { term: Term },
     /// A follower requests a read barrier (Raft §8, thesis §6.4).
-    ReadRequest { term: Term, context: ReadContext },
+    ReadRequest {
+        term: Term,
+        context: ReadContext,
+        /// Whether the request counts as the sender's confirmation of the leader of `term` (rule R20).
+        /// `None` from a server that uses version 1.
+        is_voting: Option<bool>,
+    },
     /// The reply to `ReadRequest`. A state that includes `index` reflects every write acknowledged
     /// before the request.
     ReadReply {

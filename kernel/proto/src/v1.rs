@@ -138,7 +138,7 @@ former!(enum ConsensusMessage = crate::peer::ConsensusMessage {
         + applied,
     },
     TimeoutNow { term: Term, },
-    ReadRequest { term: Term, context: ReadContext, },
+    ReadRequest { term: Term, context: ReadContext, + is_voting, },
     ReadReply { term: Term, context: ReadContext, index: Option<LogIndex>, },
     IdentityRequest { incarnation: Incarnation, },
     IdentityReply { known: Incarnation, },

@@ -107,6 +107,7 @@ impl Consensus {
                 ConsensusMessage::VoteReply { granted: true, .. } => return,
                 ConsensusMessage::AppendReply { is_voting, .. }
                 | ConsensusMessage::HeartbeatReply { is_voting, .. } => *is_voting = false,
+                ConsensusMessage::ReadRequest { is_voting, .. } => *is_voting = Some(false),
                 _ => {}
             }
         }

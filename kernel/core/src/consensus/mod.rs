@@ -320,8 +320,12 @@ impl Consensus {
             ConsensusMessage::Join { term, incarnation } => {
                 self.handle_join(from, term, incarnation);
             }
-            ConsensusMessage::ReadRequest { term, context } => {
-                self.handle_read_request(from, term, context);
+            ConsensusMessage::ReadRequest {
+                term,
+                context,
+                is_voting,
+            } => {
+                self.handle_read_request(from, term, context, is_voting == Some(true));
             }
             ConsensusMessage::ReadReply {
                 term,

@@ -50,6 +50,7 @@ impl Consensus {
             ConsensusMessage::ReadRequest {
                 term: self.term,
                 context,
+                is_voting: Some(self.may_vote()),
             },
         );
     }
@@ -83,15 +84,29 @@ impl Consensus {
     }
 
     /// Handles a follower's request. The barrier is valid even if the follower's term is older than
-    /// this leader's.
-    pub(super) fn handle_read_request(&mut self, from: ServerId, term: Term, context: ReadContext) {
+    /// this leader's, but then needs a round.
+    pub(super) fn handle_read_request(
+        &mut self,
+        from: ServerId,
+        term: Term,
+        context: ReadContext,
+        is_voting: bool,
+    ) {
         if term > self.term {
             self.become_follower(term, None);
         }
-        if self.leads() {
-            self.queue_read(from, context);
-        } else {
-            self.answer_read(from, context, None);
+        let RoleState::Leader(leader) = &self.role else {
+            return self.answer_read(from, context, None);
+        };
+        // Both servers were in this term after the read had arrived. If they are a quorum, as in a
+        // cluster of three, a round would prove nothing more.
+        let confirms = |server| {
+            server == self.config.server || (server == from && is_voting && term == self.term)
+        };
+        let is_confirmed = self.configurations.latest().has_quorum(confirms);
+        match is_confirmed && self.commit >= leader.first_index {
+            true => self.answer_read(from, context, Some(self.commit)),
+            false => self.queue_read(from, context),
         }
     }
 

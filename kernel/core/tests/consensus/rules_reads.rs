@@ -11,6 +11,7 @@ fn request(in_term: u64, context: ReadContext) -> ConsensusMessage {
     ConsensusMessage::ReadRequest {
         term: term(in_term),
         context,
+        is_voting: Some(true),
     }
 }
 
@@ -124,7 +125,7 @@ fn r20_reads_are_lost_with_the_leader() {
     machine.handle_message(
         at(1000),
         server(3),
-        request(4, super::fixtures::context(3, 9)),
+        request(3, super::fixtures::context(3, 9)),
     );
     drain(&mut machine);
     machine.handle_message(at(1001), server(3), heartbeat_reply(9, 0, 0));
@@ -139,6 +140,34 @@ fn r20_reads_are_lost_with_the_leader() {
     let answer = reply(4, super::fixtures::context(3, 9), None);
     let messages = [sent(&actions), sent(&drain(&mut machine))].concat();
     assert!(messages.contains(&(3, answer)), "{messages:?}");
+}
+
+/// R20: the request of a voter in the leader's term counts like its answer to a round.
+#[test]
+fn r20_a_request_needs_no_round_if_its_sender_and_the_leader_are_a_quorum() {
+    let context = context(3, 7);
+    let is_answered = |mut machine: Consensus, from, in_term, is_voting| {
+        let term = term(in_term);
+        let request = ConsensusMessage::ReadRequest {
+            term,
+            context,
+            is_voting,
+        };
+        machine.handle_message(at(1000), server(from), request);
+        let mut sent = sent(&drain(&mut machine)).into_iter();
+        sent.any(|(_, message)| matches!(message, ConsensusMessage::ReadReply { .. }))
+    };
+    let of = |servers| settled_leader(servers, &[3]);
+    assert!(is_answered(of(3), 3, 4, Some(true)));
+    assert!(!is_answered(of(5), 3, 4, Some(true)), "two of five");
+    assert!(!is_answered(of(3), 9, 4, Some(true)), "not a voter");
+    assert!(!is_answered(of(3), 3, 3, Some(true)), "an earlier term");
+    assert!(!is_answered(of(3), 3, 4, Some(false)), "lost data");
+    assert!(!is_answered(of(3), 3, 4, None), "version 1");
+    assert!(
+        !is_answered(leader(3, &[3]).0, 3, 4, Some(true)),
+        "no entry of its own"
+    );
 }
 
 #[test]
@@ -256,7 +285,12 @@ fn r20_a_wiped_server_loses_its_reads_with_the_leader() {
     machine.handle_message(at(0), server(2), heartbeat(3, 0, 1));
     drain(&mut machine);
     machine.read_barrier(at(1), context(1, 1));
-    drain(&mut machine);
+    let confirms_nothing = ConsensusMessage::ReadRequest {
+        term: term(3),
+        context: context(1, 1),
+        is_voting: Some(false),
+    };
+    assert_eq!(sent(&drain(&mut machine)), [(2, confirms_nothing)]);
     let due = machine.poll_timeout().unwrap();
     assert!(due < at(1001), "{due:?}");
     machine.handle_timeout(at(1001));

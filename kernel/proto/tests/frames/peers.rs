@@ -76,7 +76,11 @@ pub(super) fn consensus_messages() -> impl Iterator<Item = ConsensusMessage> {
             applied: Some(LogIndex(23)),
         },
         ConsensusMessage::TimeoutNow { term },
-        ConsensusMessage::ReadRequest { term, context },
+        ConsensusMessage::ReadRequest {
+            term,
+            context,
+            is_voting: Some(true),
+        },
         ConsensusMessage::ReadReply {
             term,
             context,
