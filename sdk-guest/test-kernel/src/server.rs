@@ -176,7 +176,15 @@ impl Server {
             Err(error) => panic!("the bootstrap entry is invalid: {error}"),
         };
         let mut server = Self {
-            execution: Execution::new(ExecutionConfig::new(ServerId(1), 1), state, START),
+            execution: Execution::new(
+                ExecutionConfig {
+                    // Time passes only when a test advances it.
+                    batch_linger_ms: 0,
+                    ..ExecutionConfig::new(ServerId(1), 1)
+                },
+                state,
+                START,
+            ),
             plugins: Plugins {
                 host,
                 hold_events: false,

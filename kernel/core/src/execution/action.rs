@@ -32,6 +32,9 @@ pub struct ExecutionConfig {
     pub run: u64,
     /// Batches that can be proposed before the first of them is committed.
     pub batches_in_flight_max: usize,
+    /// The time for which a batch can wait for more transactions. A write on an idle cluster never
+    /// waits.
+    pub batch_linger_ms: u64,
     /// Requests that can wait for their execution.
     pub queue_requests_max: usize,
     /// The time between two rounds that acknowledge touches (rule R16).
@@ -58,6 +61,7 @@ impl ExecutionConfig {
             server,
             run,
             batches_in_flight_max: 2,
+            batch_linger_ms: 5,
             queue_requests_max: 64 * 1024,
             touch_round_ms: 50,
             hash_interval: 1024,

@@ -81,7 +81,11 @@ impl Leader {
         };
         let bootstrap = bootstrap_with(3, limits);
         let state = State::new(bootstrap.clone()).map_err(|error| error.to_string())?;
-        let config = ExecutionConfig::new(ServerId(1), 1);
+        let config = ExecutionConfig {
+            // Time passes only when a test advances it.
+            batch_linger_ms: 0,
+            ..ExecutionConfig::new(ServerId(1), 1)
+        };
         let mut leader = Self {
             execution: Execution::new(config, state, now),
             runtime: NativeRuntime::reliable(),

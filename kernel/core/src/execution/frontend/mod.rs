@@ -281,6 +281,7 @@ impl Frontend {
             self.end_idle_snapshots(cx);
             self.mark_watches(cx);
         }
+        self.ask_for_new_reads(cx);
         self.pump_watches(cx)
     }
 

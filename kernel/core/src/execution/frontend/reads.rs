@@ -32,6 +32,8 @@ pub(super) struct Reads {
     /// entry.
     next: BTreeSet<u64>,
     last: u64,
+    /// Whether a read has arrived since the last step that needs a barrier.
+    wants_barrier: bool,
 }
 
 #[derive(Debug)]
@@ -69,8 +71,11 @@ impl Reads {
     /// Returns whether another read of this session can wait.
     fn has_room(&self, session: SessionId) -> bool {
         let of_session = |waiting: &&Waiting| waiting.session == session;
-        self.waiting.len() < WAITING_MAX
-            && self.waiting.values().filter(of_session).count() < WAITING_OF_SESSION_MAX
+        match self.waiting.len() {
+            ..WAITING_OF_SESSION_MAX => true,
+            WAITING_MAX.. => false,
+            _ => self.waiting.values().filter(of_session).count() < WAITING_OF_SESSION_MAX,
+        }
     }
 
     /// Adds a waiting read. `is_executed` applies to the request that it follows.
@@ -148,7 +153,15 @@ impl Frontend {
         }
         let is_executed = self.is_executed(cx, &waiting);
         self.reads.push(waiting, is_executed);
-        self.ask_barrier(cx);
+        self.reads.wants_barrier |= barrier == Barrier::Wanted;
+    }
+
+    /// Requests a barrier for the reads that have arrived since the last step. If the first of them
+    /// did that, the others would have to wait for a second barrier.
+    pub(super) fn ask_for_new_reads(&mut self, cx: &mut Context) {
+        if core::mem::take(&mut self.reads.wants_barrier) {
+            self.ask_barrier(cx);
+        }
     }
 
     /// Requests one barrier for all reads that need one. Reads that arrive while a barrier is in

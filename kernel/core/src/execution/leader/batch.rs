@@ -5,10 +5,16 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use folkmoot_proto::batch::{Batch, Txn};
 use folkmoot_proto::limits::{BATCH_BYTES_TARGET, BATCH_TXNS_MAX};
-use folkmoot_proto::{LogTime, Term, WallTime, Zxid};
+use folkmoot_proto::reply::Outcome;
+use folkmoot_proto::{LogTime, Term, Tick, WallTime, Zxid};
 
 use crate::consensus::ProposedBatch;
 use crate::mutation::{self, Mutation};
+
+/// The number of transactions, or of bytes, for which a second batch in flight is worth its packets
+/// and its write on each server.
+const PIPELINE_TXNS: usize = 64;
+const PIPELINE_BYTES: usize = 64 * 1024;
 
 /// The open batch, and those that are full or proposed and not yet applied.
 #[derive(Debug)]
@@ -31,6 +37,10 @@ struct OpenBatch {
     wall_time: WallTime,
     txns: Vec<Txn>,
     bytes: usize,
+    /// Whether a transaction does more than begin a wait.
+    is_urgent: bool,
+    /// The time from which the batch no longer waits for more transactions.
+    due: Tick,
 }
 
 impl Batches {
@@ -81,6 +91,7 @@ impl Batches {
         times: (LogTime, WallTime),
         txn: Txn,
         bytes: usize,
+        due: Tick,
     ) {
         let fits = |open: &mut OpenBatch| open.bytes + bytes <= BATCH_BYTES_TARGET;
         if let Some(full) = self.open.take_if(|open| !fits(open)) {
@@ -92,17 +103,40 @@ impl Batches {
             wall_time: times.1,
             txns: Vec::new(),
             bytes: 0,
+            is_urgent: false,
+            due,
         });
+        let reply = txn.origin.as_ref().map(|origin| &origin.reply);
+        open.is_urgent |=
+            !matches!(reply, Some(Ok(Outcome::Waiting(_)))) || !txn.completions.is_empty();
         open.txns.push(txn);
         open.bytes += bytes;
     }
 
+    /// Returns when the open batch must be proposed, unless it has to wait for one in flight.
+    pub(super) fn timeout(&self) -> Option<Tick> {
+        let open = self.open.as_ref()?;
+        (self.in_flight.len() < self.in_flight_max).then_some(open.due)
+    }
+
     /// Closes the oldest batch for proposal, unless the maximum is in flight.
-    pub(super) fn cut(&mut self) -> Option<ProposedBatch> {
+    ///
+    /// A batch costs the cluster as much as a dozen transactions. A small one therefore lingers
+    /// while `more_follow` immediately, while another one is in flight, or while it only begins waits.
+    /// The request that queues for a lock thus shares its batch with the next release.
+    pub(super) fn cut(&mut self, now: Tick, more_follow: bool) -> Option<ProposedBatch> {
         if self.in_flight.len() >= self.in_flight_max {
             return None;
         }
-        let open = self.full.pop_front().or_else(|| self.open.take())?;
+        let is_idle = self.in_flight.is_empty() && !more_follow;
+        let is_ready = |open: &mut OpenBatch| {
+            let is_large = open.txns.len() >= PIPELINE_TXNS || open.bytes >= PIPELINE_BYTES;
+            (is_idle && open.is_urgent) || is_large || now >= open.due
+        };
+        let open = self
+            .full
+            .pop_front()
+            .or_else(|| self.open.take_if(is_ready))?;
         let batch = Batch {
             term: self.term,
             base_zxid: open.base_zxid,

@@ -167,9 +167,14 @@ impl Executor {
         resumes
     }
 
-    /// Proposes executed batches, up to the limit of batches in flight.
-    pub(super) fn propose(&mut self, cx: &mut Context) {
-        while let Some(batch) = self.batches.cut() {
+    /// Returns when a batch that waits for more transactions must be proposed.
+    pub(super) fn timeout(&self) -> Option<Tick> {
+        self.batches.timeout()
+    }
+
+    /// Proposes the batches that are ready. See [`Batches::cut`].
+    pub(super) fn propose(&mut self, cx: &mut Context, more_follow: bool) {
+        while let Some(batch) = self.batches.cut(cx.tick(), more_follow) {
             cx.act(ExecutionAction::Propose { batch });
         }
     }
@@ -267,7 +272,8 @@ impl<'a> Turn<'a> {
         self.cx.return_overlay(speculative);
         let base = Zxid(stamp.zxid.0 - 1);
         let times = (stamp.log_time, stamp.wall_time);
-        self.executor.batches.push(base, times, txn, bytes);
+        let due = now.plus_millis(self.cx.config.batch_linger_ms);
+        self.executor.batches.push(base, times, txn, bytes, due);
     }
 
     /// Abandons a transaction without effects, which consumes no zxid.

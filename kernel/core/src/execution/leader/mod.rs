@@ -355,7 +355,8 @@ impl Leader {
         self.end_shadow(cx, plugins);
         self.answer_recording_read(cx);
         self.run_calls_and_queue(cx, plugins);
-        self.executor.propose(cx);
+        let more_follow = self.queue.has_next_in_order() && self.executor.may_execute_requests(cx);
+        self.executor.propose(cx, more_follow);
         self.usage.publish(&self.health, cx.tick());
         let event_ready = self.next_event_mount(cx, plugins).is_some() || self.maps.are_ready();
         let request_ready = !self.queue.is_empty() && self.executor.may_execute_requests(cx);
@@ -501,7 +502,14 @@ impl Leader {
         let pulse = (self.deadlines.next()).map(|_| cx.tick().plus_millis(PULSE_MS / 2));
         let execution = self.executor.may_execute(cx).then(|| self.next_due(cx));
         let recording = self.recording_reads.timeout();
-        let times = [round.flatten(), pulse, execution.flatten(), recording];
+        let batch = self.executor.timeout();
+        let times = [
+            round.flatten(),
+            pulse,
+            execution.flatten(),
+            recording,
+            batch,
+        ];
         times.into_iter().flatten().min()
     }
 

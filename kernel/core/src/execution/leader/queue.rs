@@ -207,6 +207,11 @@ impl Queue {
         self.attaching.contains_key(&session)
     }
 
+    /// Returns whether a command is queued that does not let others go first.
+    pub(super) fn has_next_in_order(&self) -> bool {
+        !self.commands.is_empty()
+    }
+
     pub(super) fn len(&self) -> usize {
         self.commands.len() + self.yielding_count
     }

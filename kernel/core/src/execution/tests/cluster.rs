@@ -88,7 +88,11 @@ impl Cluster {
         let now = Tick(1_000_000_000);
         let start = |id| {
             let state = State::new(bootstrap.clone()).expect("a bootstrap entry");
-            let config = ExecutionConfig::new(ServerId(id), 1);
+            let config = ExecutionConfig {
+                // Time passes only when a test advances it.
+                batch_linger_ms: 0,
+                ..ExecutionConfig::new(ServerId(id), 1)
+            };
             let server = Server {
                 execution: Execution::new(config, state, at(now)),
                 plugins: TestPlugins::default(),

@@ -1,0 +1,130 @@
+//! Work that requests share: batches, read barriers and checkpoints.
+
+use folkmoot_proto::client::{ClientFrame, Operation, Query, Read, TreeOperation};
+use folkmoot_proto::{ReadId, RequestId};
+
+use super::clients::{Client, create, invoke, replies};
+use super::cluster::{Cluster, Proposals, server};
+
+const LINGER_MS: u64 = 5;
+
+/// Returns a cluster whose batches linger, the holder of a lock, and another client.
+fn lingering() -> (Cluster, Client, Client) {
+    let mut cluster = Cluster::new(1);
+    let (mut holder, other) = (cluster.open(server(1)), cluster.open(server(1)));
+    cluster.install_and_mount(&mut holder, "lock", "/lock");
+    cluster
+        .server(server(1))
+        .execution
+        .cx
+        .config
+        .batch_linger_ms = LINGER_MS;
+    // On an idle cluster, no time has to pass for this.
+    cluster
+        .call(&mut holder, invoke("/lock", "acquire"))
+        .expect("a grant");
+    (cluster, holder, other)
+}
+
+#[test]
+fn a_request_that_queues_shares_its_batch_with_the_release() {
+    let (mut cluster, mut holder, mut other) = lingering();
+    let entries = cluster.log.len();
+    cluster.send(&mut other, invoke("/lock", "acquire"));
+    cluster.run();
+    cluster
+        .call(&mut holder, invoke("/lock", "release"))
+        .expect("a release");
+    assert_eq!(cluster.log.len(), entries + 1);
+}
+
+#[test]
+fn a_batch_is_proposed_when_it_has_lingered() {
+    let (mut cluster, _, mut other) = lingering();
+    cluster.send(&mut other, invoke("/lock", "acquire"));
+    cluster.run();
+    let due = cluster.now().tick.plus_millis(LINGER_MS);
+    assert_eq!(
+        cluster.server(server(1)).execution.poll_timeout(),
+        Some(due)
+    );
+    cluster.pass_ms(LINGER_MS);
+    assert_eq!(replies(&cluster.frames(&other)).len(), 1);
+}
+
+#[test]
+fn calls_that_arrive_together_share_a_batch() {
+    let (mut cluster, mut holder, _) = lingering();
+    let entries = cluster.log.len();
+    for operation in ["release", "acquire", "release"] {
+        cluster.send(&mut holder, invoke("/lock", operation));
+    }
+    cluster.run();
+    assert_eq!(replies(&cluster.frames(&holder)).len(), 3);
+    assert_eq!(cluster.log.len(), entries + 1);
+}
+
+/// Between distant servers, a write must not wait for the round trip of another one.
+#[test]
+fn a_slow_batch_delays_the_next_one_only_while_that_lingers() {
+    let (mut cluster, mut client, _) = lingering();
+    cluster.proposals = Proposals::Hold;
+    for path in ["/a", "/b"] {
+        cluster.send(&mut client, create(path));
+        cluster.run();
+    }
+    assert_eq!(cluster.proposed.len(), 1);
+    cluster.pass_ms(LINGER_MS);
+    assert_eq!(cluster.proposed.len(), 2);
+}
+
+#[test]
+fn reads_that_arrive_together_share_a_barrier() {
+    let mut cluster = Cluster::new(3);
+    let client = cluster.open(server(2));
+    cluster.hold_barriers = true;
+    for id in 1..=3 {
+        let read = Read {
+            id: ReadId(id),
+            after: RequestId::ZERO,
+            linearizable: true,
+            query: Query::Exists { path: "/".into() },
+        };
+        cluster.frame(server(2), client.stream, ClientFrame::Read(read));
+    }
+    cluster.run();
+    cluster.answer_barriers();
+    cluster.run();
+    assert_eq!(cluster.frames(&client).len(), 3);
+}
+
+/// Rule R26.
+#[test]
+fn a_checkpoint_removes_only_records_that_an_earlier_one_has_written() {
+    let mut cluster = Cluster::new(1);
+    let mut client = cluster.open(server(1));
+    let delete = || {
+        Operation::Tree(TreeOperation::Delete {
+            path: "/a".into(),
+            expected: None,
+        })
+    };
+    let mut removals_after = |operations: &[Operation]| {
+        for operation in operations {
+            client.acked = RequestId(client.next.0 - 1);
+            cluster
+                .call(&mut client, operation.clone())
+                .expect("a write");
+        }
+        let delta = cluster.server(server(1)).execution.state_mut().take_delta();
+        delta
+            .changes
+            .iter()
+            .filter(|change| change.value.is_none())
+            .count()
+    };
+    assert_eq!(removals_after(&[create("/a"), delete()]), 0);
+    // The last reply before the checkpoint, and then also the node.
+    assert_eq!(removals_after(&[create("/a")]), 1);
+    assert_eq!(removals_after(&[delete(), create("/a"), delete()]), 2);
+}
