@@ -376,19 +376,21 @@ impl Shared {
         let mut reading = READ_BYTES.0;
         loop {
             // It is kept until the client's requests are few enough again.
-            let permit = self.queue.admit(1, buffer.len()).await;
+            let mut permit = self.queue.admit(1, buffer.len()).await;
             loop {
                 let Some(is_done) = self.receive(id, &mut buffer, connection) else {
                     return;
                 };
                 while is_busy(&self.state(), id, connection) {
+                    // A client that reads nothing must not keep others waiting.
+                    permit.take_if(|_| connection.unread.bytes() > WAITING_BYTES_MAX);
                     connection.sent.notified().await;
                 }
                 if is_done {
                     break;
                 }
             }
-            // A client that sends nothing must not keep others waiting.
+            // The same applies to a client that sends nothing.
             drop(permit);
             if buffer.is_empty() {
                 // An empty buffer would keep the memory of the largest frame.

@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use folkmoot_proto::limits::ACL_ENTRIES_MAX;
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::zookeeper::{AclEntry, Identity, SESSION, SUPER, parse_network, permission};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -42,6 +43,10 @@ pub(crate) fn check(list: Vec<AclEntry>, client: &[Identity]) -> Result<Vec<AclE
         identity,
     } in list
     {
+        if checked.len() > ACL_ENTRIES_MAX {
+            // The kernel refuses the list. Comparing all of its entries could take seconds.
+            break;
+        }
         let id = identity.id.as_str();
         let identities = match identity.scheme.as_str() {
             "auth" => {

@@ -45,7 +45,7 @@ const READS_MAX: usize = 1000;
 #[derive(Debug)]
 pub(crate) struct Client {
     id: StreamId,
-    address: SocketAddr,
+    pub(crate) address: SocketAddr,
     pub(crate) identities: Vec<Identity>,
     phase: Phase,
     pub(crate) is_read_only: bool,

@@ -430,13 +430,26 @@ impl Gateway {
         self.limit_watches();
     }
 
-    /// Disconnects the clients with the most watches until the others fit into the limit.
+    /// Disconnects the clients with the most watches until the others fit into the limit. Machines are
+    /// compared first, so that many small connections cannot displace another machine's large one.
     fn limit_watches(&mut self) {
-        let bytes_max = self.shared.config.watch_bytes_max;
-        if let Some(id) = self.shared.watches.largest_above(bytes_max) {
+        let watches = &self.shared.watches;
+        if watches.bytes() <= self.shared.config.watch_bytes_max {
+            return;
+        }
+        let usage = self
+            .clients
+            .iter()
+            .map(|(id, client)| (client.address.ip(), watches.bytes_of(*id), *id));
+        let mut of_machine = BTreeMap::new();
+        for (machine, bytes, _) in usage.clone() {
+            *of_machine.entry(machine).or_insert(0) += bytes;
+        }
+        let largest = usage.max_by_key(|(machine, bytes, _)| (of_machine.get(machine), *bytes));
+        if let Some((.., id)) = largest {
             self.shared.watches.forget(id);
             self.with_client(id, |client, shared| {
-                let address = client.describe().address;
+                let address = client.address;
                 shared.act(Action::TooManyWatches { address });
                 client.close(shared);
             });

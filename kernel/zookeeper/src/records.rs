@@ -34,8 +34,9 @@ pub(crate) const OWN: [&str; 4] = [
 ];
 /// Ends the operations and results of a `multi`.
 const END: i32 = -1;
-/// The number of reads in a `multiRead`, as for the writes in a `multi`.
-const MULTI_READS_MAX: usize = 1024;
+/// The number of reads in a `multiRead`, as for the writes in a `multi`. The kernel gets no more
+/// reads of a `setWatches` at a time.
+pub(crate) const MULTI_READS_MAX: usize = 1024;
 
 mod operation {
     pub(super) const CREATE: i32 = 1;
@@ -161,9 +162,10 @@ pub(crate) struct Reads {
 
 impl Reads {
     /// Returns whether no other request of the client may be under way meanwhile. Reads behind a
-    /// `sync` must see what it has waited for, and counting nodes takes long.
+    /// `sync` must see what it has waited for, and the others take long.
     pub(crate) fn is_alone(&self) -> bool {
         self.purpose == Purpose::Sync
+            || self.items.len() > MULTI_READS_MAX
             || matches!(&self.items[..], [item] if item.kind == ReadKind::CountBelow)
     }
 }
@@ -195,6 +197,8 @@ pub(crate) struct Item {
 pub(crate) enum Local {
     Ping,
     WhoAmI,
+    /// A `sync` of this path that an earlier one covers.
+    Synced(String),
     AddWatch(String, Kinds),
     /// Removes watches, or only checks that there are some.
     RemoveWatches {

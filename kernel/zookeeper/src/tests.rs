@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use folkmoot_proto::client::{Operation, ReadOutcome, Request, ServerFrame};
+use folkmoot_proto::client::{Operation, ReadOutcome, ReadRefusal, Request, ServerFrame};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::zookeeper::{AclStat, Found, WriteOperation, Written};
 use folkmoot_proto::{ConnEpoch, ReadId, RequestId, Ticket};
@@ -39,10 +39,7 @@ fn a_resumed_session_is_served_after_the_last_request_of_its_earlier_connection(
     let mut hello = vec![0; 44];
     hello[23] = 7;
     gateway.received(NOW, CLIENT, &hello, || [1; 16]);
-    let kernel = |gateway: &mut Gateway, frame| {
-        let stream = CLIENT;
-        gateway.handle_execution(NOW, ExecutionAction::ToStream { stream, frame });
-    };
+    let kernel = |gateway: &mut Gateway, frame| from_kernel(gateway, NOW, frame);
     let attached = ServerFrame::Attached {
         session: SessionId(7),
         epoch: ConnEpoch(1),
@@ -95,13 +92,89 @@ fn a_resumed_session_is_served_after_the_last_request_of_its_earlier_connection(
     let (requests, reads) = sent(&mut gateway);
     assert_eq!((requests.len(), reads), (0, 1));
 
-    let root = Found::Stat(AclStat::default());
-    let exists = ServerFrame::ReadReply {
-        id: ReadId(1),
-        zxid: Zxid(22),
-        result: Ok(ReadOutcome::ZooKeeper(Box::new(root))),
-    };
-    kernel(&mut gateway, exists);
+    kernel(&mut gateway, found(1));
     let (requests, _) = sent(&mut gateway);
     assert_eq!((requests[0].id, requests.len()), (RequestId(8), 1));
+}
+
+fn from_kernel(gateway: &mut Gateway, now: Tick, frame: ServerFrame) {
+    let stream = CLIENT;
+    gateway.handle_execution(now, ExecutionAction::ToStream { stream, frame });
+}
+
+fn found(read: u64) -> ServerFrame {
+    let stat = Box::new(Found::Stat(AclStat::default()));
+    ServerFrame::ReadReply {
+        id: ReadId(read),
+        zxid: Zxid(22),
+        result: Ok(ReadOutcome::ZooKeeper(stat)),
+    }
+}
+
+/// Returns a gateway with a new client that accepts a read-only session.
+fn greeted(read_only_mode: bool, now: Tick) -> Gateway {
+    let config = GatewayConfig {
+        read_only_mode,
+        ..GatewayConfig::new(ConnectionId(1))
+    };
+    let mut gateway = Gateway::new(config, NOW);
+    gateway.connected(now, CLIENT, (Ipv4Addr::LOCALHOST, 1).into(), None);
+    let hello = [&[0; 28][..], &[1]].concat();
+    gateway.received(now, CLIENT, &hello, || [1; 16]);
+    gateway
+}
+
+#[test]
+fn a_sync_shares_only_a_barrier_that_is_requested_after_its_arrival() {
+    let mut gateway = greeted(false, NOW);
+    let attached = ServerFrame::Attached {
+        session: SessionId(7),
+        epoch: ConnEpoch(1),
+        timeout_ms: 4400,
+        last_id: RequestId::ZERO,
+        zxid: Zxid(20),
+    };
+    from_kernel(&mut gateway, NOW, attached);
+    from_kernel(&mut gateway, NOW, found(1));
+    sent(&mut gateway);
+    let sync = [0, 0, 0, 1, 0, 0, 0, 9, 0, 0, 0, 1, b'/'];
+    for _ in 0..4 {
+        gateway.received(NOW, CLIENT, &sync, || [0; 16]);
+    }
+    let reads_and_waiting =
+        |gateway: &mut Gateway| (sent(gateway).1, gateway.outstanding(CLIENT).0);
+    assert_eq!(reads_and_waiting(&mut gateway), (1, 4));
+    from_kernel(&mut gateway, NOW, found(2));
+    assert_eq!(reads_and_waiting(&mut gateway), (1, 3));
+
+    // A refused read has not waited for a barrier.
+    let refused = ServerFrame::ReadReply {
+        id: ReadId(3),
+        zxid: Zxid(22),
+        result: Err(ReadRefusal::TooManyReads),
+    };
+    from_kernel(&mut gateway, NOW, refused);
+    let later = NOW.plus_millis(100);
+    gateway.handle_timeout(later);
+    assert_eq!(reads_and_waiting(&mut gateway), (1, 3));
+    from_kernel(&mut gateway, later, found(3));
+    assert_eq!(reads_and_waiting(&mut gateway), (0, 0));
+}
+
+#[test]
+fn a_read_only_session_needs_the_setting_and_ends_with_silence() {
+    let later = NOW.plus_millis(READ_ONLY_AFTER_MS);
+    let is_read_only = |gateway: &Gateway| gateway.clients[&CLIENT].is_read_only;
+    assert!(!is_read_only(&greeted(false, later)));
+    assert!(!is_read_only(&greeted(true, NOW)));
+    let mut gateway = greeted(true, later);
+    assert!(is_read_only(&gateway));
+    from_kernel(&mut gateway, later, found(1));
+    sent(&mut gateway);
+    assert_eq!(gateway.poll_timeout(), Some(later.plus_millis(4000)));
+    gateway.handle_timeout(later.plus_millis(4000));
+    assert_eq!(
+        gateway.poll_action(),
+        Some(Action::Close { client: CLIENT })
+    );
 }

@@ -92,16 +92,16 @@ impl Watches {
         }
     }
 
-    /// Returns the client whose watches take the most memory, if all take more than `bytes_max`.
-    pub(crate) fn largest_above(&self, bytes_max: usize) -> Option<StreamId> {
-        if self.bytes <= bytes_max {
-            return None;
-        }
-        let largest = self
-            .of_client
-            .iter()
-            .max_by_key(|(_, watched)| watched.bytes);
-        largest.map(|(client, _)| *client)
+    /// Returns the estimated memory of all watches.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the same for one client.
+    pub(crate) fn bytes_of(&self, client: StreamId) -> usize {
+        self.of_client
+            .get(&client)
+            .map_or(0, |watched| watched.bytes)
     }
 
     pub(crate) fn add(&mut self, client: StreamId, path: &str, kinds: Kinds) {

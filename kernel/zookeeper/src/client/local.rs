@@ -11,11 +11,13 @@ use crate::{Shared, errors};
 
 /// The number of identities of a client, because each request repeats them.
 const IDENTITIES_MAX: usize = 16;
+/// The size of a name with its password, for the same reason.
+const CREDENTIALS_BYTES_MAX: usize = 1024;
 
 impl Client {
     pub(super) fn authenticate(&mut self, now: Tick, xid: i32, auth: &Auth, cx: &mut Shared) {
         let is_accepted = match auth.scheme.as_str() {
-            "digest" => {
+            "digest" if auth.credentials.len() <= CREDENTIALS_BYTES_MAX => {
                 let identity = digest_identity(&auth.credentials);
                 let is_super = cx.config.super_digest.as_ref() == Some(&identity.id);
                 let added = [is_super.then(|| Identity::new(SUPER, "")), Some(identity)];
@@ -45,6 +47,7 @@ impl Client {
         let (mut zxid, mut error) = (cx.zxid, 0);
         match local {
             Local::Ping | Local::Close => {}
+            Local::Synced(path) => body.text(records::client_path(path)),
             Local::NoSasl => body.buffer(None),
             Local::WhoAmI => {
                 let identities = self.identities.iter().filter(|of| of.scheme != SESSION);

@@ -7,9 +7,13 @@ use folkmoot_proto::{ReadId, Tick};
 
 use super::{Answer, Client, Kind, RETRY_MS};
 use crate::jute::Write as _;
-use crate::records::{self, Item, Purpose, Reads, client_path};
+use crate::records::{self, Item, Local, MULTI_READS_MAX, Purpose, Reads, Request, client_path};
 use crate::watches::{Event, Kinds};
 use crate::{Action, Shared, errors};
+
+/// The size of the reply to a `multiRead` at which the connection is closed. ZooKeeper's Java client
+/// does the same at a quarter of it.
+const MULTI_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The reads of one request. They have consecutive ids.
 #[derive(Debug)]
@@ -22,6 +26,8 @@ pub(super) struct ReadsUnderWay {
     first: ReadId,
     items: Vec<ReadUnderWay>,
     unanswered: usize,
+    /// The size of the results so far.
+    bytes: usize,
 }
 
 #[derive(Debug)]
@@ -73,13 +79,16 @@ impl Client {
 
     /// Sends the reads of a request to the kernel.
     pub(super) fn begin_reads(&mut self, reads: Reads, cx: &mut Shared) -> ReadsUnderWay {
+        if reads.purpose == Purpose::Sync {
+            self.cover_waiting_syncs();
+        }
         let (count, first) = (reads.items.len(), self.last_read.next());
         let is_late = !self.writes.unanswered.is_empty();
         self.reads += count;
         self.late_reads += if is_late { count } else { 0 };
-        for item in &reads.items {
-            let id = self.next_read();
-            self.read(id, item, reads.purpose, cx);
+        self.last_read.0 += count as u64;
+        for (id, item) in (first.0..).zip(&reads.items).take(MULTI_READS_MAX) {
+            self.read(ReadId(id), item, reads.purpose, cx);
         }
         let unanswered = |item| ReadUnderWay { item, result: None };
         ReadsUnderWay {
@@ -89,10 +98,24 @@ impl Client {
             first,
             items: reads.items.into_iter().map(unanswered).collect(),
             unanswered: count,
+            bytes: 0,
         }
     }
 
-    /// Repeats a `sync` that found no leader. Nothing else is under way besides it.
+    /// Lets the `sync` that begins now stand for those that wait behind it. They have arrived before
+    /// its read barrier is requested, and are answered after it.
+    fn cover_waiting_syncs(&mut self) {
+        for (.., request) in &mut self.waiting {
+            if let Request::Reads(reads) = request
+                && reads.purpose == Purpose::Sync
+                && let Some(item) = reads.items.pop()
+            {
+                *request = Request::Local(Local::Synced(item.path));
+            }
+        }
+    }
+
+    /// Repeats a `sync` that was refused. Nothing else is under way besides it.
     pub(super) fn repeat_sync(&self, cx: &mut Shared) {
         if let Some(Kind::Reads(sync)) = self.under_way.front().map(|first| &first.kind)
             && let Some(read) = sync.items.first()
@@ -149,7 +172,7 @@ impl Client {
             return;
         };
         let found = match result {
-            Err(ReadRefusal::NoLeader) if purpose == Purpose::Sync => {
+            Err(ReadRefusal::NoLeader | ReadRefusal::TooManyReads) if purpose == Purpose::Sync => {
                 self.read_again = Some(now.plus_millis(RETRY_MS));
                 return;
             }
@@ -200,7 +223,15 @@ impl Client {
                 })
             }
         };
+        reads.bytes += result.as_ref().map_or(0, Vec::len);
         read.result = Some(result);
+        if purpose == Purpose::Several && reads.bytes > MULTI_BYTES_MAX {
+            return self.close(cx);
+        }
+        if let Some(later) = reads.items.get(position + MULTI_READS_MAX) {
+            let item = later.item.clone();
+            self.read(ReadId(id.0 + MULTI_READS_MAX as u64), &item, purpose, cx);
+        }
         if let Some(event) = event {
             self.send(now, records::event(&event), cx);
         }

@@ -82,11 +82,23 @@ fn a_flood_of_watches_closes_its_connection_only() {
 }
 
 #[test]
-fn the_reads_in_one_request_are_limited() {
+fn the_costs_of_one_request_are_limited() {
     let (_cluster, gateways) = start(1, "");
     let mut client = session(&gateways[0]);
     let read = |reads: Body, _| reads.part(GET_DATA).text("/").flag(false);
     let reads = |count| (0..count).fold(body(), read).end();
     client.ask(MULTI_READ, reads(1024)).unwrap();
     assert_eq!(client.ask(MULTI_READ, reads(1025)), Err(BAD_ARGUMENTS));
+
+    let large = body()
+        .text("/large")
+        .text([0; 500_000])
+        .acl("world", "anyone");
+    client.ask(CREATE, large.int(0)).unwrap();
+    let read = |reads: Body, _| reads.part(GET_DATA).text("/large").flag(false);
+    client.send(MULTI_READ, (0..9).fold(body(), read).end());
+    assert!(client.receive().is_none());
+
+    let long_name = body().int(0).text("digest").text([b'a'; 1025]);
+    assert_eq!(session(&gateways[0]).ask(AUTH, long_name), Err(AUTH_FAILED));
 }

@@ -95,6 +95,25 @@ fn both_kinds_of_clients_see_the_same_nodes() {
 }
 
 #[test]
+fn an_observer_serves_sessions_and_watches() {
+    use wire::{CLOSE, CREATE, EXISTS, body, session};
+
+    let mut cluster = Cluster::start(1);
+    let observer = cluster.add_server(&["cluster", "add", "--observer"]);
+    cluster.kill(observer);
+    let gateway = &cluster.serve_zookeeper()[1];
+    cluster.start_server(observer);
+    cluster.wait_for_agreement();
+    let (mut owner, mut watcher) = (session(gateway), session(gateway));
+    owner.ask(CREATE, body().node("/owned", 1)).unwrap();
+    watcher
+        .ask(EXISTS, body().text("/owned").flag(true))
+        .unwrap();
+    owner.ask(CLOSE, body()).unwrap();
+    assert!(watcher.receive().unwrap().ends_with(b"/owned"));
+}
+
+#[test]
 fn a_recipe_is_called_by_creating_a_node() {
     with_gateways(1, async |cluster, gateways| {
         let cli = cluster.cli();
