@@ -82,6 +82,8 @@ impl Fatal {
         task: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
         let guard = self.guard("network");
+        // The block below would reserve memory for the task twice, for each client.
+        let task = Box::pin(task);
         tokio::spawn(async move {
             let _guard = guard;
             task.await

@@ -417,7 +417,12 @@ struct Network {
 
 impl Network {
     fn run(self) {
-        self.runtime.block_on(self.thread.run());
+        // As a task, the loop runs right after the one that wakes it. For the future in `block_on`,
+        // the runtime would first poll the sockets again.
+        let task = self.runtime.spawn(self.thread.run());
+        if let Err(panic) = self.runtime.block_on(task) {
+            std::panic::resume_unwind(panic.into_panic());
+        }
         // Does not wait for pending name look-ups, which run on the runtime's helper threads.
         self.runtime.shutdown_background();
     }

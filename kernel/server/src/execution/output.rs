@@ -27,6 +27,8 @@ pub(crate) struct TurnOutput {
 pub(crate) struct StreamOutput {
     pub(crate) stream: StreamId,
     pub(crate) frames: Vec<u8>,
+    /// Whether execution limits some of the frames by what the client has read.
+    pub(crate) is_metered: bool,
     /// Close the stream after these frames.
     pub(crate) close: bool,
 }
@@ -45,6 +47,13 @@ impl TurnOutput {
         if output.close {
             return;
         }
+        output.is_metered |= !matches!(
+            frame,
+            ServerFrame::Attached { .. }
+                | ServerFrame::Reply { .. }
+                | ServerFrame::ReadReply { .. }
+                | ServerFrame::Completion { .. }
+        );
         if let Err(error) = frame::encode_for_all(frame, &mut output.frames) {
             // Execution keeps replies and pages below the size limit, so this is a bug. The client
             // finds its stream closed, and resumes the session.
@@ -61,6 +70,7 @@ impl TurnOutput {
         self.streams.entry(stream).or_insert_with(|| StreamOutput {
             stream,
             frames: Vec::new(),
+            is_metered: false,
             close: false,
         })
     }

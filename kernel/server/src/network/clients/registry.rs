@@ -59,6 +59,8 @@ struct SessionStream {
     connection: ConnectionId,
     outgoing: Outgoing,
     tasks: [AbortHandle; 2],
+    /// Whether execution needs to learn what was sent. Otherwise, each reply would wake it again.
+    is_metered: bool,
 }
 
 impl SessionStream {
@@ -112,6 +114,7 @@ impl Clients {
                     connection,
                     outgoing,
                     tasks,
+                    is_metered: false,
                 };
                 self.streams.insert(stream, opened);
             }
@@ -200,7 +203,11 @@ impl Clients {
     /// Reports the bytes that were sent since the last call to execution.
     pub(crate) fn drained(&self, drained: &Drained, inputs: &mut Vec<ToExecution>) {
         for (stream, bytes) in drained.take() {
-            if self.streams.contains_key(&stream) {
+            if self
+                .streams
+                .get(&stream)
+                .is_some_and(|session| session.is_metered)
+            {
                 let event = ClientEvent::Drained { stream, bytes };
                 inputs.push(ExecutionInput::Client(event).into());
             }
@@ -209,9 +216,10 @@ impl Clients {
 
     pub(crate) fn send_on_stream(&mut self, output: &StreamOutput, inputs: &mut Vec<ToExecution>) {
         let stream = output.stream;
-        let Some(session) = self.streams.get(&stream) else {
+        let Some(session) = self.streams.get_mut(&stream) else {
             return;
         };
+        session.is_metered |= output.is_metered;
         let connection = self.connections.get(&session.connection);
         let waiting = match output.frames.is_empty() {
             true => 0,
