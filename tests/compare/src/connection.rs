@@ -61,6 +61,11 @@ pub(crate) trait Connection: Clone + 'static {
     type Watch: Watch;
 
     async fn connect(endpoint: &str) -> Result<Self>;
+
+    /// Opens another session, on the same connection if the protocol permits that.
+    async fn another_session(&self, endpoint: &str) -> Result<Self> {
+        Self::connect(endpoint).await
+    }
     async fn close(&self);
 
     /// Creates a node for a recipe or as the parent of others, if the system has parents.

@@ -55,6 +55,15 @@ struct Shared {
 }
 
 impl Folkmoot {
+    async fn open(client: Client) -> Result<Self> {
+        let session = client.open_session().await?;
+        Ok(Self(Rc::new(Shared {
+            client,
+            session,
+            delivery: Mutex::default(),
+        })))
+    }
+
     /// The session, for sending one request.
     fn session(&self) -> &Session {
         count_request();
@@ -79,13 +88,11 @@ impl Connection for Folkmoot {
         };
         let mut config = choice.resolve()?.session_timeout(SESSION_TIMEOUT);
         config.learn_servers = false;
-        let client = Client::connect(config).await?;
-        let session = client.open_session().await?;
-        Ok(Self(Rc::new(Shared {
-            client,
-            session,
-            delivery: Mutex::default(),
-        })))
+        Self::open(Client::connect(config).await?).await
+    }
+
+    async fn another_session(&self, _endpoint: &str) -> Result<Self> {
+        Self::open(self.0.client.clone()).await
     }
 
     async fn close(&self) {

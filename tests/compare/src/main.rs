@@ -42,6 +42,9 @@ struct Arguments {
     /// Measure only these, and print the tables instead of writing the document.
     #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(names()))]
     only: Vec<String>,
+    /// Measure Folkmoot alone, with clients on all servers, for example under a profiler.
+    #[arg(long, requires = "only")]
+    alone: bool,
     /// Number of measurements for each figure, which is their median.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     repeats: u32,
@@ -105,8 +108,8 @@ impl Arguments {
 
     /// Returns whether a plugin of Folkmoot is needed. Each has the name of its workload.
     fn needs(&self, plugin: &str) -> bool {
-        let sessions = plugin == "lock" && self.selects(&Situation::Sessions);
-        sessions || self.only.is_empty() || self.only.iter().any(|name| name == plugin)
+        let clients = plugin == "lock" && self.selects(&Situation::Clients);
+        clients || self.only.is_empty() || self.only.iter().any(|name| name == plugin)
     }
 }
 
@@ -178,6 +181,7 @@ impl<'a> Comparison<'a> {
         let etcd = Program::etcd(arguments.etcd.as_deref());
         for (system, program) in [(System::ZooKeeper, zookeeper), (System::Etcd, etcd)] {
             match program {
+                _ if arguments.alone || (arguments.gateway && system == System::Etcd) => {}
                 Ok(program) => {
                     eprintln!("starting {}", system.name());
                     clusters.push(Servers::Other(Other::start_all(program, disk)?));
@@ -209,10 +213,14 @@ impl<'a> Comparison<'a> {
             .filter(|load| self.arguments.selects(&load.workload))
             .collect();
         // Round 0 warms up the JVM and all caches, and is not counted.
-        for round in 0..=self.arguments.repeats {
+        let (first, places) = match self.arguments.alone {
+            true => (1, &[Place::AllServers][..]),
+            false => (0, &[Place::AllServers, Place::Leader][..]),
+        };
+        for round in first..=self.arguments.repeats {
             for load in &loads {
                 let disk_rate = fsyncs_per_second(&self.disk);
-                for place in [Place::AllServers, Place::Leader] {
+                for &place in places {
                     let samples = self.measure(*load, place, disk_rate, round).await;
                     if round > 0 {
                         self.report.samples.extend(samples);
@@ -239,9 +247,12 @@ impl<'a> Comparison<'a> {
                 continue;
             }
             let mut endpoints = cluster.endpoints();
+            let leader = endpoints.remove(cluster.leader());
             if place == Place::Leader {
-                endpoints = vec![endpoints.swap_remove(cluster.leader())];
+                endpoints.clear();
             }
+            // The leader comes last, so that a single client uses a follower in each system.
+            endpoints.push(leader);
             let target = Target {
                 endpoints,
                 processes: cluster.processes(),
@@ -275,6 +286,8 @@ impl<'a> Comparison<'a> {
             let repeats = match situation {
                 // It fills the servers.
                 Situation::Nodes => 1,
+                // They take long, and vary little.
+                Situation::Idle | Situation::Clients | Situation::Sessions => 1,
                 _ => self.arguments.repeats,
             };
             for round in 1..=repeats {

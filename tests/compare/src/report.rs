@@ -58,6 +58,9 @@ impl Report {
         let mut text = self.conditions();
         if !self.samples.is_empty() {
             for place in [Place::AllServers, Place::Leader] {
+                if self.samples.iter().all(|sample| sample.place != place) {
+                    continue;
+                }
                 let _ = write!(
                     text,
                     "\n## Rates with {}\n\n{}",

@@ -9,13 +9,15 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::connection::{Connection, Consistency, Recipe, Watch as _};
-use crate::servers::{SERVERS, Servers};
+use crate::servers::{SERVERS, Servers, System};
 use crate::workload::{Target, close, connect, new_path, on_all, replicated};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Situation {
     Watch,
     Failover,
+    Idle,
+    Clients,
     Sessions,
     Nodes,
 }
@@ -28,7 +30,9 @@ const WATCHERS: usize = 1000;
 /// The number of changes that they see.
 const CHANGES: usize = 11;
 /// The number of idle clients.
-const SESSIONS: usize = 2000;
+const CLIENTS: usize = 2000;
+/// The number of idle sessions on one server.
+const SESSIONS: usize = 10_000;
 /// The time for which they are measured, in which each one sends at least one heartbeat.
 const IDLE: Duration = Duration::from_secs(15);
 /// The time between two writes while there is no leader.
@@ -43,7 +47,14 @@ pub(crate) async fn observe<C: Connection>(
     cluster: &mut Servers,
     nodes: usize,
 ) -> Result<Vec<Figure>> {
-    if matches!(situation, Situation::Sessions | Situation::Nodes) {
+    if situation == Situation::Sessions && cluster.system() == System::Etcd {
+        // It has leases instead.
+        return Ok(Vec::new());
+    }
+    if matches!(
+        situation,
+        Situation::Clients | Situation::Sessions | Situation::Nodes
+    ) {
         // Otherwise, memory that earlier measurements have used would count.
         for server in 0..SERVERS {
             cluster.kill(server);
@@ -58,7 +69,12 @@ pub(crate) async fn observe<C: Connection>(
     match situation {
         Situation::Watch => watch::<C>(&target).await,
         Situation::Failover => failover::<C>(&target, cluster).await,
-        Situation::Sessions => sessions::<C>(&target).await,
+        Situation::Idle => Ok(vec![(
+            "% of a processor without clients, all servers",
+            idle_percent(&target).await,
+        )]),
+        Situation::Clients => clients::<C>(&target).await,
+        Situation::Sessions => sessions::<C>(&target, cluster.leader()).await,
         Situation::Nodes => load::<C>(&target, cluster, nodes).await,
     }
 }
@@ -146,10 +162,10 @@ async fn first_write<C: Connection>(mut connection: C, endpoint: String, path: S
 }
 
 /// Measures the cost of clients that hold a lock each, and do nothing else.
-async fn sessions<C: Connection>(target: &Target) -> Result<Vec<Figure>> {
+async fn clients<C: Connection>(target: &Target) -> Result<Vec<Figure>> {
     let resident = |usage: Usage| usage.resident as f64 / 1024.0;
     let before = Usage::of_all(&target.processes);
-    let connections = connect::<C>(target, SESSIONS).await?;
+    let connections = connect::<C>(target, CLIENTS).await?;
     on_all(&connections, async |connection: C| {
         let lock = connection.acquire(Recipe::Lock, &new_path()).await?;
         // The session holds the lock until it ends.
@@ -157,19 +173,45 @@ async fn sessions<C: Connection>(target: &Target) -> Result<Vec<Figure>> {
         Ok(())
     })
     .await?;
-    let began = Usage::of_all(&target.processes);
-    sleep(IDLE).await;
+    let percent = idle_percent(target).await;
     let ended = Usage::of_all(&target.processes);
     close(connections).await;
-    let cores = (ended.cpu.saturating_sub(began.cpu)).as_secs_f64() / IDLE.as_secs_f64();
-    let memory = (resident(ended) - resident(before)) / SESSIONS as f64;
+    let memory = (resident(ended) - resident(before)) / CLIENTS as f64;
     Ok(vec![
         (
             "% of a processor for 2,000 idle clients, all servers",
-            cores * 100.0,
+            percent,
         ),
         ("KiB of memory for each idle client, all servers", memory),
     ])
+}
+
+/// Measures the memory of idle sessions on the leader, which keeps the most about them.
+async fn sessions<C: Connection>(target: &Target, leader: usize) -> Result<Vec<Figure>> {
+    let endpoint = &target.endpoints[leader];
+    let resident = || Usage::of(target.processes[leader]).resident as f64 / 1024.0;
+    let first = C::connect(endpoint).await?;
+    // After its restart, the server still returns memory to the system.
+    sleep(IDLE).await;
+    let before = resident();
+    let mut sessions = Vec::new();
+    for _ in 0..SESSIONS {
+        sessions.push(first.another_session(endpoint).await?);
+    }
+    sleep(IDLE).await;
+    let memory = (resident() - before) / SESSIONS as f64;
+    sessions.push(first);
+    close(sessions).await;
+    let name = "KiB on the leader for each of 10,000 idle sessions, on one connection if possible";
+    Ok(vec![(name, memory)])
+}
+
+/// Waits, and returns the percentage of a processor that the servers have used meanwhile.
+async fn idle_percent(target: &Target) -> f64 {
+    let began = Usage::of_all(&target.processes).cpu;
+    sleep(IDLE).await;
+    let used = Usage::of_all(&target.processes).cpu.saturating_sub(began);
+    100.0 * used.as_secs_f64() / IDLE.as_secs_f64()
 }
 
 /// Creates many nodes, and restarts a server that has them.
