@@ -67,6 +67,8 @@ fn whole_clusters_keep_every_promise() {
             Event::Wiped,
             Event::WipeDetected,
             Event::Restored,
+            Event::ServersChanged,
+            Event::OlderProtocol,
             Event::Pause,
             Event::Partition,
             Event::ProposeRefused,

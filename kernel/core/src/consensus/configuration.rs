@@ -183,8 +183,10 @@ impl Configurations {
 #[cfg(test)]
 mod tests {
     use folkmoot_proto::members::{Member, MemberRole};
+    use folkmoot_proto::{Incarnation, Tick};
 
     use super::*;
+    use crate::consensus::{ConsensusConfig, Leader};
 
     fn of_roles(roles: &[MemberRole]) -> Configuration {
         let member = |(id, role): (u64, &MemberRole)| Member {
@@ -228,6 +230,14 @@ mod tests {
         assert_eq!(of(5).quorum_value(|server| Some(server.0 * 10)), Some(30));
         let two_of_five = of(5).quorum_value(|server| (server.0 <= 2).then_some(9));
         assert_eq!(two_of_five, None);
+    }
+
+    #[test]
+    fn r45_a_voter_without_progress_does_not_count_as_the_leader() {
+        let config = ConsensusConfig::new(ServerId(1), Incarnation(1), 1);
+        let leader = Leader::new(&config, LogIndex(2), &[], Tick::ZERO);
+        assert_eq!(leader.quorum_value(&of(1), 9, |_| 9), Some(9));
+        assert_eq!(leader.quorum_value(&of(3), 9, |_| 9), None);
     }
 
     /// Rule R45: servers 1 to 3 are replaced by 3 to 5.

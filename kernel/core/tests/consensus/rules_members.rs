@@ -178,6 +178,40 @@ fn r45_a_learner_does_not_lead() {
     );
 }
 
+#[test]
+fn r45_a_transfer_chooses_a_voter_although_a_learner_has_more_entries() {
+    let mut cluster = of(
+        3,
+        "elect 1
+         add
+         pass 1000
+         isolate 2
+         isolate 3
+         propose 1 a
+         pass 10
+         heal",
+    );
+    cluster.input(server(1), |leader, now| {
+        leader.transfer_leadership(now, None)
+    });
+    cluster.pass(500);
+    assert!(matches!(
+        cluster.leader().map(|leader| leader.0),
+        Some(2 | 3)
+    ));
+}
+
+#[test]
+fn a_server_that_does_not_start_within_an_hour_is_removed() {
+    let mut cluster = of(1, "pass 100");
+    cluster.change(&add()).unwrap();
+    cluster.crash(server(2), 0);
+    for (minutes, servers) in [(59, 2), (2, 1)] {
+        cluster.pass(minutes * 60_000);
+        assert_eq!(cluster.members().servers.len(), servers);
+    }
+}
+
 fn join(life: u64) -> ConsensusMessage {
     ConsensusMessage::Join {
         term: term(4),
