@@ -110,6 +110,15 @@ pub(crate) enum Command {
     },
     /// Start a new server with the file that `cluster add` or `cluster replace` has written.
     Join(JoinCluster),
+    /// Set the data of a stopped server aside, and start it: it gets new data from the others.
+    Rebuild {
+        /// Configuration of the server.
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+        /// Do not start the server, for example because systemd does.
+        #[arg(long)]
+        only_files: bool,
+    },
     /// Run a cluster of one server for development.
     Dev(Dev),
     /// Print the value of a node.

@@ -22,11 +22,14 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 pub(crate) async fn status(global: &Global, out: Output) -> Result<(), Failure> {
     let mut endpoints = cluster_status(connect::config(global)?).await?;
     without_former(&mut endpoints).into_iter().for_each(note);
-    let rows: Vec<_> = endpoints.iter().map(row).collect();
+    let rows = endpoints
+        .iter()
+        .map(|endpoint| row(endpoint, leader(&endpoints)));
+    let rows: Vec<_> = rows.collect();
     let documents: Vec<_> = endpoints.iter().map(document).collect();
     let headings = [
-        "ENDPOINT", "SERVER", "ROLE", "TERM", "LEADER", "COMMIT", "ZXID", "HASH", "SESSIONS",
-        "NODES", "WATCHES", "VERSION",
+        "ENDPOINT", "SERVER", "ROLE", "TERM", "LEADER", "COMMIT", "BEHIND", "ZXID", "HASH",
+        "SESSIONS", "NODES", "WATCHES", "VERSION",
     ];
     out.table(&headings, &rows, &documents)?;
     let silent = endpoints.iter().filter_map(|endpoint| {
@@ -145,7 +148,7 @@ fn without_former(endpoints: &mut Vec<EndpointStatus>) -> Vec<String> {
 
 /// Describes the servers that do not vote or are behind, and the failures that the cluster
 /// survives.
-fn advice(leader: &ServerStatus) -> Vec<String> {
+pub(crate) fn advice(leader: &ServerStatus) -> Vec<String> {
     let mut lines = Vec::new();
     for member in leader.members.iter().flatten() {
         let peer = leader.peers.iter().find(|of| of.server == member.server);
@@ -219,18 +222,31 @@ fn verdict(endpoints: &[EndpointStatus]) -> Result<&ServerStatus, Failure> {
     })
 }
 
-fn row(endpoint: &EndpointStatus) -> Vec<String> {
+/// Returns the role of a server. Only voters are shown as followers.
+fn role(status: &ServerStatus) -> &str {
+    let mut members = status.members.iter().flatten();
+    match members.find(|member| member.server == status.server) {
+        Some(own) if status.role == "follower" && own.role != "voter" => &own.role,
+        _ => &status.role,
+    }
+}
+
+fn row(endpoint: &EndpointStatus, leader: Option<&ServerStatus>) -> Vec<String> {
     let name = endpoint.endpoint.clone();
     match &endpoint.status {
         Ok(status) => vec![
             name,
             status.server.to_string(),
-            status.role.clone(),
+            role(status).to_owned(),
             status.term.to_string(),
             status
                 .leader
                 .map_or("-".to_owned(), |leader| leader.to_string()),
             status.commit_index.to_string(),
+            leader.map_or("-".to_owned(), |leader| {
+                let behind = leader.commit_index.0.saturating_sub(status.applied_index.0);
+                behind.to_string()
+            }),
             status.applied_zxid.to_string(),
             format!("{:016x}", status.state_hash),
             status.sessions.to_string(),
@@ -240,7 +256,7 @@ fn row(endpoint: &EndpointStatus) -> Vec<String> {
         ],
         Err(_) => {
             let mut row = vec![name, "-".to_owned(), "unreachable".to_owned()];
-            row.resize(12, "-".to_owned());
+            row.resize(13, "-".to_owned());
             row
         }
     }

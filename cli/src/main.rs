@@ -109,6 +109,9 @@ async fn run(cli: Cli) -> Result<u8, Failure> {
             never_started,
         } => server::run(&config, never_started).await?,
         Command::Join(options) => servers::join(options).await?,
+        Command::Rebuild { config, only_files } => {
+            servers::rebuild(&global, &config, only_files).await?;
+        }
         Command::Dev(arguments) => dev::run(arguments).await?,
         Command::Plugin(args::Plugin::Project(command)) => {
             project::run(&global, &command, out).await?;
@@ -238,6 +241,7 @@ async fn operate(
         | Command::Server { .. }
         | Command::Dev(_)
         | Command::Join(_)
+        | Command::Rebuild { .. }
         | Command::Backup(_)
         | Command::Restore(_)
         | Command::Certificate(_)
@@ -266,7 +270,7 @@ fn report(failure: &Failure, format: Format) {
 fn log_to_stderr(cli: &Cli) {
     let serves = matches!(
         cli.command,
-        Command::Server { .. } | Command::Join(_) | Command::Dev(_)
+        Command::Server { .. } | Command::Join(_) | Command::Rebuild { .. } | Command::Dev(_)
     );
     let shows_plugin = matches!(
         cli.command,

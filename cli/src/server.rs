@@ -61,7 +61,7 @@ pub(crate) async fn start(
         .map_err(not_started)
 }
 
-fn not_started(error: StartError) -> Failure {
+pub(crate) fn not_started(error: StartError) -> Failure {
     let (exit, code) = match &error {
         StartError::PortTaken { .. } => (CONFIGURATION, "port-taken"),
         StartError::DataDirInUse { .. } => (CONFIGURATION, "data-dir-in-use"),

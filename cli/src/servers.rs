@@ -1,5 +1,5 @@
-//! `folkmoot cluster add | replace | remove | move | transfer`, and `folkmoot join`: changes of the
-//! servers while the cluster runs.
+//! `folkmoot cluster add | replace | remove | move | transfer`, `folkmoot join` and `folkmoot
+//! rebuild`: changes of the servers while the cluster runs.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,10 +13,11 @@ use folkmoot_client::{
 use folkmoot_proto::ServerId;
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::members::{Member, MemberRole, Members};
+use folkmoot_server::{ServerConfig, set_data_aside};
 use serde_json::json;
 
 use crate::args::{self, Global};
-use crate::failure::Failure;
+use crate::failure::{Failure, REFUSED};
 use crate::init::{self, Addresses, PRIVATE, ServerSpec};
 use crate::output::{Output, note};
 use crate::pki::{Authority, Credentials};
@@ -97,7 +98,7 @@ pub(crate) async fn add(
     let text = format!(
         "Added server {server}. Copy {shown} to its machine, and run there within an hour:\n  \
          folkmoot join {shown}\n\
-         The file contains the private key of the server: delete it afterwards."
+         The file contains the private key of the server: delete your copy afterwards."
     );
     out.print(&text, &json!({ "server": server, "file": file }))
 }
@@ -250,6 +251,13 @@ pub(crate) async fn join(options: args::JoinCluster) -> Result<(), Failure> {
         init::write(&partial.join(name), content.as_bytes(), mode)?;
     }
     fs::rename(&partial, &directory).map_err(|error| Failure::file(&directory, &error))?;
+    // Two servers with the same key would take each other's place.
+    if let Err(error) = fs::remove_file(&options.file) {
+        let file = options.file.display();
+        note(format!(
+            "cannot delete {file} ({error}): do not use it again"
+        ));
+    }
     note(format!(
         "Wrote the files of server {server} to {}. From now on, start it with\n  folkmoot server \
          --config {}",
@@ -259,6 +267,41 @@ pub(crate) async fn join(options: args::JoinCluster) -> Result<(), Failure> {
     match options.only_files {
         true => Ok(()),
         false => server::run(&config, Vec::new()).await,
+    }
+}
+
+/// Starts a server with an empty data directory, if the cluster works without its data.
+pub(crate) async fn rebuild(global: &Global, file: &Path, only_files: bool) -> Result<(), Failure> {
+    let config = ServerConfig::from_file(file).map_err(Failure::configuration)?;
+    let bootstrap = Bootstrap::from_bytes(read(&config.bootstrap)?.as_bytes());
+    let own = bootstrap.map_err(Failure::configuration)?.cluster;
+    let endpoints = cluster_status(connect::config(global)?).await?;
+    let answered = endpoints
+        .iter()
+        .filter_map(|endpoint| endpoint.status.as_ref().ok());
+    let others = answered.filter(|other| other.server != config.id && other.role != "recovering");
+    let is_spare = cluster::leader(&endpoints).is_some_and(|leader| {
+        // A server can be listed under several addresses.
+        let works = |voter: &&ServerId| others.clone().any(|other| other.server == **voter);
+        leader.cluster == own
+            && 2 * leader.voters.iter().filter(works).count() > leader.voters.len()
+    });
+    if !is_spare {
+        let text = format!(
+            "the data of server {} is needed until the other servers of cluster {own} are a majority \
+             with a leader: see `folkmoot cluster status`",
+            config.id
+        );
+        return Err(Failure::new(REFUSED, "data-needed", text));
+    }
+    let aside = set_data_aside(&config.data).map_err(server::not_started)?;
+    note(format!(
+        "Moved the former data to {}. Delete it once the server votes again.",
+        aside.display()
+    ));
+    match only_files {
+        true => Ok(()),
+        false => server::run(file, Vec::new()).await,
     }
 }
 
@@ -290,6 +333,7 @@ async fn committed(
     let until = tokio::time::Instant::now() + connect::timeout(global);
     // The last entry when the servers were first as expected, and the term.
     let mut seen = None;
+    let mut reported = Vec::new();
     loop {
         if let Ok(leader) = leader(&config).await {
             let members = leader.members.iter().flatten();
@@ -303,6 +347,12 @@ async fn committed(
             if seen.is_some_and(|(_, last)| leader.commit_index >= last) {
                 return Ok(leader);
             }
+            let progress = cluster::advice(&leader);
+            progress
+                .iter()
+                .filter(|line| !reported.contains(*line))
+                .for_each(note);
+            reported = progress;
         }
         if tokio::time::Instant::now() >= until {
             let text = "the change has not ended in time: see `folkmoot cluster status`";
@@ -340,7 +390,15 @@ pub(crate) async fn transfer(
     out: Output,
 ) -> Result<(), Failure> {
     let config = connect::config(global)?;
-    let before = leader(&config).await?.server;
+    let ServerStatus {
+        server: before,
+        voters,
+        ..
+    } = leader(&config).await?;
+    if let Some(to) = to.filter(|to| !voters.contains(to)) {
+        let text = format!("server {to} is not a voter, and cannot lead: choose another one");
+        return Err(Failure::new(REFUSED, "not-transferred", text));
+    }
     if to == Some(before) {
         let text = format!("Server {before} leads already.");
         return out.print(&text, &json!({ "leader": before }));
@@ -356,7 +414,7 @@ pub(crate) async fn transfer(
         }
         if tokio::time::Instant::now() >= until {
             return Err(Failure::new(
-                crate::failure::REFUSED,
+                REFUSED,
                 "not-transferred",
                 format!("server {before} still leads: see `folkmoot cluster status`"),
             ));

@@ -23,8 +23,8 @@ use folkmoot_proto::{ClusterId, Incarnation, ServerId};
 use folkmoot_storage::create_private_dir;
 use rustix::fs::{FlockOperation, flock};
 
-use crate::StartError;
 use crate::servers_file::servers_path;
+use crate::{StartError, clock};
 
 const IDENTITY: &str = "identity.json";
 /// The format of the whole directory. A version of the software that writes something that the
@@ -148,6 +148,22 @@ impl DataDir {
     pub(crate) fn origin(&self) -> Origin {
         self.identity.origin
     }
+}
+
+/// Renames the data directory of a stopped server, so that the server begins with an empty one.
+/// Returns the new name.
+///
+/// # Errors
+///
+/// Fails if the server still runs, or if the directory cannot be renamed.
+pub fn set_data_aside(path: &Path) -> Result<PathBuf, StartError> {
+    let _lock = lock(path)?;
+    let aside = path.with_added_extension(format!("former-{}", clock::now().wall.0));
+    fs::rename(path, &aside).map_err(|error| StartError::DataDir {
+        path: path.to_owned(),
+        reason: format!("cannot rename it ({error}): move its files away yourself"),
+    })?;
+    Ok(aside)
 }
 
 fn lock(directory: &Path) -> Result<File, StartError> {

@@ -96,8 +96,8 @@ pub enum StartError {
     },
     /// The log or the checkpoint has damage that the server must not repair by itself.
     #[error(
-        "the data in {} is damaged: {reason}. Nothing was changed. If the cluster has a leader, move \
-         the data directory away and start this server again: it receives the data from the others, \
+        "the data in {} is damaged: {reason}. Nothing was changed. If the cluster has a leader, run \
+         `folkmoot rebuild`: this server receives the data from the others, \
          and then votes again. If there is no leader, leave the directory in place, and see \
          docs/recovery.md",
         path.display()
@@ -139,8 +139,8 @@ pub enum RunError {
     /// This server's state contradicts the log, or the states of the other servers (rules R3, R5,
     /// R27).
     #[error(
-        "the server stopped because its state is wrong ({reason}): find the cause before you start \
-         it again"
+        "the server stopped because its state is wrong ({reason}): find the cause, such as faulty \
+         memory, and then run `folkmoot rebuild`"
     )]
     WrongState { reason: String },
     /// The servers were changed (rule R45).

@@ -37,6 +37,7 @@ pub use backup::{
     read_data, write_backup,
 };
 pub use config::{ConfigError, ServerConfig};
+pub use data_dir::set_data_aside;
 pub use error::{RunError, StartError};
 pub use folkmoot_host::Compiler;
 pub use server::{CheckpointPolicy, Server, ServerOptions};

@@ -51,6 +51,8 @@ fn a_backup_is_restored_to_a_new_cluster() {
     let missing = cli.run(&["get", "/after"]);
     assert_ne!(missing.code, Some(0), "{missing}");
     assert!(next_zxid(&cli) > last);
+    let resumed = cli.run(&["watch", "/", "--from", &last.to_string()]);
+    resumed.failed(1, "compacted", "");
     restored.wait_for_agreement();
     let servers = cli.run(&["ls", "/folkmoot/servers"]).succeeded();
     assert_eq!(

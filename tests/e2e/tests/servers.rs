@@ -7,24 +7,69 @@ use std::os::unix::net::UnixDatagram;
 
 use folkmoot_e2e::{Cluster, PATIENCE, Signal, wait_until};
 
-/// `folkmoot dev` and other single servers grow without losing their data.
+/// A single server grows without losing its data, and its clients learn of the new servers.
 #[test]
-fn r45_one_server_becomes_three() {
+fn r45_one_server_becomes_three_and_then_five() {
     let mut cluster = Cluster::start(1);
     let cli = cluster.cli();
     cli.run_ok(&["create", "/kept", "1"]);
+    let watcher = cli.start(&["watch", "/", "--children"]);
+    watcher.note("the start of the watch", |line| line.contains("watching"));
     assert_eq!(cluster.add_server(&["cluster", "add"]), 2);
     assert_eq!(cluster.add_server(&["cluster", "add"]), 3);
     cluster.wait_for_voters(&[1, 2, 3]);
+    cli.run_ok(&["create", "/grown"]);
+    watcher.line("an event from server 1", |line| line.contains("/grown"));
     cluster.kill(1);
     cluster.leader_of(2);
     cli.run_ok(&["set", "/kept", "2"]);
+    cli.run_ok(&["create", "/moved"]);
+    watcher.line("an event from a new server", |line| line.contains("/moved"));
     cluster.start_server(1);
     cluster.leader_of(3);
     cluster.wait_for_agreement();
     assert_eq!(cluster.cli_of(1).value("/kept"), "2");
     let listed = cli.run(&["ls", "/folkmoot/servers"]).succeeded();
     assert!(listed.stdout.contains('3'), "{listed}");
+
+    for id in [4, 5] {
+        assert_eq!(cluster.add_server(&["cluster", "add"]), id);
+    }
+    cluster.wait_for_voters(&[1, 2, 3, 4, 5]);
+    for id in [4, 5] {
+        cluster
+            .process(id)
+            .note("its vote", |line| line.contains("is now: voter"));
+    }
+    cluster.kill(1);
+    cluster.kill(2);
+    cluster.leader_of(3);
+    assert_eq!(cluster.cli_of(5).value("/kept"), "2");
+}
+
+#[test]
+fn a_server_is_rebuilt_only_if_the_others_are_a_majority() {
+    let mut cluster = Cluster::start(3);
+    let cli = cluster.cli();
+    cli.run_ok(&["create", "/kept", "1"]);
+    cli.run_ok(&["cluster", "upgrade-check"]);
+    let config = cluster.server_folder(3).join("server.toml");
+    let rebuild = ["rebuild", "--config", &config.to_string_lossy()];
+    cli.run(&rebuild)
+        .failed(2, "data-dir-in-use", "stop it first");
+    cluster.kill(3);
+    cluster.kill(2);
+    cli.run(&rebuild).failed(1, "data-needed", "a majority");
+
+    cluster.start_server(2);
+    cluster.leader_of(2);
+    fs::write(cluster.data(3).join("identity.json"), "damaged").expect("a file");
+    let rebuilt = cli.start(&rebuild);
+    rebuilt.note("its vote", |line| line.contains("is now: voter"));
+    cluster.wait_for_voters(&[1, 2, 3]);
+    cluster.kill(1);
+    cluster.leader_of(2);
+    assert_eq!(cluster.cli_of(3).value("/kept"), "1");
 }
 
 #[test]
@@ -75,6 +120,10 @@ fn r45_an_observer_never_votes() {
     let at_observer = cluster.cli_of(observer);
     assert_eq!(at_observer.value("/kept"), "1");
     at_observer.run_ok(&["set", "/kept", "2"]);
+    let status = || cli.text(&["cluster", "status"]);
+    wait_until("its role", || status().find(" observer "), status);
+    let refused = cli.run(&["cluster", "transfer", "--to", "2"]);
+    refused.failed(1, "not-transferred", "not a voter");
     cluster.kill(observer);
     cli.run_ok(&["set", "/kept", "3"]);
 }

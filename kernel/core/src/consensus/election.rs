@@ -294,7 +294,8 @@ impl Consensus {
     }
 
     /// Returns the leader of this term, once this server has received a message from it.
-    pub(super) fn leader(&self) -> Option<ServerId> {
+    #[must_use]
+    pub fn leader(&self) -> Option<ServerId> {
         self.leader_in_term.map(|(_, leader)| leader)
     }
 

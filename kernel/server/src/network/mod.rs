@@ -136,6 +136,7 @@ impl NetworkThread {
             inbox: Vec::new(),
             execution: Vec::new(),
             has_room: true,
+            role: None,
         };
         self.members_changed(&mut state);
         let mut stopping: Option<Instant> = None;
@@ -217,10 +218,9 @@ impl NetworkThread {
                 state.clients.send_on_controls(Some(connection), &reply);
             }
             NetworkEvent::Clients(event) => {
-                let leader = self.consensus.status().leader;
                 state.clients.handle(
                     event,
-                    leader,
+                    self.consensus.leader(),
                     || self.server_status(&state.peers),
                     &mut state.execution,
                 );
@@ -376,7 +376,10 @@ impl NetworkThread {
             return;
         };
         self.peers_context.set_members(committed);
-        if committed.get(self.own.server).is_some() {
+        if let Some(own) = committed.get(self.own.server) {
+            if state.role.replace(own.role) != Some(own.role) && committed.has_changed() {
+                tracing::info!("the role of this server is now: {}", own.role.name());
+            }
             self.servers_file.store(committed);
         }
         let servers = for_clients(committed);
@@ -485,6 +488,8 @@ struct Loop {
     execution: Vec<ToExecution>,
     /// The last report to consensus on disk space: true if there is room.
     has_room: bool,
+    /// The committed role of this server.
+    role: Option<MemberRole>,
 }
 
 fn log_disk_room(has_room: bool) {

@@ -2,7 +2,7 @@
 //! content bypasses consensus and execution: it is read from a view of the sender's state, and
 //! written to the receiver's checkpoint store.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use folkmoot_core::driver::ConsensusInput;
 use folkmoot_proto::peer::{SnapshotFrame, StreamPurpose};
@@ -24,6 +24,8 @@ use crate::state_access::{OpenView, StateAccess, ViewLost};
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(20);
 /// The maximum time in which a receiver must verify a state and make it durable.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(600);
+/// The time between two lines in the log about a snapshot that is being received.
+const REPORT_EVERY: Duration = Duration::from_secs(2);
 /// Lower than for all other streams to the peer.
 const PRIORITY: i32 = -1;
 
@@ -204,11 +206,16 @@ async fn receive_all(
     }
     let incoming = sink.checkpoints.begin_snapshot(meta.clone()).await?;
     let mut received = 0;
+    let mut reported = Instant::now();
     loop {
         match reader.read_one().await? {
             Some(SnapshotFrame::Chunk { records }) => {
                 received += records.len() as u64;
                 incoming.write(records).await?;
+                if reported.elapsed() >= REPORT_EVERY {
+                    reported = Instant::now();
+                    tracing::info!(records = received, "receiving a snapshot");
+                }
             }
             Some(SnapshotFrame::End { records: sent }) if sent == received => {
                 incoming.finish().await?;
