@@ -281,6 +281,7 @@ fn reads_that_wait_have_a_cap() {
 fn r20_a_wiped_server_loses_its_reads_with_the_leader() {
     let mut recovered = log(3, 3, &[3]);
     recovered.wiped = true;
+    recovered.admitted = false;
     let mut machine = recover(1, recovered);
     machine.handle_message(at(0), server(2), heartbeat(3, 0, 1));
     drain(&mut machine);
