@@ -280,7 +280,9 @@ fn run(document: &str, commands: &[Command], home: &Path) -> Vec<String> {
             if succeeded != fails && is_right {
                 break;
             }
-            if !command.is_read() || Instant::now() > deadline {
+            // After its restart, the server loads its plugins in the background.
+            let may_repeat = command.is_read() || printed.contains("is still loading: try again");
+            if !may_repeat || Instant::now() > deadline {
                 let (line, text, output) = (command.line, &command.text, command.output.join("\n"));
                 problems.push(format!(
                     "{document}:{line}: $ {text}\n--- documented\n{output}\n--- printed\n{printed}\n"
