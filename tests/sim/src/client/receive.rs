@@ -4,7 +4,7 @@
 use folkmoot_client_core::{Answer, MapEvent, Output, ReadAnswer, WatchError, WatchEvent};
 use folkmoot_core::execution::ConnectionId;
 use folkmoot_proto::client::{
-    ControlReply, Guard, NotAdmitted, ReadOutcome, ReadRefusal, ServerFrame, WatchEnd,
+    ControlReply, Guard, NotAdmitted, Operation, ReadOutcome, ReadRefusal, ServerFrame, WatchEnd,
 };
 use folkmoot_proto::frame::to_bytes;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
@@ -202,6 +202,14 @@ impl Client {
             }
             (Purpose::Acquire(wanted), Ok(Outcome::Invoked(grant))) => {
                 self.granted(ctx, place, wanted, grant);
+            }
+            // The session's waits may all wait for this participant, which then can never leave. Like
+            // a program that fails, the client ends its session.
+            (Purpose::Release(hold), Err(Refusal::TooLarge { .. }))
+                if hold.of.recipe == Known::Barrier && !self.sessions[place].closing =>
+            {
+                self.sessions[place].ask(Operation::CloseSession, Vec::new(), Purpose::Plain);
+                ctx.claims_changed = true;
             }
             // A rejection by the plugin means that the grant has ended. After any other refusal, it
             // still lasts.
