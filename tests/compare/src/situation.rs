@@ -33,6 +33,8 @@ const CHANGES: usize = 11;
 const CLIENTS: usize = 2000;
 /// The number of idle sessions on one server.
 const SESSIONS: usize = 10_000;
+/// The number of them that are opened at the same time, within ZooKeeper's backlog of connections.
+const SESSIONS_AT_ONCE: usize = 40;
 /// The time for which they are measured, in which each one sends at least one heartbeat.
 const IDLE: Duration = Duration::from_secs(15);
 /// The time between two writes while there is no leader.
@@ -195,8 +197,15 @@ async fn sessions<C: Connection>(target: &Target, leader: usize) -> Result<Vec<F
     sleep(IDLE).await;
     let before = resident();
     let mut sessions = Vec::new();
-    for _ in 0..SESSIONS {
-        sessions.push(first.another_session(endpoint).await?);
+    while sessions.len() < SESSIONS {
+        let mut opening = JoinSet::new();
+        for _ in 0..SESSIONS_AT_ONCE {
+            let (first, endpoint) = (first.clone(), endpoint.clone());
+            opening.spawn_local(async move { first.another_session(&endpoint).await });
+        }
+        while let Some(opened) = opening.join_next().await {
+            sessions.push(opened??);
+        }
     }
     sleep(IDLE).await;
     let memory = (resident() - before) / SESSIONS as f64;
