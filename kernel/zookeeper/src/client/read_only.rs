@@ -1,8 +1,8 @@
 //! Read-only sessions, which a server offers while it has no leader.
 //!
-//! The cluster has no record of such a session. It reads the state that this server has applied, and
-//! ends as soon as there is a leader again. Its client is told that the connection is read-only, and
-//! thus that its session is not confirmed, so that rule R44 does not apply.
+//! The cluster has no record of a read-only session. The session reads this server's applied state,
+//! and ends when the server finds a leader. Rule R44 does not apply: the handshake marks the
+//! connection as read-only, so the client must not rely on its session.
 
 use folkmoot_proto::Tick;
 
