@@ -222,6 +222,8 @@ mutations! {
     ReadWithoutRound = "R20",
     /// A read barrier is confirmed before an entry of the leader's own term is committed.
     ReadBeforeOwnEntry = "R20",
+    /// A follower's read request confirms the leader although the two are not a quorum.
+    ReadWithoutQuorum = "R20",
     /// A server that has lost its data votes and acknowledges as before.
     WipedVotes = "R21",
     /// A new server votes after the confirmation of one peer fewer than required.

@@ -77,6 +77,11 @@ pub const ALL: &[Scenario] = &[
         consensus::a_read_waits_for_the_next_round,
     ),
     scenario(
+        "R20",
+        "a_forwarded_read_needs_a_quorum",
+        consensus::a_forwarded_read_needs_a_quorum,
+    ),
+    scenario(
         "R17",
         "a_snapshot_ends_the_durability_of_writes",
         followers::a_snapshot_ends_the_durability_of_writes,

@@ -103,7 +103,8 @@ impl Consensus {
         let confirms = |server| {
             server == self.config.server || (server == from && is_voting && term == self.term)
         };
-        let is_confirmed = self.configurations.latest().has_quorum(confirms);
+        let is_confirmed = self.configurations.latest().has_quorum(confirms)
+            || (mutation::is_on(Mutation::ReadWithoutQuorum) && confirms(from));
         match is_confirmed && self.commit >= leader.first_index {
             true => self.answer_read(from, context, Some(self.commit)),
             false => self.queue_read(from, context),

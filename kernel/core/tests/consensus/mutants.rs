@@ -93,6 +93,13 @@ const CASES: &[Case] = &[
             stories::r20_a_deposed_leader_answers_no_reads,
         ),
     ),
+    by_check(
+        Mutation::ReadWithoutQuorum,
+        (
+            "one follower of five confirms no leader",
+            stories::r20_one_follower_of_five_confirms_no_leader,
+        ),
+    ),
     at_random(Mutation::ReadBeforeOwnEntry),
     at_random(Mutation::WipedVotes),
     at_random(Mutation::DamagedVotes),

@@ -157,13 +157,12 @@ fn r20_a_request_needs_no_round_if_its_sender_and_the_leader_are_a_quorum() {
         let mut sent = sent(&drain(&mut machine)).into_iter();
         sent.any(|(_, message)| matches!(message, ConsensusMessage::ReadReply { .. }))
     };
-    let of = |servers| settled_leader(servers, &[3]);
-    assert!(is_answered(of(3), 3, 4, Some(true)));
-    assert!(!is_answered(of(5), 3, 4, Some(true)), "two of five");
-    assert!(!is_answered(of(3), 9, 4, Some(true)), "not a voter");
-    assert!(!is_answered(of(3), 3, 3, Some(true)), "an earlier term");
-    assert!(!is_answered(of(3), 3, 4, Some(false)), "lost data");
-    assert!(!is_answered(of(3), 3, 4, None), "version 1");
+    let settled = || settled_leader(3, &[3]);
+    assert!(is_answered(settled(), 3, 4, Some(true)));
+    assert!(!is_answered(settled(), 9, 4, Some(true)), "not a voter");
+    assert!(!is_answered(settled(), 3, 3, Some(true)), "an earlier term");
+    assert!(!is_answered(settled(), 3, 4, Some(false)), "lost data");
+    assert!(!is_answered(settled(), 3, 4, None), "version 1");
     assert!(
         !is_answered(leader(3, &[3]).0, 3, 4, Some(true)),
         "no entry of its own"

@@ -502,6 +502,34 @@ pub(crate) fn r20_a_deposed_leader_answers_no_reads() {
     );
 }
 
+/// R20: three servers of five elect a new leader, while the old one keeps a follower in its term.
+#[cfg_attr(not(feature = "mutants"), test)]
+pub(crate) fn r20_one_follower_of_five_confirms_no_leader() {
+    let mut cluster = Cluster::new(5, 1, |_| {});
+    run(
+        &mut cluster,
+        "elect 1
+         pass 100
+         transfer 1 3
+         deliver 1 3
+         cut 3 1
+         cut 3 2
+         cut 4 1
+         cut 5 1
+         settle
+         leads 3 2
+         leads 1 1
+         propose 3 new
+         settle
+         commit 3 4
+         read 2
+         settle
+         reads 0 0
+         pass 2000
+         reads 0 1",
+    );
+}
+
 #[test]
 fn five_servers_live_with_three() {
     let mut cluster = Cluster::new(5, 1, |_| {});

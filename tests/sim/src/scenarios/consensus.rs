@@ -1,4 +1,4 @@
-//! Scenarios of a single consensus state machine, server 1 of three.
+//! Scenarios of a single consensus state machine, server 1 of three unless stated otherwise.
 
 use std::collections::BTreeMap;
 
@@ -81,10 +81,14 @@ impl Machine {
     }
 
     pub(super) fn grant(&mut self, pre: bool) {
+        self.grant_from(2, pre);
+    }
+
+    fn grant_from(&mut self, from: u64, pre: bool) {
         let term = self.consensus.status().term;
         let term = if pre { term.next() } else { term };
         self.receive(
-            2,
+            from,
             ConsensusMessage::VoteReply {
                 term,
                 pre,
@@ -116,6 +120,10 @@ impl Machine {
 
     /// Acknowledges, from server 2, that everything up to `index` is on its disk.
     pub(super) fn acknowledge(&mut self, index: LogIndex) {
+        self.acknowledge_from(2, index);
+    }
+
+    fn acknowledge_from(&mut self, from: u64, index: LogIndex) {
         let (term, round) = (self.term(), self.round);
         let reply = ConsensusMessage::AppendReply {
             term,
@@ -123,7 +131,7 @@ impl Machine {
             result: Ok(index),
             is_voting: true,
         };
-        self.receive(2, reply);
+        self.receive(from, reply);
     }
 
     /// Requests a vote for server 2 in `term`, with a log that is up to date (Raft §5.4.1).
@@ -164,13 +172,18 @@ impl Machine {
 
 /// Returns a newly elected leader.
 pub(super) fn leader() -> Result<Machine, String> {
+    new_server(3)?.win()
+}
+
+/// Returns a server of a new cluster with this number of voters.
+fn new_server(voters: u64) -> Result<Machine, String> {
     let config = ConsensusConfig::new(ServerId(1), Incarnation(1), 1);
     let log = RecoveredLog {
         admitted: true,
         ..RecoveredLog::empty()
     };
-    let consensus = Consensus::start(config, log, bootstrap(3), 7, START);
-    Machine::new(consensus.map_err(|error| error.to_string())?).win()
+    let consensus = Consensus::start(config, log, bootstrap(voters), 7, START);
+    Ok(Machine::new(consensus.map_err(|error| error.to_string())?))
 }
 
 /// Returns a server that starts in term 2 with entry 1 and an entry of term 2. If it is `damaged`,
@@ -358,6 +371,48 @@ pub(super) fn a_read_waits_for_the_next_round() -> Result<(), String> {
     match leader.done.contains(&ready) {
         true => Ok(()),
         false => Err("the barrier is not confirmed after the next round".to_owned()),
+    }
+}
+
+/// In a cluster of five, a follower's read request does not confirm the leader: the other three
+/// servers may have elected another one (rule R20).
+pub(super) fn a_forwarded_read_needs_a_quorum() -> Result<(), String> {
+    let mut leader = new_server(5)?;
+    leader.pass(2_000);
+    for pre in [true, false] {
+        leader.grant_from(2, pre);
+        leader.grant_from(3, pre);
+    }
+    let (term, index) = (leader.term(), LogIndex(2));
+    leader.acknowledge_from(2, index);
+    leader.acknowledge_from(3, index);
+    let context = ReadContext {
+        server: ServerId(2),
+        run: 1,
+        sequence: 1,
+    };
+    let request = ConsensusMessage::ReadRequest {
+        term,
+        context,
+        is_voting: Some(true),
+    };
+    let ready = Action::Send {
+        to: ServerId(2),
+        message: ConsensusMessage::ReadReply {
+            term,
+            context,
+            index: Some(index),
+        },
+    };
+    leader.receive(2, request);
+    leader.acknowledge_from(2, index);
+    if leader.done.contains(&ready) {
+        return Err("the barrier is confirmed by two servers of five".to_owned());
+    }
+    leader.acknowledge_from(3, index);
+    match leader.done.contains(&ready) {
+        true => Ok(()),
+        false => Err("the barrier is not confirmed by three servers of five".to_owned()),
     }
 }
 
