@@ -303,6 +303,37 @@ fn r46_a_former_data_directory_elects_nobody() {
     );
 }
 
+/// R20, R46: a read request from a replaced data directory does not confirm the leader.
+#[test]
+fn r46_a_former_data_directory_confirms_no_read() {
+    let mut cluster = of(
+        3,
+        "elect 1
+         propose 1 a
+         pass 100
+         crash 3
+         wipe 3
+         start 3
+         pass 3000
+         voters 1 2 3
+         leads 1 1",
+    );
+    let now = cluster.now;
+    let leader = cluster.node(server(1)).machine.as_mut().unwrap();
+    let mut is_answered = |life| {
+        let request = ConsensusMessage::ReadRequest {
+            term: term(1),
+            context: context(3, life),
+            is_voting: Some(true),
+        };
+        leader.handle_message_of(now, (server(3), Incarnation(life)), request);
+        let mut sent = sent(&drain(leader)).into_iter();
+        sent.any(|(_, message)| matches!(message, ConsensusMessage::ReadReply { .. }))
+    };
+    assert!(!is_answered(1), "the former directory");
+    assert!(is_answered(2), "the current directory");
+}
+
 /// R21: servers that have joined later may lack the record of a peer's first data directory. So
 /// none confirms a new one any more, once the servers have changed.
 #[test]
