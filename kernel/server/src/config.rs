@@ -212,14 +212,12 @@ impl ZooKeeper {
     }
 }
 
-/// ZooKeeper's default: 2 ticks.
 const fn default_timeout_min_ms() -> u32 {
-    4000
+    folkmoot_zookeeper::TIMEOUTS_MS.0
 }
 
-/// ZooKeeper's default: 20 ticks.
 const fn default_timeout_max_ms() -> u32 {
-    40_000
+    folkmoot_zookeeper::TIMEOUTS_MS.1
 }
 
 /// Paths of PEM files.

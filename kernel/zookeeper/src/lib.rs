@@ -49,6 +49,8 @@ const TOUCHES_MAX: usize = 256;
 /// election is over by then.
 const READ_ONLY_AFTER_MS: u64 = 2000;
 
+/// The default of [`GatewayConfig::timeouts_ms`]: 2 and 20 ticks, as in ZooKeeper.
+pub const TIMEOUTS_MS: (u32, u32) = (4000, 40_000);
 /// The default of [`GatewayConfig::watch_bytes_max`]: about 1.5 million watches.
 pub const WATCH_BYTES_MAX: usize = 512 * 1024 * 1024;
 
@@ -75,7 +77,7 @@ impl GatewayConfig {
     pub fn new(connection: ConnectionId) -> Self {
         Self {
             connection,
-            timeouts_ms: (4000, 40_000),
+            timeouts_ms: TIMEOUTS_MS,
             super_digest: None,
             read_only_mode: false,
             watch_bytes_max: WATCH_BYTES_MAX,
