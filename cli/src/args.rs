@@ -108,7 +108,7 @@ pub(crate) enum Command {
         #[arg(long, value_delimiter = ',', value_name = "ID")]
         never_started: Vec<u64>,
     },
-    /// Start a new server with the file that `cluster add` or `cluster replace` has written.
+    /// Start a new server with the join token from `cluster add` or `cluster replace`.
     Join(JoinCluster),
     /// Set the data of a stopped server aside, and start it: it gets new data from the others.
     Rebuild {

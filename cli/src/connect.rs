@@ -30,13 +30,15 @@ pub(crate) fn config(global: &Global) -> Result<ClientConfig, Failure> {
         certificate: global.certificate.clone(),
         key: global.key.clone(),
     };
-    let timeout = timeout(global);
-    let mut config = choice
-        .resolve()?
+    Ok(with_timeouts(global, choice.resolve()?))
+}
+
+/// Applies the options `--timeout` and `--session-timeout`.
+pub(crate) fn with_timeouts(global: &Global, mut config: ClientConfig) -> ClientConfig {
+    config.connect_timeout = timeout(global);
+    config
         .session_timeout(Duration::from_secs_f64(global.session_timeout))
-        .request_timeout(timeout);
-    config.connect_timeout = timeout;
-    Ok(config)
+        .request_timeout(timeout(global))
 }
 
 pub(crate) fn timeout(global: &Global) -> Duration {

@@ -12,6 +12,7 @@ mod failure;
 mod hold;
 mod import;
 mod init;
+mod join;
 mod member;
 mod node;
 mod output;
@@ -108,7 +109,7 @@ async fn run(cli: Cli) -> Result<u8, Failure> {
             config,
             never_started,
         } => server::run(&config, never_started).await?,
-        Command::Join(options) => servers::join(options).await?,
+        Command::Join(options) => join::run(&global, options).await?,
         Command::Rebuild { config, only_files } => {
             servers::rebuild(&global, &config, only_files).await?;
         }

@@ -6,6 +6,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::{CLIENT_NAME, SERVER_NAME, server_name};
@@ -74,26 +75,28 @@ impl Authority {
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
-        self.issue(
-            &format!("server {server}"),
-            vec![SERVER_NAME.to_owned(), server_name(server)],
-            &usages,
-        )
+        let names = vec![SERVER_NAME.to_owned(), server_name(server)];
+        self.issue(params(&format!("server {server}"), names)?, &usages)
     }
 
     /// Issues a client's certificate.
     pub(crate) fn client(&self) -> Result<Credentials, rcgen::Error> {
         let usages = [ExtendedKeyUsagePurpose::ClientAuth];
-        self.issue("client", vec![CLIENT_NAME.to_owned()], &usages)
+        self.issue(params("client", vec![CLIENT_NAME.to_owned()])?, &usages)
+    }
+
+    /// Issues the client certificate of a join token. `expires` is the time since 1970.
+    pub(crate) fn client_until(&self, expires: Duration) -> Result<Credentials, rcgen::Error> {
+        let mut params = params("join token", vec![CLIENT_NAME.to_owned()])?;
+        params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_secs(expires.as_secs());
+        self.issue(params, &[ExtendedKeyUsagePurpose::ClientAuth])
     }
 
     fn issue(
         &self,
-        name: &str,
-        names: Vec<String>,
+        mut params: CertificateParams,
         usages: &[ExtendedKeyUsagePurpose],
     ) -> Result<Credentials, rcgen::Error> {
-        let mut params = params(name, names)?;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = usages.to_vec();
         params.use_authority_key_identifier_extension = true;

@@ -1,5 +1,5 @@
-//! `folkmoot cluster add | replace | remove | move | transfer`, `folkmoot join` and `folkmoot
-//! rebuild`: changes of the servers while the cluster runs.
+//! `folkmoot cluster add | replace | remove | move | transfer` and `folkmoot rebuild`: changes of
+//! the servers while the cluster runs.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,23 +19,16 @@ use serde_json::json;
 use crate::args::{self, Global};
 use crate::failure::{Failure, REFUSED};
 use crate::init::{self, Addresses, PRIVATE, ServerSpec};
+use crate::join::{self, Token};
 use crate::output::{Output, note};
-use crate::pki::{Authority, Credentials};
+use crate::pki::Authority;
 use crate::server;
 use crate::{cluster, connect};
 
 /// The pause between two looks at the progress of a change.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// The files of a server that joins a cluster.
-#[derive(serde::Serialize, serde::Deserialize)]
-struct Invitation {
-    server: ServerId,
-    /// The contents by file name.
-    files: BTreeMap<String, String>,
-}
-
-/// Adds a server to the cluster, and writes the file with which it starts.
+/// Adds a server to the cluster, and writes its join token.
 pub(crate) async fn add(
     global: &Global,
     options: args::AddServer,
@@ -67,22 +60,13 @@ pub(crate) async fn add(
         .out
         .unwrap_or_else(|| PathBuf::from(format!("server-{server}.join")));
     let spec = options.address.with_id(server);
+    let seconds = options.valid_for;
     let invited = async {
         let status = committed(global, |members| members.contains(&server)).await?;
-        let credentials = authority
-            .server(server)
-            .map_err(init::certificate_failure)?;
-        let invitation = Invitation {
-            server,
-            files: files(
-                &spec,
-                &authority,
-                &credentials,
-                bootstrap,
-                &members(&status),
-            )?,
-        };
-        let text = serde_json::to_string_pretty(&invitation).map_err(Failure::configuration)?;
+        let files = files(&spec, &authority, bootstrap, &members(&status))?;
+        let valid_for = Duration::from_secs(seconds);
+        let token = Token::issue(global, &authority, &status, server, files, valid_for).await?;
+        let text = serde_json::to_string_pretty(&token).map_err(Failure::configuration)?;
         init::write(&file, text.as_bytes(), PRIVATE)?;
         Ok::<_, Failure>(status)
     };
@@ -95,10 +79,14 @@ pub(crate) async fn add(
     })?;
     update_contexts(global, &status);
     let shown = file.display();
+    let time = match seconds {
+        ..120 => format!("{seconds} s"),
+        _ => format!("{} minutes", seconds / 60),
+    };
     let text = format!(
-        "Added server {server}. Copy {shown} to its machine, and run there within an hour:\n  \
+        "Added server {server}. Copy {shown} to its machine, and run there within {time}:\n  \
          folkmoot join {shown}\n\
-         The file contains the private key of the server: delete your copy afterwards."
+         The token works once, but gives access to the cluster until it expires: keep it secret."
     );
     out.print(&text, &json!({ "server": server, "file": file }))
 }
@@ -106,7 +94,6 @@ pub(crate) async fn add(
 fn files(
     spec: &ServerSpec,
     authority: &Authority,
-    credentials: &Credentials,
     bootstrap: String,
     members: &Members,
 ) -> Result<BTreeMap<String, String>, Failure> {
@@ -116,8 +103,6 @@ fn files(
         ("bootstrap.json", bootstrap),
         ("bootstrap.json.servers", servers),
         ("ca.pem", authority.credentials.certificate.clone()),
-        ("server.pem", credentials.certificate.clone()),
-        ("server.key", credentials.key.clone()),
     ];
     let files = files.map(|(name, content)| (name.to_owned(), content));
     Ok(files.into_iter().collect())
@@ -217,59 +202,6 @@ async fn leader(config: &ClientConfig) -> Result<ServerStatus, Failure> {
     leader.ok_or_else(|| folkmoot_client::ChangeError::NoLeader.into())
 }
 
-/// Starts a new server with the file that `cluster add` has written.
-pub(crate) async fn join(options: args::JoinCluster) -> Result<(), Failure> {
-    let text = read(&options.file)?;
-    let invitation: Invitation = serde_json::from_str(&text)
-        .map_err(|error| Failure::configuration(format!("{}: {error}", options.file.display())))?;
-    let server = invitation.server;
-    let directory = options
-        .directory
-        .unwrap_or_else(|| PathBuf::from(format!("server-{server}")));
-    let config = directory.join("server.toml");
-    if config.exists() {
-        return Err(Failure::configuration(format!(
-            "{} exists already: start the server with `folkmoot server --config {}`",
-            directory.display(),
-            config.display()
-        )));
-    }
-    let bootstrap = invitation.files.get("bootstrap.json").map(String::as_bytes);
-    Bootstrap::from_bytes(bootstrap.unwrap_or_default()).map_err(Failure::configuration)?;
-    let partial = directory.with_extension(format!("partial-{}", std::process::id()));
-    init::create_directory(&partial)?;
-    for (name, content) in &invitation.files {
-        let is_plain = Path::new(name).file_name() == Some(name.as_ref());
-        if !is_plain {
-            return Err(Failure::configuration(format!("{name} is not a file name")));
-        }
-        let mode = if name.ends_with(".key") {
-            PRIVATE
-        } else {
-            init::PUBLIC
-        };
-        init::write(&partial.join(name), content.as_bytes(), mode)?;
-    }
-    fs::rename(&partial, &directory).map_err(|error| Failure::file(&directory, &error))?;
-    // Two servers with the same key would take each other's place.
-    if let Err(error) = fs::remove_file(&options.file) {
-        let file = options.file.display();
-        note(format!(
-            "cannot delete {file} ({error}): do not use it again"
-        ));
-    }
-    note(format!(
-        "Wrote the files of server {server} to {}. From now on, start it with\n  folkmoot server \
-         --config {}",
-        directory.display(),
-        config.display()
-    ));
-    match options.only_files {
-        true => Ok(()),
-        false => server::run(&config, Vec::new()).await,
-    }
-}
-
 /// Starts a server with an empty data directory, if the cluster works without its data.
 pub(crate) async fn rebuild(global: &Global, file: &Path, only_files: bool) -> Result<(), Failure> {
     let config = ServerConfig::from_file(file).map_err(Failure::configuration)?;
@@ -319,6 +251,12 @@ pub(crate) async fn remove(
     change_servers(connect::config(global)?, change).await?;
     let status = committed(global, |members| !members.contains(&server)).await?;
     update_contexts(global, &status);
+    if let Err(failure) = join::clean_up(global, &status).await {
+        note(format!(
+            "cannot delete the secrets of unused join tokens: {}",
+            failure.message
+        ));
+    }
     let text = format!("Removed server {server}. Its process ends by itself.");
     out.print(&text, &json!({ "removed": server }))
 }

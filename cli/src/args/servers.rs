@@ -144,14 +144,18 @@ pub(crate) struct AddServer {
     /// Directory that `folkmoot init` created, with ca.key. [default: that of the context]
     #[arg(long, value_name = "DIR")]
     pub(crate) authority: Option<PathBuf>,
-    /// File to write for the new server. [default: server-ID.join]
+    /// File for the new server's join token. [default: server-ID.join]
     #[arg(long, value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
+    /// Seconds after which the join token expires; an hour at most.
+    #[arg(long, value_name = "SECONDS", default_value_t = 3600)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=3600))]
+    pub(crate) valid_for: u64,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct JoinCluster {
-    /// File that `cluster add` or `cluster replace` has written.
+    /// Join token that `cluster add` or `cluster replace` has written. It works once.
     pub(crate) file: PathBuf,
     /// Directory to create for the server. [default: server-ID]
     #[arg(long, value_name = "DIR")]

@@ -5,7 +5,8 @@
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 
-use folkmoot_e2e::{Cluster, PATIENCE, Signal, wait_until};
+use folkmoot_e2e::{Cluster, PATIENCE, Ran, Signal, free_ports, wait_until};
+use serde_json::Value;
 
 /// A single server grows without losing its data, and its clients learn of the new servers.
 #[test]
@@ -281,4 +282,92 @@ fn wait_for_certificates(cluster: &mut Cluster, times: usize) {
         };
         wait_until("new certificates", read, || server.stderr());
     }
+}
+
+/// Adds a server, and returns the text of its join token.
+fn issue_token(cluster: &Cluster, options: &[&str]) -> String {
+    let ports = free_ports(2);
+    let address = format!("127.0.0.1:{}/{}", ports[0], ports[1]);
+    let file = cluster.folder().join(format!("{}.join", ports[0]));
+    let add = ["cluster", "add", &address, "--out", &file.to_string_lossy()];
+    cluster.cli().run_ok(&[&add[..], options].concat());
+    fs::read_to_string(&file).expect("a token")
+}
+
+/// Runs `folkmoot join` with a copy of a token.
+fn join(cluster: &Cluster, token: &str, directory: &str) -> Ran {
+    let file = cluster.folder().join(format!("{directory}.join"));
+    fs::write(&file, token).expect("a writable file");
+    let directory = cluster.folder().join(directory);
+    let (file, directory) = (file.to_string_lossy(), directory.to_string_lossy());
+    cluster
+        .cli()
+        .run(&["join", &file, "--directory", &directory, "--only-files"])
+}
+
+fn join_secrets(cluster: &Cluster) -> Vec<String> {
+    let mut names = cluster.cli().children("/");
+    names.retain(|name| name.starts_with("folkmoot-join-"));
+    names
+}
+
+#[test]
+fn a_join_token_works_once() {
+    let cluster = Cluster::start(1);
+    let token = issue_token(&cluster, &[]);
+
+    // Local errors leave the token valid, both before and after the secret is read.
+    fs::create_dir_all(cluster.folder().join("taken/other")).expect("a directory");
+    join(&cluster, &token, "taken").failed(2, "configuration", "is not empty");
+    let unwritable = token.replace("bootstrap.json.servers", &"x".repeat(300));
+    join(&cluster, &unwritable, "first").failed(2, "configuration", "xxx");
+
+    let _ = join(&cluster, &token, "first").succeeded();
+    let key = fs::read_to_string(cluster.folder().join("first/server.key")).expect("a key");
+    let line = key.lines().nth(2).expect("a line with private bytes");
+    assert!(!token.contains(line), "the token contains the server's key");
+    assert!(join_secrets(&cluster).is_empty());
+
+    join(&cluster, &token, "second").failed(1, "token-used", "cluster remove 2");
+    assert!(!cluster.folder().join("second").exists());
+}
+
+#[test]
+fn a_join_token_expires() {
+    let cluster = Cluster::start(1);
+    let token = issue_token(&cluster, &["--valid-for", "1"]);
+
+    // The servers enforce the expiry, whichever program presents the certificate.
+    let fields: Value = serde_json::from_str(&token).expect("JSON");
+    let [certificate, key] = ["client_certificate", "client_key"].map(|name| {
+        let file = cluster.folder().join(name);
+        fs::write(&file, fields[name].as_str().expect("PEM")).expect("a writable file");
+        file
+    });
+    let holder = cluster
+        .cli()
+        .with("FOLKMOOT_CERTIFICATE", certificate)
+        .with("FOLKMOOT_KEY", key);
+    let list = || holder.run(&["ls", "/"]);
+    let refused = || (list().code == Some(3)).then_some(());
+    wait_until("a refused certificate", refused, || list().to_string());
+
+    join(&cluster, &token, "late").failed(1, "token-expired", "cluster remove 2");
+    assert!(!cluster.folder().join("late").exists());
+}
+
+#[test]
+fn the_secrets_of_unused_join_tokens_are_deleted() {
+    let cluster = Cluster::start(1);
+    // Such a node remains if the leader removes a server that has never started.
+    cluster.cli().run_ok(&["create", "/folkmoot-join-9"]);
+    let token = issue_token(&cluster, &[]);
+    issue_token(&cluster, &[]);
+    assert_eq!(
+        join_secrets(&cluster),
+        ["folkmoot-join-2", "folkmoot-join-3"]
+    );
+    cluster.cli().run_ok(&["cluster", "remove", "2"]);
+    assert_eq!(join_secrets(&cluster), ["folkmoot-join-3"]);
+    join(&cluster, &token, "removed").failed(1, "token-used", "was removed");
 }
