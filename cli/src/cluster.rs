@@ -329,3 +329,121 @@ fn server_document(endpoint: &str, status: &ServerStatus) -> Value {
         "version": status.version,
     })
 }
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use folkmoot_client::{ClusterId, MemberStatus, PeerStatus, ServerId, Term, Zxid};
+
+    use super::*;
+
+    /// Returns the status of server 1, which leads servers with these roles. All have its 10 entries.
+    pub(crate) fn leader_of(roles: &[&str]) -> ServerStatus {
+        let members = (1..).zip(roles).map(|(id, role)| MemberStatus {
+            server: ServerId(id),
+            role: (*role).to_owned(),
+            peer_address: String::new(),
+            client_address: String::new(),
+            replaces: None,
+        });
+        let members: Vec<_> = members.collect();
+        let voters = members
+            .iter()
+            .filter(|member| matches!(member.role.as_str(), "voter" | "joining"));
+        let peers = members.iter().skip(1).map(|member| PeerStatus {
+            server: member.server,
+            match_index: LogIndex(10),
+            last_contact_ms: Some(0),
+            applied_index: None,
+            protocol: None,
+        });
+        ServerStatus {
+            cluster: ClusterId([1; 16]),
+            server: ServerId(1),
+            role: "leader".to_owned(),
+            term: Term(1),
+            leader: Some(ServerId(1)),
+            last_index: LogIndex(10),
+            commit_index: LogIndex(10),
+            applied_index: LogIndex(10),
+            applied_zxid: Zxid(10),
+            state_hash: 0,
+            sessions: 0,
+            nodes: 0,
+            watches: 0,
+            disk_full: false,
+            voters: voters.map(|member| member.server).collect(),
+            peers: peers.collect(),
+            detectors: Vec::new(),
+            plugins: None,
+            version: String::new(),
+            members: Some(members),
+            failures_survived: Some(1),
+            last_backup_ms: None,
+        }
+    }
+
+    #[test]
+    fn advice_counts_the_failures_that_the_cluster_survives() {
+        assert!(advice(&leader_of(&["voter", "observer"])).is_empty());
+        let mut leader = leader_of(&["voter"; 5]);
+        for (survived, line) in [
+            (None, "the cluster is about to lose its majority"),
+            (Some(0), "the next failure of a server stops the cluster"),
+            (
+                Some(1),
+                "the cluster survives the failure of one more server",
+            ),
+            (
+                Some(2),
+                "the cluster survives the failure of 2 more servers",
+            ),
+        ] {
+            leader.failures_survived = survived;
+            assert_eq!(advice(&leader), [line]);
+        }
+    }
+
+    #[test]
+    fn advice_describes_a_server_that_does_not_vote() {
+        for (role, entries, contact_ms, expected) in [
+            ("voter", 10, Some(SILENT_MS + 1), "cluster replace 2"),
+            ("voter", 0, None, "cluster replace 2"),
+            ("learner", 0, None, "run `folkmoot join`"),
+            ("learner", 4, Some(0), "lacks 6 entries"),
+            ("learner", 10, Some(0), "has received all data"),
+            ("leaving", 10, Some(0), "server 2 is leaving"),
+        ] {
+            let mut leader = leader_of(&["voter", role, "voter"]);
+            leader.peers[0].match_index = LogIndex(entries);
+            leader.peers[0].last_contact_ms = contact_ms;
+            let lines = advice(&leader);
+            assert_eq!(lines.len(), 2, "{lines:?}");
+            assert!(lines[0].contains(expected), "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn the_most_recent_backup_is_reported() {
+        let line = |minutes: &[Option<u64>]| {
+            let endpoints = (1..).zip(minutes).map(|(id, minutes)| EndpointStatus {
+                endpoint: String::new(),
+                status: Ok(ServerStatus {
+                    server: ServerId(id),
+                    last_backup_ms: minutes.map(|minutes| minutes * 60_000),
+                    ..leader_of(&["voter"])
+                }),
+            });
+            last_backup(&endpoints.collect::<Vec<_>>())
+        };
+        assert_eq!(line(&[None]), None);
+        assert!(line(&[None, None]).unwrap().contains("[backups]"));
+        assert_eq!(
+            line(&[Some(300), None, Some(119)]).unwrap(),
+            "the last backup is 119 min old, on server 3"
+        );
+        assert_eq!(
+            line(&[Some(120)]).unwrap(),
+            "the last backup is 2 h old, on server 1"
+        );
+    }
+}

@@ -580,6 +580,33 @@ mod tests {
         assert_eq!(voters(1).changed(&remove(1), |_| true), Err(last));
     }
 
+    fn addition(replaces: Option<ServerId>) -> MemberChange {
+        MemberChange::Add {
+            peer_address: "new:1".to_owned(),
+            client_address: "new:2".to_owned(),
+            votes: true,
+            replaces,
+        }
+    }
+
+    #[test]
+    fn the_number_of_servers_is_limited() {
+        let full = (3..SERVERS_MAX).fold(voters(3), |members, _| add(&members, None));
+        let refused = full.changed(&addition(None), |_| true);
+        assert_eq!(refused, Err(MembersRefused::TooMany));
+    }
+
+    #[test]
+    fn only_a_voter_is_replaced() {
+        let server = ServerId(4);
+        for role in [MemberRole::Learner, MemberRole::Observer] {
+            let mut members = voters(4);
+            members.servers[3].role = role;
+            let refused = members.changed(&addition(Some(server)), |_| true);
+            assert_eq!(refused, Err(MembersRefused::NotAVoter { server }));
+        }
+    }
+
     #[test]
     fn an_address_belongs_to_one_server() {
         let change = |peer: &str| MemberChange::Move {

@@ -74,6 +74,29 @@ fn a_server_is_rebuilt_only_if_the_others_are_a_majority() {
 }
 
 #[test]
+fn a_server_is_rebuilt_without_being_started() {
+    let mut cluster = Cluster::start(3);
+    let cli = cluster.cli();
+    cli.run_ok(&["create", "/kept", "1"]);
+    cli.run_ok(&["cluster", "upgrade-check"]);
+    cluster.kill(3);
+    cluster.leader_of(2);
+    let config = cluster.server_folder(3).join("server.toml");
+    let config = config.to_string_lossy();
+    cli.run_ok(&["rebuild", "--config", &config, "--only-files"]);
+    assert!(!cluster.data(3).exists());
+    let entries = fs::read_dir(cluster.server_folder(3)).expect("a directory");
+    let mut paths = entries.map(|entry| entry.expect("an entry").path());
+    assert!(paths.any(|aside| aside.join("identity.json").exists()));
+
+    cluster.start_server(3);
+    cluster
+        .process(3)
+        .note("its vote", |line| line.contains("is now: voter"));
+    assert_eq!(cluster.cli_of(3).value("/kept"), "1");
+}
+
+#[test]
 fn r45_a_failed_server_is_replaced() {
     let mut cluster = Cluster::start(3);
     let cli = cluster.cli();
