@@ -212,12 +212,9 @@ pub(crate) async fn rebuild(global: &Global, file: &Path, only_files: bool) -> R
         .iter()
         .filter_map(|endpoint| endpoint.status.as_ref().ok());
     let others = answered.filter(|other| other.server != config.id && other.role != "recovering");
-    let is_spare = cluster::leader(&endpoints).is_some_and(|leader| {
-        // A server can be listed under several addresses.
-        let works = |voter: &&ServerId| others.clone().any(|other| other.server == **voter);
-        leader.cluster == own
-            && 2 * leader.voters.iter().filter(works).count() > leader.voters.len()
-    });
+    let working: Vec<_> = others.map(|other| other.server).collect();
+    let is_spare = cluster::leader(&endpoints)
+        .is_some_and(|leader| leader.cluster == own && is_quorum(leader, &working));
     if !is_spare {
         let text = format!(
             "the data of server {} is needed until the other servers of cluster {own} are a majority \
@@ -235,6 +232,27 @@ pub(crate) async fn rebuild(global: &Global, file: &Path, only_files: bool) -> R
         true => Ok(()),
         false => server::run(file, Vec::new()).await,
     }
+}
+
+/// Returns whether the `working` servers are a majority of the voters. While the voters change, they
+/// must also be a majority of the former ones (rule R45).
+fn is_quorum(leader: &ServerStatus, working: &[ServerId]) -> bool {
+    // A demoted server can be running, but has lost the data with which it voted.
+    let counts = |id: &&ServerId| {
+        let mut members = leader.members.iter().flatten();
+        working.contains(id)
+            && !members.any(|of| of.server == **id && of.role == MemberRole::Demoted.name())
+    };
+    let is_majority = |voters: &[ServerId]| 2 * voters.iter().filter(counts).count() > voters.len();
+    let roles = [MemberRole::Voter, MemberRole::Leaving, MemberRole::Demoted].map(MemberRole::name);
+    // Version 1 of the protocol reports no members, and cannot change them.
+    let former = leader.members.as_ref().map(|members| {
+        let former = members
+            .iter()
+            .filter(|member| roles.contains(&member.role.as_str()));
+        former.map(|member| member.server).collect::<Vec<_>>()
+    });
+    is_majority(&leader.voters) && former.is_none_or(|former| is_majority(&former))
 }
 
 /// Removes a server, and waits until it has left.
@@ -358,5 +376,33 @@ pub(crate) async fn transfer(
             ));
         }
         tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::tests::leader_of;
+
+    #[test]
+    fn r45_a_rebuild_needs_both_majorities() {
+        let suffice = |roles: &[&str], working: &[u64]| {
+            let working: Vec<_> = working.iter().copied().map(ServerId).collect();
+            is_quorum(&leader_of(roles), &working)
+        };
+        let stable = ["voter", "voter", "voter", "learner"];
+        assert!(suffice(&stable, &[1, 2]));
+        assert!(!suffice(&stable, &[1, 4]));
+        // A server can be listed under several addresses.
+        assert!(!suffice(&stable, &[1, 1]));
+
+        let joint = ["voter", "voter", "leaving", "joining"];
+        assert!(suffice(&joint, &[1, 3, 4]));
+        assert!(!suffice(&joint, &[1, 4]));
+        assert!(!suffice(&joint, &[1, 3]));
+
+        let wiped = ["voter", "voter", "voter", "demoted"];
+        assert!(suffice(&wiped, &[1, 2, 3]));
+        assert!(!suffice(&wiped, &[1, 2, 4]));
     }
 }
