@@ -336,7 +336,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Returns the status of server 1, which leads servers with these roles. All have its 10 entries.
+    /// Returns the status of server 1, which leads servers with these roles. All are up to date.
     pub(crate) fn leader_of(roles: &[&str]) -> ServerStatus {
         let members = (1..).zip(roles).map(|(id, role)| MemberStatus {
             server: ServerId(id),

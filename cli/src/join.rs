@@ -295,8 +295,8 @@ async fn delete(session: &Session, path: &str) -> Result<bool, Failure> {
     }
 }
 
-/// Runs `body` with a new session. Unlike [`connect::with_session`], it installs no signal handlers,
-/// which would remain while the server runs.
+/// Runs `body` with a new session. Unlike [`connect::with_session`], it installs no signal
+/// handlers, which would remain while the server runs.
 async fn in_session(
     config: ClientConfig,
     body: impl AsyncFnOnce(&Session) -> Result<(), Failure>,

@@ -234,8 +234,8 @@ pub(crate) async fn rebuild(global: &Global, file: &Path, only_files: bool) -> R
     }
 }
 
-/// Returns whether the `working` servers are a majority of the voters. While the voters change, they
-/// must also be a majority of the former ones (rule R45).
+/// Returns whether the `working` servers are a majority of the voters. While the voters change,
+/// they must also be a majority of the former ones (rule R45).
 fn is_quorum(leader: &ServerStatus, working: &[ServerId]) -> bool {
     // A demoted server can be running, but has lost the data with which it voted.
     let counts = |id: &&ServerId| {
