@@ -127,6 +127,15 @@ mod tests {
     }
 
     #[test]
+    fn the_check_of_a_long_list_ends_one_entry_beyond_the_limit() {
+        let user = |number: usize| entry("digest", &format!("{number}:hash"));
+        let mut list: Vec<_> = (0..10 * ACL_ENTRIES_MAX).map(user).collect();
+        list.push(entry("unknown", ""));
+        let length = check(list, &[]).map(|checked| checked.len());
+        assert_eq!(length, Ok(ACL_ENTRIES_MAX + 1));
+    }
+
+    #[test]
     fn auth_stands_for_the_identities_that_the_client_has_proven() {
         let ann = Identity::new("digest", "ann:hash");
         let client = [Identity::new("ip", "127.0.0.1"), ann];

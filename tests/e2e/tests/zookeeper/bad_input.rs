@@ -10,6 +10,16 @@ use zookeeper_client::SessionState;
 use crate::wire::*;
 use crate::{PERSISTENT, connect, start, with_gateways};
 
+/// Opens a session from a second IP address. Returns `None` if the server refuses it.
+fn session_of_other_machine(gateway: &str) -> Option<Connection> {
+    let address = |text: &str| text.parse::<SocketAddr>().unwrap().into();
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    socket.bind(&address("127.0.0.2:0")).unwrap();
+    socket.connect(&address(gateway)).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    Connection::open(TcpStream::from(socket), NEW)
+}
+
 #[test]
 fn bad_frames_close_their_connection_only() {
     with_gateways(1, async |_, gateways| {
@@ -40,14 +50,7 @@ fn bad_frames_close_their_connection_only() {
 fn a_flood_of_connections_leaves_room_for_other_machines() {
     let (_cluster, gateways) = start(1, "connections_per_address_max = 100");
     let mut before = session(&gateways[0]);
-    let from_flooder = || {
-        let address = |text: &str| text.parse::<SocketAddr>().unwrap().into();
-        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-        socket.bind(&address("127.0.0.2:0")).unwrap();
-        socket.connect(&address(&gateways[0])).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        Connection::open(TcpStream::from(socket), NEW)
-    };
+    let from_flooder = || session_of_other_machine(&gateways[0]);
     let flood: Vec<_> = (0..2000).filter_map(|_| from_flooder()).collect();
     assert_eq!(flood.len(), 100);
     before.ask(CREATE, body().node("/before", 0)).unwrap();
@@ -79,6 +82,85 @@ fn a_flood_of_watches_closes_its_connection_only() {
     let mut writer = session(&gateways[0]);
     writer.ask(CREATE, body().node("/quiet", 0)).unwrap();
     assert!(quiet.receive().unwrap().ends_with(b"/quiet"));
+}
+
+#[test]
+fn the_watch_limit_closes_a_connection_of_the_machine_with_the_most_watches() {
+    // Room for 96 of these watches.
+    let (_cluster, gateways) = start(1, "watch_bytes_max = 26_000");
+    let watching = |mut client: Connection, count: u32| {
+        for number in 0..count {
+            let watch = body().text(format!("/{number:03}")).int(0);
+            client.ask(ADD_WATCH, watch).unwrap();
+        }
+        client
+    };
+    let flooder = |count| watching(session_of_other_machine(&gateways[0]).unwrap(), count);
+    let largest = watching(session(&gateways[0]), 40);
+    let [mut first, second, third] = [30, 20, 20].map(flooder);
+
+    let watches = command(&gateways[0], "wchs");
+    assert!(watches.ends_with("Total watches:80\n"), "{watches}");
+    assert_eq!(first.receive(), None);
+    let mut writer = session(&gateways[0]);
+    writer.ask(CREATE, body().node("/000", 0)).unwrap();
+    for mut client in [largest, second, third] {
+        assert!(client.receive().unwrap().ends_with(b"/000"));
+    }
+}
+
+#[test]
+fn a_client_that_reads_no_replies_delays_only_itself() {
+    // The replies are several times as large as the buffers of the gateway and the sockets.
+    const READS: usize = 1000;
+    const BYTES: usize = 50_000;
+    // A connection with unread replies is closed after a third of its timeout (rule R44).
+    let (_cluster, gateways) = start(1, "timeout_min_ms = 180_000\ntimeout_max_ms = 180_000");
+    let (mut other, mut flooder) = (session(&gateways[0]), session(&gateways[0]));
+    let large = body().text("/large").text([0; BYTES]);
+    other
+        .ask(CREATE, large.acl("world", "anyone").int(0))
+        .unwrap();
+    let read = |path: &str| body().text(path).flag(false);
+    for _ in 0..READS {
+        flooder.send(GET_DATA, read("/large"));
+    }
+    flooder.send(CREATE, body().node("/last", 0));
+
+    // The other client begins later and waits for each reply, but finishes first.
+    for _ in 0..READS {
+        other.ask(GET_DATA, read("/large")).unwrap();
+    }
+    other.ask(CREATE, body().node("/other", 0)).unwrap();
+    assert_eq!(other.ask(EXISTS, read("/last")), Err(NO_NODE));
+
+    for _ in 0..READS {
+        assert!(flooder.receive().unwrap().len() > BYTES);
+    }
+    assert!(flooder.receive().unwrap().ends_with(b"/last"));
+}
+
+#[test]
+fn a_long_access_control_list_is_refused_and_not_shortened() {
+    let (_cluster, gateways) = start(1, "");
+    let mut client = session(&gateways[0]);
+    let acl = |start: Body, entries: i32| {
+        let open = start.int(entries).int(31).text("world").text("anyone");
+        (1..entries).fold(open, |list, user| {
+            list.int(31).text("digest").text(format!("{user}:hash"))
+        })
+    };
+    let create = |path: &str, entries| acl(body().text(path).text(""), entries).int(0);
+    client.ask(CREATE, create("/full", 100)).unwrap();
+    // One too many, and nearly as many as fit into a frame.
+    for entries in [101, 35_000] {
+        let created = client.ask(CREATE, create("/long", entries));
+        assert_eq!(created, Err(BAD_ARGUMENTS));
+        let change = acl(body().text("/full"), entries).int(-1);
+        assert_eq!(client.ask(SET_ACL, change), Err(BAD_ARGUMENTS));
+    }
+    let stored = client.ask(GET_ACL, body().text("/full")).unwrap();
+    assert!(stored.0.starts_with(&acl(body(), 100).0));
 }
 
 #[test]

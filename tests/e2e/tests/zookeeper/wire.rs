@@ -11,6 +11,7 @@ pub(crate) const DELETE: i32 = 2;
 pub(crate) const EXISTS: i32 = 3;
 pub(crate) const GET_DATA: i32 = 4;
 pub(crate) const GET_ACL: i32 = 6;
+pub(crate) const SET_ACL: i32 = 7;
 pub(crate) const GET_CHILDREN: i32 = 8;
 pub(crate) const SYNC: i32 = 9;
 pub(crate) const PING: i32 = 11;
