@@ -122,6 +122,7 @@ pub(crate) fn start(parts: Parts) -> Result<Threads, StartError> {
     let zookeeper = serves_zookeeper.map(|config| ZooKeeperThread {
         server,
         config,
+        limits: data.bootstrap.limits.clone(),
         listeners,
         turns,
         queue: queue.clone(),

@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::{Buf as _, BytesMut};
 use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::{ClientEvent, ConnectionId, ExecutionAction, StreamId};
+use folkmoot_proto::limits::Limits;
 use folkmoot_proto::{ServerId, Tick};
 use folkmoot_zookeeper::words::{Report, Word};
 use folkmoot_zookeeper::{Action, Gateway, GatewayConfig};
@@ -81,6 +82,7 @@ pub(crate) fn turns() -> (mpsc::Sender<Turn>, mpsc::Receiver<Turn>) {
 pub(crate) struct ZooKeeperThread {
     pub(crate) server: ServerId,
     pub(crate) config: ZooKeeper,
+    pub(crate) limits: Limits,
     pub(crate) listeners: Vec<Listener>,
     pub(crate) turns: mpsc::Receiver<Turn>,
     pub(crate) queue: ExecutionQueue,
@@ -145,7 +147,7 @@ impl ZooKeeperThread {
         let shared = Arc::new(Shared {
             server: self.server,
             state: Mutex::new(State {
-                gateway: Gateway::new(config, clock::now().tick),
+                gateway: Gateway::new(config.within(&self.limits), clock::now().tick),
                 connections: HashMap::new(),
                 sleeps_until: None,
                 places: Places::new(&self.config),

@@ -53,10 +53,14 @@ impl Lease {
         timeout_ms + timeout_ms.div_ceil(10)
     }
 
+    /// Returns the client's timeout for a session that has this timeout in the kernel.
+    pub(crate) fn of_client(of_kernel_ms: u32) -> u32 {
+        of_kernel_ms - of_kernel_ms.div_ceil(11)
+    }
+
     /// Begins with the timeout of the kernel's session.
     pub(crate) fn begin(&mut self, of_kernel_ms: u32) {
-        let timeout = u64::from(of_kernel_ms) * 10 / 11;
-        self.timeout_ms = u32::try_from(timeout).unwrap_or(u32::MAX);
+        self.timeout_ms = Self::of_client(of_kernel_ms);
     }
 
     /// Returns the timeout that the client knows.

@@ -31,10 +31,12 @@ use std::net::SocketAddr;
 use folkmoot_core::execution::{ClientEvent, ConnectionId, ExecutionAction, StreamId};
 use folkmoot_core::state::NodeChange;
 use folkmoot_proto::client::{ClientFrame, ControlReply};
+use folkmoot_proto::limits::Limits;
 use folkmoot_proto::zookeeper::{Identity, permission, permits};
 use folkmoot_proto::{ServerId, SessionId, Tick, Zxid};
 
 use self::client::Client;
+use self::lease::Lease;
 pub use self::records::kernel_path;
 use self::watches::Watches;
 use self::words::Status;
@@ -82,6 +84,16 @@ impl GatewayConfig {
             read_only_mode: false,
             watch_bytes_max: WATCH_BYTES_MAX,
         }
+    }
+
+    /// Narrows the session timeouts to those that the cluster accepts. ZooKeeper's clients expect a
+    /// changed timeout, and would repeat a refused one forever.
+    #[must_use]
+    pub fn within(mut self, limits: &Limits) -> Self {
+        let longest = Lease::of_client(limits.session_timeout_max_ms);
+        let accepted = |ms: u32| ms.max(limits.session_timeout_min_ms).min(longest);
+        self.timeouts_ms = (accepted(self.timeouts_ms.0), accepted(self.timeouts_ms.1));
+        self
     }
 }
 

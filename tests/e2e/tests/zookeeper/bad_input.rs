@@ -184,3 +184,16 @@ fn the_costs_of_one_request_are_limited() {
     let long_name = body().int(0).text("digest").text([b'a'; 1025]);
     assert_eq!(session(&gateways[0]).ask(AUTH, long_name), Err(AUTH_FAILED));
 }
+
+#[test]
+fn a_timeout_beyond_the_limit_of_the_cluster_is_shortened() {
+    let (_cluster, gateways) = start(1, "timeout_max_ms = 60_000_000");
+    let hello = Hello {
+        timeout_ms: 600_000,
+        ..NEW
+    };
+    let mut client = Connection::open(dial(&gateways[0]), hello).unwrap();
+    // The kernel's timeout is a tenth longer, and at most 300 s.
+    assert_eq!(client.hello.timeout_ms, 272_727);
+    client.ask(CREATE, body().node("/node", 0)).unwrap();
+}
