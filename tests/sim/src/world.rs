@@ -60,8 +60,8 @@ pub(crate) struct World {
     /// The server that has lost acknowledged data. There is at most one at a time.
     damaged: Option<ServerId>,
     wiped: bool,
-    /// The servers of a restored cluster that have not voted yet. If one of them were lost now, the
-    /// others could not admit each other (rule R21), and the operator would restore again.
+    /// The servers of a new or restored cluster that cannot vote yet. If another one lost its data
+    /// now, they could never be admitted (rule R21).
     unadmitted: BTreeSet<ServerId>,
     /// The last committed entry when all faults ended.
     healed_at: Option<LogIndex>,
@@ -133,7 +133,7 @@ impl World {
             heal_at,
             damaged: None,
             wiped: false,
-            unadmitted: BTreeSet::new(),
+            unadmitted: (1..=voters).map(ServerId).collect(),
             healed_at: None,
             settled_at: vec![Moment::START; clients],
             orphans: BTreeSet::new(),

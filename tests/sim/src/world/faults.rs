@@ -118,6 +118,7 @@ impl World {
     }
 
     pub(super) fn next_fault(&mut self) {
+        self.note_admissions();
         let views: Vec<_> = self.servers.iter().map(view).collect();
         for (after, fault) in self.schedule.draw(&views) {
             let at = self.ctx.now.plus_micros(after);
@@ -184,15 +185,22 @@ impl World {
             self.damaged = None;
             self.wiped = false;
         }
-        let servers = &self.servers;
+        self.note_admissions();
+        let alone = self.damaged.is_none_or(|damaged| damaged == id)
+            && self.unadmitted.iter().all(|unadmitted| *unadmitted == id)
+            && !self.wiped;
+        let is_tolerated = self.ctx.checks.servers.can_lose(id);
+        alone && is_tolerated && !self.servers[place(id)].is_up()
+    }
+
+    /// Records which of the running servers have been admitted.
+    fn note_admissions(&mut self) {
+        let members = self.ctx.checks.servers.committed();
         self.unadmitted.retain(|id| {
-            let consensus = servers[place(*id)].consensus();
+            let consensus = self.servers[place(*id)].consensus();
             let may_vote = consensus.is_some_and(|of| of.status().may_vote);
             !may_vote && members.get(*id).is_some()
         });
-        let alone = self.damaged.is_none_or(|damaged| damaged == id) && !self.wiped;
-        let is_tolerated = self.ctx.checks.servers.can_lose(id);
-        alone && is_tolerated && self.unadmitted.is_empty() && !self.servers[place(id)].is_up()
     }
 
     /// Records that a server's disk lost data.
