@@ -17,7 +17,7 @@ use folkmoot_sdk::ids::SessionId;
 use folkmoot_test_kernel::{Answer, Mount};
 use serde_json::{Value, json};
 use support::component;
-use support::host::{mount, server};
+use support::host::{mount, mount_with_clock, server};
 
 /// Lets the guest write a node and then misbehave. Expects a fault of `kind` whose message contains
 /// `words`, checks that the node does not exist, and that the next call works.
@@ -73,7 +73,12 @@ fn an_endless_loop_runs_out_of_fuel() {
 
 #[test]
 fn large_steps_run_out_of_time() {
-    faults("copy", "timeout", "time limit");
+    let mut mount = mount_with_clock("hostile");
+    let session = mount.open_session();
+    let fault = fault(&mut mount, session, "write-then", &json!({"what": "copy"}));
+    assert!(fault.starts_with("timeout: "), "{fault}");
+    assert!(fault.contains("time limit"), "{fault}");
+    assert_eq!(mount.node("written"), None, "the call was undone");
 }
 
 #[test]

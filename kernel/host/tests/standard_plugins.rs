@@ -25,44 +25,44 @@ mod rate_limit;
 #[path = "../../../plugins/semaphore/tests/scenarios/mod.rs"]
 mod semaphore;
 
-use support::host::mount_without_clock;
+use support::host::mount;
 
 #[test]
 fn the_lock_passes_its_scenarios_in_wasm() {
-    lock::run_all(|| mount_without_clock("lock"));
+    lock::run_all(|| mount("lock"));
 }
 
 #[test]
 fn the_counter_passes_its_scenarios_in_wasm() {
-    counter::run_all(|| mount_without_clock("counter"));
+    counter::run_all(|| mount("counter"));
 }
 
 #[test]
 fn the_semaphore_passes_its_scenarios_in_wasm() {
-    semaphore::run_all(|| mount_without_clock("semaphore"));
+    semaphore::run_all(|| mount("semaphore"));
 }
 
 #[test]
 fn the_election_passes_its_scenarios_in_wasm() {
-    election::run_all(|| mount_without_clock("election"));
+    election::run_all(|| mount("election"));
 }
 
 #[test]
 fn the_queue_passes_its_scenarios_in_wasm() {
-    queue::run_all(|| mount_without_clock("queue"));
+    queue::run_all(|| mount("queue"));
 }
 
 #[test]
 fn the_barrier_passes_its_scenarios_in_wasm() {
-    barrier::run_all(|| mount_without_clock("barrier"));
+    barrier::run_all(|| mount("barrier"));
 }
 
 #[test]
 fn the_latch_passes_its_scenarios_in_wasm() {
-    latch::run_all(|| mount_without_clock("latch"));
+    latch::run_all(|| mount("latch"));
 }
 
 #[test]
 fn the_rate_limit_passes_its_scenarios_in_wasm() {
-    rate_limit::run_all(|| mount_without_clock("rate-limit"));
+    rate_limit::run_all(|| mount("rate-limit"));
 }

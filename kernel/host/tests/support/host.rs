@@ -13,20 +13,21 @@ use super::{component, sandbox};
 /// The time limit of a policy's call, in milliseconds. It is short, so that endless loops end soon.
 const POLICY_MILLIS: u64 = 250;
 
-/// Starts a server that runs plugins in WebAssembly.
+/// Starts a server that runs plugins in WebAssembly. Calls of recipes have no time limit, so that a
+/// busy machine fails no test.
 pub(crate) fn server() -> Server {
     Server::start(Box::new(Wasm::new()))
 }
 
-/// Mounts a guest of this repository, with an empty configuration.
+/// Mounts a guest of this repository on such a server, with an empty configuration.
 pub(crate) fn mount(name: &str) -> Mount {
     Mount::in_host(Box::new(Wasm::new()), &component(name), b"")
 }
 
-/// Mounts a guest whose calls have no time limit, so that a busy machine fails no test.
-pub(crate) fn mount_without_clock(name: &str) -> Mount {
+/// Mounts a guest whose calls have the time limit of a real server.
+pub(crate) fn mount_with_clock(name: &str) -> Mount {
     let mut host = Wasm::new();
-    host.runtime = WasmRuntime::without_clock(Arc::clone(&host.components));
+    host.runtime = WasmRuntime::new(Arc::clone(&host.components), CallLimits::default());
     Mount::in_host(Box::new(host), &component(name), b"")
 }
 
@@ -47,7 +48,7 @@ impl Wasm {
         };
         Self {
             components: Arc::clone(components),
-            runtime: WasmRuntime::new(Arc::clone(components), CallLimits::default()),
+            runtime: WasmRuntime::without_clock(Arc::clone(components)),
             policies: Policies::new(Arc::clone(components), limits, Arc::default()),
         }
     }
