@@ -22,7 +22,8 @@ pub(super) struct Hashes {
 }
 
 impl Hashes {
-    /// Sends this server's hash to the others if one is due at this entry.
+    /// Sends this server's hash to the others if one is due at this entry. Learners and observers
+    /// receive it too, because they also serve their state.
     pub(super) fn applied(&mut self, cx: &mut Context, index: LogIndex) {
         let interval = cx.config.hash_interval;
         if interval == 0 || !index.0.is_multiple_of(interval) {
@@ -31,13 +32,14 @@ impl Hashes {
         let (zxid, hash) = (cx.state().zxid(), cx.state().state_hash());
         let me = cx.server();
         self.add(index, me, (zxid, hash));
-        for to in voters(cx).into_iter().filter(|voter| *voter != me) {
+        let servers = cx.state().members().servers.iter().map(|member| member.id);
+        for to in servers.filter(|server| *server != me).collect::<Vec<_>>() {
             cx.send(to, ExecutionMessage::StateHash { index, zxid, hash });
         }
         self.compare(cx, index);
     }
 
-    /// Handles the hash of another server.
+    /// Handles the hash of another server. Only those of voters count.
     pub(super) fn received(
         &mut self,
         cx: &mut Context,

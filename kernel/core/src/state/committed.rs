@@ -180,6 +180,12 @@ impl State {
         self.records_hash
     }
 
+    /// Changes the hash, as an error in memory does when a record is written.
+    #[cfg(test)]
+    pub(crate) fn damage(&mut self) {
+        self.records_hash ^= 1;
+    }
+
     /// Creates a state without a root node.
     pub(super) fn empty(bootstrap: Bootstrap, bootstrap_bytes: Bytes) -> Self {
         Self {

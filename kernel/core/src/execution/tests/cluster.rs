@@ -7,6 +7,7 @@ use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::client::{ControlReply, Request, ServerFrame};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::limits::Limits;
+use folkmoot_proto::members::Members;
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage, ReadContext};
 use folkmoot_proto::{
     ClusterId, ConnEpoch, Digest, LogIndex, Now, ServerId, SessionId, Term, Tick, WallTime, Zxid,
@@ -214,6 +215,13 @@ impl Cluster {
             kind,
             payload,
         });
+    }
+
+    /// Commits an entry with other roles for the servers.
+    pub(super) fn change_members(&mut self, members: &Members) {
+        let payload = members.to_bytes().into();
+        self.append(EntryKind::Members, self.last_zxid(), payload);
+        self.run();
     }
 
     /// Appends and commits the oldest held batch.

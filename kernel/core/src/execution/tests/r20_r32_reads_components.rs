@@ -5,6 +5,7 @@ use folkmoot_proto::client::{
     AttachRefused, ClientFrame, Operation, Query, Read, ReadOutcome, ReadRefusal, ServerFrame,
 };
 use folkmoot_proto::limits::{Limits, SESSION_END_MOUNT_BYTES, TXN_BYTES_MIN};
+use folkmoot_proto::members::MemberRole;
 use folkmoot_proto::peer::ExecutionMessage;
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{Digest, LogIndex, ReadId, RequestId, Zxid};
@@ -218,6 +219,27 @@ pub(super) fn r27_one_different_hash_raises_an_alarm_and_a_majority_stops_the_se
         cluster.others.last(),
         Some((_, ExecutionAction::Stop { .. }))
     ));
+}
+
+#[test]
+fn r27_an_observer_with_another_state_stops() {
+    let mut cluster = Cluster::new(5);
+    let mut members = cluster.state(server(1)).members().clone();
+    for member in &mut members.servers[3..] {
+        member.role = MemberRole::Observer;
+    }
+    cluster.change_members(&members);
+    let mut client = cluster.open(server(1));
+    let observer = cluster.server(server(4)).execution.state_mut();
+    observer.damage();
+    while cluster.log.len() < 1024 {
+        assert_eq!(cluster.others, []);
+        cluster.call(&mut client, Operation::Sync).expect("synced");
+        client.acked = RequestId(client.next.0 - 1);
+    }
+    let stops = |(_, action): &&(_, _)| matches!(action, ExecutionAction::Stop { .. });
+    let stopped = cluster.others.iter().filter(stops).map(|(id, _)| *id);
+    assert_eq!(stopped.collect::<Vec<_>>(), [server(4)]);
 }
 
 #[test]
