@@ -233,6 +233,8 @@ impl Identity {
         config.alpn_protocols = protocol.names(self.protocol);
         // An attacker who recorded early data could replay it.
         config.max_early_data_size = 0;
+        // A resumed session presents no certificate, so an expired one would remain usable.
+        config.send_tls13_tickets = 0;
         Ok(config)
     }
 

@@ -5,6 +5,8 @@
 
 mod support;
 
+use std::time::Duration;
+
 use folkmoot_proto::client::{ClientFrame, ControlRequest, Query, Read};
 use folkmoot_proto::handshake::{Protocol, SERVER_NAME, Version, server_name};
 use folkmoot_proto::{ClusterId, ReadId, RequestId, ServerId, frame};
@@ -210,7 +212,14 @@ async fn is_refused(
     address: std::net::SocketAddr,
     name: &str,
 ) -> bool {
-    let endpoint = endpoint(ca, identity, protocol);
+    is_refused_from(&endpoint(ca, identity, protocol), address, name).await
+}
+
+async fn is_refused_from(
+    endpoint: &quinn::Endpoint,
+    address: std::net::SocketAddr,
+    name: &str,
+) -> bool {
     let connecting = endpoint.connect(address, name).expect("an address");
     let Ok(connection) = within(connecting).await else {
         return true;
@@ -245,6 +254,23 @@ async fn certificates_of_another_authority_or_role_are_refused() {
     assert!(is_refused(&ours, &own, Protocol::Client, peers, &name).await);
     // The certificate is accepted, but the hello is a client's, so the connection is refused.
     assert!(is_refused(&ours, &server, Protocol::Peer, peers, &name).await);
+}
+
+/// The client would resume its TLS session if it could, and then present no certificate.
+#[tokio::test]
+async fn a_client_that_reconnects_is_refused_once_its_certificate_expires() {
+    let mut cluster = Cluster::new(1);
+    cluster.start_all();
+    let identity = cluster.authority.client_for(Duration::from_secs(2));
+    let endpoint = endpoint(&cluster.authority.pem(), &identity, Protocol::Client);
+    let address = cluster.client_address(0);
+    let mut attempts = tokio::time::interval(Duration::from_millis(100));
+    within(async {
+        while !is_refused_from(&endpoint, address, SERVER_NAME).await {
+            attempts.tick().await;
+        }
+    })
+    .await;
 }
 
 #[test]

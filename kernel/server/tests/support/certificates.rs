@@ -1,6 +1,7 @@
 //! Certificates like those that `folkmoot init` creates.
 
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::{CLIENT_NAME, SERVER_NAME, server_name};
@@ -35,11 +36,21 @@ impl Authority {
         self.issue(vec![CLIENT_NAME.to_owned()])
     }
 
+    /// Returns the certificate of a client that expires after this time.
+    pub(crate) fn client_for(&self, time: Duration) -> Issued {
+        let mut params = CertificateParams::new([CLIENT_NAME.to_owned()]).expect("a name");
+        let now = UNIX_EPOCH.elapsed().expect("a clock after 1970");
+        params.not_after = rcgen::date_time_ymd(1970, 1, 1) + now + time;
+        self.sign(&params)
+    }
+
     fn issue(&self, names: Vec<String>) -> Issued {
+        self.sign(&CertificateParams::new(names).expect("names"))
+    }
+
+    fn sign(&self, params: &CertificateParams) -> Issued {
         let key = KeyPair::generate().expect("a key");
-        let certificate = CertificateParams::new(names)
-            .and_then(|params| params.signed_by(&key, &self.0))
-            .expect("signed");
+        let certificate = params.signed_by(&key, &self.0).expect("signed");
         Issued {
             certificate: certificate.pem(),
             key: key.serialize_pem(),
