@@ -156,21 +156,23 @@ pub(crate) fn advice(leader: &ServerStatus) -> Vec<String> {
         let silent_ms = peer.map(|peer| peer.last_contact_ms.unwrap_or(u64::MAX));
         let behind = peer.map(|peer| leader.last_index.0.saturating_sub(peer.match_index.0));
         let is_silent = silent_ms.is_some_and(|silent| silent > SILENT_MS);
+        let is_connected = peer.is_some_and(|peer| peer.protocol.is_some());
         match (role.as_str(), behind) {
             ("voter", _) if is_silent => lines.push(format!(
                 "server {server} does not vote at present: start it, or replace it with `folkmoot \
                  cluster replace {server} HOST:PEER/CLIENT`"
             )),
             ("voter" | "observer", _) => {}
+            ("learner", _) if !is_connected => lines.push(format!(
+                "server {server} was added, and does not run: run `folkmoot join` on its machine, \
+                 or start it if you have done that"
+            )),
             ("learner", Some(0)) => lines.push(format!(
                 "server {server} has received all data, and votes as soon as the number of voters \
                  remains odd"
             )),
-            ("learner", Some(behind)) if behind < leader.last_index.0 => lines.push(format!(
+            ("learner", Some(behind)) => lines.push(format!(
                 "server {server} does not vote yet: it lacks {behind} entries"
-            )),
-            ("learner", _) => lines.push(format!(
-                "server {server} was added, and has not started: run `folkmoot join` on its machine"
             )),
             _ => lines.push(format!("server {server} is {role}")),
         }
@@ -409,6 +411,8 @@ pub(crate) mod tests {
             ("voter", 10, Some(SILENT_MS + 1), "cluster replace 2"),
             ("voter", 0, None, "cluster replace 2"),
             ("learner", 0, None, "run `folkmoot join`"),
+            ("learner", 10, None, "does not run"),
+            ("learner", 0, Some(0), "lacks 10 entries"),
             ("learner", 4, Some(0), "lacks 6 entries"),
             ("learner", 10, Some(0), "has received all data"),
             ("leaving", 10, Some(0), "server 2 is leaving"),
@@ -416,6 +420,7 @@ pub(crate) mod tests {
             let mut leader = leader_of(&["voter", role, "voter"]);
             leader.peers[0].match_index = LogIndex(entries);
             leader.peers[0].last_contact_ms = contact_ms;
+            leader.peers[0].protocol = contact_ms.map(|_| 2);
             let lines = advice(&leader);
             assert_eq!(lines.len(), 2, "{lines:?}");
             assert!(lines[0].contains(expected), "{lines:?}");
