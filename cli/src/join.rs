@@ -199,9 +199,10 @@ pub(crate) async fn run(global: &Global, options: args::JoinCluster) -> Result<(
     if since_epoch().as_secs() >= token.expires {
         return Err(token.expired());
     }
-    let partial = directory.with_extension(format!("partial-{}", std::process::id()));
-    // Process ids repeat in containers, and the directory of an earlier run can have the only key.
-    check_directory(&partial)?;
+    // Inside the directory, because that can be a mount point, or have a parent that only root
+    // can write.
+    let partial = directory.join(format!("partial-{}", std::process::id()));
+    let is_new = !directory.exists();
     let redeemed = in_session(token.client_config(global), async |session| {
         if let Err(failure) = token
             .redeem(session, &partial, connect::timeout(global))
@@ -209,11 +210,14 @@ pub(crate) async fn run(global: &Global, options: args::JoinCluster) -> Result<(
         {
             // Two servers with the same key would take each other's place.
             let _ = fs::remove_dir_all(&partial);
+            if is_new {
+                let _ = fs::remove_dir(&directory);
+            }
             return Err(failure);
         }
-        fs::rename(&partial, &directory).map_err(|error| {
+        move_files(&partial, &directory).map_err(|error| {
             Failure::configuration(format!(
-                "cannot rename {} to {} ({error}), and the token is now used: move the files \
+                "cannot move the files in {} to {} ({error}), and the token is now used: move them \
                  yourself, and start the server with `folkmoot server`",
                 partial.display(),
                 directory.display()
@@ -240,10 +244,24 @@ pub(crate) async fn run(global: &Global, options: args::JoinCluster) -> Result<(
     }
 }
 
-/// Checks that `directory` is missing or empty.
+/// Moves all files to `directory`. The configuration comes last, so that no server starts without
+/// the others.
+fn move_files(partial: &Path, directory: &Path) -> io::Result<()> {
+    let names = fs::read_dir(partial)?.map(|entry| Ok(entry?.file_name()));
+    let mut names = names.collect::<io::Result<Vec<_>>>()?;
+    names.sort_by_key(|name| name == "server.toml");
+    for name in names {
+        fs::rename(partial.join(&name), directory.join(&name))?;
+    }
+    fs::remove_dir(partial)?;
+    fs::File::open(directory)?.sync_all()
+}
+
+/// Checks that `directory` is missing or empty. The root of a new file system counts as empty.
 fn check_directory(directory: &Path) -> Result<(), Failure> {
     let (shown, config) = (directory.display(), directory.join("server.toml"));
-    match fs::read_dir(directory).map(Iterator::count) {
+    let is_content = |entry: &io::Result<fs::DirEntry>| !matches!(entry, Ok(entry) if entry.file_name() == "lost+found");
+    match fs::read_dir(directory).map(|entries| entries.filter(is_content).count()) {
         Ok(0) => Ok(()),
         Ok(_) if config.exists() => Err(Failure::configuration(format!(
             "{shown} exists already: start the server with `folkmoot server --config {}`",

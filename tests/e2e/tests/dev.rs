@@ -93,6 +93,29 @@ fn dev_needs_no_options_and_keeps_its_data() {
     interrupt(running);
 }
 
+#[test]
+fn dev_grows_into_a_cluster() {
+    let home = tempfile::tempdir().unwrap();
+    let cli = Cli::at_home(home.path());
+    let ports = free_ports(6);
+    let plugins = tempfile::tempdir().unwrap();
+    std::fs::copy(guest("counter"), plugins.path().join("counter.wasm")).unwrap();
+    let first = start(&cli, &ports, plugins.path());
+    first.note("its start", |line| line.contains("is ready on"));
+    cli.run_ok(&["create", "/kept", "1"]);
+    let joined = [2, 3].map(|id| {
+        let address = format!("127.0.0.1:{}/{}", ports[2 * id - 2], ports[2 * id - 1]);
+        cli.run_ok(&["cluster", "add", &address]);
+        cli.start(&["join", &format!("server-{id}.join")])
+    });
+    for server in &joined {
+        server.note("its vote", |line| line.contains("is now: voter"));
+    }
+    interrupt(first);
+    let cli = cli.with("FOLKMOOT_ENDPOINTS", format!("127.0.0.1:{}", ports[5]));
+    cli.run_ok(&["set", "/kept", "2", "--expect", "0"]);
+}
+
 /// Its unfinished upload does not remain.
 #[test]
 fn dev_can_be_stopped_while_it_installs_plugins() {

@@ -101,6 +101,8 @@ fn r45_a_failed_server_is_replaced() {
     let mut cluster = Cluster::start(3);
     let cli = cluster.cli();
     cli.run_ok(&["create", "/kept", "1"]);
+    // A server of a new cluster may not vote until the others have admitted it.
+    cli.run_ok(&["cluster", "upgrade-check"]);
     cluster.kill(3);
     assert_eq!(cluster.add_server(&["cluster", "replace", "3"]), 4);
     cluster.wait_for_voters(&[1, 2, 4]);
@@ -353,6 +355,19 @@ fn a_join_token_works_once() {
 
     join(&cluster, &token, "second").failed(1, "token-used", "cluster remove 2");
     assert!(!cluster.folder().join("second").exists());
+}
+
+/// A link cannot be replaced by a directory, and neither can a mount point.
+#[test]
+fn a_server_joins_in_a_directory_that_exists() {
+    let cluster = Cluster::start(1);
+    let token = issue_token(&cluster, &["--observer"]);
+    let disk = cluster.folder().join("disk");
+    fs::create_dir_all(disk.join("lost+found")).expect("a directory");
+    std::os::unix::fs::symlink(&disk, cluster.folder().join("linked")).expect("a link");
+    let _ = join(&cluster, &token, "linked").succeeded();
+    let server = folkmoot_e2e::server(&disk.join("server.toml"));
+    server.note("its role", |line| line.contains("is now: observer"));
 }
 
 #[test]
