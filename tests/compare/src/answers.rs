@@ -4,6 +4,9 @@
 //! Three clients of one server take turns. After each write, all of them send a ping, because events
 //! come before its reply. Zxids and session ids are replaced by the steps that created them, and
 //! times are ignored.
+//!
+//! `setWatches` names only nodes that its client may read. ZooKeeper sends the missed events of all
+//! others, too, and the gateway does not.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt::Write as _;
@@ -48,6 +51,7 @@ const COUNT_BELOW: i32 = 104;
 const ADD_WATCH: i32 = 106;
 const WHO_AM_I: i32 = 107;
 const CLOSE: i32 = -11;
+const NO_AUTH: i32 = -102;
 
 /// Random numbers that depend only on the seed.
 struct Dice(u64);
@@ -158,7 +162,7 @@ fn put_write(to: &mut BytesMut, kind: i32, dice: &mut Dice) {
     }
 }
 
-fn request(dice: &mut Dice, steps: usize) -> Request {
+fn request(dice: &mut Dice, steps: usize, mut may_read: impl FnMut(&str) -> bool) -> Request {
     let kind = dice.pick(&[
         CREATE,
         CREATE,
@@ -208,9 +212,10 @@ fn request(dice: &mut Dice, steps: usize) -> Request {
         SET_WATCHES => {
             seen = Some(dice.roll(steps));
             for _ in 0..3 {
-                let count = dice.roll(3);
-                body.put_i32(i32::try_from(count).unwrap_or(0));
-                (0..count).for_each(|_| put_text(&mut body, &dice.path()));
+                let mut paths: Vec<_> = (0..dice.roll(3)).map(|_| dice.path()).collect();
+                paths.retain(|path| may_read(path));
+                body.put_i32(i32::try_from(paths.len()).unwrap_or(0));
+                paths.iter().for_each(|path| put_text(&mut body, path));
             }
         }
         MULTI => {
@@ -304,6 +309,14 @@ impl Client {
             self.events
                 .push(format!("event {event} {}", take_text(&mut answer)));
         }
+    }
+
+    /// Returns false if a read of the node is forbidden. The next request reports a lost connection.
+    fn may_read(&mut self, path: &str) -> bool {
+        let mut body = BytesMut::new();
+        put_text(&mut body, path);
+        body.put_u8(0);
+        !matches!(self.ask(1, GET_DATA, &body), Ok((_, NO_AUTH, _)))
     }
 }
 
@@ -493,7 +506,8 @@ impl Comparison {
                 (format!("client {client} is {user}"), answers)
             }
             _ => {
-                let request = request(dice, systems[0].zxids.len());
+                let System { clients, zxids, .. } = &mut systems[0];
+                let request = request(dice, zxids.len(), |path| clients[client].may_read(path));
                 let answers = systems.each_mut().map(|of| of.step(client, &request));
                 (format!("client {client}: {request:?}"), answers)
             }

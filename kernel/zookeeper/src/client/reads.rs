@@ -129,8 +129,9 @@ impl Client {
             identities: self.identities.clone(),
             path: item.path.clone(),
             kind: match purpose {
-                // Clients may resume watches of nodes that they cannot read.
-                Purpose::SetWatches(_) | Purpose::Sync => ReadKind::Stat,
+                Purpose::Sync => ReadKind::Stat,
+                // A missed event needs the same permission as any other.
+                Purpose::SetWatches(_) => ReadKind::Exists,
                 Purpose::One | Purpose::Several => item.kind,
             },
         });
@@ -206,6 +207,11 @@ impl Client {
                     }
                     None => cx.watches.add(self.id, &item.path, item.watch),
                 }
+                Ok(Vec::new())
+            }
+            // The client may get the permission before the next change.
+            (Purpose::SetWatches(_), Err(errors::NO_AUTH)) => {
+                cx.watches.add(self.id, &item.path, item.watch);
                 Ok(Vec::new())
             }
             // The client tries again on another connection.

@@ -6,6 +6,7 @@ mod bad_input;
 mod rare_requests;
 mod read_only;
 mod tls;
+mod watches;
 mod wire;
 
 use std::time::Duration;
