@@ -173,6 +173,13 @@ events! {
     VisitorLocked => "locks of ZooKeeper clients",
     /// A ZooKeeper client received an event.
     VisitorEvent => "events for ZooKeeper clients",
+    /// A ZooKeeper client received an event while it resumed its watch.
+    VisitorMissedEvent => "missed events for ZooKeeper clients",
+    VisitorWrote => "writes of ZooKeeper clients",
+    /// A write of a ZooKeeper client was refused because of its version.
+    VisitorRefused => "refused writes of ZooKeeper clients",
+    /// A ZooKeeper client read a value after a `sync`.
+    VisitorSynced => "linearizable reads of ZooKeeper clients",
     VisitorExpired => "expired sessions of ZooKeeper clients",
     /// The wall clock of a server jumped.
     ClockJump => "wall clock jumps",

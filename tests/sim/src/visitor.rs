@@ -1,12 +1,15 @@
 //! Visitors: clients of ZooKeeper, which use the gateway. They take one lock in turn, by Curator's
 //! recipe: each creates a sequential ephemeral node, and waits until the one before its own is
-//! deleted. The first one has the lock.
+//! deleted. The first one has the lock. On the same connections, they use a [`register`].
+
+pub(crate) mod register;
 
 use std::collections::BTreeMap;
 
 use folkmoot_core::execution::StreamId;
-use folkmoot_proto::{ServerId, Tick};
+use folkmoot_proto::{ServerId, Tick, Zxid};
 
+use self::register::Register;
 use crate::clock::Clock;
 use crate::ctx::{Ctx, Happening};
 use crate::dice::Dice;
@@ -18,6 +21,12 @@ use crate::violation::{Checked, Violation};
 /// The timeout of all sessions.
 pub(crate) const TIMEOUT_MS: u32 = 4000;
 const LOCK: &str = "/lock";
+
+// The ids of events, of pings, and of the requests for the lock and for the register.
+const EVENT_ID: i32 = -1;
+const PING_ID: i32 = -2;
+const LOCK_ID: i32 = 1;
+const REGISTER_ID: i32 = 2;
 
 const CREATE: i32 = 1;
 const DELETE: i32 = 2;
@@ -92,9 +101,21 @@ impl Ctx {
     }
 }
 
-fn text(text: &str) -> Vec<u8> {
+fn text(text: impl AsRef<[u8]>) -> Vec<u8> {
+    let text = text.as_ref();
     let length = u32::try_from(text.len()).expect("a short text");
-    [&length.to_be_bytes(), text.as_bytes()].concat()
+    [&length.to_be_bytes(), text].concat()
+}
+
+/// Returns the body of a request that creates a node which is open to all.
+fn new_node(path: &str, data: Option<&[u8]>, flags: i32) -> Vec<u8> {
+    let mut body = text(path);
+    body.extend(data.map_or_else(|| (-1_i32).to_be_bytes().to_vec(), text));
+    body.extend([1_i32, 31].iter().flat_map(|number| number.to_be_bytes()));
+    body.extend(text("world"));
+    body.extend(text("anyone"));
+    body.extend(flags.to_be_bytes());
+    body
 }
 
 /// Returns the signed number in these bytes of a frame.
@@ -145,6 +166,7 @@ pub(crate) struct Visitor {
     attempt: u64,
     /// The kind of the request whose reply is expected.
     asked: Option<i32>,
+    register: Register,
 }
 
 impl Visitor {
@@ -167,6 +189,7 @@ impl Visitor {
             own: String::new(),
             attempt: 0,
             asked: None,
+            register: Register::new(seed, id),
         }
     }
 
@@ -211,10 +234,27 @@ impl Visitor {
             }
             self.go_on(ctx, tick);
             if tick.millis_since(self.sent_at) >= u64::from(TIMEOUT_MS / 3) {
-                self.send(ctx, tick, -2, PING, &[]);
+                self.send(ctx, tick, PING_ID, PING, &[]);
             }
+            self.use_register(ctx, tick);
         }
         self.turn_in(ctx, 50_000);
+    }
+
+    fn use_register(&mut self, ctx: &mut Ctx, tick: Tick) {
+        // On a server that is cut off, a write blocks all later replies, and the visitor gives up.
+        // Only a holder that does not write depends on rule R44.
+        if matches!(self.step, Step::Hold(_)) && self.attempt.is_multiple_of(2) {
+            return;
+        }
+        let requests = self.register.requests(ctx);
+        for (kind, body) in &requests {
+            self.send(ctx, tick, REGISTER_ID, *kind, body);
+        }
+        // The requests still arrive, but their replies and events are lost.
+        if !requests.is_empty() && self.dice.chance(30) {
+            self.disconnect(ctx);
+        }
     }
 
     fn connect(&mut self, ctx: &mut Ctx, tick: Tick, reach: &[Option<u64>]) {
@@ -247,6 +287,7 @@ impl Visitor {
 
     pub(crate) fn disconnect(&mut self, ctx: &mut Ctx) {
         self.is_connected = false;
+        self.register.disconnected();
         if let Some(stream) = self.stream.take() {
             ctx.send_to_gateway(stream, ToGateway::Disconnected(stream));
             ctx.roads.open.remove(&stream);
@@ -295,12 +336,16 @@ impl Visitor {
             self.session = 0;
             self.password = [0; 16];
             self.step = Step::Prepare;
+            self.register.expired();
             return self.disconnect(ctx);
         }
         self.session = number(frame, 8, 8);
         self.password.copy_from_slice(&frame[20..36]);
         self.is_connected = true;
         self.received_at = tick;
+        if let Some((kind, body)) = self.register.resume(self.zxid) {
+            self.send(ctx, tick, REGISTER_ID, kind, &body);
+        }
         // A reply may be lost, so that the visitor looks where it stands.
         if matches!(self.step, Step::Wait) {
             self.step = Step::Look;
@@ -309,7 +354,7 @@ impl Visitor {
 
     fn answered(&mut self, ctx: &mut Ctx, tick: Tick, frame: &[u8]) -> Checked {
         let (xid, zxid, error) = (
-            number(frame, 0, 4),
+            number(frame, 0, 4) as i32,
             number(frame, 4, 8),
             number(frame, 12, 4),
         );
@@ -318,9 +363,16 @@ impl Visitor {
                 let facts = format!("visitor {} goes back from {} to {zxid}", self.id, self.zxid);
                 return Err(Violation::new("visitor_order", facts));
             }
-            self.zxid = zxid;
+            // Client libraries ignore the zxid of a ping. It can be ahead of the next reply, if the
+            // gateway has repeated a write that was already applied.
+            if xid != PING_ID {
+                self.zxid = zxid;
+            }
         }
-        if xid == -1 {
+        if xid == EVENT_ID && frame.ends_with(&text(register::PATH)) {
+            return self.register.notified(ctx);
+        }
+        if xid == EVENT_ID {
             // An event: the node before its own has changed.
             ctx.seen.count(Event::VisitorEvent);
             if self.step == Step::Wait {
@@ -328,8 +380,12 @@ impl Visitor {
             }
             return Ok(());
         }
-        if xid == -2 {
-            return Ok(());
+        let zxid = Zxid(zxid.cast_unsigned());
+        self.register.check_watch(ctx, zxid)?;
+        match xid {
+            PING_ID => return Ok(()),
+            REGISTER_ID => return self.register.answered(ctx, zxid, error, frame),
+            _ => {}
         }
         let asked = self.asked.take();
         self.step = match (self.step.clone(), asked) {
@@ -370,7 +426,7 @@ impl Visitor {
             self.step = Step::Hold(tick.plus_millis(self.dice.between(1, 4_000)));
         } else {
             self.step = Step::Wait;
-            let body = [&text(&format!("{LOCK}/{}", names[place - 1]))[..], &[1]].concat();
+            let body = [&text(format!("{LOCK}/{}", names[place - 1]))[..], &[1]].concat();
             self.ask(ctx, tick, EXISTS, &body);
         }
     }
@@ -384,27 +440,18 @@ impl Visitor {
         if self.asked.is_some() || !self.is_connected {
             return;
         }
-        let create = |path: &str, flags: i32| {
-            let mut body = text(path);
-            body.extend((-1_i32).to_be_bytes());
-            body.extend([1_i32, 31].iter().flat_map(|number| number.to_be_bytes()));
-            body.extend(text("world"));
-            body.extend(text("anyone"));
-            body.extend(flags.to_be_bytes());
-            body
-        };
         match self.step {
-            Step::Prepare => self.ask(ctx, tick, CREATE, &create(LOCK, 0)),
+            Step::Prepare => self.ask(ctx, tick, CREATE, &new_node(LOCK, None, 0)),
             Step::Enter => {
                 self.attempt += 1;
                 let path = format!("{LOCK}/{}", self.prefix());
                 // If the reply is lost, the visitor finds its node in the list.
-                self.ask(ctx, tick, CREATE, &create(&path, 3));
+                self.ask(ctx, tick, CREATE, &new_node(&path, None, 3));
                 self.step = Step::Look;
             }
             Step::Look => self.ask(ctx, tick, LIST, &[&text(LOCK)[..], &[0]].concat()),
             Step::Leave => {
-                let path = text(&format!("{LOCK}/{}", self.own));
+                let path = text(format!("{LOCK}/{}", self.own));
                 let body = [path, (-1_i32).to_be_bytes().to_vec()].concat();
                 self.ask(ctx, tick, DELETE, &body);
             }
@@ -414,7 +461,7 @@ impl Visitor {
 
     fn ask(&mut self, ctx: &mut Ctx, tick: Tick, kind: i32, body: &[u8]) {
         self.asked = Some(kind);
-        self.send(ctx, tick, 1, kind, body);
+        self.send(ctx, tick, LOCK_ID, kind, body);
     }
 
     fn send(&mut self, ctx: &mut Ctx, tick: Tick, xid: i32, kind: i32, body: &[u8]) {

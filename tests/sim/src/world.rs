@@ -105,7 +105,7 @@ impl World {
                 seen: Seen::default(),
                 trace: Trace::new(options.verbose),
                 checks: Checks::new(members(&bootstrap), whole),
-                history: History::new(REGISTERS),
+                history: History::new(REGISTERS + 1),
                 claims_changed: false,
                 secrets: BTreeMap::new(),
             },

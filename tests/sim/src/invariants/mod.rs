@@ -26,6 +26,7 @@ mod shadows;
 mod state_hash;
 mod truthful;
 mod waits;
+pub(crate) mod watch_order;
 mod watches;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,6 +7,7 @@ use super::*;
 use crate::disk::CrashKind;
 use crate::history::Act;
 use crate::server::engine::all_records;
+use crate::visitor::register;
 
 /// The zxids that a restored cluster skips at least.
 const SKIPPED_ZXIDS: u64 = 1 << 20;
@@ -86,9 +87,11 @@ impl World {
 
     /// Returns a new history, which begins with the registers as of the backup.
     fn registers(&self) -> History {
-        let mut history = History::new(REGISTERS);
-        for register in 0..REGISTERS {
-            let node = self.ctx.checks.oracle.tree.now(&format!("/reg/{register}"));
+        let mut history = History::new(REGISTERS + 1);
+        let paths = (0..REGISTERS).map(|register| (register, format!("/reg/{register}")));
+        let of_visitors = (register::PLACE, register::KERNEL_PATH.to_owned());
+        for (register, path) in paths.chain([of_visitors]) {
+            let node = self.ctx.checks.oracle.tree.now(&path);
             let value = node.and_then(|node| node.data.as_slice().try_into().ok());
             if let Some(value) = value.map(u64::from_le_bytes) {
                 let operation = history.asked(register, Act::Write(value), self.ctx.now);
