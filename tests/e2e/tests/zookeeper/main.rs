@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 mod bad_input;
+mod failover;
 mod rare_requests;
 mod read_only;
 mod tls;

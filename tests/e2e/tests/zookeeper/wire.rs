@@ -99,6 +99,11 @@ impl Body {
     pub(crate) fn end(self) -> Self {
         self.int(-1).flag(true).int(-1)
     }
+
+    /// Returns the version in a body that is a stat.
+    pub(crate) fn version(&self) -> i32 {
+        i32::from_be_bytes(at(&self.0, 32))
+    }
 }
 
 /// The first frame in either direction.
@@ -176,6 +181,11 @@ impl<S: Read + Write> Connection<S> {
     /// Sends a request, and returns the body of the reply or its error.
     pub(crate) fn ask(&mut self, operation: i32, request: Body) -> Result<Body, i32> {
         self.send(operation, request);
+        self.reply()
+    }
+
+    /// Returns the body of the next reply, or its error.
+    pub(crate) fn reply(&mut self) -> Result<Body, i32> {
         let reply = self.receive().expect("an open connection");
         self.zxid = i64::from_be_bytes(at(&reply, 4));
         match i32::from_be_bytes(at(&reply, 12)) {
