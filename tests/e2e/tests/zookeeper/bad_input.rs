@@ -1,7 +1,7 @@
 //! Malformed frames and floods, which must not affect other clients.
 
 use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 
 use folkmoot_e2e::{PATIENCE, wait_until};
 use socket2::{Domain, Socket, Type};
@@ -44,6 +44,28 @@ fn bad_frames_close_their_connection_only() {
         client.create("/after", b"", &PERSISTENT).await.unwrap();
         assert_eq!(state.state(), SessionState::SyncConnected);
     });
+}
+
+#[test]
+fn a_request_that_is_cut_off_has_no_effect() {
+    let (_cluster, gateways) = start(1, "");
+    let mut other = session(&gateways[0]);
+    let mut socket = dial(&gateways[0]);
+    let mut client = Connection::open(socket.try_clone().unwrap(), NEW).unwrap();
+    // The frame is complete, but its request is not.
+    let request = body().node("/cut", 0).0;
+    let short = body().bytes(&request[..request.len() - 1]);
+    assert_eq!(client.ask(CREATE, short), Err(MARSHALLING));
+
+    // The last byte of the frame never arrives.
+    let frame = body().text(body().int(1).int(CREATE).bytes(&request).0).0;
+    socket.write_all(&frame[..frame.len() - 1]).unwrap();
+    other.ask(CREATE, body().node("/meanwhile", 0)).unwrap();
+    socket.shutdown(Shutdown::Write).unwrap();
+    assert_eq!(client.receive(), None);
+
+    let mut resumed = Connection::open(dial(&gateways[0]), client.hello).unwrap();
+    resumed.ask(CREATE, body().node("/cut", 0)).unwrap();
 }
 
 #[test]

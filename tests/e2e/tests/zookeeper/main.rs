@@ -12,8 +12,8 @@ mod wire;
 
 use std::time::Duration;
 
-use folkmoot_client::{Client, ContextChoice, NodeKind};
-use folkmoot_e2e::{Cluster, PATIENCE, Signal};
+use folkmoot_client::{Change, ChangeKind, Client, ContextChoice, NodeKind, WatchOptions};
+use folkmoot_e2e::{Cli, Cluster, PATIENCE, Process, Signal, free_ports};
 use zookeeper_client::{
     Acls, AddWatchMode, CreateMode, CreateOptions, Error, EventType, LockPrefix, PersistentWatcher,
     SessionState,
@@ -57,15 +57,19 @@ async fn connect(gateway: &str) -> ZooKeeper {
     ZooKeeper::connect(gateway).await.unwrap()
 }
 
+async fn connect_natively(cluster: &Cluster) -> Client {
+    let choice = ContextChoice {
+        context: Some(cluster.folder().join("context.toml")),
+        ..ContextChoice::default()
+    };
+    Client::connect(choice.resolve().unwrap()).await.unwrap()
+}
+
 #[test]
 fn both_kinds_of_clients_see_the_same_nodes() {
     with_gateways(1, async |cluster, gateways| {
         let zookeeper = connect(&gateways[0]).await;
-        let choice = ContextChoice {
-            context: Some(cluster.folder().join("context.toml")),
-            ..ContextChoice::default()
-        };
-        let client = Client::connect(choice.resolve().unwrap()).await.unwrap();
+        let client = connect_natively(cluster).await;
         let session = client.open_session().await.unwrap();
 
         let (created, _) = zookeeper.create("/app", b"1", &PERSISTENT).await.unwrap();
@@ -94,6 +98,57 @@ fn both_kinds_of_clients_see_the_same_nodes() {
         let disappeared = watcher.changed().await;
         assert_eq!(disappeared.event_type, EventType::NodeDeleted);
     });
+}
+
+#[test]
+fn a_native_watch_delivers_the_write_of_a_zookeeper_client() {
+    with_gateways(1, async |cluster, gateways| {
+        let zookeeper = connect(&gateways[0]).await;
+        zookeeper.create("/app", b"1", &PERSISTENT).await.unwrap();
+        let client = connect_natively(cluster).await;
+        let session = client.open_session().await.unwrap();
+        let options = WatchOptions::node("/zk/app").with_data();
+        let mut watch = session.watch(options).await.unwrap();
+
+        let stat = zookeeper.set_data("/app", b"2", Some(0)).await.unwrap();
+        let transaction = watch.next().await.unwrap().unwrap();
+        assert_eq!(transaction.zxid.0, stat.mzxid as u64);
+        let change = Change {
+            path: "/zk/app".to_owned(),
+            kind: ChangeKind::Set,
+            data: b"2".to_vec(),
+            version: 1,
+        };
+        assert_eq!(transaction.changes, [change]);
+    });
+}
+
+/// The session in the README.
+#[test]
+fn dev_serves_zookeepers_clients() {
+    use wire::{CREATE, body, session};
+
+    let home = tempfile::tempdir().unwrap();
+    let cli = Cli::at_home(home.path());
+    let ports = free_ports(3);
+    let gateway = format!("127.0.0.1:{}", ports[2]);
+    let mut dev = Process::start(&mut cli.command(&[
+        "dev",
+        &format!("--peer-port={}", ports[0]),
+        &format!("--client-port={}", ports[1]),
+        &format!("--zookeeper={gateway}"),
+    ]));
+    dev.note("the address of the gateway", |line| {
+        line.contains(&format!("can connect to {gateway}"))
+    });
+    let mut client = session(&gateway);
+    client.ask(CREATE, body().node("/app", 0)).unwrap();
+    let config = body().text("/app/config").text("42").acl("world", "anyone");
+    client.ask(CREATE, config.int(0)).unwrap();
+    let get = Process::start(&mut cli.command(&["get", "/zk/app/config"]));
+    assert_eq!(get.end().succeeded().stdout, "42");
+    dev.signal(Signal::INT);
+    let _ = dev.end().succeeded();
 }
 
 #[test]

@@ -117,6 +117,42 @@ fn reads_get_zookeepers_answers() {
 }
 
 #[test]
+fn a_null_value_differs_from_an_empty_one() {
+    let (_cluster, gateways) = start(1, "");
+    let mut client = session(&gateways[0]);
+    let value = |client: &mut Connection| {
+        const STAT_BYTES: usize = 68;
+        let reply = client.ask(GET_DATA, body().text("/n").flag(false)).unwrap();
+        body().bytes(&reply.0[..reply.0.len() - STAT_BYTES])
+    };
+    let null = body().int(-1);
+    let node = body().text("/n").bytes(&null.0).acl("world", "anyone");
+    client.ask(CREATE, node.int(0)).unwrap();
+    assert_eq!(value(&mut client), null);
+    for next in [body().text(""), null, body().text("x"), body().text("")] {
+        let change = body().text("/n").bytes(&next.0).int(-1);
+        client.ask(SET_DATA, change).unwrap();
+        assert_eq!(value(&mut client), next);
+    }
+}
+
+#[test]
+fn only_the_superuser_ignores_access_control_lists() {
+    // The hash of `super:secret`.
+    let (_cluster, gateways) = start(1, "super_digest = 'super:lK75jTNcA+U9vtVEw5vB51mj/w4='");
+    let private = body().text("/private").text("").acl("digest", "ann:hash");
+    session(&gateways[0]).ask(CREATE, private.int(0)).unwrap();
+    for (user, error) in [("super:guess", Some(NO_AUTH)), ("super:secret", None)] {
+        let mut client = session(&gateways[0]);
+        let auth = body().int(0).text("digest").text(user);
+        client.ask(AUTH, auth).unwrap();
+        let read = client.ask(GET_DATA, body().text("/private").flag(false));
+        let written = client.ask(SET_DATA, body().text("/private").text("").int(-1));
+        assert_eq!([read.err(), written.err()], [error; 2], "{user}");
+    }
+}
+
+#[test]
 fn hellos_get_zookeepers_answers() {
     let (_cluster, gateways) = start(1, "");
     let answer = |hello| Connection::open(dial(&gateways[0]), hello).map(|opened| opened.hello);
@@ -162,4 +198,22 @@ fn commands_list_connections_and_ephemeral_nodes() {
         let answer = command(&gateways[0], word);
         assert!(answer.contains(&expected), "{answer}");
     }
+}
+
+#[test]
+fn commands_describe_the_server() {
+    let (_cluster, gateways) = start(1, "timeout_min_ms = 5000");
+    // `conf` needs a server that serves requests.
+    session(&gateways[0]);
+    let (_, port) = gateways[0].rsplit_once(':').unwrap();
+    let timeouts = "minSessionTimeout=5000\nmaxSessionTimeout=40000";
+    let conf = format!("clientPort={port}\n{timeouts}\nserverId=1\n");
+    assert_eq!(command(&gateways[0], "conf"), conf);
+    assert_eq!(command(&gateways[0], "ruok"), "imok");
+    // kazoo parses the version in this line.
+    let envi = command(&gateways[0], "envi");
+    assert!(
+        envi.starts_with("Environment:\nzookeeper.version=3."),
+        "{envi}"
+    );
 }

@@ -189,3 +189,27 @@ fn resumed_watches_deliver_missed_events_or_continue() {
     expect(&mut old, &[]);
     expect(&mut new, &[(CHANGED, "/set"), (DELETED, "/grown/child")]);
 }
+
+#[test]
+fn a_check_finds_a_watch_of_its_kind_and_keeps_it() {
+    const OF_CHILDREN: i32 = 1;
+    const OF_VALUE: i32 = 2;
+    const ANY: i32 = 3;
+    let (_cluster, gateways) = start(1, "");
+    let (mut watcher, mut writer) = (session(&gateways[0]), session(&gateways[0]));
+    let check = |client: &mut Connection| {
+        [OF_CHILDREN, OF_VALUE, ANY].map(|kind| {
+            client
+                .ask(CHECK_WATCHES, body().text("/node").int(kind))
+                .err()
+        })
+    };
+    create(&mut writer, "/node");
+    let read = body().text("/node").flag(true);
+    watcher.ask(GET_DATA, read).unwrap();
+    assert_eq!(check(&mut watcher), [Some(NO_WATCHER), None, None]);
+    assert_eq!(check(&mut writer), [Some(NO_WATCHER); 3]);
+    set(&mut writer, "/node");
+    expect(&mut watcher, &[(CHANGED, "/node")]);
+    assert_eq!(check(&mut watcher), [Some(NO_WATCHER); 3]);
+}

@@ -18,6 +18,7 @@ pub(crate) const SYNC: i32 = 9;
 pub(crate) const PING: i32 = 11;
 pub(crate) const CHECK: i32 = 13;
 pub(crate) const MULTI: i32 = 14;
+pub(crate) const CHECK_WATCHES: i32 = 17;
 pub(crate) const REMOVE_WATCHES: i32 = 18;
 pub(crate) const CREATE_CONTAINER: i32 = 19;
 pub(crate) const CREATE_TTL: i32 = 21;
@@ -32,6 +33,7 @@ pub(crate) const WHO_AM_I: i32 = 107;
 pub(crate) const CLOSE: i32 = -11;
 
 // Errors.
+pub(crate) const MARSHALLING: i32 = -5;
 pub(crate) const UNIMPLEMENTED: i32 = -6;
 pub(crate) const BAD_ARGUMENTS: i32 = -8;
 pub(crate) const NO_NODE: i32 = -101;
