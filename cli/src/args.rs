@@ -407,7 +407,8 @@ pub(crate) enum Plugin {
     Project(crate::project::Project),
     /// Install a component and print its digest.
     Install {
-        /// File of the component.
+        /// File of the component, or of the module that `cargo build` creates for
+        /// wasm32-unknown-unknown.
         file: PathBuf,
         /// Name of the plugin. [default: the file name without its extension]
         #[arg(long)]

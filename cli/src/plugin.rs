@@ -4,12 +4,17 @@ use std::path::Path;
 
 use folkmoot_client::{Digest, PluginInfo, PolicyConfig, Session, Zxid};
 use serde_json::json;
+use wasmparser::{Parser, Payload};
+use wit_component::ComponentEncoder;
 
 use crate::args;
 use crate::failure::{Failure, REFUSED};
 use crate::output::Output;
 use crate::progress;
 use crate::upgrade::upgrade;
+
+/// The beginning of the names of the sections in which wit-bindgen records a module's interfaces.
+const TYPE_SECTION: &str = "component-type";
 
 pub(crate) async fn plugin(
     session: &Session,
@@ -87,14 +92,45 @@ pub(crate) async fn plugin(
     }
 }
 
-/// Reads a component. The cluster examines it, except for an empty file, which would not be sent.
+/// Reads a component, or a core module from `cargo build`, which it encodes as a component. The
+/// cluster examines the result, except for an empty file, which would not be sent.
 pub(crate) fn read(file: &Path) -> Result<Vec<u8>, Failure> {
-    let component = std::fs::read(file).map_err(|error| Failure::file(file, &error))?;
-    if component.is_empty() {
-        let text = format!("{} is empty: it is not a component", file.display());
-        return Err(Failure::new(REFUSED, "component-refused", text));
+    let bytes = std::fs::read(file).map_err(|error| Failure::file(file, &error))?;
+    let component = if bytes.is_empty() {
+        Err("is empty: it is not a component".to_owned())
+    } else if Parser::is_core_wasm(&bytes) {
+        encode(&bytes)
+    } else {
+        Ok(bytes)
+    };
+    component.map_err(|reason| {
+        let text = format!("{} {reason}", file.display());
+        Failure::new(REFUSED, "component-refused", text)
+    })
+}
+
+/// Encodes a core module as a component, or returns the end of a sentence about the module.
+fn encode(module: &[u8]) -> Result<Vec<u8>, String> {
+    let mut has_types = false;
+    for payload in Parser::new(0).parse_all(module) {
+        let payload = payload.map_err(|error| format!("is damaged: {error}"))?;
+        if let Payload::CustomSection(section) = payload {
+            has_types |= section.name().starts_with(TYPE_SECTION);
+        }
     }
-    Ok(component)
+    if !has_types {
+        let reason = "is a core module without the interfaces of a plugin: export the plugin, for \
+                      example with `folkmoot_sdk::export!`, and keep the module's custom sections";
+        return Err(reason.to_owned());
+    }
+    let encoder = ComponentEncoder::default().module(module);
+    let component = encoder.and_then(|mut encoder| encoder.encode());
+    component.map_err(|error| {
+        format!(
+            "cannot be encoded as a component ({error:#}): build it for wasm32-unknown-unknown, \
+             with imports from folkmoot:plugin only"
+        )
+    })
 }
 
 /// Returns the name of a file without its extension.

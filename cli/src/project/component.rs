@@ -97,8 +97,6 @@ fn build_rust(directory: &Path) -> Result<(String, PathBuf), Failure> {
         .args(["--crate-type", "cdylib", "--target", TARGET])
         .args(["--profile", PROFILE])
         .current_dir(directory);
-    let linker = format!("target.{TARGET}.linker='wasm-component-ld'");
-    cargo.args(["--config", &linker]);
     if !defines_profile(&metadata.workspace_root.join("Cargo.toml")) {
         for setting in PROFILE_SETTINGS {
             cargo.args(["--config", &format!("profile.{PROFILE}.{setting}")]);
@@ -111,7 +109,8 @@ fn build_rust(directory: &Path) -> Result<(String, PathBuf), Failure> {
     let file = metadata
         .target_directory
         .join(format!("{}.wasm", package.name));
-    std::fs::copy(&built, &file).map_err(|error| Failure::file(&built, &error))?;
+    let component = plugin::read(&built)?;
+    std::fs::write(&file, component).map_err(|error| Failure::file(&file, &error))?;
     Ok((package.name, file))
 }
 

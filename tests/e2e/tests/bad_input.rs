@@ -267,7 +267,12 @@ fn refuse_components(cli: &Cli, folder: &Path) {
         (
             "module",
             Module::new().finish(),
-            "it is a core module, not a component",
+            "module.wasm is a core module without the interfaces of a plugin",
+        ),
+        (
+            "cut",
+            [Module::new().finish(), vec![1, 9]].concat(),
+            "cut.wasm is damaged",
         ),
         (
             "wasi",

@@ -6,7 +6,7 @@
 #![cfg(test)]
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use folkmoot_e2e::{Cli, Process, Signal, free_ports, wait_until};
@@ -15,10 +15,13 @@ use serde_json::json;
 /// The time limit for building everything that a plugin needs, on a busy machine.
 const BUILD: Duration = Duration::from_secs(1200);
 
+fn target() -> PathBuf {
+    Path::new(env!("CARGO_TARGET_TMPDIR")).join("projects")
+}
+
 /// Returns an author, whose projects share a target directory.
 fn author(home: &Path) -> Cli {
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("projects");
-    Cli::at_home(home).with("CARGO_TARGET_DIR", target)
+    Cli::at_home(home).with("CARGO_TARGET_DIR", target())
 }
 
 #[test]
@@ -82,6 +85,13 @@ fn a_new_recipe_passes_its_test_and_serves_calls() {
     dev.note("the panic", |line| line.contains("out of order"));
     dev.note("the fault", |line| line.contains("plugin fault: trap"));
     assert_eq!(author.ask(&["call", "/stock", "take", &amount]), 0);
+
+    // The file that cargo has built is a core module. It becomes the component that is mounted.
+    let module = target().join("wasm32-unknown-unknown/guest/stock.wasm");
+    assert!(fs::read(&module).unwrap().starts_with(b"\0asm\x01\0\0\0"));
+    let installed = author.ask(&["plugin", "install", &module.to_string_lossy()]);
+    let mounts = author.ask(&["mount", "list"]);
+    assert_eq!(installed["digest"], mounts[0]["digest"], "{mounts}");
     dev.signal(Signal::INT);
     let _ = dev.end().succeeded();
 }
