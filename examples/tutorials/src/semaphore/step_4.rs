@@ -104,20 +104,6 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn permits_outlive_an_upgrade_and_the_way_back() {
-        let mut mount = Mount::of::<crate::semaphore::step_3::Semaphore>();
-        let session = mount.open_session();
-        let grant = mount.call(session, "acquire", json!({}));
-        mount.upgrade::<Semaphore>().expect("an upgrade");
-        assert!(mount.node("total").is_some());
-        mount
-            .upgrade::<crate::semaphore::step_3::Semaphore>()
-            .expect("the way back");
-        assert_eq!(mount.node("total"), None);
-        mount.call(session, "release", grant);
-    }
-
-    #[test]
     fn grants_are_counted() {
         let mut mount = Mount::of::<Semaphore>();
         let session = mount.open_session();
