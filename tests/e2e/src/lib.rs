@@ -14,6 +14,7 @@
 mod cli;
 mod cluster;
 mod process;
+pub mod projects;
 mod usage;
 
 use std::path::{Path, PathBuf};

@@ -146,12 +146,17 @@ impl Process {
 
     /// Waits for a line on standard output.
     pub fn line(&self, what: &str, is: impl Fn(&str) -> bool) -> String {
-        self.wait_for(&self.stdout, what, is)
+        self.line_within(PATIENCE, what, is)
+    }
+
+    /// Like [`Process::line`], with another time limit.
+    pub fn line_within(&self, limit: Duration, what: &str, is: impl Fn(&str) -> bool) -> String {
+        self.wait_for(&self.stdout, limit, what, is)
     }
 
     /// Waits for a line on standard error.
     pub fn note(&self, what: &str, is: impl Fn(&str) -> bool) -> String {
-        self.wait_for(&self.stderr, what, is)
+        self.wait_for(&self.stderr, PATIENCE, what, is)
     }
 
     /// Waits for the first JSON document on standard output for which `find` returns a result.
@@ -182,8 +187,14 @@ impl Process {
         self.stderr.text()
     }
 
-    fn wait_for(&self, pipe: &Pipe, what: &str, is: impl Fn(&str) -> bool) -> String {
-        pipe.wait_for(is).unwrap_or_else(|| {
+    fn wait_for(
+        &self,
+        pipe: &Pipe,
+        limit: Duration,
+        what: &str,
+        is: impl Fn(&str) -> bool,
+    ) -> String {
+        pipe.wait_for(limit, is).unwrap_or_else(|| {
             panic!(
                 "did not find {what} in the output of `{}`\n--- stdout\n{}--- stderr\n{}---",
                 self.what,
@@ -304,8 +315,8 @@ impl Pipe {
 
     /// Waits for a line for which `is` returns true. Returns none if the pipe is closed without
     /// one, or after the time limit.
-    fn wait_for(&self, is: impl Fn(&str) -> bool) -> Option<String> {
-        let deadline = Instant::now() + PATIENCE;
+    fn wait_for(&self, limit: Duration, is: impl Fn(&str) -> bool) -> Option<String> {
+        let deadline = Instant::now() + limit;
         let mut text = self.lock();
         loop {
             // While the pipe is open, the last line can be incomplete.

@@ -6,6 +6,10 @@
 //! - numbers of two or more digits, and hashes, stand for any others;
 //! - in the output of [`READS`], so do all numbers, the names of workers and the patterns of maps;
 //! - the line `...` stands for any lines.
+//!
+//! In a tutorial, a link to a file of `examples/tutorials` copies that file to `src/lib.rs`.
+//! `folkmoot plugin dev` continues to run, and the next command waits until it has replaced the
+//! plugin.
 
 #![cfg(test)]
 
@@ -14,6 +18,7 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use folkmoot_e2e::projects::{BUILD, attempt, author, share_sdk};
 use folkmoot_e2e::{Cli, PATIENCE, Process, Signal, free_ports, guest, program, wait_until};
 
 /// The commands that are not run: documents, beginnings of commands, and reasons. An empty document
@@ -21,9 +26,15 @@ use folkmoot_e2e::{Cli, PATIENCE, Process, Signal, free_ports, guest, program, w
 const NOT_RUN: &[(&str, &str, &str)] = &[
     ("", "cargo ", "it builds this repository"),
     ("", "pip ", "`.ci/run` installs it"),
-    ("", "folkmoot plugin dev", PROJECTS),
-    ("", "folkmoot plugin test", PROJECTS),
-    ("", "folkmoot plugin build", PROJECTS),
+    ("README.md", "folkmoot plugin dev", PROJECTS),
+    ("sdk-guest/README.md", "folkmoot plugin dev", PROJECTS),
+    ("docs/plugins.md", "folkmoot plugin dev", PROJECTS),
+    ("docs/plugins.md", "folkmoot plugin build", PROJECTS),
+    (
+        "docs/plugins/policies.md",
+        "folkmoot plugin build",
+        PROJECTS,
+    ),
     ("README.md", "folkmoot get /zk", ZOOKEEPER),
     (
         "docs/coming-from-zookeeper.md",
@@ -64,12 +75,6 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "folkmoot plugin shadow shards",
         "it needs a map, which the document does not create",
     ),
-    (
-        "docs/tutorials/recipe.md",
-        "folkmoot hold /my-semaphore",
-        BUILT,
-    ),
-    ("docs/tutorials/recipe.md", "folkmoot mount", BUILT),
     ("cli/templates/", "", BUILT),
     ("README.md", "folkmoot server --config", SERVERS),
     ("README.md", "folkmoot cluster status --context", SERVERS),
@@ -81,7 +86,7 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "it takes minutes",
     ),
 ];
-const PROJECTS: &str = "it compiles the SDK, which `tests/projects.rs` does";
+const PROJECTS: &str = "it builds the template, which `tests/projects.rs` does";
 const ZOOKEEPER: &str = "it needs a client of ZooKeeper, as `tests/zookeeper` has";
 const BUILT: &str = "it needs a plugin that an earlier command has built";
 const SERVERS: &str = "it needs three machines, which `tests/cluster.rs` simulates";
@@ -93,10 +98,17 @@ const BACKGROUND: &str = "background.txt";
 /// The beginnings of errors in that file: of `folkmoot`, of the examples and of the shell.
 const ERRORS: [&str; 3] = ["folkmoot: ", "Error: ", "bash: "];
 
+/// The beginning of a link from a tutorial to its code, and the directory of that code.
+const CODE_LINK: &str = "](../../examples/tutorials/";
+const CODE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/tutorials");
+/// The end of the command for such a link. `plugin dev` sees only one change of a file that is moved.
+const REPLACE_CODE: &str = "~/next.rs && mv ~/next.rs src/lib.rs";
+
 /// Commands that only read. They are repeated until members have joined and partitions have moved.
 const READS: &[&str] = &[
     "folkmoot cluster status",
     "folkmoot get ",
+    "folkmoot ls /my-semaphore",
     "folkmoot member list",
     "folkmoot partition explain",
     "folkmoot partition map",
@@ -136,6 +148,13 @@ fn commands(text: &str) -> Vec<Command> {
         let line = line.trim();
         if let Some(kind) = line.strip_prefix("```") {
             block = block.is_none().then_some(kind);
+        } else if let Some((_, link)) = line.split_once(CODE_LINK) {
+            let (file, _) = link.split_once(')').unwrap();
+            commands.push(Command {
+                line: number,
+                text: format!("cp '{CODE}/{file}' {REPLACE_CODE}"),
+                output: Vec::new(),
+            });
         } else if block != Some("console") {
             continue;
         } else if let Some(command) = line.strip_prefix("$ ") {
@@ -221,7 +240,7 @@ impl Shell {
         self.commands += 1;
         let before = self.process.stdout().len();
         let output = match command.is_in_background() {
-            true => format!(">>{BACKGROUND}"),
+            true => format!(">>~/{BACKGROUND}"),
             false => String::new(),
         };
         let end = format!("--- end of command {}: ", self.commands);
@@ -231,9 +250,12 @@ impl Shell {
             command.text
         );
         self.process.enter(&line);
-        let ended = self
-            .process
-            .line(&command.text, |line| line.starts_with(&end));
+        let limit = match command.text.starts_with("folkmoot plugin ") {
+            true => BUILD,
+            false => PATIENCE,
+        };
+        let is_end = |line: &str| line.starts_with(&end);
+        let ended = self.process.line_within(limit, &command.text, is_end);
         let printed = self.process.lines_after(before);
         let printed = printed.split(&end).next().unwrap_or_default();
         (printed.trim_end().to_owned(), ended == format!("{end}0"))
@@ -250,6 +272,48 @@ impl Drop for Shell {
     }
 }
 
+/// The project that a document has created, and `plugin dev` in it.
+#[derive(Default)]
+struct Project {
+    directory: PathBuf,
+    dev: Option<Process>,
+    attempts: usize,
+}
+
+impl Project {
+    /// Runs a command, and then waits for `plugin dev` if the command gives it work. Returns the
+    /// output and whether everything succeeded.
+    fn run(
+        &mut self,
+        command: &Command,
+        shell: &mut Shell,
+        cli: &Cli,
+        home: &Path,
+    ) -> (String, bool) {
+        let words: Vec<_> = command.text.split_whitespace().collect();
+        if let ["folkmoot", "plugin", "dev", ..] = words[..] {
+            let mut dev = cli.command(&words[1..]);
+            self.dev = Some(Process::start(dev.current_dir(&self.directory)));
+        } else {
+            let (printed, succeeded) = shell.run(command);
+            if let ["folkmoot", "plugin", "new", name, ..] = words[..] {
+                self.directory = home.join(name);
+                share_sdk(&self.directory);
+            }
+            if !succeeded || !command.text.ends_with(REPLACE_CODE) {
+                return (printed, succeeded);
+            }
+        }
+        let Some(dev) = &mut self.dev else {
+            return (String::new(), true);
+        };
+        self.attempts += 1;
+        let printed = attempt(dev, self.attempts);
+        let failed = printed.lines().any(|line| line.starts_with("folkmoot: "));
+        (printed, !failed)
+    }
+}
+
 /// Runs the commands of a document, and returns the problems.
 fn run(document: &str, commands: &[Command], home: &Path) -> Vec<String> {
     for command in commands {
@@ -263,10 +327,11 @@ fn run(document: &str, commands: &[Command], home: &Path) -> Vec<String> {
             fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();
         }
     }
-    let cli = Cli::at_home(home);
+    let cli = author(home, env!("CARGO_TARGET_TMPDIR"));
     let server = Process::start(&mut cli.command(&["dev"]));
     server.note("a cluster that is ready", is_ready);
     let mut shell = Shell::open(&cli, home);
+    let mut project = Project::default();
     let mut problems = Vec::new();
     for command in commands {
         let fails = command
@@ -275,7 +340,7 @@ fn run(document: &str, commands: &[Command], home: &Path) -> Vec<String> {
             .any(|line| line.starts_with("folkmoot: "));
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let (printed, succeeded) = shell.run(command);
+            let (printed, succeeded) = project.run(command, &mut shell, &cli, home);
             let is_right = command.output.is_empty() || matches(command, &printed);
             if succeeded != fails && is_right {
                 break;
@@ -296,7 +361,7 @@ fn run(document: &str, commands: &[Command], home: &Path) -> Vec<String> {
     for error in background.lines().filter(is_error) {
         problems.push(format!("{document}: in the background: {error}"));
     }
-    drop(shell);
+    drop((shell, project));
     stop(server);
     problems
 }

@@ -1,34 +1,22 @@
 //! `folkmoot plugin new`, `test`, `build` and `dev`, from an empty directory to a running plugin.
 //!
-//! This builds the SDK from the crates in the binary, as an author does. All builds share one target
-//! directory, which later runs use again.
+//! This builds the SDK from the crates in the binary, as an author does. The tutorials and later
+//! runs use that build again.
 
 #![cfg(test)]
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use folkmoot_e2e::{Cli, Process, Signal, free_ports, wait_until};
+use folkmoot_e2e::projects::{BUILD, attempt, author, share_sdk};
+use folkmoot_e2e::{Process, Signal, free_ports};
 use serde_json::json;
-
-/// The time limit for building everything that a plugin needs, on a busy machine.
-const BUILD: Duration = Duration::from_secs(1200);
-
-fn target() -> PathBuf {
-    Path::new(env!("CARGO_TARGET_TMPDIR")).join("projects")
-}
-
-/// Returns an author, whose projects share a target directory.
-fn author(home: &Path) -> Cli {
-    Cli::at_home(home).with("CARGO_TARGET_DIR", target())
-}
 
 #[test]
 fn a_new_recipe_passes_its_test_and_serves_calls() {
     let home = tempfile::tempdir().unwrap();
-    let author = author(home.path());
+    let author = author(home.path(), env!("CARGO_TARGET_TMPDIR"));
     author.run_ok(&["plugin", "new", "stock"]);
+    share_sdk(&home.path().join("stock"));
     author
         .run(&["plugin", "new", "stock"])
         .failed(1, "exists", "stock exists already");
@@ -61,7 +49,8 @@ fn a_new_recipe_passes_its_test_and_serves_calls() {
     let ports = ["--peer-port", &peer, "--client-port", &client];
     let dev = [&["plugin", "dev", "stock"], &ports[..]].concat();
     let mut dev = Process::start(&mut author.command(&dev));
-    dev.note("a mount", |line| line.contains("is mounted at /stock"));
+    let mounted = attempt(&mut dev, 1);
+    assert!(mounted.contains("is mounted at /stock"), "{mounted}");
     let amount = json!({"amount": 5}).to_string();
     assert_eq!(author.ask(&["call", "/stock", "add", &amount]), 5);
 
@@ -73,21 +62,22 @@ fn a_new_recipe_passes_its_test_and_serves_calls() {
         r#"_ => panic!("out of order"),"#,
     );
     assert_ne!(changed, text);
-    fs::write(&source, changed).unwrap();
-    wait_until(
-        "the changed plugin",
-        || {
-            let ran = author.run(&["call", "/stock", "crash", &amount]);
-            (ran.error()["error"] == "plugin-fault").then_some(())
-        },
-        || dev.stderr(),
-    );
+    // Replace the file in one step, so that there is only one change.
+    let next = home.path().join("next.rs");
+    fs::write(&next, changed).unwrap();
+    fs::rename(&next, &source).unwrap();
+    let replaced = attempt(&mut dev, 2);
+    assert!(replaced.contains("is mounted at /stock"), "{replaced}");
+    let crashed = author.run(&["call", "/stock", "crash", &amount]);
+    assert_eq!(crashed.error()["error"], "plugin-fault", "{crashed}");
     dev.note("the panic", |line| line.contains("out of order"));
     dev.note("the fault", |line| line.contains("plugin fault: trap"));
     assert_eq!(author.ask(&["call", "/stock", "take", &amount]), 0);
 
     // The file that cargo has built is a core module. It becomes the component that is mounted.
-    let module = target().join("wasm32-unknown-unknown/guest/stock.wasm");
+    let module = home
+        .path()
+        .join("stock/target/wasm32-unknown-unknown/guest/stock.wasm");
     assert!(fs::read(&module).unwrap().starts_with(b"\0asm\x01\0\0\0"));
     let installed = author.ask(&["plugin", "install", &module.to_string_lossy()]);
     let mounts = author.ask(&["mount", "list"]);
