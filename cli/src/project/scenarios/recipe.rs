@@ -105,6 +105,10 @@ fn check(expected: &str, (actual, message): &(String, String)) -> Result<(), Str
     if expected == actual || json(expected).is_some_and(|value| json(actual) == Some(value)) {
         return Ok(());
     }
+    let explained = expected.split_once(": ");
+    if explained.is_some_and(|(code, part)| code == actual && message.contains(part)) {
+        return Ok(());
+    }
     let colon = if message.is_empty() { "" } else { ": " };
     Err(format!("expected {expected}, not {actual}{colon}{message}"))
 }
@@ -178,5 +182,13 @@ mod tests {
             check("5", &result("too-few")),
             Err("expected 5, not too-few: 2 are left".to_owned())
         );
+    }
+
+    #[test]
+    fn an_error_code_can_be_followed_by_a_part_of_the_message() {
+        let result = ("too-few".to_owned(), "2 are left".to_owned());
+        assert_eq!(check("too-few: 2 are", &result), Ok(()));
+        assert!(check("too-few: 3 are", &result).is_err());
+        assert!(check("too-many: 2 are", &result).is_err());
     }
 }
