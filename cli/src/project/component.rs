@@ -27,6 +27,9 @@ const PROFILE_SETTINGS: [&str; 6] = [
     "strip='debuginfo'",
 ];
 
+/// The size above which compiling a component takes more than a few seconds.
+const LARGE_BYTES: usize = 2_000_000;
+
 /// A component that was built.
 #[derive(Debug)]
 pub(super) struct Component {
@@ -227,6 +230,13 @@ impl Component {
         let components = Arc::new(Components::in_memory(sandbox));
         let bytes_max = Limits::default().component_bytes_max as usize;
         let bytes = &self.bytes;
+        if bytes.len() > LARGE_BYTES {
+            note(format!(
+                "compiling {} ({} kB) as a server does: this can take a minute",
+                self.name,
+                bytes.len().div_ceil(1000)
+            ));
+        }
         let manifest = components.examine(Digest::of(bytes), bytes, bytes_max, &|| false);
         let manifest = manifest.map_err(|error| refused(error.to_string()))?;
         Ok(Examined {
