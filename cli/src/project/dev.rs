@@ -29,6 +29,8 @@ const NOT_SOURCES: [&str; 5] = [
     "__pycache__",
     "folkmoot-data",
 ];
+/// Files that the first build creates. They would cause a second build.
+const LOCK_FILES: [&str; 2] = ["Cargo.lock", "package-lock.json"];
 
 #[derive(Debug, Args)]
 pub(crate) struct Dev {
@@ -226,7 +228,7 @@ fn last_change(directory: &Path) -> (usize, Option<SystemTime>) {
             let Ok(metadata) = entry.metadata() else {
                 continue;
             };
-            if metadata.is_file() {
+            if metadata.is_file() && !LOCK_FILES.contains(&&*name) {
                 found = (found.0 + 1, found.1.max(metadata.modified().ok()));
             } else if metadata.is_dir() && !name.starts_with('.') && !NOT_SOURCES.contains(&&*name)
             {
@@ -235,4 +237,23 @@ fn last_change(directory: &Path) -> (usize, Option<SystemTime>) {
         }
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_results_of_a_build_are_no_change() {
+        let project = tempfile::tempdir().unwrap();
+        let project = project.path();
+        let before = last_change(project);
+        fs::create_dir(project.join("target")).unwrap();
+        for result in ["Cargo.lock", "package-lock.json", "target/stock.wasm"] {
+            fs::write(project.join(result), "").unwrap();
+        }
+        assert_eq!(last_change(project), before);
+        fs::write(project.join("Cargo.toml"), "").unwrap();
+        assert_ne!(last_change(project), before);
+    }
 }
