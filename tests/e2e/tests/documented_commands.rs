@@ -56,7 +56,7 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "folkmoot restore /mnt/backups",
         "it needs the backups of a day",
     ),
-    ("docs/plugins.md", "folkmoot call /stock", BUILT),
+    ("", "folkmoot call /stock", BUILT),
     ("docs/plugins.md", "folkmoot plugin install stock/", BUILT),
     ("docs/plugins.md", "folkmoot mount add /stock", BUILT),
     ("docs/plugins.md", "folkmoot mount upgrade /stock", BUILT),
