@@ -234,3 +234,11 @@ fn invalid_tables_are_rejected() {
     let expected = TableError::NoTable("members".to_owned());
     assert_eq!(Input::from_tables(&without), Err(expected));
 }
+
+#[test]
+fn a_label_reaches_the_policy_through_the_tables() {
+    let tables = TestCluster::new(2, 3).label(1, "acme").input().to_tables();
+    let input = Input::from_tables(&tables).unwrap();
+    let labels: Vec<_> = input.partitions().map(|of| of.spec.label.clone()).collect();
+    assert_eq!(labels, ["", "acme", ""]);
+}
