@@ -165,14 +165,11 @@ impl Watches {
         }
         let mut position = watcher.position;
         for _ in 0..CATCH_UP_TXNS {
-            let Some((zxid, changes)) = self.history.after(position) else {
+            let is_watched = |path: &str| concerns(watcher.scope, &watcher.path, path);
+            let Some((zxid, watched)) = self.history.after(position, is_watched) else {
                 return self.go_live(key, position);
             };
             position = zxid;
-            let changes = changes.iter();
-            let watched =
-                changes.filter(|change| concerns(watcher.scope, &watcher.path, &change.path));
-            let watched: Vec<_> = watched.cloned().collect();
             if !watched.is_empty() {
                 self.push_events(key, zxid, &watched.iter().collect::<Vec<_>>(), with_data);
                 break;

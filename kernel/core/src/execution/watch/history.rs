@@ -1,14 +1,22 @@
 //! The changes of recent transactions, for watches that resume.
+//!
+//! They are encoded into large blocks. With allocations of its own for each path and value, a small
+//! change would take more memory than it counts for.
 
 use std::collections::VecDeque;
 
+use bytes::{Bytes, BytesMut};
 use folkmoot_proto::Zxid;
+use folkmoot_proto::client::ChangeKind;
+use folkmoot_proto::codec::{Compact as _, DecodeError, Input};
 
 use crate::mutation::{self, Mutation};
 use crate::state::{AppliedTxn, NodeChange};
 
 /// Counted for each transaction and change, in addition to its texts and values.
 const FIXED_BYTES: usize = 64;
+/// The size of a block. A larger transaction gets a block of its own size.
+const BLOCK_BYTES: usize = 64 * 1024;
 
 /// A queue of recent transactions that changed nodes, limited in bytes.
 #[derive(Debug)]
@@ -17,12 +25,16 @@ pub(super) struct History {
     bytes: usize,
     bytes_max: usize,
     floor: Zxid,
+    /// The unused rest of the newest block. A block is freed with its last transaction.
+    block: BytesMut,
+    /// The encoding of the last transaction, kept for its memory.
+    buffer: Vec<u8>,
 }
 
 #[derive(Debug)]
 struct Recent {
     zxid: Zxid,
-    changes: Vec<NodeChange>,
+    changes: Bytes,
     bytes: usize,
 }
 
@@ -34,6 +46,8 @@ impl History {
             bytes: 0,
             bytes_max,
             floor,
+            block: BytesMut::new(),
+            buffer: Vec::new(),
         }
     }
 
@@ -51,9 +65,10 @@ impl History {
         let bytes = changes.map(|change| FIXED_BYTES + change.path.len() + change.data.len());
         let bytes = FIXED_BYTES + bytes.sum::<usize>();
         self.bytes += bytes;
+        let changes = self.store(&txn.changes);
         self.txns.push_back(Recent {
             zxid: txn.zxid,
-            changes: txn.changes.clone(),
+            changes,
             bytes,
         });
         while self.bytes > self.bytes_max
@@ -65,10 +80,121 @@ impl History {
         }
     }
 
-    /// Returns the first transaction after `zxid` that changed nodes.
-    pub(super) fn after(&self, zxid: Zxid) -> Option<(Zxid, &[NodeChange])> {
+    /// Returns the first transaction after `zxid` that changed nodes, with its changes of the
+    /// watched paths.
+    pub(super) fn after(
+        &self,
+        zxid: Zxid,
+        is_watched: impl Fn(&str) -> bool,
+    ) -> Option<(Zxid, Vec<NodeChange>)> {
         let at = self.txns.partition_point(|txn| txn.zxid <= zxid);
         let txn = self.txns.get(at)?;
-        Some((txn.zxid, &txn.changes))
+        match decode(&txn.changes, is_watched) {
+            Ok(changes) => Some((txn.zxid, changes)),
+            Err(error) => panic!("the history of {} is damaged: {error}", txn.zxid),
+        }
+    }
+
+    fn store(&mut self, changes: &[NodeChange]) -> Bytes {
+        self.buffer.clear();
+        for change in changes {
+            encode(change, &mut self.buffer);
+        }
+        if self.block.capacity() < self.buffer.len() {
+            self.block = BytesMut::with_capacity(self.buffer.len().max(BLOCK_BYTES));
+        }
+        self.block.extend_from_slice(&self.buffer);
+        if self.buffer.capacity() > BLOCK_BYTES {
+            self.buffer = Vec::new();
+        }
+        self.block.split().freeze()
+    }
+}
+
+/// Encodes a change without its access control lists. Only the gateway needs them, and it does not
+/// use the history.
+fn encode(change: &NodeChange, out: &mut Vec<u8>) {
+    change.path.encode(out);
+    out.push(match change.kind {
+        ChangeKind::Created => 0,
+        ChangeKind::Set => 1,
+        ChangeKind::Deleted => 2,
+    });
+    change.data.encode(out);
+    change.version.encode(out);
+}
+
+fn decode(
+    encoded: &Bytes,
+    is_watched: impl Fn(&str) -> bool,
+) -> Result<Vec<NodeChange>, DecodeError> {
+    let mut input = Input::new(encoded);
+    let mut changes = Vec::new();
+    while !input.is_empty() {
+        let path = str::from_utf8(input.byte_string()?).map_err(|_| DecodeError::NotText)?;
+        let kind = match input.byte()? {
+            0 => ChangeKind::Created,
+            1 => ChangeKind::Set,
+            2 => ChangeKind::Deleted,
+            tag => {
+                let what = "change";
+                return Err(DecodeError::UnknownTag { what, tag });
+            }
+        };
+        let (data, version) = (input.byte_string()?, input.number()?);
+        if is_watched(path) {
+            changes.push(NodeChange {
+                path: path.to_owned(),
+                kind,
+                data: Bytes::copy_from_slice(data),
+                version,
+                acls: None,
+            });
+        }
+    }
+    Ok(changes)
+}
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_proto::{LogTime, WallTime};
+
+    use super::*;
+
+    fn txn(zxid: u64) -> AppliedTxn {
+        let change = |path: &str, kind, bytes| NodeChange {
+            path: path.to_owned(),
+            kind,
+            data: vec![zxid as u8; bytes].into(),
+            version: zxid,
+            acls: None,
+        };
+        AppliedTxn {
+            zxid: Zxid(zxid),
+            log_time: LogTime(0),
+            wall_time: WallTime(0),
+            origin: None,
+            completions: Vec::new(),
+            notices: Vec::new(),
+            changes: vec![
+                change("/a", ChangeKind::Created, 10),
+                change("/b", ChangeKind::Set, zxid as usize * BLOCK_BYTES / 20),
+                change("/c", ChangeKind::Deleted, 0),
+            ],
+        }
+    }
+
+    /// Early transactions share blocks, and later ones are larger than a block.
+    #[test]
+    fn changes_are_returned_as_they_were_added() {
+        let mut history = History::new(Zxid::ZERO, usize::MAX);
+        (1..=30).for_each(|zxid| history.push(&txn(zxid)));
+        for zxid in 1..=30 {
+            let (before, mut expected) = (Zxid(zxid - 1), (Zxid(zxid), txn(zxid).changes));
+            assert_eq!(history.after(before, |_| true).as_ref(), Some(&expected));
+            expected.1.remove(1);
+            assert_eq!(history.after(before, |path| path != "/b"), Some(expected));
+        }
+        assert_eq!(history.after(Zxid(30), |_| true), None);
     }
 }
