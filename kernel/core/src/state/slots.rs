@@ -41,6 +41,15 @@ impl Slots {
         Some(&found.1)
     }
 
+    /// Returns the slot of a node, without allocating its key.
+    pub(super) fn get_node(&self, path: &str) -> Option<&Slot> {
+        if self.by_key.is_empty() {
+            return None;
+        }
+        let is_it = |(key, _): &(Key, Slot)| matches!(key, Key::Node(of) if of.as_str() == path);
+        Some(&self.by_key.find(xxh3_64(path.as_bytes()), is_it)?.1)
+    }
+
     /// Inserts a slot and returns the one that it replaces.
     pub(super) fn insert(&mut self, key: Key, slot: Slot) -> Option<Slot> {
         let hashed = hash(&key);
@@ -71,6 +80,9 @@ impl Slots {
 }
 
 fn hash(key: &Key) -> u64 {
+    if let Key::Node(path) = key {
+        return xxh3_64(path.as_str().as_bytes());
+    }
     let mut hasher = KeyHasher::default();
     key.hash(&mut hasher);
     hasher.finish()
@@ -144,6 +156,7 @@ mod tests {
         let before = slots.insert(key("/a"), slot(9)).map(|slot| slot.zxid);
         assert_eq!(before, Some(Zxid(3)));
         assert_eq!(slots.get(&key("/a")).map(|slot| slot.zxid), Some(Zxid(9)));
+        assert_eq!(slots.get_node("/a").map(|slot| slot.zxid), Some(Zxid(9)));
         assert!(slots.remove(&key("/b")).is_some());
         assert!(slots.remove(&key("/b")).is_none());
         let walked = |from: Bound<&Key>| -> Vec<Key> {

@@ -361,10 +361,7 @@ impl View for Speculative {
 
     fn node(&self, path: &str) -> Option<Node<'_>> {
         self.touch(1);
-        if self.overlay.slots.is_empty() {
-            return self.base.node(path);
-        }
-        match self.overlay.slots.get(&Key::Node(PathKey::new(path))) {
+        match self.overlay.slots.get_node(path) {
             Some(slot) => match &slot.value {
                 Some(Value::Node(node)) => Some(node.as_node()),
                 _ => None,
@@ -444,8 +441,7 @@ impl Speculative {
 
     /// Returns a copy of a node, to be changed and written.
     fn node_to_change(&self, path: &str) -> NodeRecord {
-        let key = Key::Node(PathKey::new(path));
-        if let Some(slot) = self.overlay.slots.get(&key)
+        if let Some(slot) = self.overlay.slots.get_node(path)
             && let Some(Value::Node(node)) = &slot.value
         {
             return NodeRecord::clone(node);
