@@ -84,6 +84,17 @@ pub(crate) trait Connection: Clone + 'static {
     async fn put(&self, queue: &str, item: &[u8]) -> Result<()>;
     /// Waits for an item of a queue, and completes it before the next one.
     async fn take(&self, queue: &str) -> Result<()>;
+    /// Adds several items, in one request if the recipe permits that.
+    async fn put_all(&self, queue: &str, items: &[&[u8]]) -> Result<()> {
+        for item in items {
+            self.put(queue, item).await?;
+        }
+        Ok(())
+    }
+    /// Like [`Connection::take`], but fetches up to `max` items at a time if the recipe permits that.
+    async fn take_from_batch(&self, queue: &str, _max: u32) -> Result<()> {
+        self.take(queue).await
+    }
 
     /// Enters a double barrier, and leaves it again, together with all participants.
     async fn pass_barrier(&self, _path: &str, _participants: usize) -> Result<()> {

@@ -6,10 +6,12 @@ use std::sync::OnceLock;
 
 use anyhow::{Context as _, Result, ensure};
 use folkmoot_client::{
-    Barrier, Client, ContextChoice, Counter, Delivery, Election, GrantGuard, Latch, Lock, Multi,
-    NodeKind, Queue, RateLimit, Refusal, Semaphore, Session, WatchOptions, WriteError,
+    Barrier, CallError, Client, ContextChoice, Counter, Delivery, Election, GrantGuard, Latch,
+    Lock, Multi, NodeKind, PutOptions, Queue, RateLimit, Refusal, Semaphore, Session, WatchOptions,
+    WriteError,
 };
 use tokio::sync::Mutex;
+use tokio::task::JoinSet;
 
 use crate::connection::{
     Connection, Consistency, PERMITS, Recipe, SESSION_TIMEOUT, Swap, Versioned, Watch,
@@ -52,6 +54,14 @@ struct Shared {
     session: Session,
     /// The item that this worker has taken last.
     delivery: Mutex<Option<Delivery>>,
+    batch: Mutex<Batch>,
+}
+
+/// The items that a worker has taken together.
+#[derive(Default)]
+struct Batch {
+    waiting: Vec<Delivery>,
+    acknowledging: JoinSet<Result<(), CallError>>,
 }
 
 impl Folkmoot {
@@ -61,6 +71,7 @@ impl Folkmoot {
             client,
             session,
             delivery: Mutex::default(),
+            batch: Mutex::default(),
         })))
     }
 
@@ -179,8 +190,29 @@ impl Connection for Folkmoot {
     }
 
     async fn put(&self, queue: &str, item: &[u8]) -> Result<()> {
+        self.put_all(queue, &[item]).await
+    }
+
+    async fn put_all(&self, queue: &str, items: &[&[u8]]) -> Result<()> {
         let queue = Queue::new(self.session(), "/queues", name(queue));
-        Ok(queue.put(&std::str::from_utf8(item)?).await?)
+        let items = items.iter().map(|item| str::from_utf8(item));
+        let items = items.collect::<Result<Vec<_>, _>>()?;
+        Ok(queue.put_all(&items, PutOptions::default()).await?)
+    }
+
+    async fn take_from_batch(&self, queue: &str, max: u32) -> Result<()> {
+        let mut batch = self.0.batch.lock().await;
+        if batch.waiting.is_empty() {
+            let queue = Queue::new(self.session(), "/queues", name(queue));
+            batch.waiting = queue.take_up_to(max).await?;
+            while let Some(acknowledged) = batch.acknowledging.join_next().await {
+                acknowledged??;
+            }
+        }
+        let delivery = batch.waiting.pop().context("a reply without an item")?;
+        count_request();
+        batch.acknowledging.spawn_local(delivery.ack());
+        Ok(())
     }
 
     async fn take(&self, queue: &str) -> Result<()> {

@@ -106,10 +106,11 @@ impl Arguments {
         Ok(self.directory.as_deref().unwrap_or(here).to_path_buf())
     }
 
-    /// Returns whether a plugin of Folkmoot is needed. Each has the name of its workload.
+    /// Returns whether a plugin of Folkmoot is needed. The names of its workloads begin with its
+    /// own.
     fn needs(&self, plugin: &str) -> bool {
         let clients = plugin == "lock" && self.selects(&Situation::Clients);
-        clients || self.only.is_empty() || self.only.iter().any(|name| name == plugin)
+        clients || self.only.is_empty() || self.only.iter().any(|name| name.starts_with(plugin))
     }
 }
 

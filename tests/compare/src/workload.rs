@@ -28,6 +28,7 @@ pub(crate) enum Workload {
     Semaphore,
     Election,
     Queue,
+    QueueBatches,
     Barrier,
     Latch,
     RateLimit,
@@ -50,7 +51,7 @@ const fn load(workload: Workload, clients: usize, depth: usize) -> Load {
 }
 
 /// Everything that is measured.
-pub(crate) const LOADS: [Load; 18] = [
+pub(crate) const LOADS: [Load; 19] = [
     load(Workload::Write, 1, 1),
     load(Workload::Write, 64, 1),
     load(Workload::Write, 8, 32),
@@ -65,6 +66,7 @@ pub(crate) const LOADS: [Load; 18] = [
     load(Workload::Semaphore, 16, 1),
     load(Workload::Election, 8, 1),
     load(Workload::Queue, 16, 1),
+    load(Workload::QueueBatches, 16, 1),
     load(Workload::Barrier, 8, 1),
     load(Workload::Latch, 8, 1),
     load(Workload::RateLimit, 16, 1),
@@ -85,6 +87,7 @@ impl Load {
             Workload::Semaphore => "acquire and release one of 4 permits",
             Workload::Election => "win one election, and resign",
             Workload::Queue => "item through one queue",
+            Workload::QueueBatches => "item through one queue, up to 10 at a time",
             Workload::Barrier => "round of a double barrier",
             Workload::Latch => "round of a latch",
             Workload::RateLimit => "permit of one rate limit",
@@ -94,7 +97,7 @@ impl Load {
     /// Returns the clients and their outstanding requests.
     pub(crate) fn size(self) -> String {
         match self.workload {
-            Workload::Queue => format!("{0} + {0}", self.clients),
+            Workload::Queue | Workload::QueueBatches => format!("{0} + {0}", self.clients),
             _ => format!("{} × {}", self.clients, self.depth),
         }
     }
@@ -148,6 +151,8 @@ const VALUE: usize = 128;
 const NODES: usize = 10_000;
 /// The number of items that a queue contains at most.
 const BACKLOG: usize = 256;
+/// The number of items that a client of a queue handles at a time, if it uses batches.
+const BATCH: u32 = 10;
 
 /// Opens connections, in turn to each endpoint.
 pub(crate) async fn connect<C: Connection>(target: &Target, count: usize) -> Result<Vec<C>> {
@@ -231,7 +236,8 @@ pub(crate) async fn measure<C: Connection>(load: Load, target: &Target) -> Resul
         Workload::Lock => grants(target, lanes, Recipe::Lock, path).await,
         Workload::Semaphore => grants(target, lanes, Recipe::Semaphore, path).await,
         Workload::Election => grants(target, lanes, Recipe::Election, path).await,
-        Workload::Queue => queue(target, lanes, path).await,
+        Workload::Queue => queue(target, lanes, path, 1).await,
+        Workload::QueueBatches => queue(target, lanes, path, BATCH).await,
         Workload::Barrier => {
             first.prepare(&path).await?;
             let participants = connections.len();
@@ -393,11 +399,12 @@ async fn grants<C: Connection>(
     .await
 }
 
-/// Takes items from a queue that as many other clients fill.
+/// Takes items from a queue that as many other clients fill, up to `batch` at a time.
 async fn queue<C: Connection>(
     target: &Target,
     workers: Vec<Lane<C>>,
     path: String,
+    batch: u32,
 ) -> Result<Measured> {
     let producers = connect::<C>(target, workers.len()).await?;
     if let Some(first) = producers.first() {
@@ -409,19 +416,23 @@ async fn queue<C: Connection>(
     for producer in &producers {
         let (producer, path, room) = (producer.clone(), path.clone(), Rc::clone(&room));
         producing.spawn_local(async move {
+            let items = vec![&[b'x'; VALUE][..]; batch as usize];
             loop {
-                match room.acquire().await {
+                match room.acquire_many(batch).await {
                     Ok(place) => place.forget(),
                     Err(closed) => return closed.into(),
                 }
-                if let Err(error) = producer.put(&path, &[b'x'; VALUE]).await {
+                if let Err(error) = producer.put_all(&path, &items).await {
                     return error;
                 }
             }
         });
     }
     let taking = closed_loop(target, workers, async move |(worker, _), _| {
-        worker.take(&path).await?;
+        match batch {
+            1 => worker.take(&path).await?,
+            _ => worker.take_from_batch(&path, batch).await?,
+        }
         room.add_permits(1);
         Ok(())
     });
