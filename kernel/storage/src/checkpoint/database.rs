@@ -14,7 +14,7 @@ use super::io_error;
 /// fjall's defaults (32 and 64 MiB, twice that while a memtable is flushed) would double a server's
 /// memory. The data is read only once, from beginning to end.
 const CACHE_BYTES: u64 = 8 * 1024 * 1024;
-const MEMTABLE_BYTES: u64 = 16 * 1024 * 1024;
+const MEMTABLE_BYTES: u64 = 8 * 1024 * 1024;
 /// The minimum that fjall accepts, because every start replays the journals.
 const JOURNALS_BYTES: u64 = 64 * 1024 * 1024;
 /// The version of the value at [`POSITION_KEY`].
