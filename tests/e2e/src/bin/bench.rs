@@ -10,6 +10,7 @@ use clap::Parser;
 use comfy_table::{Table, presets};
 use folkmoot_e2e::{Cluster, Process, Usage};
 use serde::Deserialize;
+use tempfile::TempDir;
 
 /// Measure three servers with fsync on, and print ratios within the run.
 #[derive(Parser)]
@@ -18,7 +19,8 @@ struct Arguments {
     /// Duration of each measurement in seconds.
     #[arg(long, default_value_t = 5)]
     seconds: u64,
-    /// Number of nodes for measuring memory and restart; 0 skips this measurement.
+    /// Number of nodes for measuring memory, a restart, a backup and a replacement; 0 skips these
+    /// measurements.
     #[arg(long, default_value_t = 1_000_000)]
     nodes: u64,
     /// Directory for the data of the servers, on the disk to measure. [default: the directory of
@@ -40,6 +42,12 @@ struct Measured {
     beside: Option<Disturbed>,
 }
 
+impl Measured {
+    fn latency(&self) -> &Latency {
+        self.latency.as_ref().expect("a successful operation")
+    }
+}
+
 /// The same workload during a disturbance.
 #[derive(Deserialize)]
 struct Disturbed {
@@ -50,6 +58,7 @@ struct Disturbed {
 struct Latency {
     p50: u64,
     p99: u64,
+    max: u64,
 }
 
 /// The use of the machine by a server during a measurement.
@@ -64,6 +73,10 @@ struct Used {
 const LONGEST: Duration = Duration::from_secs(1200);
 /// The maximum number of runs until log segments are recycled. Needing more is a defect.
 const RECYCLING_RUNS_MAX: usize = 20;
+/// The load during a backup and a replacement.
+const WRITERS: [&str; 2] = ["--clients", "4"];
+/// The time for which writes are measured from the beginning of a replacement.
+const REPLACEMENT: Duration = Duration::from_secs(20);
 
 fn main() {
     let arguments = Arguments::parse();
@@ -81,6 +94,8 @@ fn main() {
     bench.disk_bytes();
     if arguments.nodes > 0 {
         bench.memory(arguments.nodes);
+        bench.backup();
+        bench.replacement();
     }
     println!("{}\n{}", bench.figures, bench.ratios);
     println!(
@@ -88,11 +103,15 @@ fn main() {
     );
 }
 
-fn start_cluster(directory: &Path) -> Cluster {
+fn folder_in(directory: &Path) -> TempDir {
     let folder = tempfile::Builder::new()
         .prefix("folkmoot-bench-")
         .tempdir_in(directory);
-    let cluster = Cluster::init_in(folder.expect("a directory"), 3, &[]).start_all();
+    folder.expect("a directory")
+}
+
+fn start_cluster(directory: &Path) -> Cluster {
+    let cluster = Cluster::init_in(folder_in(directory), 3, &[]).start_all();
     cluster.cli().install_standard_plugins();
     cluster.cli().install("policies/sticky-balanced");
     cluster
@@ -157,10 +176,7 @@ impl Bench {
         let counter = self.measure("counter", &["--clients", "64", "--pipeline", "4"]);
         let lock = self.measure("lock", &["--clients", "64"]);
         let read = self.measure("read", &["--clients", "64", "--pipeline", "4"]);
-        let p50 = |measured: &Measured| {
-            let latency = measured.latency.as_ref();
-            latency.map_or(f64::NAN, |latency| latency.p50 as f64)
-        };
+        let p50 = |measured: &Measured| measured.latency().p50 as f64;
         let mut rates = |name, dividend: &Measured, divisor: &Measured, target| {
             self.ratio(name, dividend.per_second / divisor.per_second, target);
         };
@@ -274,22 +290,86 @@ impl Bench {
         );
     }
 
-    /// Runs `folkmoot bench WORKLOAD …` against the leader and adds a row to the figures.
+    /// Measures writes while backups are made without a pause, and the restore of the last one.
+    fn backup(&mut self) {
+        let before = self.measure("write", &WRITERS);
+        let cli = self.cluster.cli();
+        let file = self.cluster.folder().join("bench.backup");
+        let name = file.to_string_lossy();
+        let mut writing = self.start("write", &WRITERS, &self.seconds);
+        while !writing.has_ended() {
+            let _ = std::fs::remove_file(&file);
+            let creating = cli.start(&["backup", "create", &name]);
+            let _ = creating.end_within(LONGEST).succeeded();
+        }
+        let during = self.finish("write, during backups", writing);
+        self.ratio(
+            "p99 of writes, during `backup create` : before",
+            during.latency().p99 as f64 / before.latency().p99 as f64,
+            "≤ 1.5",
+        );
+        let began = Instant::now();
+        let _restored = Cluster::restore_in(folder_in(&self.directory), 3, &name);
+        self.ratio(
+            "seconds for `restore` to three servers",
+            began.elapsed().as_secs_f64(),
+            "≤ 10 for 1,000,000",
+        );
+    }
+
+    /// Measures writes while a new server takes the place of a failed one.
+    fn replacement(&mut self) {
+        let failed = self.cluster.leader() % 3 + 1;
+        self.cluster.kill(failed);
+        let seconds = REPLACEMENT.as_secs().to_string();
+        let writing = self.start("write", &WRITERS, &seconds);
+        let before = self.finish("write, with a failed server", writing);
+        let writing = self.start("write", &WRITERS, &seconds);
+        let began = Instant::now();
+        let added = (self.cluster).add_server(&["cluster", "replace", &failed.to_string()]);
+        let voters: Vec<_> = (1..=added).filter(|server| *server != failed).collect();
+        self.cluster.wait_for_voters(&voters);
+        let took = began.elapsed();
+        let during = self.finish("write, during its replacement", writing);
+        assert!(
+            took < REPLACEMENT,
+            "the writes ended before the replacement"
+        );
+        self.ratio(
+            "seconds until a new server votes in place of a failed one",
+            took.as_secs_f64(),
+            "≤ 60 for 1,000,000",
+        );
+        for (name, measured, target) in [
+            ("ms of the longest write meanwhile", during, "≤ 50"),
+            ("ms of the longest write before", before, ""),
+        ] {
+            self.ratio(name, measured.latency().max as f64 / 1000.0, target);
+        }
+    }
+
+    /// Runs `folkmoot bench WORKLOAD …` against the leader, and adds a row to the figures.
     fn measure(&mut self, workload: &str, options: &[&str]) -> Measured {
-        let name = format!("{workload} {}", options.join(" ").replace("--", ""));
-        eprintln!("measuring {name}");
         let processes: Vec<_> = (1..=3)
             .map(|server| self.cluster.process(server).id().to_string())
             .collect();
         let processes = processes.join(",");
-        let common = ["--output", "json", "--seconds", &self.seconds];
-        let arguments = [
-            &["bench", workload, "--processes", &processes],
-            &common[..],
-            options,
-        ];
+        let name = format!("{workload} {}", options.join(" ").replace("--", ""));
+        let options = [&["--processes", &processes], options].concat();
+        let bench = self.start(workload, &options, &self.seconds);
+        self.finish(&name, bench)
+    }
+
+    /// Starts `folkmoot bench WORKLOAD …` against the leader.
+    fn start(&self, workload: &str, options: &[&str], seconds: &str) -> Process {
+        let common = ["bench", workload, "--output", "json", "--seconds", seconds];
         let cli = self.cluster.cli_of(self.cluster.leader());
-        let bench = Process::start(&mut cli.command(&arguments.concat()));
+        Process::start(&mut cli.command(&[&common, options].concat()))
+    }
+
+    /// Waits for a measurement, and adds a row to the figures.
+    fn finish(&mut self, name: &str, bench: Process) -> Measured {
+        eprintln!("measuring {name}");
         let measured = bench.end_within(LONGEST).succeeded().json();
         let measured: Measured = serde_json::from_value(measured).expect("a measurement");
         if let Some(error) = &measured.first_error {
@@ -305,7 +385,7 @@ impl Bench {
         let processes = measured.processes.iter();
         let cores = processes.fold(0.0, |sum, usage| sum + usage.cores);
         self.figures.add_row([
-            name,
+            name.to_owned(),
             format!("{:.0}", measured.per_second),
             latency(|latency| latency.p50),
             latency(|latency| latency.p99),
