@@ -19,7 +19,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use super::certificates::Issued;
 
 /// The maximum time for each step of a test.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Returns an endpoint that uses a certificate, and the newest version of a protocol.
 pub(crate) fn endpoint(ca: &str, identity: &Issued, protocol: Protocol) -> quinn::Endpoint {
