@@ -248,6 +248,11 @@ pub const ALL: &[Scenario] = &[
         maps::a_partition_lease_waits_for_map_updates,
     ),
     scenario(
+        "R36",
+        "a_release_of_an_older_move_is_ignored",
+        maps::a_release_of_an_older_move_is_ignored,
+    ),
+    scenario(
         "R43",
         "no_hold_goes_past_the_ceiling",
         detection::no_hold_goes_past_the_ceiling,
