@@ -23,7 +23,11 @@ use support::host::{mount, mount_with_clock, server};
 /// `words`, checks that the node does not exist, and that the next call works.
 #[track_caller]
 fn faults(what: &str, kind: &str, words: &str) {
-    let mut mount = mount("hostile");
+    faults_in(mount("hostile"), what, kind, words);
+}
+
+#[track_caller]
+fn faults_in(mut mount: Mount, what: &str, kind: &str, words: &str) {
     let session = mount.open_session();
     let fault = fault(&mut mount, session, "write-then", &json!({"what": what}));
     assert!(fault.starts_with(&format!("{kind}: ")), "{fault}");
@@ -73,12 +77,7 @@ fn an_endless_loop_runs_out_of_fuel() {
 
 #[test]
 fn large_steps_run_out_of_time() {
-    let mut mount = mount_with_clock("hostile");
-    let session = mount.open_session();
-    let fault = fault(&mut mount, session, "write-then", &json!({"what": "copy"}));
-    assert!(fault.starts_with("timeout: "), "{fault}");
-    assert!(fault.contains("time limit"), "{fault}");
-    assert_eq!(mount.node("written"), None, "the call was undone");
+    faults_in(mount_with_clock("hostile"), "copy", "timeout", "time limit");
 }
 
 #[test]
