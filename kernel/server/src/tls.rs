@@ -23,7 +23,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
 use x509_parser::objects::{oid_registry, oid2abbrev};
@@ -293,7 +293,11 @@ pub(crate) fn zookeeper_server(
     if let Err(error @ rustls::Error::InconsistentKeys(_)) = own.keys_match() {
         return Err(key_error(error));
     }
-    Ok(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own))))
+    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
+    // A resumed session presents no certificate, so an expired one would remain usable.
+    config.send_tls13_tickets = 0;
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    Ok(config)
 }
 
 /// Returns the subject of a certificate as Java prints it: `CN=ann,O=example`. Returns `None` if it

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use folkmoot_e2e::{Cluster, free_ports};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, ClientConnection, HandshakeKind, RootCertStore, StreamOwned};
 
 use crate::start;
 use crate::wire::*;
@@ -17,10 +18,11 @@ fn a_certificate_admits_and_identifies_a_client() {
     let (cluster, gateways) = start(1, &format!("tls = {{ listen = {secure:?}, {files} }}"));
     let certificate =
         |issuer: &Cluster, file| CertificateDer::from_pem_file(issuer.folder().join(file)).unwrap();
-    let open = |issuer: Option<&Cluster>| {
+    let config = |issuer: Option<&Cluster>, version| {
         let mut roots = RootCertStore::empty();
         roots.add(certificate(&cluster, "ca.pem")).unwrap();
-        let config = ClientConfig::builder().with_root_certificates(roots);
+        let config = ClientConfig::builder_with_protocol_versions(&[version]);
+        let config = config.with_root_certificates(roots);
         let config = match issuer {
             None => config.with_no_client_auth(),
             Some(issuer) => {
@@ -29,10 +31,13 @@ fn a_certificate_admits_and_identifies_a_client() {
                 config.with_client_auth_cert(chain, key.unwrap()).unwrap()
             }
         };
-        let name = "server.folkmoot.internal".try_into().unwrap();
-        let tls = ClientConnection::new(Arc::new(config), name).unwrap();
-        Connection::open(StreamOwned::new(tls, dial(&secure)), NEW)
+        Arc::new(config)
     };
+    let connect = |config| {
+        let name = "server.folkmoot.internal".try_into().unwrap();
+        StreamOwned::new(ClientConnection::new(config, name).unwrap(), dial(&secure))
+    };
+    let open = |issuer: Option<&Cluster>| Connection::open(connect(config(issuer, &TLS13)), NEW);
     assert!(open(None).is_none());
     assert!(open(Some(&Cluster::init(1))).is_none());
 
@@ -44,4 +49,14 @@ fn a_certificate_admits_and_identifies_a_client() {
     let read = body().text("/own").flag(false);
     client.ask(GET_DATA, read.clone()).unwrap();
     assert_eq!(session(&gateways[0]).ask(GET_DATA, read), Err(NO_AUTH));
+
+    // A client that resumed its TLS session would present no certificate, which may have expired.
+    for version in [&TLS12, &TLS13] {
+        let config = config(Some(&cluster), version);
+        for _ in 0..2 {
+            let mut stream = connect(config.clone());
+            assert!(Connection::open(&mut stream, NEW).is_some());
+            assert_eq!(stream.conn.handshake_kind(), Some(HandshakeKind::Full));
+        }
+    }
 }
