@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::committed::{Position, State};
 use super::key::{Key, encode_node_key};
 use super::record::{RestoreError, encode_node, encode_value};
+use super::view::View;
 
 /// The latest feature level that this version supports. The level of a state stands for what its
 /// records can contain, and is equal on all servers.
@@ -82,7 +83,8 @@ impl State {
             encode_node(&self.tree.node(id), &mut value);
             changes.push(change(key, Some(value)));
         }
-        for key in core::mem::take(&mut self.dirty).into_keys() {
+        let records = core::mem::take(&mut self.dirty).into_keys();
+        for key in records.chain(self.replies.take_unwritten()) {
             if let Key::Node(path) = &key
                 && self.tree.find(path.as_str()).is_some()
             {
@@ -90,7 +92,7 @@ impl State {
             }
             let mut bytes = Vec::new();
             key.encode(&mut bytes);
-            let value = self.records.get(&key).map(|value| {
+            let value = self.value(&key).map(|value| {
                 let mut bytes = Vec::new();
                 encode_value(value, &mut bytes);
                 bytes
@@ -142,6 +144,7 @@ impl State {
             return Err(RestoreError::BrokenTree { path });
         }
         state.dirty.clear();
+        state.replies.take_unwritten();
         state.dirty_bytes = 0;
         state.move_to(Position {
             index: meta.index,

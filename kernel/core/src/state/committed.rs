@@ -6,7 +6,8 @@ use bytes::Bytes;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapError};
 use folkmoot_proto::codec::Input;
 use folkmoot_proto::members::{FIRST_FEATURE_LEVEL, Members};
-use folkmoot_proto::{LogIndex, LogTime, Term, Zxid};
+use folkmoot_proto::zookeeper::Attributes;
+use folkmoot_proto::{LogIndex, LogTime, RequestId, SessionId, Term, Zxid};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::apply::Stamp;
@@ -15,6 +16,7 @@ use super::key::{Key, PathKey, encode_node_key};
 use super::record::{
     RestoreError, decode_node, decode_value, encode_node, hash_buffer, hash_record,
 };
+use super::replies::{KeptReply, Replies};
 use super::store::{Store, indexes, write};
 use super::tree::{NodeId, Tree};
 use super::value::{Counters, Directory, Node, NodeFixed, Value};
@@ -36,12 +38,13 @@ pub struct State {
     position: Position,
     counters: Counters,
     pub(super) tree: Tree,
-    /// All records except nodes, and the indexes.
+    pub(super) replies: Replies,
+    /// All other records, and the indexes.
     pub(super) records: BTreeMap<Key, Value>,
     /// The wrapping sum of the hashes of all records, nodes included (rule R27).
     records_hash: u64,
-    /// The keys that changed since the last delta (rule R26). Of the nodes, only deleted ones: the
-    /// tree marks those that changed.
+    /// The keys that changed since the last delta (rule R26). Of the nodes and replies, only
+    /// deleted ones: their own tables mark those that changed.
     pub(super) dirty: BTreeMap<Key, Dirty>,
     pub(super) dirty_bytes: usize,
     pub(super) views: Views,
@@ -51,8 +54,8 @@ pub struct State {
 /// A key that has changed since the last delta.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Dirty {
-    /// The checkpoint has no such record. If it is removed before the next delta, as nearly all
-    /// replies are, the delta leaves it out.
+    /// The checkpoint has no such record. If it is removed before the next delta, the delta leaves
+    /// it out.
     New { bytes: usize },
     /// The checkpoint has a record, which the next delta replaces or removes.
     Stored,
@@ -199,6 +202,7 @@ impl State {
             position: Position::default(),
             counters: Counters::default(),
             tree: Tree::default(),
+            replies: Replies::default(),
             records: BTreeMap::new(),
             records_hash: 0,
             dirty: BTreeMap::new(),
@@ -259,6 +263,35 @@ impl State {
         Ok(())
     }
 
+    /// Adds or removes the reply to a request.
+    fn put_reply(&mut self, session: SessionId, request: RequestId, value: Option<Value>) {
+        let key = Key::Reply(session, request);
+        if self.views.any_open() {
+            let before = || self.replies.get(session, request).cloned();
+            self.views.keep(&key, before);
+        }
+        if let Some(value) = value {
+            let hash = hash_record(&key, &value, &mut self.buffer);
+            self.records_hash = self.records_hash.wrapping_add(hash);
+            self.dirty_bytes += self.buffer.len();
+            let reply = KeptReply {
+                request,
+                value,
+                hash,
+                unwritten: Some(self.buffer.len()),
+            };
+            self.replies.insert(session, reply);
+        } else if let Some(removed) = self.replies.remove(session, request) {
+            if !mutation::is_on(Mutation::HashKeepsRemoved) {
+                self.records_hash = self.records_hash.wrapping_sub(removed.hash);
+            }
+            match removed.unwritten {
+                Some(bytes) => self.dirty_bytes -= bytes,
+                None => _ = self.dirty.insert(key, Dirty::Stored),
+            }
+        }
+    }
+
     fn node_to_change(&mut self, path: &str) -> NodeId {
         let Some(id) = self.tree.find_to_change(path) else {
             panic!("no node at {path} to change");
@@ -314,7 +347,10 @@ impl View for State {
     }
 
     fn value(&self, key: &Key) -> Option<&Value> {
-        self.records.get(key)
+        match *key {
+            Key::Reply(session, request) => self.replies.get(session, request),
+            _ => self.records.get(key),
+        }
     }
 
     fn scan<'a>(
@@ -336,10 +372,25 @@ impl View for State {
         let names = self.child_names(path, after).take(limit);
         names.map(str::to_owned).collect()
     }
+
+    fn attributes(&self, path: &str) -> Option<&Attributes> {
+        if self.counters.attributes == 0 || !self.tree.has_attributes(self.tree.find(path)?) {
+            return None;
+        }
+        match self.records.get(&Key::Attributes(PathKey::new(path)))? {
+            Value::Attributes(attributes) => Some(attributes),
+            _ => None,
+        }
+    }
 }
 
 impl Store for State {
     fn put(&mut self, key: Key, value: Option<Value>) {
+        match &key {
+            Key::Reply(session, request) => return self.put_reply(*session, *request, value),
+            Key::Attributes(path) => self.tree.mark_attributes(path.as_str(), value.is_some()),
+            _ => {}
+        }
         let record = self.records.entry(key);
         let key = record.key();
         let before = match &record {

@@ -15,6 +15,7 @@ mod key;
 mod map_copy;
 mod record;
 mod recorded;
+mod replies;
 mod slots;
 mod speculative;
 mod store;

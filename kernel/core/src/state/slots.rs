@@ -24,7 +24,7 @@ pub(super) struct Slot {
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     by_key: HashTable<(Key, Slot)>,
-    /// The same keys, in order.
+    /// The same keys in order, except those of replies, which nothing lists.
     order: BTreeSet<Key>,
 }
 
@@ -43,11 +43,26 @@ impl Slots {
 
     /// Returns the slot of a node, without allocating its key.
     pub(super) fn get_node(&self, path: &str) -> Option<&Slot> {
+        self.get_at(
+            path,
+            |key| matches!(key, Key::Node(of) if of.as_str() == path),
+        )
+    }
+
+    /// The same for the attributes of a node.
+    pub(super) fn get_attributes(&self, path: &str) -> Option<&Slot> {
+        self.get_at(
+            path,
+            |key| matches!(key, Key::Attributes(of) if of.as_str() == path),
+        )
+    }
+
+    fn get_at(&self, path: &str, is_it: impl Fn(&Key) -> bool) -> Option<&Slot> {
         if self.by_key.is_empty() {
             return None;
         }
-        let is_it = |(key, _): &(Key, Slot)| matches!(key, Key::Node(of) if of.as_str() == path);
-        Some(&self.by_key.find(xxh3_64(path.as_bytes()), is_it)?.1)
+        let hashed = xxh3_64(path.as_bytes());
+        Some(&self.by_key.find(hashed, |(key, _)| is_it(key))?.1)
     }
 
     /// Inserts a slot and returns the one that it replaces.
@@ -56,7 +71,9 @@ impl Slots {
         if let Some((_, present)) = self.by_key.find_mut(hashed, |(of, _)| *of == key) {
             return Some(core::mem::replace(present, slot));
         }
-        self.order.insert(key.clone());
+        if is_ordered(&key) {
+            self.order.insert(key.clone());
+        }
         self.by_key
             .insert_unique(hashed, (key, slot), |(of, _)| hash(of));
         None
@@ -65,7 +82,9 @@ impl Slots {
     pub(super) fn remove(&mut self, key: &Key) -> Option<Slot> {
         let found = self.by_key.find_entry(hash(key), |(of, _)| of == key);
         let ((_, slot), _) = found.ok()?.remove();
-        self.order.remove(key);
+        if is_ordered(key) {
+            self.order.remove(key);
+        }
         Some(slot)
     }
 
@@ -79,8 +98,12 @@ impl Slots {
     }
 }
 
+fn is_ordered(key: &Key) -> bool {
+    !matches!(key, Key::Reply(..))
+}
+
 fn hash(key: &Key) -> u64 {
-    if let Key::Node(path) = key {
+    if let Key::Node(path) | Key::Attributes(path) = key {
         return xxh3_64(path.as_str().as_bytes());
     }
     let mut hasher = KeyHasher::default();

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use folkmoot_proto::batch::Txn;
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::effect::Effect;
+use folkmoot_proto::zookeeper::Attributes;
 use folkmoot_proto::{LogTime, Zxid};
 
 use crate::mutation::{self, Mutation};
@@ -389,6 +390,20 @@ impl View for Speculative {
         }
         self.touch(names.len());
         names
+    }
+
+    fn attributes(&self, path: &str) -> Option<&Attributes> {
+        if self.counters().attributes == 0 {
+            return None;
+        }
+        self.touch(1);
+        match self.overlay.slots.get_attributes(path) {
+            Some(slot) => match &slot.value {
+                Some(Value::Attributes(attributes)) => Some(attributes),
+                _ => None,
+            },
+            None => self.base.attributes(path),
+        }
     }
 }
 

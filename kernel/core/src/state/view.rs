@@ -37,8 +37,8 @@ pub trait View {
     /// Returns the value of a key in any table except nodes.
     fn value(&self, key: &Key) -> Option<&Value>;
 
-    /// Visits the keys of all tables except nodes in ascending order, beginning at `from`, until
-    /// `visit` returns `Break`.
+    /// Visits the keys of all tables except nodes and replies in ascending order, beginning at
+    /// `from`, until `visit` returns `Break`.
     fn scan<'a>(&'a self, from: &Key, visit: &mut dyn FnMut(&'a Key, &'a Value) -> ControlFlow<()>);
 
     /// Returns the node at a valid path.
@@ -49,15 +49,7 @@ pub trait View {
     fn children(&self, path: &str, after: Option<&str>, limit: usize) -> Vec<String>;
 
     /// Returns the attributes of a node, if it has any.
-    fn attributes(&self, path: &str) -> Option<&Attributes> {
-        if self.counters().attributes == 0 {
-            return None;
-        }
-        match self.value(&Key::Attributes(PathKey::new(path)))? {
-            Value::Attributes(attributes) => Some(attributes),
-            _ => None,
-        }
-    }
+    fn attributes(&self, path: &str) -> Option<&Attributes>;
 
     /// Returns the access control list of a node. An empty one is open to everybody.
     fn acl(&self, path: &str) -> &[AclEntry] {

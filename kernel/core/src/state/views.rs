@@ -284,10 +284,11 @@ impl Base {
     fn record_after(state: &State, after: Option<&Key>) -> Self {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut records = state.records.range((from, Bound::Unbounded));
-        match records.next() {
-            Some((key, _)) if key.is_record() => Self::Record(key.clone()),
-            _ => Self::End,
-        }
+        let record = records.next().map(|(key, _)| key.clone());
+        let next = record.into_iter().chain(state.replies.key_after(after));
+        next.filter(Key::is_record)
+            .min()
+            .map_or(Self::End, Self::Record)
     }
 
     fn key(&self, state: &State) -> Option<Key> {

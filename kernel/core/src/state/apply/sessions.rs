@@ -228,6 +228,13 @@ pub(super) fn answer<S: Store>(
             got: origin.acked_up_to,
         });
     }
+    let stored = StoredReply {
+        zxid: stamp.zxid,
+        reply: origin.reply.clone(),
+    };
+    // It is added first, so that the session's queue of replies is not freed and created again.
+    let key = Key::Reply(id, origin.request);
+    store.put(key, Some(Value::Reply(Box::new(stored))));
     for request in session.acked_up_to.0 + 1..=origin.acked_up_to.0 {
         let request = RequestId(request);
         if let Some(stored) = store.reply(id, request) {
@@ -238,12 +245,6 @@ pub(super) fn answer<S: Store>(
     session.acked_up_to = origin.acked_up_to;
     session.last_id = origin.request;
     session.reply_bytes += reply_bytes(&origin.reply);
-    let stored = StoredReply {
-        zxid: stamp.zxid,
-        reply: origin.reply.clone(),
-    };
-    let key = Key::Reply(id, origin.request);
-    store.put(key, Some(Value::Reply(Box::new(stored))));
     put(store, session);
     Ok(())
 }

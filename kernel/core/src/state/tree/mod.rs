@@ -60,6 +60,8 @@ struct Slot {
     dirty: bool,
     /// Whether a checkpoint has this node, so that its removal must be written, too.
     is_stored: bool,
+    /// Whether the node has a record of attributes. Few have one, and each write looks for it.
+    has_attributes: bool,
 }
 
 const _: () = assert!(
@@ -458,6 +460,17 @@ impl Tree {
         self.slot(id).is_stored
     }
 
+    pub(super) fn has_attributes(&self, id: NodeId) -> bool {
+        self.slot(id).has_attributes
+    }
+
+    /// Records whether the node at a path has attributes.
+    pub(super) fn mark_attributes(&mut self, path: &str, has_attributes: bool) {
+        if let Some(id) = self.find(path) {
+            self.slot_mut(id).has_attributes = has_attributes;
+        }
+    }
+
     pub(super) fn child(&self, parent: NodeId, name: &[u8]) -> Option<NodeId> {
         self.index.find(parent, name, |id| {
             let slot = self.slot(id);
@@ -516,6 +529,7 @@ impl Tree {
             name_len,
             dirty: false,
             is_stored: false,
+            has_attributes: false,
         };
         self.nodes += 1;
         if let Some(id) = self.free_slots.pop() {
