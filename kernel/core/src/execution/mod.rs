@@ -348,7 +348,7 @@ impl Execution {
         if let Some(leader) = &mut self.leader {
             leader.applied(cx, entry, &txns);
         }
-        self.frontend.applied(cx, &txns);
+        self.frontend.applied(cx, txns);
         if let Some(leader) = &mut self.leader {
             leader.resume(cx);
             if entry.kind == EntryKind::Batch {

@@ -93,7 +93,7 @@ pub(crate) fn set(
     let path = writable(path)?;
     let version = version_of(draft, path.as_str(), expected)? + 1;
     draft.effect(Effect::SetNode {
-        path: path.to_string(),
+        path: path.as_str().to_owned(),
         data,
         version,
     })?;

@@ -67,16 +67,11 @@ fn execute_one(
             let data = data.unwrap_or_default();
             let is_empty = data.is_empty();
             tree::set(draft, &path, data, None)?;
-            let attributes = draft.view().attributes(&path).cloned().unwrap_or_default();
-            if is_empty && attributes.is_null != is_null {
-                set_attributes(
-                    draft,
-                    &path,
-                    Attributes {
-                        is_null,
-                        ..attributes
-                    },
-                )?;
+            let attributes = || draft.view().attributes(&path).cloned().unwrap_or_default();
+            if let Some(before) = is_empty.then(attributes)
+                && before.is_null != is_null
+            {
+                set_attributes(draft, &path, Attributes { is_null, ..before })?;
             }
             stat_of(draft, &path).map(Written::Set)
         }

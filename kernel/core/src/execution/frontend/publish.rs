@@ -18,36 +18,35 @@ use crate::state::{AppliedTxn, NodeChange, Notice, View, is_within};
 pub(super) type AttachedHere = (SessionId, ConnEpoch);
 
 /// Reports the changes of nodes that ZooKeeper's clients see.
-fn report_changes(cx: &mut Context, txn: &AppliedTxn) {
-    let is_seen = |change: &&NodeChange| is_within(&change.path, ROOT);
-    let changes: Vec<_> = txn.changes.iter().filter(is_seen).cloned().collect();
+fn report_changes(cx: &mut Context, zxid: Zxid, mut changes: Vec<NodeChange>) {
+    changes.retain(|change| is_within(&change.path, ROOT));
     if !changes.is_empty() {
-        let zxid = txn.zxid;
         cx.act(ExecutionAction::Changed { zxid, changes });
     }
 }
 
 impl Frontend {
     /// Sends everything that clients of this server get because of an applied entry.
-    pub(in crate::execution) fn applied(&mut self, cx: &mut Context, txns: &[AppliedTxn]) {
+    pub(in crate::execution) fn applied(&mut self, cx: &mut Context, txns: Vec<AppliedTxn>) {
         let mut attached: Vec<AttachedHere> = Vec::new();
-        self.publish_maps(cx, txns);
+        self.publish_maps(cx, &txns);
         for txn in txns {
+            let late_events = mutation::is_on(Mutation::ReplyBeforeEvents).then(|| txn.clone());
+            if late_events.is_none() {
+                self.publish_events(cx, &txn);
+            }
             if cx.config.reports_changes {
-                report_changes(cx, txn);
+                report_changes(cx, txn.zxid, txn.changes);
             }
-            let late_events = mutation::is_on(Mutation::ReplyBeforeEvents);
-            if !late_events {
-                self.publish_events(cx, txn);
-            }
-            if let Some(origin) = &txn.origin {
+            if let Some(origin) = txn.origin {
+                let (session, request) = (origin.session, origin.request);
                 self.publish_reply(cx, txn.zxid, origin);
-                self.reads.executed(origin.session, origin.request);
+                self.reads.executed(session, request);
             }
-            for completion in &txn.completions {
+            for completion in txn.completions {
                 self.publish_completion(cx, txn.zxid, completion);
             }
-            if late_events {
+            if let Some(txn) = &late_events {
                 self.publish_events(cx, txn);
             }
             for notice in &txn.notices {
@@ -61,7 +60,7 @@ impl Frontend {
         self.serve_reads(cx);
     }
 
-    fn publish_reply(&mut self, cx: &mut Context, zxid: Zxid, origin: &Origin) {
+    fn publish_reply(&mut self, cx: &mut Context, zxid: Zxid, origin: Origin) {
         let Some(attachment) = self.streams.attachment_mut(origin.session) else {
             return;
         };
@@ -84,12 +83,12 @@ impl Frontend {
             ServerFrame::Reply {
                 id: origin.request,
                 zxid,
-                reply: origin.reply.clone(),
+                reply: origin.reply,
             },
         );
     }
 
-    fn publish_completion(&mut self, cx: &mut Context, zxid: Zxid, completion: &Completion) {
+    fn publish_completion(&mut self, cx: &mut Context, zxid: Zxid, completion: Completion) {
         self.send_to_session(
             cx,
             completion.session,
@@ -97,7 +96,7 @@ impl Frontend {
                 ticket: completion.ticket,
                 id: completion.request,
                 zxid,
-                reply: completion.reply.clone(),
+                reply: completion.reply,
             },
         );
     }
