@@ -79,6 +79,9 @@ const MANY_EFFECTS: u8 = 7;
 /// The short count which means that the actual count of completions follows as a number.
 const MANY_COMPLETIONS: u8 = 15;
 
+/// The memory that is reserved for the encoding of a transaction.
+const TXN_BYTES_USUAL: usize = 256;
+
 /// The fields that all transactions of a batch share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
@@ -95,17 +98,22 @@ impl BatchHeader {
     /// Encodes a batch from transactions that are already encoded.
     #[must_use]
     pub fn encode_with<T: AsRef<[u8]>>(&self, txns: &[T]) -> Vec<u8> {
-        let bytes: usize = txns.iter().map(|txn| txn.as_ref().len() + 4).sum();
-        let mut out = Vec::with_capacity(bytes + 48);
+        let mut out = self.begin(txns.len());
+        for txn in txns {
+            put_byte_string(&mut out, txn.as_ref());
+        }
+        out
+    }
+
+    /// Returns the bytes before the first of this many transactions.
+    fn begin(&self, txns: usize) -> Vec<u8> {
+        let mut out = Vec::with_capacity(txns * TXN_BYTES_USUAL);
         out.push(FORMAT);
         self.term.encode(&mut out);
         self.base_zxid.encode(&mut out);
         self.log_time.encode(&mut out);
         self.wall_time.encode(&mut out);
-        put_number(&mut out, txns.len() as u64);
-        for txn in txns {
-            put_byte_string(&mut out, txn.as_ref());
-        }
+        put_number(&mut out, txns as u64);
         out
     }
 }
@@ -130,8 +138,15 @@ impl Batch {
     /// Encodes the batch, without `first_zxid`, which follows from `base_zxid`.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let txns: Vec<_> = self.txns.iter().map(Compact::to_compact).collect();
-        self.header().encode_with(&txns)
+        let mut out = self.header().begin(self.txns.len());
+        let mut encoded = Vec::with_capacity(TXN_BYTES_USUAL);
+        for txn in &self.txns {
+            encoded.clear();
+            txn.encode(&mut encoded);
+            put_byte_string(&mut out, &encoded);
+        }
+        out.shrink_to_fit();
+        out
     }
 
     /// Decodes a batch.

@@ -20,6 +20,9 @@ use crate::{client, peer, v1};
 /// The number of bytes before the payload, which contain its length.
 pub const LENGTH_BYTES: usize = 4;
 
+/// The memory that is reserved for encoding a frame, so that most need only one allocation.
+const USUAL_BYTES: usize = 512;
+
 /// The reason why a frame is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
@@ -112,6 +115,7 @@ pub fn encode(value: &impl Frame, version: Version, out: &mut Vec<u8>) -> Result
         });
     }
     let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
+    out.reserve(LENGTH_BYTES + payload.len());
     out.extend_from_slice(&length.to_le_bytes());
     out.extend_from_slice(&payload);
     Ok(())
@@ -156,8 +160,11 @@ pub fn to_bytes<T>(value: &T) -> Result<AlignedVec, FrameError>
 where
     T: for<'a> rkyv::Serialize<HighSerializer<AlignedVec, ArenaHandle<'a>, rancor::Error>>,
 {
-    rkyv::to_bytes::<rancor::Error>(value).map_err(|error| FrameError::Invalid {
-        reason: error.to_string(),
+    let out = AlignedVec::with_capacity(USUAL_BYTES);
+    rkyv::api::high::to_bytes_in::<_, rancor::Error>(value, out).map_err(|error| {
+        FrameError::Invalid {
+            reason: error.to_string(),
+        }
     })
 }
 

@@ -223,14 +223,10 @@ impl Outgoing {
 
     /// Adds encoded frames. Returns the bytes that wait in this queue.
     pub(crate) fn push(&self, frames: &[u8]) -> usize {
-        self.0.unread.0.fetch_add(frames.len(), Ordering::Relaxed);
-        let waiting = {
-            let mut pending = self.0.pending();
-            pending.bytes.extend_from_slice(frames);
-            pending.bytes.len()
-        };
-        self.0.changed.notify_one();
-        waiting
+        let mut pending = self.0.pending();
+        let before = pending.bytes.len();
+        pending.bytes.extend_from_slice(frames);
+        self.pushed(pending, before)
     }
 
     /// Encodes and adds a frame.
@@ -239,9 +235,25 @@ impl Outgoing {
         value: &impl Frame,
         version: Version,
     ) -> Result<usize, FrameError> {
-        let mut frames = Vec::new();
-        frame::encode(value, version, &mut frames)?;
-        Ok(self.push(&frames))
+        let mut pending = self.0.pending();
+        let before = pending.bytes.len();
+        frame::encode(value, version, &mut pending.bytes)?;
+        Ok(self.pushed(pending, before))
+    }
+
+    /// Counts the bytes after the first `before`, and wakes the writer. Returns the bytes that wait.
+    fn pushed(&self, pending: MutexGuard<'_, Pending>, before: usize) -> usize {
+        let waiting = pending.bytes.len();
+        self.0
+            .unread
+            .0
+            .fetch_add(waiting - before, Ordering::Relaxed);
+        drop(pending);
+        // The writer waits only for an empty queue.
+        if before == 0 {
+            self.0.changed.notify_one();
+        }
+        waiting
     }
 
     /// Ends the stream once the queued bytes are written. Nothing may be added afterwards.

@@ -10,14 +10,19 @@ use crate::jute::Write as _;
 use crate::watches::{Event, EventKind, Kinds};
 use crate::{acl, errors};
 
+const HEADER_BYTES: usize = 16;
+const STAT_BYTES: usize = 68;
+
 /// Returns a reply: its header and its body.
 pub(crate) fn reply(xid: i32, zxid: u64, error: i32, body: &[u8]) -> Vec<u8> {
-    let mut reply = Vec::with_capacity(16 + body.len());
+    let length = HEADER_BYTES + body.len();
+    let mut reply = Vec::with_capacity(4 + length);
+    reply.count(length);
     reply.int(xid);
     reply.long(zxid.cast_signed());
     reply.int(error);
     reply.extend_from_slice(body);
-    framed(&reply)
+    reply
 }
 
 pub(crate) fn event(event: &Event) -> Vec<u8> {
@@ -172,6 +177,7 @@ pub(crate) fn write_found(item: &Item, is_one: bool, found: &Found, out: &mut Ve
 
 /// Appends a stat. ZooKeeper's versions and counts have 32 bits.
 fn write_stat(AclStat { stat, acl_version }: &AclStat, out: &mut Vec<u8>) {
+    out.reserve(STAT_BYTES);
     let Stat {
         czxid,
         mzxid,
