@@ -38,7 +38,7 @@ use crate::snapshots::Snapshots;
 use crate::state_access::StateAccess;
 use crate::tls::Identity;
 use crate::transport;
-use crate::zookeeper::{self, ZooKeeperThread};
+use crate::zookeeper::{self, ZooKeeperParts, ZooKeeperThread};
 use crate::{CheckpointPolicy, RunError, StartError, clock};
 
 /// Everything that the threads need.
@@ -103,32 +103,33 @@ pub(crate) fn start(parts: Parts) -> Result<Threads, StartError> {
     )?;
     let state = StateAccess::new(queue.clone());
 
-    let (gateway, turns) = zookeeper::turns();
     let listeners = parts.zookeeper;
     let serves_zookeeper = parts.config.zookeeper.filter(|_| !listeners.is_empty());
+    let zookeeper = serves_zookeeper.map(|config| {
+        ZooKeeperThread::new(ZooKeeperParts {
+            server,
+            config,
+            limits: data.bootstrap.limits.clone(),
+            listeners,
+            queue: queue.clone(),
+            view: view.clone(),
+            fatal: fatal.clone(),
+        })
+    });
+    let (zookeeper, gateway) = zookeeper.unzip();
     let executing = ExecutionThread {
         execution,
         plugins,
         checkpoints: checkpoints.clone(),
         input,
         output,
-        gateway: serves_zookeeper.is_some().then_some(gateway),
+        gateway,
         view: view.clone(),
         log_pace: data.log.pace(),
         fatal: fatal.clone(),
         applied: None,
         reported: Instant::now(),
     };
-    let zookeeper = serves_zookeeper.map(|config| ZooKeeperThread {
-        server,
-        config,
-        limits: data.bootstrap.limits.clone(),
-        listeners,
-        turns,
-        queue: queue.clone(),
-        view: view.clone(),
-        fatal: fatal.clone(),
-    });
     let last_backup = LastBackup::default();
     let (keeper, archive) = match parts.config.backups {
         None => (None, None),

@@ -73,21 +73,48 @@ pub(crate) fn has_connection(connection: ConnectionId) -> bool {
 /// The actions of one turn of execution.
 type Turn = Vec<ExecutionAction>;
 
-/// Returns the queue from execution to the gateway.
-pub(crate) fn turns() -> (mpsc::Sender<Turn>, mpsc::Receiver<Turn>) {
-    mpsc::channel(TURNS_MAX)
-}
-
-/// Everything that the thread needs.
-pub(crate) struct ZooKeeperThread {
+/// Everything that the gateway needs.
+pub(crate) struct ZooKeeperParts {
     pub(crate) server: ServerId,
     pub(crate) config: ZooKeeper,
     pub(crate) limits: Limits,
     pub(crate) listeners: Vec<Listener>,
-    pub(crate) turns: mpsc::Receiver<Turn>,
     pub(crate) queue: ExecutionQueue,
     pub(crate) view: Arc<ExecutionView>,
     pub(crate) fatal: Fatal,
+}
+
+pub(crate) struct ZooKeeperThread {
+    shared: Arc<Shared>,
+    listeners: Vec<Listener>,
+    turns: mpsc::Receiver<Turn>,
+    fatal: Fatal,
+}
+
+/// The queue from execution to the gateway.
+pub(crate) struct GatewayLink {
+    shared: Arc<Shared>,
+    turns: mpsc::Sender<Turn>,
+    /// The number of turns that were queued.
+    sent: u64,
+}
+
+impl GatewayLink {
+    /// Passes the actions of a turn to the gateway, after those of all earlier turns.
+    ///
+    /// Most writes come from the clients of other servers, and no client of this one watches them.
+    /// The caller handles these itself if the gateway is idle, which costs less than waking it.
+    pub(crate) fn send(&mut self, turn: Turn) {
+        if let Ok(mut state) = self.shared.state.try_lock()
+            && state.turns == self.sent
+            && turn.iter().all(|action| state.gateway.is_unwatched(action))
+        {
+            return state.handle(turn);
+        }
+        self.sent += 1;
+        // This fails only while the server stops.
+        let _ = self.turns.blocking_send(turn);
+    }
 }
 
 /// Shared by the tasks of all connections, which run on one thread.
@@ -109,6 +136,17 @@ struct State {
     /// The time until which the thread sleeps.
     sleeps_until: Option<Tick>,
     places: Places,
+    /// The number of queued turns that were handled.
+    turns: u64,
+}
+
+impl State {
+    fn handle(&mut self, turn: Turn) {
+        let now = clock::now().tick;
+        for action in turn {
+            self.gateway.handle_execution(now, action);
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -125,6 +163,45 @@ struct Connection {
 }
 
 impl ZooKeeperThread {
+    pub(crate) fn new(parts: ZooKeeperParts) -> (Self, GatewayLink) {
+        let config = GatewayConfig {
+            connection: ConnectionId(FIRST_ID),
+            timeouts_ms: (parts.config.timeout_min_ms, parts.config.timeout_max_ms),
+            super_digest: parts.config.super_digest.clone(),
+            read_only_mode: parts.config.read_only_mode,
+            watch_bytes_max: parts.config.watch_bytes_max,
+        };
+        let shared = Arc::new(Shared {
+            server: parts.server,
+            state: Mutex::new(State {
+                gateway: Gateway::new(config.within(&parts.limits), clock::now().tick),
+                connections: HashMap::new(),
+                sleeps_until: None,
+                places: Places::new(&parts.config),
+                turns: 0,
+            }),
+            config: parts.config,
+            queue: parts.queue,
+            view: parts.view,
+            next_id: AtomicU64::new(FIRST_ID + 1),
+            random: SystemRandom::new(),
+            rescheduled: Notify::new(),
+        });
+        let (sender, turns) = mpsc::channel(TURNS_MAX);
+        let link = GatewayLink {
+            shared: shared.clone(),
+            turns: sender,
+            sent: 0,
+        };
+        let thread = Self {
+            shared,
+            listeners: parts.listeners,
+            turns,
+            fatal: parts.fatal,
+        };
+        (thread, link)
+    }
+
     /// Serves clients until execution ends.
     pub(crate) fn run(self) {
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -137,28 +214,7 @@ impl ZooKeeperThread {
     }
 
     async fn serve(mut self) {
-        let config = GatewayConfig {
-            connection: ConnectionId(FIRST_ID),
-            timeouts_ms: (self.config.timeout_min_ms, self.config.timeout_max_ms),
-            super_digest: self.config.super_digest.clone(),
-            read_only_mode: self.config.read_only_mode,
-            watch_bytes_max: self.config.watch_bytes_max,
-        };
-        let shared = Arc::new(Shared {
-            server: self.server,
-            state: Mutex::new(State {
-                gateway: Gateway::new(config.within(&self.limits), clock::now().tick),
-                connections: HashMap::new(),
-                sleeps_until: None,
-                places: Places::new(&self.config),
-            }),
-            config: self.config,
-            queue: self.queue,
-            view: self.view,
-            next_id: AtomicU64::new(FIRST_ID + 1),
-            random: SystemRandom::new(),
-            rescheduled: Notify::new(),
-        });
+        let shared = self.shared;
         for (listener, tls) in self.listeners {
             let Ok(listener) = tokio::net::TcpListener::from_std(listener) else {
                 return self.fatal.ended(RunError::Socket { what: "zookeeper" });
@@ -242,10 +298,8 @@ impl Shared {
     /// Handles the actions of a turn of execution.
     fn handle(&self, turn: Turn) {
         let mut state = self.state();
-        let now = clock::now().tick;
-        for action in turn {
-            state.gateway.handle_execution(now, action);
-        }
+        state.turns += 1;
+        state.handle(turn);
         self.carry_out(&mut state);
     }
 

@@ -304,6 +304,14 @@ impl Gateway {
         }
     }
 
+    /// Returns whether an action of execution only reports changes that no client watches. Handling
+    /// it then leads to no [`Action`].
+    #[must_use]
+    pub fn is_unwatched(&self, action: &ExecutionAction) -> bool {
+        let is_watched = |change| self.shared.watches.is_watched(change);
+        matches!(action, ExecutionAction::Changed { changes, .. } if !changes.iter().any(is_watched))
+    }
+
     fn leader_changed(&mut self, now: Tick, leader: Option<ServerId>) {
         if core::mem::replace(&mut self.shared.leader, leader) != leader {
             self.shared.leader_changed = now;

@@ -4,6 +4,7 @@
 //! to its read passes, so that the changes behind it are exactly those that the client has not seen.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::successors;
 
 use folkmoot_core::execution::StreamId;
 use folkmoot_core::state::NodeChange;
@@ -165,6 +166,17 @@ impl Watches {
         }
     }
 
+    /// Returns whether a change can have an event. It can return true for one that has none.
+    pub(crate) fn is_watched(&self, change: &NodeChange) -> bool {
+        let levels = match change.kind {
+            _ if self.recursive > 0 => usize::MAX,
+            ChangeKind::Created | ChangeKind::Deleted => 2,
+            ChangeKind::Set => 1,
+        };
+        let upwards = successors(Some(change.path.as_str()), |path| Some(split_last(path)?.0));
+        { upwards.take(levels) }.any(|path| self.by_path.contains_key(path))
+    }
+
     /// Returns the events of a change, and ends the watches that deliver only one. `may_read` tells
     /// whether a client may read a node with this access control list. A client receives no event
     /// of a node that it may not read.
@@ -174,7 +186,7 @@ impl Watches {
         may_read: impl Fn(StreamId, &[AclEntry]) -> bool,
     ) -> Vec<Event> {
         let mut events = Vec::new();
-        if self.by_path.is_empty() {
+        if !self.is_watched(change) {
             return events;
         }
         let acls = change.acls.as_deref();

@@ -22,7 +22,7 @@ use crate::clock;
 use crate::fatal::Fatal;
 use crate::plugins::Plugins;
 use crate::state_access::StateRequest;
-use crate::zookeeper;
+use crate::zookeeper::{self, GatewayLink};
 
 pub(crate) use output::{StreamOutput, TurnOutput};
 pub(crate) use queue::{ExecutionInbox, ExecutionQueue};
@@ -117,7 +117,7 @@ pub(crate) struct ExecutionThread {
     pub(crate) input: ExecutionInbox,
     pub(crate) output: mpsc::Sender<TurnOutput>,
     /// To the gateway for ZooKeeper's clients, if there is one.
-    pub(crate) gateway: Option<mpsc::Sender<Vec<ExecutionAction>>>,
+    pub(crate) gateway: Option<GatewayLink>,
     pub(crate) view: Arc<ExecutionView>,
     pub(crate) log_pace: Arc<LogPace>,
     pub(crate) fatal: Fatal,
@@ -158,9 +158,8 @@ impl ExecutionThread {
                 output.consensus.extend(applied);
                 self.reported = Instant::now();
             }
-            if let Some(sender) = self.gateway.as_ref().filter(|_| !gateway.is_empty()) {
-                // This fails only while the server stops.
-                let _ = sender.blocking_send(gateway);
+            if let Some(link) = self.gateway.as_mut().filter(|_| !gateway.is_empty()) {
+                link.send(gateway);
             }
             if !output.is_empty() && self.output.blocking_send(output).is_err() {
                 return;
@@ -188,13 +187,16 @@ impl ExecutionThread {
     }
 
     /// Separates the actions for the gateway from all others. Both keep their order.
-    fn split(&self, actions: Vec<ExecutionAction>) -> (Vec<ExecutionAction>, Vec<ExecutionAction>) {
+    fn split(
+        &self,
+        mut actions: Vec<ExecutionAction>,
+    ) -> (Vec<ExecutionAction>, Vec<ExecutionAction>) {
         if self.gateway.is_none() {
             return (Vec::new(), actions);
         }
         let mut leader = Vec::new();
-        let (mut gateway, others): (Vec<_>, _) =
-            actions.into_iter().partition(|action| match action {
+        let others = actions
+            .extract_if(.., |action| !match action {
                 ExecutionAction::ToStream { stream, .. }
                 | ExecutionAction::CloseStream { stream } => zookeeper::has_stream(*stream),
                 ExecutionAction::ToControl { connection, .. } => {
@@ -206,9 +208,10 @@ impl ExecutionThread {
                 }
                 ExecutionAction::Changed { .. } => true,
                 _ => false,
-            });
-        gateway.append(&mut leader);
-        (gateway, others)
+            })
+            .collect();
+        actions.append(&mut leader);
+        (actions, others)
     }
 
     /// Sorts the actions by recipient. Returns none if the state is wrong, because no output may
