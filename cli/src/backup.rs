@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -12,6 +13,7 @@ use folkmoot_server::{
     BACKUP_HEADER, BackupError, Place, Restored, ServerConfig, Target, create_data, load_archive,
     load_backup, load_backup_from, publish_backup, read_data, write_backup,
 };
+use rustix::fs::OFlags;
 use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 
@@ -23,6 +25,11 @@ use crate::output::{Output, note};
 
 /// The time between two notes on the progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+
+/// The size of each write of a backup to its file.
+const WRITE_BYTES: usize = 1024 * 1024;
+/// The lowest priority of a thread.
+const NICE: i32 = 19;
 
 /// The binary logarithm of the zxids that a restored cluster skips for each second since 1970. No
 /// cluster executes a million transactions per second, so that each restore begins beyond all
@@ -93,6 +100,7 @@ async fn create(global: &Global, file: &Path, out: Output) -> Result<(), Failure
     if let Some((place, name)) = remote(&file.to_string_lossy())? {
         let mut bytes = BACKUP_HEADER.to_vec();
         copy(global, &mut bytes).await?;
+        yield_processor();
         let state = load_backup_from(&*bytes, file)?;
         let mut writer = place.writer(name);
         let written = async {
@@ -104,6 +112,7 @@ async fn create(global: &Global, file: &Path, out: Output) -> Result<(), Failure
     }
     let partial = file.with_added_extension("partial");
     let written = write(global, &partial).await;
+    yield_processor();
     let loaded = match written {
         Ok(()) => load_backup(&partial).map_err(Failure::from),
         Err(error) => Err(error),
@@ -120,9 +129,21 @@ async fn create(global: &Global, file: &Path, out: Output) -> Result<(), Failure
     }
 }
 
+/// Lowers the priority of this thread. Verifying a backup takes seconds of a processor, and a server
+/// may run on the same machine.
+fn yield_processor() {
+    // The backup is just as good without it.
+    let _ = rustix::process::nice(NICE);
+}
+
 async fn write(global: &Global, file: &Path) -> Result<(), Failure> {
     let failed = |error: std::io::Error| Failure::file(file, &error);
-    let mut backup = BufWriter::new(File::create(file).map_err(failed)?);
+    // One sync of the whole file would stall the log of a server on the same disk.
+    let mut options = File::options();
+    options.write(true).create(true).truncate(true);
+    options.custom_flags(OFlags::DSYNC.bits().cast_signed());
+    let opened = options.open(file).map_err(failed)?;
+    let mut backup = BufWriter::with_capacity(WRITE_BYTES, opened);
     backup.write_all(BACKUP_HEADER).map_err(failed)?;
     copy(global, &mut backup).await?;
     let file = backup

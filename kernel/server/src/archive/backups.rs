@@ -13,7 +13,7 @@ use super::keeper::{RETRY, retry};
 use super::place::{Place, PlaceError};
 use crate::BACKUP_HEADER;
 use crate::config::Backups;
-use crate::network::snapshot::{SnapshotError, send_view};
+use crate::network::snapshot::{BACKUP_PAUSE, SnapshotError, send_view};
 use crate::state_access::StateAccess;
 
 /// The pause between two backups if the first one is too early, because the server has not yet
@@ -99,7 +99,14 @@ impl KeptBackups {
         }
         let mut file = self.place.writer(&name.to_string());
         let written = async {
-            send_view(&mut file, term, view, BACKUP_HEADER.to_vec()).await?;
+            send_view(
+                &mut file,
+                term,
+                view,
+                BACKUP_HEADER.to_vec(),
+                Some(BACKUP_PAUSE),
+            )
+            .await?;
             Ok(file.shutdown().await?)
         };
         let written = tokio::time::timeout(BACKUP_TIMEOUT, written).await;

@@ -26,6 +26,9 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(20);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(600);
 /// The time between two lines in the log about a snapshot that is being received.
 const REPORT_EVERY: Duration = Duration::from_secs(2);
+/// The pause between two chunks of a backup, which limits it to about 16 MiB/s. At full speed, it
+/// would take the processor, the network and the disk from writes.
+pub(crate) const BACKUP_PAUSE: Duration = Duration::from_millis(3);
 /// Lower than for all other streams to the peer.
 const PRIORITY: i32 = -1;
 
@@ -88,7 +91,7 @@ pub(crate) async fn send(
     begun(meta.index).await;
     let mut frames = Vec::new();
     frame::encode(&own.hello(StreamPurpose::Snapshot), version, &mut frames)?;
-    send_view(&mut stream, term, view, frames).await?;
+    send_view(&mut stream, term, view, frames, None).await?;
     let _ = stream.finish();
     drop(turn);
     let mut answer = FrameReader::new(answer, version, Unfinished::default());
@@ -117,7 +120,7 @@ pub(super) async fn back_up(
     let _ = stream.set_priority(PRIORITY);
     let view = state.open_view().await?;
     let meta = view.meta().clone();
-    let sending = send_view(&mut stream, meta.term, view, Vec::new());
+    let sending = send_view(&mut stream, meta.term, view, Vec::new(), Some(BACKUP_PAUSE));
     tokio::time::timeout(BACKUP_TIMEOUT, sending)
         .await
         .map_err(|_| SnapshotError::Stalled(BACKUP_TIMEOUT))??;
@@ -126,12 +129,13 @@ pub(super) async fn back_up(
     Ok(meta)
 }
 
-/// Writes the records of a view after the bytes `first`.
+/// Writes the records of a view after the bytes `first`, with a `pause` after each chunk.
 pub(crate) async fn send_view(
     stream: &mut (impl AsyncWrite + Unpin),
     term: Term,
     mut view: OpenView,
     first: Vec<u8>,
+    pause: Option<Duration>,
 ) -> Result<(), SnapshotError> {
     let mut frames = first;
     let meta = view.meta().clone();
@@ -148,6 +152,9 @@ pub(crate) async fn send_view(
         sent += records.len() as u64;
         frame::encode_for_all(&SnapshotFrame::Chunk { records }, &mut frames)?;
         write(stream, &frames, PROGRESS_TIMEOUT).await?;
+        if let Some(pause) = pause {
+            tokio::time::sleep(pause).await;
+        }
     }
 }
 
