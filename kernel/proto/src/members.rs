@@ -153,6 +153,10 @@ pub enum MembersRefused {
     FewerFailures { before: u32, after: u32 },
     #[error("server {server} runs an older version: upgrade it first")]
     Outdated { server: ServerId },
+    #[error(
+        "server {by} is already replacing server {server}: let it finish, or remove server {by} first"
+    )]
+    AlreadyReplaced { server: ServerId, by: ServerId },
 }
 
 impl Members {
@@ -295,10 +299,8 @@ impl Members {
                     return Err(MembersRefused::TooMany);
                 }
                 self.check_addresses(None, [peer_address, client_address])?;
-                if let Some(server) = *replaces
-                    && self.known(server)?.role != MemberRole::Voter
-                {
-                    return Err(MembersRefused::NotAVoter { server });
+                if let Some(server) = *replaces {
+                    self.check_replaceable(server)?;
                 }
                 changed.last_id = ServerId(self.last_id.0 + 1);
                 changed.servers.push(Member {
@@ -353,6 +355,16 @@ impl Members {
     fn known(&self, server: ServerId) -> Result<&Member, MembersRefused> {
         self.get(server)
             .ok_or(MembersRefused::UnknownServer { server })
+    }
+
+    fn check_replaceable(&self, server: ServerId) -> Result<(), MembersRefused> {
+        if self.known(server)?.role != MemberRole::Voter {
+            return Err(MembersRefused::NotAVoter { server });
+        }
+        match self.servers.iter().find(|of| of.replaces == Some(server)) {
+            Some(&Member { id: by, .. }) => Err(MembersRefused::AlreadyReplaced { server, by }),
+            None => Ok(()),
+        }
     }
 
     fn check_addresses(

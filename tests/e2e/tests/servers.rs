@@ -5,7 +5,7 @@
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 
-use folkmoot_e2e::{Cluster, PATIENCE, Ran, Signal, free_ports, wait_until};
+use folkmoot_e2e::{Address, Cluster, PATIENCE, Ran, Signal, free_ports, wait_until};
 use serde_json::Value;
 
 /// A single server grows without losing its data, and its clients learn of the new servers.
@@ -104,7 +104,11 @@ fn r45_a_failed_server_is_replaced() {
     // A server of a new cluster may not vote until the others have admitted it.
     cli.run_ok(&["cluster", "upgrade-check"]);
     cluster.kill(3);
-    assert_eq!(cluster.add_server(&["cluster", "replace", "3"]), 4);
+    let replace = ["cluster", "replace", "3"];
+    assert_eq!(cluster.join_server(&replace, Address::free()), 4);
+    let again = cli.run(&[&replace[..], &["127.0.0.1:1/2"]].concat());
+    again.failed(1, "servers-not-changed", "server 4 is already replacing");
+    cluster.start_server(4);
     cluster.wait_for_voters(&[1, 2, 4]);
 
     // The new server counts: the cluster survives another failure.
