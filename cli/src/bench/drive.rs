@@ -2,10 +2,16 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 use tokio::sync::Barrier;
+
+use crate::connect::interrupt;
+
+/// The exit code of a process that Ctrl-C has ended.
+const INTERRUPTED: i32 = 130;
 
 /// The result of one measurement.
 pub(super) struct Measured {
@@ -35,7 +41,21 @@ pub(super) fn record(histogram: &mut Histogram<u64>, latency: Duration) {
     );
 }
 
-/// Runs `pipeline` loops of `operation` for each of `clients`. All loops start together.
+/// Returns a flag that Ctrl-C sets. Another Ctrl-C ends the process, whose requests may be stuck.
+fn interruption() -> Arc<AtomicBool> {
+    let interrupted = Arc::new(AtomicBool::new(false));
+    let flag = interrupted.clone();
+    tokio::spawn(async move {
+        interrupt().await;
+        flag.store(true, Ordering::Relaxed);
+        interrupt().await;
+        std::process::exit(INTERRUPTED);
+    });
+    interrupted
+}
+
+/// Runs `pipeline` loops of `operation` for each of `clients`. All loops start together, and end
+/// early after Ctrl-C.
 pub(super) async fn closed_loop<C, F, E>(
     clients: Vec<C>,
     pipeline: usize,
@@ -48,13 +68,17 @@ where
     E: std::fmt::Display + Send + 'static,
 {
     let barrier = Arc::new(Barrier::new(clients.len() * pipeline + 1));
+    let interrupted = interruption();
     let mut loops = Vec::new();
     for client in clients {
         for lane in 0..pipeline as u64 {
             let (client, barrier, operation) = (client.clone(), barrier.clone(), operation.clone());
+            let interrupted = interrupted.clone();
+            let is_over =
+                move |elapsed| elapsed >= for_how_long || interrupted.load(Ordering::Relaxed);
             loops.push(tokio::spawn(async move {
                 barrier.wait().await;
-                one_loop(client, lane, for_how_long, operation).await
+                one_loop(client, lane, is_over, operation).await
             }));
         }
     }
@@ -82,7 +106,7 @@ where
 async fn one_loop<C, F, E>(
     client: C,
     lane: u64,
-    for_how_long: Duration,
+    is_over: impl Fn(Duration) -> bool,
     operation: impl Fn(C, u64) -> F,
 ) -> Measured
 where
@@ -93,7 +117,7 @@ where
     let mut latency = new_histogram();
     let (mut operations, mut errors, mut first_error) = (0, 0, None);
     let began = Instant::now();
-    while began.elapsed() < for_how_long {
+    while !is_over(began.elapsed()) {
         let at = Instant::now();
         match operation(client.clone(), lane).await {
             Ok(()) => {

@@ -156,7 +156,12 @@ impl Process {
 
     /// Waits for a line on standard error.
     pub fn note(&self, what: &str, is: impl Fn(&str) -> bool) -> String {
-        self.wait_for(&self.stderr, PATIENCE, what, is)
+        self.note_within(PATIENCE, what, is)
+    }
+
+    /// Like [`Process::note`], with another time limit.
+    pub fn note_within(&self, limit: Duration, what: &str, is: impl Fn(&str) -> bool) -> String {
+        self.wait_for(&self.stderr, limit, what, is)
     }
 
     /// Waits for the first JSON document on standard output for which `find` returns a result.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use comfy_table::{Table, presets};
-use folkmoot_e2e::{Cluster, Process, Usage};
+use folkmoot_e2e::{Cluster, Process, Signal, Usage};
 use serde::Deserialize;
 use tempfile::TempDir;
 
@@ -75,8 +75,11 @@ const LONGEST: Duration = Duration::from_secs(1200);
 const RECYCLING_RUNS_MAX: usize = 20;
 /// The load during a backup and a replacement.
 const WRITERS: [&str; 2] = ["--clients", "4"];
-/// The time for which writes are measured from the beginning of a replacement.
-const REPLACEMENT: Duration = Duration::from_secs(20);
+/// The number of backups, whose median is reported: the p99 of one run varies as much as its target
+/// permits.
+const BACKUP_ROUNDS: usize = 5;
+/// The number of clients of an observer, each with a connection of its own.
+const OBSERVER_CLIENTS: &str = "2000";
 
 fn main() {
     let arguments = Arguments::parse();
@@ -97,10 +100,17 @@ fn main() {
         bench.backup();
         bench.replacement();
     }
+    bench.cluster = start_cluster(&bench.directory);
+    bench.observer();
     println!("{}\n{}", bench.figures, bench.ratios);
     println!(
         "Rates on small machines vary by a quarter from hour to hour: compare ratios, not rates."
     );
+}
+
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    *values.get(values.len() / 2).expect("a value")
 }
 
 fn folder_in(directory: &Path) -> TempDir {
@@ -290,24 +300,34 @@ impl Bench {
         );
     }
 
-    /// Measures writes while backups are made without a pause, and the restore of the last one.
+    /// Measures writes from the beginning to the end of backups, and the restore of the last one.
     fn backup(&mut self) {
-        let before = self.measure("write", &WRITERS);
         let cli = self.cluster.cli();
-        let file = self.cluster.folder().join("bench.backup");
-        let name = file.to_string_lossy();
-        let mut writing = self.start("write", &WRITERS, &self.seconds);
-        while !writing.has_ended() {
-            let _ = std::fs::remove_file(&file);
-            let creating = cli.start(&["backup", "create", &name]);
-            let _ = creating.end_within(LONGEST).succeeded();
+        let mut name = String::new();
+        let mut rounds = Vec::new();
+        for round in 0..BACKUP_ROUNDS {
+            let file = self.cluster.folder().join(format!("{round}.backup"));
+            name = file.to_string_lossy().into_owned();
+            let before = self.measure("write", &WRITERS);
+            let (during, took) = self.writes_during("write, during a backup", |_| {
+                let creating = cli.start(&["backup", "create", &name]);
+                let _ = creating.end_within(LONGEST).succeeded();
+            });
+            rounds.push([
+                during.latency().p99 as f64 / before.latency().p99 as f64,
+                during.latency().max as f64 / 1000.0,
+                took.as_secs_f64(),
+            ]);
         }
-        let during = self.finish("write, during backups", writing);
-        self.ratio(
-            "p99 of writes, during `backup create` : before",
-            during.latency().p99 as f64 / before.latency().p99 as f64,
-            "≤ 1.5",
-        );
+        let figures = [
+            ("p99 of writes, during `backup create` : before", "≤ 1.5"),
+            ("ms of the longest write during `backup create`", ""),
+            ("seconds for `backup create`", ""),
+        ];
+        for (place, (figure, target)) in figures.into_iter().enumerate() {
+            let values = rounds.iter().filter_map(|round| round.get(place).copied());
+            self.ratio(figure, median(values.collect()), target);
+        }
         let began = Instant::now();
         let _restored = Cluster::restore_in(folder_in(&self.directory), 3, &name);
         self.ratio(
@@ -321,20 +341,14 @@ impl Bench {
     fn replacement(&mut self) {
         let failed = self.cluster.leader() % 3 + 1;
         self.cluster.kill(failed);
-        let seconds = REPLACEMENT.as_secs().to_string();
-        let writing = self.start("write", &WRITERS, &seconds);
-        let before = self.finish("write, with a failed server", writing);
-        let writing = self.start("write", &WRITERS, &seconds);
-        let began = Instant::now();
-        let added = (self.cluster).add_server(&["cluster", "replace", &failed.to_string()]);
-        let voters: Vec<_> = (1..=added).filter(|server| *server != failed).collect();
-        self.cluster.wait_for_voters(&voters);
-        let took = began.elapsed();
-        let during = self.finish("write, during its replacement", writing);
-        assert!(
-            took < REPLACEMENT,
-            "the writes ended before the replacement"
-        );
+        let before = self.measure("write", &WRITERS);
+        let (during, took) = self.writes_during("write, during a replacement", |cluster| {
+            let added = cluster.add_server(&["cluster", "replace", &failed.to_string()]);
+            let votes = |line: &str| line.contains("is now: voter");
+            cluster
+                .process(added)
+                .note_within(LONGEST, "its vote", votes);
+        });
         self.ratio(
             "seconds until a new server votes in place of a failed one",
             took.as_secs_f64(),
@@ -348,10 +362,52 @@ impl Bench {
         }
     }
 
+    /// Measures an observer with thousands of clients.
+    fn observer(&mut self) {
+        let observer = self.cluster.add_server(&["cluster", "add", "--observer"]);
+        self.cluster.wait_for_agreement();
+        let process = self.cluster.process(observer).id().to_string();
+        for workload in ["read", "write"] {
+            let bench = [
+                "bench",
+                workload,
+                "--output",
+                "json",
+                "--seconds",
+                &self.seconds,
+            ];
+            let clients = [
+                "--clients",
+                OBSERVER_CLIENTS,
+                "--connections",
+                OBSERVER_CLIENTS,
+            ];
+            let arguments = [&bench[..], &clients, &["--processes", &process]].concat();
+            let bench = self.cluster.cli_of(observer).start(&arguments);
+            let name = format!("{workload}, {OBSERVER_CLIENTS} clients of an observer");
+            self.finish(&name, bench);
+        }
+    }
+
+    /// Measures writes for as long as `work` takes, and returns that time too.
+    fn writes_during(
+        &mut self,
+        name: &str,
+        work: impl FnOnce(&mut Cluster),
+    ) -> (Measured, Duration) {
+        let mut writing = self.start("write", &WRITERS, &LONGEST.as_secs().to_string());
+        let began = Instant::now();
+        work(&mut self.cluster);
+        let took = began.elapsed();
+        writing.signal(Signal::TERM);
+        (self.finish(name, writing), took)
+    }
+
     /// Runs `folkmoot bench WORKLOAD …` against the leader, and adds a row to the figures.
     fn measure(&mut self, workload: &str, options: &[&str]) -> Measured {
-        let processes: Vec<_> = (1..=3)
-            .map(|server| self.cluster.process(server).id().to_string())
+        let running = self.cluster.statuses().into_iter();
+        let processes: Vec<_> = running
+            .map(|status| self.cluster.process(status.server).id().to_string())
             .collect();
         let processes = processes.join(",");
         let name = format!("{workload} {}", options.join(" ").replace("--", ""));
