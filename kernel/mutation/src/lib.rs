@@ -126,6 +126,8 @@ mutations! {
     CheckpointWithoutCompletions = "R26",
     /// The state hash still includes records that were removed.
     HashKeepsRemoved = "R27",
+    /// Only voters receive the state hashes of the others.
+    HashesForVotersOnly = "R27",
     /// A reply is sent before the events of its transaction.
     ReplyBeforeEvents = "R28",
     /// After a reconnect, replies are sent before the watches have caught up.

@@ -29,7 +29,8 @@ fn servers_with_different_protocol_versions_work_together() {
     let mut cluster = Cluster::init(3);
     let config = cluster.server_folder(3).join("server.toml");
     let newer = fs::read_to_string(&config).expect("the configuration");
-    fs::write(&config, format!("protocol = 1\n{newer}")).expect("a writable file");
+    let older = format!("protocol = 1\n{newer}");
+    fs::write(&config, &older).expect("a writable file");
     for id in 1..=3 {
         cluster.start_server(id);
     }
@@ -64,10 +65,14 @@ fn servers_with_different_protocol_versions_work_together() {
     }
     cluster.wait_for_agreement();
 
-    let _ = cluster.stop(3);
-    fs::write(&config, newer).expect("a writable file");
-    cluster.start_server(3);
-    cluster.leader_of(3);
+    // An upgrade, the way back, and the upgrade again.
+    for version in [&newer, &older, &newer] {
+        let _ = cluster.stop(3);
+        fs::write(&config, version).expect("a writable file");
+        cluster.start_server(3);
+        cluster.leader_of(3);
+        cluster.cli_of(3).run_ok(&["set", "/by-3", "while away"]);
+    }
     wait_for_protocols(&cluster, [Some(2), Some(2)]);
     let total = cluster.cli().ask(&["call", "/counter", "read"]);
     assert_eq!(total["total"], 3);

@@ -158,6 +158,11 @@ pub const ALL: &[Scenario] = &[
     ),
     scenario("R6", "effects_are_strict", execution::effects_are_strict),
     scenario(
+        "R27",
+        "an_observer_receives_the_hashes",
+        execution::an_observer_receives_the_hashes,
+    ),
+    scenario(
         "R7",
         "a_mount_that_keeps_faulting_is_throttled",
         plugins::a_mount_that_keeps_faulting_is_throttled,

@@ -7,6 +7,7 @@ use folkmoot_proto::{LogIndex, ServerId, Zxid};
 
 use super::ExecutionAction;
 use super::context::Context;
+use crate::mutation::{self, Mutation};
 use crate::state::View;
 
 /// The number of entries whose hashes are kept. Servers that are further apart compare later ones.
@@ -32,8 +33,12 @@ impl Hashes {
         let (zxid, hash) = (cx.state().zxid(), cx.state().state_hash());
         let me = cx.server();
         self.add(index, me, (zxid, hash));
-        let servers = cx.state().members().servers.iter().map(|member| member.id);
-        for to in servers.filter(|server| *server != me).collect::<Vec<_>>() {
+        let members = cx.state().members();
+        let servers = match mutation::is_on(Mutation::HashesForVotersOnly) {
+            true => members.voters(),
+            false => members.servers.iter().map(|member| member.id).collect(),
+        };
+        for to in servers.into_iter().filter(|server| *server != me) {
             cx.send(to, ExecutionMessage::StateHash { index, zxid, hash });
         }
         self.compare(cx, index);

@@ -1,10 +1,15 @@
 //! Scenarios of the leader's overlay, and of the state below it.
 
+use folkmoot_core::consensus::ConsensusEvent;
+use folkmoot_core::execution::{Execution, ExecutionAction, ExecutionConfig};
 use folkmoot_core::state::{Speculative, Stamp, State, View as _};
 use folkmoot_proto::batch::Txn;
 use folkmoot_proto::client::TreeOperation;
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::{LogTime, WallTime, Zxid};
+use folkmoot_proto::entry::{Entry, EntryKind};
+use folkmoot_proto::members::MemberChange;
+use folkmoot_proto::peer::ExecutionMessage;
+use folkmoot_proto::{LogIndex, LogTime, Now, ServerId, Term, Tick, WallTime, Zxid};
 
 use super::leader::{Leader, create};
 use crate::world::bootstrap;
@@ -80,5 +85,49 @@ pub(super) fn effects_are_strict() -> Result<(), String> {
     match state.apply_txn(stamp, &txn) {
         Err(_) => Ok(()),
         Ok(()) => Err("a change of a missing node was accepted".to_owned()),
+    }
+}
+
+/// An observer serves its state too, so it needs the hashes of the voters (rule R27).
+pub(super) fn an_observer_receives_the_hashes() -> Result<(), String> {
+    let state = State::new(bootstrap(3)).map_err(|error| error.to_string())?;
+    let observer = MemberChange::Add {
+        peer_address: "observer:1".to_owned(),
+        client_address: "observer:2".to_owned(),
+        votes: false,
+        replaces: None,
+    };
+    let members = state.members().changed(&observer, |_| true);
+    let members = members.map_err(|refused| refused.to_string())?;
+    let entry = |index, kind, payload| Entry {
+        index: LogIndex(index),
+        term: Term(1),
+        last_zxid: Zxid::ZERO,
+        kind,
+        payload,
+    };
+    let entries = vec![
+        entry(1, EntryKind::Bootstrap, bootstrap(3)),
+        entry(2, EntryKind::Members, members.to_bytes().into()),
+    ];
+    let config = ExecutionConfig {
+        hash_interval: 2,
+        ..ExecutionConfig::new(ServerId(1), 1)
+    };
+    let now = Now {
+        tick: Tick(1),
+        wall: WallTime(1),
+    };
+    let mut execution = Execution::new(config, state, now);
+    execution.handle_consensus(now, ConsensusEvent::Committed { entries });
+    let is_sent = std::iter::from_fn(|| execution.poll_action()).any(|action| {
+        let ExecutionAction::ToPeer { to, message } = action else {
+            return false;
+        };
+        to == members.last_id && matches!(message, ExecutionMessage::StateHash { .. })
+    });
+    match is_sent {
+        true => Ok(()),
+        false => Err("the observer was sent no hash".to_owned()),
     }
 }
