@@ -46,9 +46,10 @@ use crate::output::{Output, note};
 use crate::partition::args::Partition;
 
 /// A server often frees memory on another thread than the one that allocated it. With the system's
-/// allocator, this took a third of the execution thread's time.
+/// allocator, this took a third of the execution thread's time. jemalloc also reuses the memory that
+/// was freed last, which is still in the cache.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
