@@ -11,6 +11,9 @@ use super::checkpoint::FEATURE_LEVEL;
 use super::committed::{Position, State};
 use super::view::View;
 
+/// The size of a batch from which on its nodes are loaded into the cache together.
+const PREFETCH_TXNS_MIN: usize = 8;
+
 impl State {
     /// Applies the next entry of the log. Returns the results of its transactions in order.
     ///
@@ -71,6 +74,14 @@ impl State {
     }
 
     fn apply_batch(&mut self, batch: Batch) -> Result<Vec<AppliedTxn>, ApplyError> {
+        if batch.txns.len() >= PREFETCH_TXNS_MIN {
+            let effects = batch.txns.iter().flat_map(|txn| &txn.effects);
+            self.tree
+                .prefetch(effects.filter_map(|effect| match effect {
+                    Effect::SetNode { path, .. } | Effect::DeleteNode { path, .. } => Some(&**path),
+                    _ => None,
+                }));
+        }
         let mut applied = Vec::with_capacity(batch.txns.len());
         let mut stamp = Stamp {
             zxid: batch.first_zxid,

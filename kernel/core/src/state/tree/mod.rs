@@ -7,6 +7,8 @@
 mod children;
 mod index;
 
+use core::hint::black_box;
+
 use folkmoot_proto::client::Stat;
 use folkmoot_proto::{SessionId, WallTime, Zxid, split_last};
 
@@ -19,6 +21,10 @@ use super::value::{Directory, Node, NodeFixed, NodeRecord};
 /// allocating one causes no pause.
 const CHUNK_SLOTS: usize = 1 << CHUNK_BITS;
 const CHUNK_BITS: u32 = 12;
+
+const CACHE_LINE_BYTES: usize = 64;
+/// The processor loads the rest of a larger node ahead by itself.
+const PREFETCHED_LINES: usize = 4;
 
 /// Identifies a node of a tree for as long as the node exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,6 +124,29 @@ impl Tree {
             at = self.child(at, name.as_bytes())?;
         }
         Some(at)
+    }
+
+    /// Loads nodes into the processor's cache. Finding a node takes three cache misses in a row. In
+    /// separate loops, those of different nodes overlap.
+    pub(super) fn prefetch<'a>(&self, paths: impl Iterator<Item = &'a str>) {
+        let names = paths.filter_map(|path| {
+            let (parent, name) = split_last(path)?;
+            Some((self.find(parent)?, name.as_bytes()))
+        });
+        let names: Vec<_> = names.collect();
+        let candidate = |(parent, name): &(NodeId, &[u8])| self.index.find(*parent, name, |_| true);
+        let ids: Vec<_> = names.iter().filter_map(candidate).collect();
+        let slots = ids.iter().map(|id| self.slot(*id));
+        let contents: Vec<_> = slots.map(|slot| (&*slot.bytes, slot.dirty)).collect();
+        for (bytes, _) in black_box(contents) {
+            for byte in bytes
+                .iter()
+                .step_by(CACHE_LINE_BYTES)
+                .take(PREFETCHED_LINES)
+            {
+                black_box(*byte);
+            }
+        }
     }
 
     /// Remembers a directory that is being written to.
