@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use folkmoot_proto::handshake::{Protocol, Version};
+use quinn::congestion::CubicConfig;
 use quinn::crypto::rustls::{
     HandshakeData, NoInitialCipherSuite, QuicClientConfig, QuicServerConfig,
 };
@@ -34,7 +35,13 @@ const CLIENT_SEND_BYTES: u64 = 4 * 1024 * 1024;
 const PEER_SEND_BYTES: u64 = 16 * 1024 * 1024;
 /// Acknowledging every tenth packet, or after 5 ms, increases throughput by 8–11 % at high load.
 const ACK_THRESHOLD: u32 = 10;
-const ACK_DELAY: Duration = Duration::from_millis(5);
+const CLIENT_ACK_DELAY: Duration = Duration::from_millis(5);
+/// Single writes send ten packets to a peer within this time, so that no timer has to wake a server
+/// for an acknowledgement. In return, the last packet of a burst is resent later if it is lost.
+const PEER_ACK_DELAY: Duration = Duration::from_millis(15);
+/// The bytes that a new connection to a peer sends before the first acknowledgement. The default of
+/// ten packets would wait for the delay.
+const PEER_INITIAL_WINDOW_BYTES: u64 = 64 * 1024;
 
 /// The interval of keep-alive packets on an idle connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
@@ -177,14 +184,18 @@ pub enum EndpointError {
 }
 
 fn transport(protocol: Protocol) -> TransportConfig {
+    let (idle_ms, send_bytes, ack_delay) = match protocol {
+        Protocol::Client => (CLIENT_IDLE_MS, CLIENT_SEND_BYTES, CLIENT_ACK_DELAY),
+        Protocol::Peer => (PEER_IDLE_MS, PEER_SEND_BYTES, PEER_ACK_DELAY),
+    };
     let mut acknowledgements = AckFrequencyConfig::default();
     acknowledgements
         .ack_eliciting_threshold(VarInt::from_u32(ACK_THRESHOLD))
-        .max_ack_delay(Some(ACK_DELAY));
-    let (idle_ms, send_bytes) = match protocol {
-        Protocol::Client => (CLIENT_IDLE_MS, CLIENT_SEND_BYTES),
-        Protocol::Peer => (PEER_IDLE_MS, PEER_SEND_BYTES),
-    };
+        .max_ack_delay(Some(ack_delay));
+    let mut congestion = CubicConfig::default();
+    if protocol == Protocol::Peer {
+        congestion.initial_window(PEER_INITIAL_WINDOW_BYTES);
+    }
     let (bidirectional, unidirectional) = match protocol {
         Protocol::Client => (SESSION_STREAMS_FIRST, 0),
         Protocol::Peer => (PEER_BI_STREAMS_MAX, PEER_UNI_STREAMS_MAX),
@@ -193,6 +204,7 @@ fn transport(protocol: Protocol) -> TransportConfig {
     config
         .initial_mtu(INITIAL_MTU)
         .initial_rtt(INITIAL_RTT)
+        .congestion_controller_factory(Arc::new(congestion))
         .enable_segmentation_offload(true)
         .ack_frequency_config(Some(acknowledgements))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
