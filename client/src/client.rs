@@ -6,7 +6,7 @@ use std::time::Duration;
 use folkmoot_client_core::{LeaseView, SessionCore, SessionState};
 use folkmoot_proto::client::{ControlRequest, ServerStatus};
 use folkmoot_proto::members::MemberChange;
-use folkmoot_proto::{ServerId, SessionSecret, Tick};
+use folkmoot_proto::{LogIndex, ServerId, SessionSecret, Tick};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::ClientConfig;
@@ -258,34 +258,40 @@ pub async fn back_up(
     copied
 }
 
-/// Waits until a follower has applied what the leader has applied now. Returns the leader if there
-/// is no such follower in time.
+/// Returns a server that has applied the present log of the leader: a follower, if there is one in
+/// time. The leader's own state is not enough, because a follower can acknowledge a write first.
 async fn up_to_date_server(connector: &Arc<Connector>) -> Result<String, BackupError> {
-    let until = tokio::time::Instant::now() + FOLLOWER_TIMEOUT;
-    let mut expected = None;
-    loop {
+    let began = tokio::time::Instant::now();
+    let mut expected = LogIndex(u64::MAX);
+    while began.elapsed() < APPLY_TIMEOUT {
         let answers = ask_cluster(connector).await;
         let of_role = |role: &str| {
             let statuses = answers.iter().filter_map(|(endpoint, answer)| {
                 let (_, status) = answer.as_ref().ok()?;
-                (status.role == role).then_some((status.applied_zxid, endpoint))
+                let indexes = (status.applied_index, status.last_index);
+                (status.role == role).then_some((indexes, endpoint))
             });
             statuses.max()
         };
-        let (applied, leader) = of_role("leader").ok_or(BackupError::NoLeader)?;
-        let expected = *expected.get_or_insert(applied);
-        match of_role("follower") {
-            Some((applied, follower)) if applied >= expected => return Ok(follower.clone()),
-            Some(_) if tokio::time::Instant::now() < until => {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-            _ => return Ok(leader.clone()),
+        let leader = of_role("leader").ok_or(BackupError::NoLeader)?;
+        let ((_, last), _) = leader;
+        // The log of the next leader can be shorter.
+        expected = expected.min(last);
+        let follower = of_role("follower");
+        let leader = (follower.is_none() || began.elapsed() >= FOLLOWER_TIMEOUT).then_some(leader);
+        let mut servers = follower.into_iter().chain(leader);
+        if let Some((_, endpoint)) = servers.find(|((applied, _), _)| *applied >= expected) {
+            return Ok(endpoint.clone());
         }
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
+    Err(BackupError::NotCommitted)
 }
 
 /// The time in which a follower has to catch up with the leader before a backup.
 const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for any server.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum bytes of one read from the stream of a backup.
 const BACKUP_READ_BYTES: usize = 1024 * 1024;

@@ -75,6 +75,9 @@ pub enum BackupError {
     /// The leader cannot be reached, or there is none. Others may lack acknowledged writes.
     #[error("the leader cannot be reached")]
     NoLeader,
+    /// No server has applied the log of the leader, which may contain acknowledged writes.
+    #[error("the cluster does not commit its latest writes: check the disks of the servers")]
+    NotCommitted,
     /// The server did not answer.
     #[error("the server did not answer: {0}")]
     Attempt(#[from] AttemptError),
