@@ -360,7 +360,8 @@ impl Server {
             ExecutionAction::Propose { batch } => {
                 self.commit(batch.term, EntryKind::Batch, batch.last_zxid, batch.payload);
             }
-            ExecutionAction::ReadBarrier { context } => {
+            ExecutionAction::ReadBarrier { context }
+            | ExecutionAction::ConfirmLeadership { context } => {
                 let index = self.last_index;
                 self.consensus(ConsensusEvent::ReadReady { context, index });
             }

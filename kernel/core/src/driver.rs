@@ -24,6 +24,8 @@ pub enum ConsensusInput {
     Propose(ProposedBatch),
     /// Execution requests a read barrier.
     ReadBarrier(ReadContext),
+    /// Execution requests a confirmation that this server still leads.
+    ConfirmLeadership(ReadContext),
     /// Execution has applied the entries up to this one.
     Applied(LogIndex),
     /// A snapshot from the leader of this term is complete and durable.
@@ -107,6 +109,9 @@ pub fn consensus_turn(
                 }
             }
             ConsensusInput::ReadBarrier(context) => consensus.read_barrier(now, context),
+            ConsensusInput::ConfirmLeadership(context) => {
+                consensus.confirm_leadership(now, context)
+            }
             ConsensusInput::Applied(index) => consensus.handle_applied(now, index),
             ConsensusInput::SnapshotPrepared(term, meta) => {
                 consensus.snapshot_installed(now, term, meta);

@@ -122,6 +122,14 @@ mutations! {
     LearnerVotesEarly = "R46",
     /// Clients of the former cluster can continue their sessions in a restored one.
     RestoredSecrets = "R47",
+    /// A leader announces entries as durable while it still writes them.
+    AnnounceUndurable = "R48",
+    /// A leader announces its durable entries to a follower although the two are not a quorum.
+    AnnounceWithoutQuorum = "R48",
+    /// A follower that may not vote commits entries that it shares only with the leader.
+    CommitWithoutVote = "R48",
+    /// A read barrier leaves out entries that only a follower has committed so far.
+    ReadBeforeAnnounced = "R48",
     /// Checkpoints leave out completions that the sessions have not acknowledged.
     CheckpointWithoutCompletions = "R26",
     /// The state hash still includes records that were removed.

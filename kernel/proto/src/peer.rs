@@ -109,12 +109,18 @@ pub enum ConsensusMessage {
         /// Whether the reply counts towards a quorum. A server that lost data replies only to
         /// receive the missing entries, and its replies do not count (rules R21, R23).
         is_voting: bool,
+        /// Whether the follower has committed these entries, and needs no commit index for them
+        /// (rule R48). `None` from a server of the former version.
+        is_committed: Option<bool>,
     },
     /// The leader's heartbeat. Its rounds also confirm touches and reads (rules R16, R20).
     Heartbeat {
         term: Term,
         commit: LogIndex,
         round: u64,
+        /// The last entry on the leader's disk, if the leader and the receiver are a quorum (rule
+        /// R48).
+        durable: Option<LogIndex>,
     },
     HeartbeatReply {
         term: Term,

@@ -128,8 +128,9 @@ former!(enum ConsensusMessage = crate::peer::ConsensusMessage {
         round: u64,
         result: Result<LogIndex, AppendConflict>,
         is_voting: bool,
+        + is_committed,
     },
-    Heartbeat { term: Term, commit: LogIndex, round: u64, },
+    Heartbeat { term: Term, commit: LogIndex, round: u64, + durable, },
     HeartbeatReply {
         term: Term,
         round: u64,

@@ -38,7 +38,8 @@ pub struct Address {
 
 impl Address {
     /// Free ports on loopback.
-    fn free() -> Self {
+    #[must_use]
+    pub fn free() -> Self {
         match free_ports(2)[..] {
             [peer, client] => Self {
                 host: Ipv4Addr::LOCALHOST.into(),

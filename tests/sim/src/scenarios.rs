@@ -158,6 +158,21 @@ pub const ALL: &[Scenario] = &[
     ),
     scenario("R6", "effects_are_strict", execution::effects_are_strict),
     scenario(
+        "R48",
+        "only_durable_entries_are_announced_to_a_quorum",
+        consensus::only_durable_entries_are_announced_to_a_quorum,
+    ),
+    scenario(
+        "R48",
+        "a_read_includes_announced_entries",
+        consensus::a_read_includes_announced_entries,
+    ),
+    scenario(
+        "R48",
+        "a_follower_without_a_vote_waits_for_the_commit_index",
+        followers::a_follower_without_a_vote_waits_for_the_commit_index,
+    ),
+    scenario(
         "R27",
         "an_observer_receives_the_hashes",
         execution::an_observer_receives_the_hashes,

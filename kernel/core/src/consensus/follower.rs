@@ -19,6 +19,8 @@ pub(super) struct FollowerState {
     answered_round: u64,
     /// The last entry that this server has acknowledged.
     pub(super) acknowledged: LogIndex,
+    /// The last entry that the leader has announced as durable (rule R48).
+    leader_durable: LogIndex,
     pub(super) last_contact: Option<Tick>,
 }
 
@@ -228,6 +230,27 @@ impl Consensus {
         self.deliver();
     }
 
+    /// Handles the leader's announcement of the last entry on its disk.
+    pub(super) fn observe_durable(&mut self, durable: Option<LogIndex>) {
+        if let Some(durable) = durable {
+            self.following.leader_durable = self.following.leader_durable.max(durable);
+            self.commit_with_leader();
+        }
+    }
+
+    /// Commits the entries that are durable both here and on the leader, as the leader will when it
+    /// receives this server's acknowledgement (rule R48). This saves the clients of this server a
+    /// round trip.
+    pub(super) fn commit_with_leader(&mut self) {
+        let on_both = self.following.leader_durable.min(self.acknowledgeable());
+        if on_both > self.commit
+            && self.log.term_at(on_both) == Some(self.term)
+            && (self.may_vote() || mutation::is_on(Mutation::CommitWithoutVote))
+        {
+            self.follow_commit(on_both);
+        }
+    }
+
     /// Returns the last entry that may be acknowledged (rule R17).
     fn acknowledgeable(&self) -> LogIndex {
         if mutation::is_on(Mutation::AckBeforeDurable) {
@@ -249,6 +272,7 @@ impl Consensus {
         let Some(leader) = self.leader().filter(|_| !self.leads()) else {
             return;
         };
+        let is_committed = result.as_ref().is_ok_and(|index| *index <= self.commit);
         self.out.send(
             leader,
             ConsensusMessage::AppendReply {
@@ -256,6 +280,7 @@ impl Consensus {
                 round: self.following.round,
                 result,
                 is_voting: self.may_vote(),
+                is_committed: Some(is_committed),
             },
         );
     }

@@ -290,17 +290,20 @@ impl Consensus {
                 round,
                 result,
                 is_voting,
+                is_committed,
             } => {
                 if self.observe_follower(from, term, round, is_voting) {
-                    self.handle_append_reply(from, result, is_voting);
+                    self.handle_append_reply(from, result, is_voting, is_committed == Some(true));
                 }
             }
             ConsensusMessage::Heartbeat {
                 term,
                 commit,
                 round,
+                durable,
             } => {
                 if self.observe_leader(from, term, round) {
+                    self.observe_durable(durable);
                     self.handle_heartbeat(from, commit, round);
                 }
             }
@@ -353,6 +356,8 @@ impl Consensus {
         }
         self.count_own_vote();
         self.advance_commit();
+        self.broadcast_commit();
+        self.commit_with_leader();
         self.deliver();
         self.acknowledge();
         self.repair();

@@ -44,8 +44,10 @@ pub(super) struct Progress {
     pub(super) no_room_at: Option<Tick>,
     /// The last entry that the peer reported as matching, durable or not.
     verified: LogIndex,
-    /// The last commit index that was sent to the peer.
+    /// The last commit index that was sent to the peer, or that it has reported.
     pub(super) sent_commit: LogIndex,
+    /// The last entry that was announced to the peer as durable on the leader (rule R48).
+    pub(super) sent_durable: LogIndex,
     /// The time of the last progress: an acknowledgement, or the first append after a pause.
     moved_at: Tick,
 }
@@ -94,6 +96,7 @@ impl Progress {
             no_room_at: None,
             verified: LogIndex::ZERO,
             sent_commit: LogIndex::ZERO,
+            sent_durable: LogIndex::ZERO,
             moved_at: now,
         }
     }

@@ -1,8 +1,6 @@
 //! Read barriers: points in the log that reflect every write acknowledged before the read arrived
 //! (rule R20; Raft §8, thesis §6.4).
 
-use std::collections::VecDeque;
-
 use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
 use folkmoot_proto::{LogIndex, ServerId, Term, Tick};
 
@@ -24,7 +22,7 @@ pub(super) struct PendingRead {
     /// The server that requested the barrier.
     from: ServerId,
     index: LogIndex,
-    /// The first round that began after the request.
+    /// The round that a quorum must answer.
     round: u64,
 }
 
@@ -35,13 +33,24 @@ impl Consensus {
         self.begin(now);
         let me = self.config.server;
         match self.leader() {
-            Some(leader) if leader == me => self.queue_read(me, context),
+            Some(leader) if leader == me => self.queue_read(me, context, self.read_index(), false),
             Some(leader) if self.forwarded_reads.len() < READS_PENDING_MAX => {
                 self.forwarded_reads.insert(context, self.now);
                 self.ask_leader(leader, context);
             }
             _ => self.out.push(ConsensusEvent::ReadLost { context }),
         }
+    }
+
+    /// Requests a barrier that only confirms that this server still leads (rule R16). Unlike a
+    /// read, it does not wait for the disks of the followers.
+    pub fn confirm_leadership(&mut self, now: Tick, context: ReadContext) {
+        self.begin(now);
+        let RoleState::Leader(leader) = &self.role else {
+            return self.out.push(ConsensusEvent::ReadLost { context });
+        };
+        let index = self.commit.max(leader.first_index);
+        self.queue_read(self.config.server, context, index, false);
     }
 
     fn ask_leader(&mut self, leader: ServerId, context: ReadContext) {
@@ -105,10 +114,26 @@ impl Consensus {
         };
         let is_confirmed = self.configurations.latest().has_quorum(confirms)
             || (mutation::is_on(Mutation::ReadWithoutQuorum) && confirms(from));
-        match is_confirmed && self.commit >= leader.first_index {
+        let is_confirmed = is_confirmed && self.commit >= leader.first_index;
+        match is_confirmed && self.commit >= self.read_index() {
             true => self.answer_read(from, context, Some(self.commit)),
-            false => self.queue_read(from, context),
+            false => self.queue_read(from, context, self.read_index(), is_confirmed),
         }
+    }
+
+    /// Returns the last entry that any server may have committed, if this one still leads.
+    fn read_index(&self) -> LogIndex {
+        let RoleState::Leader(leader) = &self.role else {
+            return self.commit;
+        };
+        let mut index = self.commit;
+        if !mutation::is_on(Mutation::ReadBeforeOwnEntry) {
+            index = index.max(leader.first_index);
+        }
+        if !mutation::is_on(Mutation::ReadBeforeAnnounced) {
+            index = index.max(leader.announced);
+        }
+        index
     }
 
     pub(super) fn handle_read_reply(
@@ -130,26 +155,30 @@ impl Consensus {
 
     /// Queues a barrier for the next round. A round in progress began before the request, so it
     /// does not serve this barrier. If no round is in progress, the next one begins immediately;
-    /// otherwise all barriers that arrive meanwhile share it.
-    fn queue_read(&mut self, from: ServerId, context: ReadContext) {
+    /// otherwise all barriers that arrive meanwhile share it. A barrier that `is_confirmed` only
+    /// waits for its index.
+    fn queue_read(
+        &mut self,
+        from: ServerId,
+        context: ReadContext,
+        index: LogIndex,
+        is_confirmed: bool,
+    ) {
         let RoleState::Leader(leader) = &mut self.role else {
             return;
         };
         if leader.reads.len() >= READS_PENDING_MAX {
             return self.answer_read(from, context, None);
         }
-        let (mut index, mut round) = (self.commit.max(leader.first_index), leader.round + 1);
-        if mutation::is_on(Mutation::ReadBeforeOwnEntry) {
-            index = self.commit;
-        }
-        if mutation::is_on(Mutation::ReadWithoutRound) {
-            round = 0;
-        }
+        let mut round = leader.round + 1;
         let in_progress = leader.quorum_round(self.configurations.latest()) < leader.round;
         if in_progress && mutation::is_on(Mutation::ReadJoinsRound) {
             round = leader.round;
         }
-        leader.reads.push_back(PendingRead {
+        if is_confirmed || mutation::is_on(Mutation::ReadWithoutRound) {
+            round = 0;
+        }
+        leader.reads.push(PendingRead {
             context,
             from,
             index,
@@ -164,10 +193,7 @@ impl Consensus {
         let RoleState::Leader(leader) = &self.role else {
             return;
         };
-        let is_wanted = leader
-            .reads
-            .back()
-            .is_some_and(|read| read.round > leader.round);
+        let is_wanted = leader.reads.iter().any(|read| read.round > leader.round);
         if is_wanted && leader.quorum_round(self.configurations.latest()) >= leader.round {
             self.broadcast_heartbeat();
         }
@@ -181,9 +207,8 @@ impl Consensus {
         };
         let answered = leader.quorum_round(self.configurations.latest());
         let commit = self.commit;
-        let ready = |read: &PendingRead| read.round <= answered && read.index <= commit;
-        let count = leader.reads.iter().take_while(|read| ready(read)).count();
-        let reads: Vec<PendingRead> = leader.reads.drain(..count).collect();
+        let ready = |read: &mut PendingRead| read.round <= answered && read.index <= commit;
+        let reads: Vec<PendingRead> = leader.reads.extract_if(.., ready).collect();
         for read in reads {
             self.answer_read(read.from, read.context, Some(read.index));
         }
@@ -191,7 +216,7 @@ impl Consensus {
     }
 
     /// Fails the pending barriers of a leader that has stepped down.
-    pub(super) fn lose_reads(&mut self, reads: VecDeque<PendingRead>) {
+    pub(super) fn lose_reads(&mut self, reads: Vec<PendingRead>) {
         for read in reads {
             self.answer_read(read.from, read.context, None);
         }

@@ -40,7 +40,10 @@ pub(super) struct Leader {
     rounds: VecDeque<(u64, Tick)>,
     pub(super) since: Tick,
     heartbeat_due: Tick,
-    pub(super) reads: VecDeque<PendingRead>,
+    /// The last entry that was announced as durable to any peer, which may have committed it before
+    /// this server (rule R48).
+    pub(super) announced: LogIndex,
+    pub(super) reads: Vec<PendingRead>,
     pub(super) transfer: Option<Transfer>,
     /// The commit index at some time within the last election timeout, for learners.
     pub(super) committed_before: (Tick, LogIndex),
@@ -67,7 +70,8 @@ impl Leader {
             rounds: VecDeque::new(),
             since: now,
             heartbeat_due: now.plus_millis(config.heartbeat_ms),
-            reads: VecDeque::new(),
+            announced: LogIndex::ZERO,
+            reads: Vec::new(),
             transfer: None,
             committed_before: (now, first_index),
             takes_writes: true,
@@ -79,7 +83,7 @@ impl Leader {
         self.heartbeat_due
     }
 
-    pub(super) fn take_reads(&mut self) -> VecDeque<PendingRead> {
+    pub(super) fn take_reads(&mut self) -> Vec<PendingRead> {
         std::mem::take(&mut self.reads)
     }
 
@@ -194,6 +198,7 @@ impl Consensus {
                     term: self.term,
                     commit: progress.sent_commit,
                     round: leader.round,
+                    durable: None,
                 },
             );
         }
@@ -323,6 +328,7 @@ impl Consensus {
         from: ServerId,
         result: Result<LogIndex, AppendConflict>,
         is_voting: bool,
+        is_committed: bool,
     ) {
         let RoleState::Leader(leader) = &mut self.role else {
             return;
@@ -333,6 +339,9 @@ impl Consensus {
         match result {
             Ok(index) if index <= self.log.last_index() => {
                 progress.matched(self.now, index, is_voting);
+                if is_committed {
+                    progress.sent_commit = progress.sent_commit.max(index);
+                }
                 self.leave_snapshot(from, index);
             }
             Ok(_) => return,
@@ -420,17 +429,36 @@ impl Consensus {
     }
 
     /// Sends the commit index to the peers that have not just received it with an append, limited
-    /// to the entries that each has acknowledged.
-    fn broadcast_commit(&mut self) {
+    /// to the entries that each has acknowledged. A peer that is a quorum together with this server
+    /// also receives the last entry on this server's disk, if it is still writing it (rule R48).
+    pub(super) fn broadcast_commit(&mut self) {
         let RoleState::Leader(leader) = &mut self.role else {
             return;
         };
         if mutation::is_on(Mutation::SilentCommit) {
             return;
         }
+        let own = match mutation::is_on(Mutation::AnnounceUndurable) {
+            true => self.log.last_index(),
+            false => self.out.durable(),
+        };
+        let is_quorum = |peer: ServerId| {
+            let both = |server| server == peer || server == self.config.server;
+            self.configurations.latest().has_quorum(both)
+                || mutation::is_on(Mutation::AnnounceWithoutQuorum)
+        };
         for (peer, progress) in &mut leader.peers {
+            let is_announced = progress.state == ProgressState::Replicate
+                && own < progress.next_index
+                && own > progress.sent_durable.max(progress.match_index)
+                && is_quorum(*peer);
+            let durable = is_announced.then_some(own);
+            if is_announced {
+                progress.sent_durable = own;
+                leader.announced = own;
+            }
             let commit = commit_for(progress, self.commit);
-            if progress.sent_commit < commit {
+            if progress.sent_commit < commit || is_announced {
                 progress.sent_commit = commit;
                 self.out.send(
                     *peer,
@@ -438,6 +466,7 @@ impl Consensus {
                         term: self.term,
                         commit,
                         round: leader.round,
+                        durable,
                     },
                 );
             }

@@ -151,6 +151,8 @@ pub enum ExecutionAction {
     Propose { batch: ProposedBatch },
     /// Request a read barrier from consensus.
     ReadBarrier { context: ReadContext },
+    /// Request a barrier that only confirms that this server still leads.
+    ConfirmLeadership { context: ReadContext },
     /// Report to consensus that the entries up to this one are applied, so that more can follow.
     Applied { index: LogIndex },
     /// Make the prepared snapshot current in the checkpoint store, and pass its state to

@@ -190,14 +190,25 @@ impl Context {
 
     /// Requests a read barrier from consensus.
     pub(super) fn request_barrier(&mut self) -> ReadContext {
+        let context = self.next_barrier();
+        self.act(ExecutionAction::ReadBarrier { context });
+        context
+    }
+
+    /// The same for a barrier that only confirms that this server still leads.
+    pub(super) fn confirm_leadership(&mut self) -> ReadContext {
+        let context = self.next_barrier();
+        self.act(ExecutionAction::ConfirmLeadership { context });
+        context
+    }
+
+    fn next_barrier(&mut self) -> ReadContext {
         self.barriers += 1;
-        let context = ReadContext {
+        ReadContext {
             server: self.config.server,
             run: self.config.run,
             sequence: self.barriers,
-        };
-        self.act(ExecutionAction::ReadBarrier { context });
-        context
+        }
     }
 
     /// Stops execution, because the state is wrong or the log contains an entry that cannot be

@@ -258,6 +258,7 @@ pub(crate) fn append_ok(in_term: u64, round: u64, matched: u64) -> ConsensusMess
         round,
         result: Ok(index(matched)),
         is_voting: true,
+        is_committed: Some(false),
     }
 }
 
@@ -276,6 +277,7 @@ pub(crate) fn append_conflict(
             first_index: index(first_index),
         }),
         is_voting: true,
+        is_committed: Some(false),
     }
 }
 
@@ -284,6 +286,7 @@ pub(crate) fn heartbeat(in_term: u64, commit: u64, round: u64) -> ConsensusMessa
         term: term(in_term),
         commit: index(commit),
         round,
+        durable: None,
     }
 }
 

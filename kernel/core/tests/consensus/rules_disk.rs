@@ -16,7 +16,16 @@ fn uncounted_ok(in_term: u64, matched: u64) -> ConsensusMessage {
         round: 1,
         result: Ok(index(matched)),
         is_voting: false,
+        is_committed: Some(false),
     }
+}
+
+/// Returns the same acknowledgement, for entries that the follower has committed.
+fn with_commit(mut reply: ConsensusMessage) -> ConsensusMessage {
+    if let ConsensusMessage::AppendReply { is_committed, .. } = &mut reply {
+        *is_committed = Some(true);
+    }
+    reply
 }
 
 /// R17: a follower acknowledges entries only after they are durable.
@@ -114,7 +123,7 @@ fn r07_slow_execution_delays_nothing_else() {
         handed.extend(committed(&actions));
         machine.handle_durable(at(last), persist_id(&actions));
         let actions = drain(&mut machine);
-        assert!(sent(&actions).contains(&(2, append_ok(3, 1, last))));
+        assert!(sent(&actions).contains(&(2, with_commit(append_ok(3, 1, last)))));
         handed.extend(committed(&actions));
     }
     assert_eq!(handed, [1], "entry 1 alone is larger than the limit");
@@ -380,13 +389,14 @@ fn r21_a_wiped_server_receives_and_does_not_vote() {
             first_index: index(1),
         }),
         is_voting: false,
+        is_committed: Some(false),
     };
     assert_eq!(sent(&drain(&mut machine)), [(2, answer)]);
     machine.handle_message(at(2), server(2), append(4, (0, 0), 2, &entries(3, &[4])));
     let write = persist_id(&drain(&mut machine));
     machine.handle_durable(at(3), write);
     let actions = drain(&mut machine);
-    assert_eq!(sent(&actions), [(2, uncounted_ok(4, 2))]);
+    assert_eq!(sent(&actions), [(2, with_commit(uncounted_ok(4, 2)))]);
     assert_eq!(committed(&actions), [1, 2]);
     assert_eq!(machine.status().voters.len(), 3);
     assert!(!machine.status().may_vote);
@@ -483,6 +493,7 @@ fn r21_a_wiped_peer_receives_everything_again() {
             first_index: index(1),
         }),
         is_voting: false,
+        is_committed: Some(false),
     };
     machine.handle_message(at(1302), server(2), conflict);
     let sent = sent(&drain(&mut machine));
@@ -571,7 +582,7 @@ fn r25_a_snapshot_counts_when_its_record_is_durable() {
             ConsensusEvent::SnapshotInstalled { meta: meta.clone() }.into(),
             Action::Send {
                 to: server(2),
-                message: append_ok(5, 1, 50)
+                message: with_commit(append_ok(5, 1, 50))
             }
         ]
     );

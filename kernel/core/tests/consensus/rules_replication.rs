@@ -669,6 +669,7 @@ fn answers_of_earlier_terms_are_not_counted() {
             first_index: index(1),
         }),
         is_voting: true,
+        is_committed: Some(false),
     };
     machine.handle_message(at(1000), server(2), late);
     assert_eq!(machine.status().commit_index, LogIndex::ZERO);

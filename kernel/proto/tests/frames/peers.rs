@@ -39,6 +39,7 @@ pub(super) fn consensus_messages() -> impl Iterator<Item = ConsensusMessage> {
         round: 11,
         result,
         is_voting: true,
+        is_committed: Some(true),
     };
     let messages = [
         ConsensusMessage::VoteRequest {
@@ -67,6 +68,7 @@ pub(super) fn consensus_messages() -> impl Iterator<Item = ConsensusMessage> {
             term,
             commit: LogIndex(19),
             round: 20,
+            durable: Some(LogIndex(23)),
         },
         ConsensusMessage::HeartbeatReply {
             term,

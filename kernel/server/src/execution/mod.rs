@@ -237,6 +237,11 @@ impl ExecutionThread {
                 ExecutionAction::ReadBarrier { context } => {
                     output.consensus.push(ConsensusInput::ReadBarrier(context));
                 }
+                ExecutionAction::ConfirmLeadership { context } => {
+                    output
+                        .consensus
+                        .push(ConsensusInput::ConfirmLeadership(context));
+                }
                 ExecutionAction::Applied { index } => self.applied = Some(index),
                 ExecutionAction::InstallSnapshot { meta } => self.checkpoints.install(meta),
                 ExecutionAction::ExamineComponent { digest, bytes } => {

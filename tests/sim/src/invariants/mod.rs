@@ -405,6 +405,11 @@ impl Checks {
         self.read_barrier.asked(context, self.committed.last());
     }
 
+    /// A confirmation of the leader promises no entries.
+    pub(crate) fn confirmation_asked(&mut self, context: ReadContext) {
+        self.read_barrier.asked(context, LogIndex::ZERO);
+    }
+
     pub(crate) fn read_ready(&mut self, context: ReadContext, index: LogIndex) -> Checked {
         self.read_barrier.ready(context, index)
     }

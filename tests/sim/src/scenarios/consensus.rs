@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use folkmoot_core::consensus::{
-    Action, Consensus, ConsensusConfig, ConsensusEvent, PersistId, RecoveredLog, bootstrap_entry,
+    Action, Consensus, ConsensusConfig, ConsensusEvent, PersistId, ProposedBatch, RecoveredLog,
+    bootstrap_entry,
 };
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
@@ -130,6 +131,7 @@ impl Machine {
             round,
             result: Ok(index),
             is_voting: true,
+            is_committed: Some(false),
         };
         self.receive(from, reply);
     }
@@ -173,6 +175,16 @@ impl Machine {
 /// Returns a newly elected leader.
 pub(super) fn leader() -> Result<Machine, String> {
     new_server(3)?.win()
+}
+
+fn leader_of_five() -> Result<Machine, String> {
+    let mut leader = new_server(5)?;
+    leader.pass(2_000);
+    for pre in [true, false] {
+        leader.grant_from(2, pre);
+        leader.grant_from(3, pre);
+    }
+    Ok(leader)
 }
 
 /// Returns a server of a new cluster with this number of voters.
@@ -377,12 +389,7 @@ pub(super) fn a_read_waits_for_the_next_round() -> Result<(), String> {
 /// In a cluster of five, a follower's read request does not confirm the leader: the other three
 /// servers may have elected another one (rule R20).
 pub(super) fn a_forwarded_read_needs_a_quorum() -> Result<(), String> {
-    let mut leader = new_server(5)?;
-    leader.pass(2_000);
-    for pre in [true, false] {
-        leader.grant_from(2, pre);
-        leader.grant_from(3, pre);
-    }
+    let mut leader = leader_of_five()?;
     let (term, index) = (leader.term(), LogIndex(2));
     leader.acknowledge_from(2, index);
     leader.acknowledge_from(3, index);
@@ -430,6 +437,7 @@ pub(super) fn a_damaged_server_has_no_vote() -> Result<(), String> {
             term: Term(3),
             commit: LogIndex::ZERO,
             round: 1,
+            durable: None,
         },
     );
     let replies: Vec<bool> = damaged
@@ -448,5 +456,82 @@ pub(super) fn a_damaged_server_has_no_vote() -> Result<(), String> {
         replies => Err(format!(
             "expected one heartbeat reply with is_voting = false, but is_voting was {replies:?}"
         )),
+    }
+}
+
+/// Appends an entry on a leader whose follower, server 2, has all earlier ones.
+fn append_next(leader: &mut Machine) -> Result<LogIndex, String> {
+    leader.acknowledge(leader.consensus.status().last_index);
+    leader.done.clear();
+    let batch = ProposedBatch {
+        term: leader.term(),
+        base_zxid: Zxid::ZERO,
+        last_zxid: Zxid(1),
+        payload: Bytes::from_static(b"a batch"),
+    };
+    let index = leader.consensus.propose(leader.now, batch);
+    leader.settle();
+    index.map_err(|refused| refused.to_string())
+}
+
+fn has_announced(leader: &Machine, index: LogIndex) -> bool {
+    leader.done.iter().any(|action| {
+        let Action::Send { message, .. } = action else {
+            return false;
+        };
+        matches!(message, ConsensusMessage::Heartbeat { durable, .. } if *durable == Some(index))
+    })
+}
+
+/// A follower commits what the leader announces. So the entry must be on the leader's disk, and the
+/// two servers must be a quorum (rule R48).
+pub(super) fn only_durable_entries_are_announced_to_a_quorum() -> Result<(), String> {
+    let mut of_three = leader()?;
+    of_three.unwritten = Some(Vec::new());
+    let index = append_next(&mut of_three)?;
+    of_three.acknowledge_from(3, LogIndex(index.0 - 1));
+    if has_announced(&of_three, index) {
+        return Err("an entry is announced before it is written".to_owned());
+    }
+    of_three.write();
+    if !has_announced(&of_three, index) {
+        return Err("the entry is written, but not announced".to_owned());
+    }
+    let mut of_five = leader_of_five()?;
+    let index = append_next(&mut of_five)?;
+    match has_announced(&of_five, index) {
+        true => Err("two servers of five could commit an entry".to_owned()),
+        false => Ok(()),
+    }
+}
+
+/// A follower may have answered a write that the leader has not committed yet (rule R48).
+pub(super) fn a_read_includes_announced_entries() -> Result<(), String> {
+    let mut leader = leader()?;
+    let index = append_next(&mut leader)?;
+    let context = ReadContext {
+        server: ServerId(3),
+        run: 1,
+        sequence: 1,
+    };
+    let term = leader.term();
+    let request = ConsensusMessage::ReadRequest {
+        term,
+        context,
+        is_voting: Some(true),
+    };
+    leader.receive(3, request);
+    leader.acknowledge(index);
+    let reply = Action::Send {
+        to: ServerId(3),
+        message: ConsensusMessage::ReadReply {
+            term,
+            context,
+            index: Some(index),
+        },
+    };
+    match leader.done.contains(&reply) {
+        true => Ok(()),
+        false => Err(format!("the read lacks entry {index}: {:?}", leader.done)),
     }
 }

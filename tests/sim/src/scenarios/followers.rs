@@ -7,7 +7,7 @@ use folkmoot_proto::peer::ConsensusMessage;
 use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::{Incarnation, LogIndex, LogTime, ServerId, Term, Zxid};
 
-use super::consensus::{Machine, START, restarted};
+use super::consensus::{Machine, START, recovered, restarted};
 use crate::server::CLUSTER;
 use crate::world::bootstrap;
 
@@ -43,6 +43,7 @@ const fn heartbeat(term: u64, commit: u64, round: u64) -> ConsensusMessage {
         term: Term(term),
         commit: LogIndex(commit),
         round,
+        durable: None,
     }
 }
 
@@ -182,6 +183,34 @@ pub(super) fn a_new_server_is_admitted_by_a_majority_of_the_others() -> Result<(
             return Err(format!(
                 "after the answer of server {peer}, it may vote: {}",
                 !may_vote
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// The disk of a server that may not vote counts for no quorum (rule R48).
+pub(super) fn a_follower_without_a_vote_waits_for_the_commit_index() -> Result<(), String> {
+    for is_admitted in [true, false] {
+        let log = RecoveredLog {
+            admitted: is_admitted,
+            ..recovered(false)
+        };
+        let config = ConsensusConfig::new(ServerId(1), Incarnation(1), 2);
+        let consensus = Consensus::recover(config, log, 7, START);
+        let mut follower = Machine::new(consensus.map_err(|error| error.to_string())?);
+        follower.receive(2, append(2, (2, 2), 0, vec![entry(3, 2)]));
+        let announcement = ConsensusMessage::Heartbeat {
+            term: Term(2),
+            commit: LogIndex::ZERO,
+            round: 1,
+            durable: Some(LogIndex(3)),
+        };
+        follower.receive(2, announcement);
+        let commit = follower.commit();
+        if (commit == LogIndex(3)) != is_admitted {
+            return Err(format!(
+                "with a vote: {is_admitted}; commit index: {commit}"
             ));
         }
     }

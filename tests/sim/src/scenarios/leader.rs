@@ -243,7 +243,8 @@ impl Leader {
                 self.proposed.push_back(batch);
             }
             ExecutionAction::Propose { batch } => self.take(batch),
-            ExecutionAction::ReadBarrier { context } => {
+            ExecutionAction::ReadBarrier { context }
+            | ExecutionAction::ConfirmLeadership { context } => {
                 self.barriers.push(context);
                 if !self.holds_barriers {
                     self.answer_barriers()?;

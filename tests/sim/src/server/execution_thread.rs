@@ -94,6 +94,10 @@ impl Server {
                 ctx.checks.read_asked(context);
                 self.give_network(ctx, ConsensusInput::ReadBarrier(context));
             }
+            ExecutionAction::ConfirmLeadership { context } => {
+                ctx.checks.confirmation_asked(context);
+                self.give_network(ctx, ConsensusInput::ConfirmLeadership(context));
+            }
             ExecutionAction::Applied { index } => {
                 self.give_network(ctx, ConsensusInput::Applied(index));
             }

@@ -184,7 +184,7 @@ impl Leader {
         let times = (cx.tick(), active);
         let interval_ms = cx.config.touch_round_ms;
         let revoked = cx.state().last_revoke();
-        let context = cx.request_barrier();
+        let context = cx.confirm_leadership();
         self.touches
             .begin_round(context, times, interval_ms, revoked);
     }

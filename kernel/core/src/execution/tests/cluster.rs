@@ -346,7 +346,8 @@ impl Cluster {
                 };
                 self.consensus(id, event);
             }
-            ExecutionAction::ReadBarrier { context } => {
+            ExecutionAction::ReadBarrier { context }
+            | ExecutionAction::ConfirmLeadership { context } => {
                 self.barriers.push_back((id, context));
                 if !self.hold_barriers {
                     self.answer_barriers();
