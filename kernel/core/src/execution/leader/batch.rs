@@ -11,10 +11,9 @@ use folkmoot_proto::{LogTime, Term, Tick, WallTime, Zxid};
 use crate::consensus::ProposedBatch;
 use crate::mutation::{self, Mutation};
 
-/// The number of transactions, or of bytes, for which a second batch in flight is worth its packets
-/// and its write on each server.
-const PIPELINE_TXNS: usize = 64;
-const PIPELINE_BYTES: usize = 64 * 1024;
+/// The number of transactions, or of bytes, from which on a batch waits for no further ones.
+const LARGE_TXNS: usize = 64;
+const LARGE_BYTES: usize = 64 * 1024;
 
 /// The open batch, and those that are full or proposed and not yet applied.
 #[derive(Debug)]
@@ -122,16 +121,15 @@ impl Batches {
     /// Closes the oldest batch for proposal, unless the maximum is in flight.
     ///
     /// A batch costs the cluster as much as a dozen transactions. A small one therefore lingers
-    /// while `more_follow` immediately, while another one is in flight, or while it only begins waits.
-    /// The request that queues for a lock thus shares its batch with the next release.
+    /// while `more_follow` immediately, or while it only begins waits. The request that queues for
+    /// a lock thus shares its batch with the next release.
     pub(super) fn cut(&mut self, now: Tick, more_follow: bool) -> Option<ProposedBatch> {
         if self.in_flight.len() >= self.in_flight_max {
             return None;
         }
-        let is_idle = self.in_flight.is_empty() && !more_follow;
         let is_ready = |open: &mut OpenBatch| {
-            let is_large = open.txns.len() >= PIPELINE_TXNS || open.bytes >= PIPELINE_BYTES;
-            (is_idle && open.is_urgent) || is_large || now >= open.due
+            let is_large = open.txns.len() >= LARGE_TXNS || open.bytes >= LARGE_BYTES;
+            (open.is_urgent && !more_follow) || is_large || now >= open.due
         };
         let open = self
             .full

@@ -64,17 +64,16 @@ fn calls_that_arrive_together_share_a_batch() {
     assert_eq!(cluster.log.len(), entries + 1);
 }
 
-/// Between distant servers, a write must not wait for the round trip of another one.
+/// With ZooKeeper's recipe for locks, each release arrives while another client's creation is in
+/// flight.
 #[test]
-fn a_slow_batch_delays_the_next_one_only_while_that_lingers() {
+fn a_write_does_not_wait_for_the_batch_before_it() {
     let (mut cluster, mut client, _) = lingering();
     cluster.proposals = Proposals::Hold;
     for path in ["/a", "/b"] {
         cluster.send(&mut client, create(path));
         cluster.run();
     }
-    assert_eq!(cluster.proposed.len(), 1);
-    cluster.pass_ms(LINGER_MS);
     assert_eq!(cluster.proposed.len(), 2);
 }
 
