@@ -438,14 +438,14 @@ impl Bench {
             let latency = measured.latency.as_ref();
             latency.map_or_else(String::new, |latency| pick(latency).to_string())
         };
-        let processes = measured.processes.iter();
-        let cores = processes.fold(0.0, |sum, usage| sum + usage.cores);
+        let cores = measured.processes.iter().map(|usage| usage.cores);
+        let cores = cores.reduce(|sum, cores| sum + cores);
         self.figures.add_row([
             name.to_owned(),
             format!("{:.0}", measured.per_second),
             latency(|latency| latency.p50),
             latency(|latency| latency.p99),
-            format!("{cores:.2}"),
+            cores.map_or_else(String::new, |cores| format!("{cores:.2}")),
         ]);
         measured
     }
