@@ -51,6 +51,11 @@ use crate::partition::args::Partition;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
+/// Returns unused memory to the system after a second. By default, an idle server would keep it.
+#[expect(unsafe_code, reason = "jemalloc reads its options from this symbol")]
+#[unsafe(export_name = "_rjem_malloc_conf")]
+static ALLOCATOR_OPTIONS: &[u8; 43] = b"background_thread:true,dirty_decay_ms:1000\0";
+
 fn main() -> ExitCode {
     let cli = Cli::parse();
     if let Command::CompileComponent {
