@@ -9,6 +9,7 @@ use folkmoot_proto::ServerId;
 use serde_json::json;
 
 use crate::args::{Certificate, Global};
+use crate::cluster::without_former;
 use crate::connect;
 use crate::failure::{Failure, REFUSED};
 use crate::init::{self, PRIVATE, PUBLIC, certificate_failure};
@@ -68,7 +69,9 @@ pub(crate) async fn rotate(
     let authority = Authority::load(&authority_directory(global, authority)?)?;
     let config = connect::config(global)?;
     let (mut renewed, mut failed) = (Vec::new(), 0);
-    for server in cluster_status(config.clone()).await? {
+    let mut servers = cluster_status(config.clone()).await?;
+    without_former(&mut servers).into_iter().for_each(note);
+    for server in servers {
         let endpoint = &server.endpoint;
         let result = match server.status {
             Err(error) => Err(error.to_string()),

@@ -126,7 +126,7 @@ pub(crate) fn leader(endpoints: &[EndpointStatus]) -> Option<&ServerStatus> {
 }
 
 /// Removes the endpoints of servers that have left the cluster, and describes them.
-fn without_former(endpoints: &mut Vec<EndpointStatus>) -> Vec<String> {
+pub(crate) fn without_former(endpoints: &mut Vec<EndpointStatus>) -> Vec<String> {
     let Some(members) = leader(endpoints).and_then(|leader| leader.members.clone()) else {
         return Vec::new();
     };
@@ -219,7 +219,9 @@ fn verdict(endpoints: &[EndpointStatus]) -> Result<&ServerStatus, Failure> {
         ));
     }
     leader(endpoints).ok_or_else(|| {
-        let text = "none of the reachable servers is the leader: writes are not possible now";
+        let text = "none of the reachable servers is the leader, so writes are not possible: start \
+                    the missing servers, and delete no data. If a majority has lost its data, use \
+                    `folkmoot backup rescue`";
         Failure::new(NO_CLUSTER, "no-leader", text)
     })
 }

@@ -110,6 +110,9 @@ fn r45_a_failed_server_is_replaced() {
     again.failed(1, "servers-not-changed", "server 4 is already replacing");
     cluster.start_server(4);
     cluster.wait_for_voters(&[1, 2, 4]);
+    // The context file still has the address of server 3.
+    cli.run_ok(&["cluster", "upgrade-check"]);
+    cli.run_ok(&["cluster", "rotate-certificates"]);
 
     // The new server counts: the cluster survives another failure.
     cluster.kill(2);
