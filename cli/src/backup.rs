@@ -234,8 +234,8 @@ pub(crate) async fn restore(options: &Restore, out: Output) -> Result<(), Failur
         .map_or(String::new(), |time| format!(", of {time}"));
     let text = format!(
         "Restored {nodes} nodes as of zxid {last}{moment} to cluster {cluster} in {shown}. Copy each server's directory to its \
-         machine, and start the servers. The sessions of the former cluster expire after their \
-         timeouts."
+         machine, add [backups] to its server.toml again, and start the servers. The sessions of the \
+         former cluster expire after their timeouts."
     );
     let document = json!({
         "cluster": cluster,

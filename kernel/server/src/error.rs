@@ -97,7 +97,7 @@ pub enum StartError {
     /// The log or the checkpoint has damage that the server must not repair by itself.
     #[error(
         "the data in {} is damaged: {reason}. Nothing was changed. If the cluster has a leader, run \
-         `folkmoot rebuild`: this server receives the data from the others, \
+         `folkmoot rebuild --config server.toml`: this server receives the data from the others, \
          and then votes again. If there is no leader, leave the directory in place, and see \
          docs/recovery.md",
         path.display()
@@ -140,7 +140,7 @@ pub enum RunError {
     /// R27).
     #[error(
         "the server stopped because its state is wrong ({reason}): find the cause, such as faulty \
-         memory, and then run `folkmoot rebuild`"
+         memory, and then run `folkmoot rebuild --config server.toml`"
     )]
     WrongState { reason: String },
     /// The servers were changed (rule R45).
