@@ -26,7 +26,7 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(20);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(600);
 /// The time between two lines in the log about a snapshot that is being received.
 const REPORT_EVERY: Duration = Duration::from_secs(2);
-/// The pause between two chunks of a backup, which limits it to about 16 MiB/s. At full speed, it
+/// The pause between two chunks of a backup, which limits it to 21 MiB/s. At full speed, it
 /// would take the processor, the network and the disk from writes.
 pub(crate) const BACKUP_PAUSE: Duration = Duration::from_millis(3);
 /// Lower than for all other streams to the peer.
