@@ -212,6 +212,7 @@ impl Compact for Txn {
         }
     }
 
+    #[inline]
     fn decode(input: &mut Input<'_>) -> Result<Self, DecodeError> {
         let head = input.byte()?;
         let effects = long_count(input, head >> 1 & 7, MANY_EFFECTS)?;
@@ -249,6 +250,7 @@ impl Compact for Origin {
         self.reply.encode(out);
     }
 
+    #[inline]
     fn decode(input: &mut Input<'_>) -> Result<Self, DecodeError> {
         let session = SessionId::decode(input)?;
         let request = RequestId::decode(input)?;

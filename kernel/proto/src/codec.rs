@@ -102,20 +102,23 @@ impl<'a> Input<'a> {
     /// # Errors
     ///
     /// The number is incomplete, not in its shortest form, or larger than 64 bits.
+    #[inline]
     pub fn number(&mut self) -> Result<u64, DecodeError> {
-        let mut number = 0;
-        for shift in (0..u64::BITS).step_by(7) {
+        /// The position of the tenth byte, of which only one bit fits.
+        const LAST_SHIFT: u32 = 63;
+        let (mut number, mut shift) = (0, 0);
+        loop {
             let byte = self.byte()?;
-            let bits = u64::from(byte & 0x7f);
-            if (bits << shift) >> shift != bits || (byte == 0 && shift > 0) {
+            if shift == LAST_SHIFT && byte > 1 {
                 return Err(DecodeError::BadNumber);
             }
-            number |= bits << shift;
-            if byte & 0x80 == 0 {
-                return Ok(number);
+            number |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                let is_shortest = byte != 0 || shift == 0;
+                return is_shortest.then_some(number).ok_or(DecodeError::BadNumber);
             }
+            shift += 7;
         }
-        Err(DecodeError::BadNumber)
     }
 
     /// Decodes the count of the values that follow, each of which has at least one byte.
@@ -123,6 +126,7 @@ impl<'a> Input<'a> {
     /// # Errors
     ///
     /// The input is too short for so many values.
+    #[inline]
     pub fn count(&mut self) -> Result<usize, DecodeError> {
         let count = usize::try_from(self.number()?).map_err(|_| DecodeError::BadNumber)?;
         if count > self.rest.len() {
@@ -132,6 +136,7 @@ impl<'a> Input<'a> {
     }
 
     /// Decodes a byte string: its length, then its bytes.
+    #[inline]
     pub fn byte_string(&mut self) -> Result<&'a [u8], DecodeError> {
         let len = self.count()?;
         self.take(len)
@@ -147,6 +152,7 @@ impl<'a> Input<'a> {
 }
 
 /// Appends a number in the encoding of [`Input::number`].
+#[inline]
 pub fn put_number(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
@@ -165,6 +171,7 @@ pub fn put_byte_string(out: &mut Vec<u8>, bytes: &[u8]) {
 /// more memory than it has bytes in the input.
 const PREALLOCATED_MAX: usize = 32;
 
+#[inline]
 pub fn decode_many<T: Compact>(input: &mut Input<'_>, count: usize) -> Result<Vec<T>, DecodeError> {
     let mut values = Vec::with_capacity(count.min(PREALLOCATED_MAX));
     for _ in 0..count {
@@ -178,6 +185,7 @@ impl Compact for u64 {
         put_number(out, *self);
     }
 
+    #[inline]
     fn decode(input: &mut Input<'_>) -> Result<Self, DecodeError> {
         input.number()
     }
@@ -295,6 +303,7 @@ macro_rules! compact_numbers {
                 put_number(out, self.0);
             }
 
+            #[inline]
             fn decode(input: &mut Input<'_>) -> Result<Self, DecodeError> {
                 input.number().map(Self)
             }
@@ -330,6 +339,7 @@ macro_rules! compact_struct {
                 $($crate::codec::Compact::encode(&self.$field, out);)+
             }
 
+            #[inline]
             fn decode(
                 input: &mut $crate::codec::Input<'_>,
             ) -> Result<Self, $crate::codec::DecodeError> {

@@ -51,7 +51,7 @@ impl NodePath {
             return Ok(());
         }
         let mut depth = 0;
-        for name in rest.split('/') {
+        for name in names(rest) {
             check_name(name)?;
             depth += 1;
         }
@@ -132,19 +132,30 @@ impl NodePath {
 /// Returns the parent's path and the last component of a valid path, or `None` for the root.
 #[must_use]
 pub fn split_last(path: &str) -> Option<(&str, &str)> {
-    let (parent, name) = path.rsplit_once('/')?;
+    let slash = path.bytes().rposition(|byte| byte == b'/')?;
+    let (parent, name) = (path.get(..slash)?, path.get(slash + 1..)?);
     if name.is_empty() {
         return None;
     }
     Some((if parent.is_empty() { "/" } else { parent }, name))
 }
 
-fn check_name(name: &str) -> Result<(), PathError> {
+/// Splits at each slash. Names are short, so that the search of `str::split` would cost more than it
+/// saves.
+fn names(path: &str) -> impl Iterator<Item = &[u8]> {
+    path.as_bytes().split(|&byte| byte == b'/')
+}
+
+fn check_name(name: &[u8]) -> Result<(), PathError> {
+    let is_printable = |byte: &u8| matches!(byte, b' '..=b'~');
     match name {
-        "" => Err(PathError::EmptyComponent),
-        "." | ".." => Err(PathError::RelativeComponent),
+        b"" => Err(PathError::EmptyComponent),
+        b"." | b".." => Err(PathError::RelativeComponent),
         _ if name.len() > NAME_BYTES_MAX => Err(PathError::TooLong),
-        _ if name.chars().any(char::is_control) => Err(PathError::ControlCharacter),
+        _ if name.iter().all(is_printable) => Ok(()),
+        _ if String::from_utf8_lossy(name).contains(char::is_control) => {
+            Err(PathError::ControlCharacter)
+        }
         _ => Ok(()),
     }
 }
