@@ -19,7 +19,7 @@ impl Session {
         operations: Vec<WriteOperation>,
     ) -> Result<Vec<Written>, WriteError> {
         let write = Write {
-            identities: vec![Identity::new(SUPER, "")],
+            identities: vec![Identity::new(SUPER, "")].into(),
             operations,
         };
         match self.request(Operation::ZooKeeper(Box::new(write))).await? {

@@ -3,7 +3,12 @@
 //! They work on ordinary nodes. The kernel keeps a record of [`Attributes`] beside each node that
 //! has something which other nodes lack: an access control list, a null value or a limited life.
 
+use core::fmt;
+use core::ops::Deref;
 use std::net::IpAddr;
+use std::sync::Arc;
+
+use rkyv::rancor::Fallible;
 
 use crate::client::Stat;
 use crate::codec::{Compact, DecodeError, Input};
@@ -66,6 +71,72 @@ impl Identity {
     }
 }
 
+/// The identities of a client. All its requests contain them, so that clones share one list. It is
+/// encoded like a `Vec`.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Identities(Arc<Vec<Identity>>);
+
+impl Identities {
+    /// Returns the list to change it. Clones keep the former one.
+    pub fn to_mut(&mut self) -> &mut Vec<Identity> {
+        Arc::make_mut(&mut self.0)
+    }
+
+    /// Returns the size of the variable parts.
+    pub(crate) fn bytes(&self) -> usize {
+        let bytes = |of: &Identity| 16 + of.scheme.len() + of.id.len();
+        self.iter().map(bytes).sum()
+    }
+}
+
+impl From<Vec<Identity>> for Identities {
+    fn from(identities: Vec<Identity>) -> Self {
+        Self(Arc::new(identities))
+    }
+}
+
+impl Deref for Identities {
+    type Target = [Identity];
+
+    fn deref(&self) -> &[Identity] {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Identities {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl rkyv::Archive for Identities {
+    type Archived = rkyv::Archived<Vec<Identity>>;
+    type Resolver = rkyv::Resolver<Vec<Identity>>;
+
+    fn resolve(&self, resolver: Self::Resolver, out: rkyv::Place<Self::Archived>) {
+        Vec::resolve(&self.0, resolver, out);
+    }
+}
+
+impl<S: Fallible + ?Sized> rkyv::Serialize<S> for Identities
+where
+    Vec<Identity>: rkyv::Serialize<S, Resolver = rkyv::vec::VecResolver>,
+{
+    fn serialize(&self, serializer: &mut S) -> Result<Self::Resolver, S::Error> {
+        Vec::serialize(&self.0, serializer)
+    }
+}
+
+impl<D: Fallible + ?Sized> rkyv::Deserialize<Identities, D>
+    for rkyv::vec::ArchivedVec<ArchivedIdentity>
+where
+    Self: rkyv::Deserialize<Vec<Identity>, D>,
+{
+    fn deserialize(&self, deserializer: &mut D) -> Result<Identities, D::Error> {
+        rkyv::Deserialize::<Vec<Identity>, D>::deserialize(self, deserializer).map(Identities::from)
+    }
+}
+
 /// Returns whether an address belongs to a network, such as `10.0.0.0/8`, or is the same one.
 /// Returns `None` if one of them is invalid.
 fn network_includes(network: &str, address: &str) -> Option<bool> {
@@ -96,13 +167,6 @@ pub fn parse_network(text: &str) -> Option<(IpAddr, u32)> {
     let width = if address.is_ipv4() { 32 } else { 128 };
     let bits = bits.unwrap_or(width);
     (bits <= width).then_some((address, bits))
-}
-
-pub(crate) fn identities_bytes(identities: &[Identity]) -> usize {
-    let identities = identities.iter();
-    identities
-        .map(|of| 16 + of.scheme.len() + of.id.len())
-        .sum()
 }
 
 /// An entry of an access control list.
@@ -172,8 +236,7 @@ pub struct AclStat {
 /// A refusal is always [`Refusal::MultiRefused`].
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Write {
-    /// The client's identities.
-    pub identities: Vec<Identity>,
+    pub identities: Identities,
     pub operations: Vec<WriteOperation>,
 }
 
@@ -251,7 +314,7 @@ pub struct NewNode {
 /// result as that of a request that has waited, so that it is not lost with the gateway.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Call {
-    pub identities: Vec<Identity>,
+    pub identities: Identities,
     pub mount: String,
     pub operation: String,
     pub argument: Vec<u8>,
@@ -273,8 +336,7 @@ pub enum Written {
 /// A read. The kernel checks the access control list of the node.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Read {
-    /// The client's identities.
-    pub identities: Vec<Identity>,
+    pub identities: Identities,
     pub path: String,
     pub kind: ReadKind,
 }

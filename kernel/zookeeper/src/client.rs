@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use folkmoot_core::execution::StreamId;
 use folkmoot_proto::client::{AttachRefused, ClientFrame, Operation, ServerFrame};
 use folkmoot_proto::reply::Reply;
-use folkmoot_proto::zookeeper::{self, Identity};
+use folkmoot_proto::zookeeper::{self, Identities};
 use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, Tick, Ticket};
 
 use self::attachment::session_identity;
@@ -46,7 +46,7 @@ const READS_MAX: usize = 1000;
 pub(crate) struct Client {
     id: StreamId,
     pub(crate) address: SocketAddr,
-    pub(crate) identities: Vec<Identity>,
+    pub(crate) identities: Identities,
     phase: Phase,
     pub(crate) is_read_only: bool,
     /// The numbers of frames from and to the client.
@@ -151,7 +151,7 @@ impl Client {
     pub(crate) fn new(
         id: StreamId,
         address: SocketAddr,
-        identities: Vec<Identity>,
+        identities: Identities,
         now: Tick,
     ) -> Self {
         Self {
@@ -433,7 +433,7 @@ impl Client {
                     self.to_kernel(ClientFrame::WatchesResumed, cx);
                 }
                 self.session = Some((session, epoch));
-                self.identities.push(session_identity(session));
+                self.identities.to_mut().push(session_identity(session));
                 self.lease.begin(timeout_ms);
                 self.writes.last = last_id;
                 match self.probe.take() {

@@ -30,7 +30,7 @@ use std::net::SocketAddr;
 
 use folkmoot_core::execution::{ClientEvent, ConnectionId, ExecutionAction, StreamId};
 use folkmoot_core::state::NodeChange;
-use folkmoot_proto::client::{ClientFrame, ControlReply};
+use folkmoot_proto::client::{ClientFrame, ControlReply, ServerFrame};
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::zookeeper::{Identity, permission, permits};
 use folkmoot_proto::{ServerId, SessionId, Tick, Zxid};
@@ -205,7 +205,7 @@ impl Gateway {
     ) {
         let mut identities = vec![Identity::new("ip", address.ip().to_canonical().to_string())];
         identities.extend(certificate.map(|subject| Identity::new("x509", subject)));
-        let client = Client::new(id, address, identities, now);
+        let client = Client::new(id, address, identities.into(), now);
         self.due.extend(client.timeout().map(|due| (due, id)));
         self.clients.insert(id, Box::new(client));
     }
@@ -263,14 +263,15 @@ impl Gateway {
     pub fn handle_execution(&mut self, now: Tick, action: ExecutionAction) {
         match action {
             ExecutionAction::ToStream { stream, frame } => {
+                let is_attached = matches!(frame, ServerFrame::Attached { .. });
                 self.with_client(stream, |client, shared| {
                     client.handle_frame(now, frame, shared);
                 });
                 let Some(client) = self.clients.get(&stream) else {
                     return;
                 };
-                let is_urgent = self.heard.contains(&stream) && client.is_urgent(now);
-                if let Some((session, _)) = client.session() {
+                let is_urgent = client.is_urgent(now) && self.heard.contains(&stream);
+                if let Some((session, _)) = client.session().filter(|_| is_attached) {
                     self.by_session.insert(session, stream);
                 }
                 if is_urgent {
@@ -373,7 +374,6 @@ impl Gateway {
         while let Some(&(due, id)) = self.due.first()
             && due <= now
         {
-            self.due.remove(&(due, id));
             self.with_client(id, |client, shared| client.handle_timeout(now, shared));
         }
         if self.touch_at.take_if(|at| *at <= now).is_some() {
@@ -443,11 +443,11 @@ impl Gateway {
         let before = client.timeout();
         body(client, &mut self.shared);
         let after = client.timeout();
-        if let Some(before) = before.filter(|_| before != after) {
-            self.due.remove(&(before, id));
-        }
-        if let Some(after) = after {
-            self.due.insert((after, id));
+        if before != after {
+            if let Some(before) = before {
+                self.due.remove(&(before, id));
+            }
+            self.due.extend(after.map(|after| (after, id)));
         }
         self.limit_watches();
     }

@@ -564,7 +564,7 @@ fn version(number: i32) -> Option<u32> {
 pub fn kernel_path(path: &str) -> String {
     match path {
         "/" => ROOT.to_owned(),
-        path if path.starts_with('/') => format!("{ROOT}{path}"),
+        path if path.starts_with('/') => [ROOT, path].concat(),
         path => path.to_owned(),
     }
 }

@@ -169,6 +169,7 @@ impl Watches {
     /// Returns whether a change can have an event. It can return true for one that has none.
     pub(crate) fn is_watched(&self, change: &NodeChange) -> bool {
         let levels = match change.kind {
+            _ if self.by_path.is_empty() => return false,
             _ if self.recursive > 0 => usize::MAX,
             ChangeKind::Created | ChangeKind::Deleted => 2,
             ChangeKind::Set => 1,

@@ -278,11 +278,11 @@ fn operation_bytes(operation: &Operation) -> usize {
         Operation::ZooKeeper(write) => {
             let operations = write.operations.iter();
             let operations = operations.map(|operation| FIXED_BYTES + operation.bytes());
-            zookeeper::identities_bytes(&write.identities) + operations.sum::<usize>()
+            write.identities.bytes() + operations.sum::<usize>()
         }
         Operation::ZooKeeperCall(call) => {
             let texts = call.mount.len() + call.operation.len();
-            zookeeper::identities_bytes(&call.identities) + texts + call.argument.len()
+            call.identities.bytes() + texts + call.argument.len()
         }
         Operation::Sync
         | Operation::CancelWait { .. }

@@ -170,7 +170,7 @@ pub(super) fn client_frames() -> Vec<ClientFrame> {
         },
         Query::Recording(Box::new(recording_part())),
         Query::ZooKeeper(Box::new(zookeeper::Read {
-            identities: vec![samples::identity()],
+            identities: vec![samples::identity()].into(),
             path: path(),
             kind: ReadKind::Children,
         })),
@@ -278,11 +278,11 @@ pub(super) fn operations() -> Vec<Operation> {
     ];
     operations.extend([
         Operation::ZooKeeper(Box::new(zookeeper::Write {
-            identities: vec![samples::identity()],
+            identities: vec![samples::identity()].into(),
             operations: every_write(),
         })),
         Operation::ZooKeeperCall(Box::new(zookeeper::Call {
-            identities: vec![samples::identity()],
+            identities: vec![samples::identity()].into(),
             mount: path(),
             operation: text(),
             argument: vec![31],

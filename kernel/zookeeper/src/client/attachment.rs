@@ -59,7 +59,7 @@ impl Client {
             reason: text.clone(),
         };
         let write = zookeeper::Write {
-            identities: Vec::new(),
+            identities: zookeeper::Identities::default(),
             operations: vec![WriteOperation::Refused(refusal)],
         };
         self.write(Operation::ZooKeeper(Box::new(write)), cx);

@@ -51,7 +51,7 @@ impl Client {
     /// Creates a node in the name of the gateway.
     pub(super) fn create(&mut self, new: NewNode, cx: &mut Shared) {
         let write = zookeeper::Write {
-            identities: vec![Identity::new(SUPER, "")],
+            identities: vec![Identity::new(SUPER, "")].into(),
             operations: vec![WriteOperation::Create(new)],
         };
         self.write(Operation::ZooKeeper(Box::new(write)), cx);

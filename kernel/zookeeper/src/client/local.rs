@@ -23,7 +23,7 @@ impl Client {
                 let added = [is_super.then(|| Identity::new(SUPER, "")), Some(identity)];
                 for identity in added.into_iter().flatten() {
                     if !self.identities.contains(&identity) {
-                        self.identities.insert(0, identity);
+                        self.identities.to_mut().insert(0, identity);
                     }
                 }
                 self.identities.len() <= IDENTITIES_MAX

@@ -42,6 +42,7 @@ pub(super) fn framed(body: &[u8]) -> Vec<u8> {
 
 /// Appends the results of a transaction.
 pub(crate) fn write_results(change: &Change, results: &[Written], out: &mut Vec<u8>) {
+    out.reserve(results.len() * STAT_BYTES);
     for ((kind, path), result) in change.replies.iter().zip(results) {
         if change.is_multi {
             let kind = match *kind {

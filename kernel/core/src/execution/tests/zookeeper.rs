@@ -27,7 +27,7 @@ fn node(path: &str) -> NewNode {
 
 fn write(identities: &[Identity], operation: WriteOperation) -> Operation {
     Operation::ZooKeeper(Box::new(Write {
-        identities: identities.to_vec(),
+        identities: identities.to_vec().into(),
         operations: vec![operation],
     }))
 }
@@ -52,7 +52,7 @@ fn r10_the_result_of_a_call_is_kept_until_it_is_acknowledged() {
     let mut client = cluster.open(server(2));
     let call = |identities: &[Identity]| {
         Operation::ZooKeeperCall(Box::new(Call {
-            identities: identities.to_vec(),
+            identities: identities.to_vec().into(),
             mount: "/lock".to_owned(),
             operation: "acquire".to_owned(),
             argument: Vec::new(),
