@@ -150,6 +150,8 @@ fn trim_root(path: &str) -> &str {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+// With a plain tag, comparisons need not derive the variant from the niche of a `String`.
+#[repr(u8)]
 pub enum Key {
     Node(PathKey),
     Session(SessionId),

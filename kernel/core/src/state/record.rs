@@ -7,6 +7,7 @@ use folkmoot_proto::bootstrap::BootstrapError;
 use folkmoot_proto::codec::{Compact, DecodeError, Input, put_byte_string, put_number};
 use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::partition::{MapLedger, MapRecord, PartitionRecord};
+use folkmoot_proto::reply::Reply;
 use folkmoot_proto::zookeeper::Attributes;
 use folkmoot_proto::{WallTime, Zxid};
 use xxhash_rust::xxh3::xxh3_64;
@@ -74,7 +75,7 @@ pub(super) fn encode_value(value: &Value, out: &mut Vec<u8>) {
 pub(super) fn decode_value(key: &Key, bytes: &[u8]) -> Result<Value, RestoreError> {
     let value = match key {
         Key::Session(_) => Session::from_compact(bytes).map(|it| Value::Session(Box::new(it))),
-        Key::Reply(..) => StoredReply::from_compact(bytes).map(|it| Value::Reply(Box::new(it))),
+        Key::Reply(..) => StoredReply::from_compact(bytes).map(Value::Reply),
         Key::Completion(..) => {
             StoredCompletion::from_compact(bytes).map(|it| Value::Completion(Box::new(it)))
         }
@@ -173,6 +174,17 @@ pub(super) fn decode_node<'a>(
     Ok((record, input.byte_string()?))
 }
 
+impl Compact for StoredReply {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.zxid.encode(out);
+        out.extend_from_slice(&self.encoded);
+    }
+
+    fn decode(input: &mut Input<'_>) -> Result<Self, DecodeError> {
+        Ok(Self::new(Zxid::decode(input)?, &Reply::decode(input)?))
+    }
+}
+
 folkmoot_proto::compact_struct!(Session {
     id,
     secret,
@@ -189,7 +201,6 @@ folkmoot_proto::compact_struct!(Session {
     waits,
     opened,
 });
-folkmoot_proto::compact_struct!(StoredReply { zxid, reply });
 folkmoot_proto::compact_struct!(StoredCompletion {
     request,
     zxid,

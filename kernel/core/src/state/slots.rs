@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use folkmoot_proto::Zxid;
 use hashbrown::HashTable;
+use hashbrown::hash_table::Entry;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::key::Key;
@@ -23,9 +24,25 @@ pub(super) struct Slot {
 
 #[derive(Debug, Default)]
 pub(super) struct Slots {
-    by_key: HashTable<(Key, Slot)>,
-    /// The same keys in order, except those of replies, which nothing lists.
+    by_key: HashTable<Row>,
+    /// The keys that listings need, in order.
     order: BTreeSet<Key>,
+}
+
+#[derive(Debug)]
+struct Row {
+    key: Key,
+    slot: Slot,
+    /// Whether the key is in `order`.
+    is_listed: bool,
+}
+
+/// Whether [`Slots::range_from`] must return a slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Listing {
+    Listed,
+    /// No listing depends on this write. The key stays listed if it already is.
+    Unaffected,
 }
 
 impl Slots {
@@ -37,8 +54,8 @@ impl Slots {
         if self.by_key.is_empty() {
             return None;
         }
-        let found = self.by_key.find(hash(key), |(of, _)| of == key)?;
-        Some(&found.1)
+        let found = self.by_key.find(hash(key), |row| row.key == *key)?;
+        Some(&found.slot)
     }
 
     /// Returns the slot of a node, without allocating its key.
@@ -62,33 +79,46 @@ impl Slots {
             return None;
         }
         let hashed = xxh3_64(path.as_bytes());
-        Some(&self.by_key.find(hashed, |(key, _)| is_it(key))?.1)
+        Some(&self.by_key.find(hashed, |row| is_it(&row.key))?.slot)
     }
 
     /// Inserts a slot and returns the one that it replaces.
-    pub(super) fn insert(&mut self, key: Key, slot: Slot) -> Option<Slot> {
-        let hashed = hash(&key);
-        if let Some((_, present)) = self.by_key.find_mut(hashed, |(of, _)| *of == key) {
-            return Some(core::mem::replace(present, slot));
-        }
-        if is_ordered(&key) {
+    pub(super) fn insert(&mut self, key: &Key, slot: Slot, listing: Listing) -> Option<Slot> {
+        let entry = self
+            .by_key
+            .entry(hash(key), |row| row.key == *key, |row| hash(&row.key));
+        let (row, before) = match entry {
+            Entry::Occupied(entry) => {
+                let row = entry.into_mut();
+                let before = core::mem::replace(&mut row.slot, slot);
+                (row, Some(before))
+            }
+            Entry::Vacant(entry) => {
+                let row = Row {
+                    key: key.clone(),
+                    slot,
+                    is_listed: false,
+                };
+                (entry.insert(row).into_mut(), None)
+            }
+        };
+        if listing == Listing::Listed && !core::mem::replace(&mut row.is_listed, true) {
             self.order.insert(key.clone());
         }
-        self.by_key
-            .insert_unique(hashed, (key, slot), |(of, _)| hash(of));
-        None
+        before
     }
 
-    pub(super) fn remove(&mut self, key: &Key) -> Option<Slot> {
-        let found = self.by_key.find_entry(hash(key), |(of, _)| of == key);
-        let ((_, slot), _) = found.ok()?.remove();
-        if is_ordered(key) {
+    /// Removes the slot of a key if `is_obsolete` returns true for it.
+    pub(super) fn remove_if(&mut self, key: &Key, is_obsolete: impl FnOnce(&Slot) -> bool) {
+        if let Ok(found) = self.by_key.find_entry(hash(key), |row| row.key == *key)
+            && is_obsolete(&found.get().slot)
+            && found.remove().0.is_listed
+        {
             self.order.remove(key);
         }
-        Some(slot)
     }
 
-    /// Returns the slots from `from` on, in the order of their keys.
+    /// Returns the listed slots from `from` on, in the order of their keys.
     pub(super) fn range_from<'a>(
         &'a self,
         from: Bound<&Key>,
@@ -96,10 +126,6 @@ impl Slots {
         let keys = self.order.range((from, Bound::Unbounded));
         keys.filter_map(|key| Some((key, self.get(key)?)))
     }
-}
-
-fn is_ordered(key: &Key) -> bool {
-    !matches!(key, Key::Reply(..))
 }
 
 fn hash(key: &Key) -> u64 {
@@ -174,14 +200,20 @@ mod tests {
         let key = |path: &str| Key::Node(PathKey::new(path));
         let paths = ["/b", "/a/x", "/a", "/c/d", "/", "/a-"];
         for (at, path) in (1..).zip(paths) {
-            assert!(slots.insert(key(path), slot(at)).is_none());
+            assert!(
+                slots
+                    .insert(&key(path), slot(at), Listing::Listed)
+                    .is_none()
+            );
         }
-        let before = slots.insert(key("/a"), slot(9)).map(|slot| slot.zxid);
-        assert_eq!(before, Some(Zxid(3)));
+        let before = slots.insert(&key("/a"), slot(9), Listing::Unaffected);
+        assert_eq!(before.map(|slot| slot.zxid), Some(Zxid(3)));
+        slots.insert(&key("/unlisted"), slot(9), Listing::Unaffected);
         assert_eq!(slots.get(&key("/a")).map(|slot| slot.zxid), Some(Zxid(9)));
         assert_eq!(slots.get_node("/a").map(|slot| slot.zxid), Some(Zxid(9)));
-        assert!(slots.remove(&key("/b")).is_some());
-        assert!(slots.remove(&key("/b")).is_none());
+        slots.remove_if(&key("/a"), |_| false);
+        slots.remove_if(&key("/b"), |_| true);
+        assert!(slots.get(&key("/b")).is_none());
         let walked = |from: Bound<&Key>| -> Vec<Key> {
             slots.range_from(from).map(|(key, _)| key.clone()).collect()
         };

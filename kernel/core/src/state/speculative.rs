@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use folkmoot_proto::batch::Txn;
 use folkmoot_proto::bootstrap::Bootstrap;
+use folkmoot_proto::client::Stat;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::zookeeper::Attributes;
 use folkmoot_proto::{LogTime, Zxid};
@@ -16,7 +17,7 @@ use crate::mutation::{self, Mutation};
 use super::apply::{ApplyError, Stamp, apply_effect, finish_txn};
 use super::committed::State;
 use super::key::{Key, PathKey};
-use super::slots::{Slot, Slots};
+use super::slots::{Listing, Slot, Slots};
 use super::store::{Store, write};
 use super::value::{Counters, Directory, Node, NodeFixed, NodeRecord, Value};
 use super::view::View;
@@ -180,9 +181,9 @@ impl Speculative {
                 break;
             };
             match before {
-                Some(slot) => overlay.slots.insert(key, slot),
-                None => overlay.slots.remove(&key),
-            };
+                Some(slot) => _ = overlay.slots.insert(&key, slot, Listing::Unaffected),
+                None => overlay.slots.remove_if(&key, |_| true),
+            }
         }
         overlay.tip = savepoint.tip;
         overlay.txns.truncate(savepoint.txns);
@@ -199,13 +200,9 @@ impl Speculative {
         let is_applied = |write: &mut Write| write.zxid.0 + kept <= zxid.0;
         while let Some(write) = overlay.writes.pop_front_if(is_applied) {
             overlay.forgotten += 1;
-            if overlay
+            overlay
                 .slots
-                .get(&write.key)
-                .is_some_and(|slot| slot.zxid <= zxid)
-            {
-                overlay.slots.remove(&write.key);
-            }
+                .remove_if(&write.key, |slot| slot.zxid <= zxid);
         }
         if overlay.txns.is_empty() {
             overlay.tip = None;
@@ -248,17 +245,14 @@ impl Speculative {
             let mut counters = self.counters();
             counters.nodes += u64::from(value.is_some());
             counters.nodes -= u64::from(is_present);
-            self.write_slot(key, value, counters);
+            self.write_slot(key, value, counters, Listing::Listed);
         } else {
             write(self, key, value);
         }
         // Nothing is undone, and no slot has to hide a committed record.
         let overlay = &mut self.overlay;
         for Write { key, .. } in overlay.writes.drain(..) {
-            let is_removed = |slot: &Slot| slot.value.is_none();
-            if overlay.slots.get(&key).is_some_and(is_removed) {
-                overlay.slots.remove(&key);
-            }
+            overlay.slots.remove_if(&key, |slot| slot.value.is_none());
         }
     }
 
@@ -410,47 +404,75 @@ impl View for Speculative {
 impl Store for Speculative {
     fn put(&mut self, key: Key, value: Option<Value>) {
         let mut counters = self.counters();
+        if let Key::Reply(..) = key {
+            // Replies are neither counted nor listed.
+            return self.write_slot(key, value, counters, Listing::Unaffected);
+        }
         counters.count(&key, self.value(&key), value.as_ref());
-        self.write_slot(key, value, counters);
+        self.write_slot(key, value, counters, Listing::Listed);
     }
 
     fn insert_node(&mut self, path: &str, fixed: NodeFixed, data: &[u8]) {
         let node = Value::Node(Box::new(NodeRecord::new(fixed, data)));
         let mut counters = self.counters();
         counters.nodes += 1;
-        self.write_slot(Key::Node(PathKey::new(path)), Some(node), counters);
+        self.write_slot(
+            Key::Node(PathKey::new(path)),
+            Some(node),
+            counters,
+            Listing::Listed,
+        );
     }
 
     fn set_data(&mut self, path: &str, data: &[u8], version: u64, stamp: Stamp) {
-        let mut node = self.node_to_change(path);
-        node.set_data(data, version, stamp);
-        let node = Value::Node(Box::new(node));
-        self.write_slot(Key::Node(PathKey::new(path)), Some(node), self.counters());
+        let Some(node) = self.node(path) else {
+            panic!("no node at {path} to change");
+        };
+        let stat = Stat {
+            version,
+            mzxid: stamp.zxid,
+            mtime: stamp.wall_time,
+            ..node.stat
+        };
+        self.replace_node(path, Node { data, stat, ..node }.to_record());
     }
 
     fn set_directory(&mut self, path: &str, directory: Directory) {
         let mut node = self.node_to_change(path);
         node.directory = directory;
-        let node = Value::Node(Box::new(node));
-        self.write_slot(Key::Node(PathKey::new(path)), Some(node), self.counters());
+        self.replace_node(path, node);
     }
 
     fn remove_node(&mut self, path: &str) {
         let mut counters = self.counters();
         counters.nodes -= 1;
-        self.write_slot(Key::Node(PathKey::new(path)), None, counters);
+        self.write_slot(
+            Key::Node(PathKey::new(path)),
+            None,
+            counters,
+            Listing::Listed,
+        );
     }
 }
 
 impl Speculative {
-    fn write_slot(&mut self, key: Key, value: Option<Value>, counters: Counters) {
+    /// Writes a node that exists. Its parent's children stay the same.
+    fn replace_node(&mut self, path: &str, node: NodeRecord) {
+        let (key, node) = (Key::Node(PathKey::new(path)), Value::Node(Box::new(node)));
+        self.write_slot(key, Some(node), self.counters(), Listing::Unaffected);
+    }
+
+    fn write_slot(&mut self, key: Key, value: Option<Value>, counters: Counters, listing: Listing) {
         self.touch(1);
         let Some(tip) = &mut self.overlay.tip else {
             panic!("{key:?} was written outside a transaction");
         };
         tip.counters = counters;
         let zxid = tip.zxid;
-        let before = self.overlay.slots.insert(key.clone(), Slot { zxid, value });
+        let before = self
+            .overlay
+            .slots
+            .insert(&key, Slot { zxid, value }, listing);
         self.overlay.writes.push_back(Write { zxid, key, before });
     }
 
@@ -468,7 +490,7 @@ impl Speculative {
     }
 }
 
-/// Returns the names of a node's children that the overlay has changed, in order, and whether they
+/// Returns the names of a node's children that the overlay may have added or removed, in order, and whether they
 /// still exist.
 fn changed_children<'a>(
     slots: &'a Slots,

@@ -1,5 +1,6 @@
 use bytes::Bytes;
 use folkmoot_proto::client::Stat;
+use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::partition::{MapLedger, MapRecord, PartitionRecord};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
@@ -8,8 +9,6 @@ use folkmoot_proto::{
     ConnEpoch, Digest, LogTime, MapId, MountId, RequestId, SecretHash, ServerId, SessionId, Ticket,
     WallTime, Zxid,
 };
-
-use super::apply::Stamp;
 
 /// A node as returned by reads. Its value is borrowed from the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,13 +107,6 @@ impl NodeRecord {
         }
     }
 
-    pub(crate) fn set_data(&mut self, data: &[u8], version: u64, stamp: Stamp) {
-        self.data = Bytes::copy_from_slice(data);
-        self.version = version;
-        self.mzxid = stamp.zxid;
-        self.mtime = stamp.wall_time;
-    }
-
     #[must_use]
     pub fn as_node(&self) -> Node<'_> {
         Node {
@@ -182,7 +174,35 @@ impl Session {
 pub struct StoredReply {
     /// The transaction that executed the request.
     pub zxid: Zxid,
-    pub reply: Reply,
+    /// What the reply counts towards the limit of its session. See [`reply_bytes`].
+    pub bytes: u64,
+    /// Few replies are ever read again, and their encoding is cheaper to keep and to free.
+    pub(super) encoded: Vec<u8>,
+}
+
+impl StoredReply {
+    pub(super) fn new(zxid: Zxid, reply: &Reply) -> Self {
+        /// Enough for a reply with a stat.
+        const BYTES_USUAL: usize = 48;
+        let mut encoded = Vec::with_capacity(BYTES_USUAL);
+        reply.encode(&mut encoded);
+        Self {
+            zxid,
+            bytes: reply_bytes(reply),
+            encoded,
+        }
+    }
+
+    /// Decodes the reply.
+    ///
+    /// # Panics
+    ///
+    /// If its memory is damaged.
+    #[must_use]
+    pub fn reply(&self) -> Reply {
+        Reply::from_compact(&self.encoded)
+            .unwrap_or_else(|error| panic!("the reply of {} is damaged: {error}", self.zxid))
+    }
 }
 
 /// A completion that the client has not acknowledged (rule R10).
@@ -288,7 +308,7 @@ pub struct Component {
 pub enum Value {
     Node(Box<NodeRecord>),
     Session(Box<Session>),
-    Reply(Box<StoredReply>),
+    Reply(StoredReply),
     Completion(Box<StoredCompletion>),
     Wait(Box<Wait>),
     Timer(Timer),

@@ -54,7 +54,7 @@ impl Frontend {
         let frame = ServerFrame::Reply {
             id,
             zxid: kept.zxid,
-            reply: kept.reply.clone(),
+            reply: kept.reply(),
         };
         self.send_to_session(cx, session, frame);
     }

@@ -13,7 +13,7 @@ use crate::execution::context::Context;
 use crate::execution::request::takes_room;
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
-use crate::state::{Session, View, reply_bytes};
+use crate::state::{Session, View};
 use crate::transaction::operations;
 use crate::transaction::tree::check_guards;
 
@@ -344,6 +344,6 @@ fn is_full(session: &Session, request: &Request, view: &impl View) -> bool {
     }
     let acknowledged = (session.acked_up_to.0 + 1..=acked.0).map(RequestId);
     let replies = acknowledged.filter_map(|id| view.reply(session.id, id));
-    let freed: u64 = replies.map(|kept| reply_bytes(&kept.reply)).sum();
+    let freed: u64 = replies.map(|kept| kept.bytes).sum();
     session.reply_bytes - freed >= bytes_max
 }

@@ -228,23 +228,20 @@ pub(super) fn answer<S: Store>(
             got: origin.acked_up_to,
         });
     }
-    let stored = StoredReply {
-        zxid: stamp.zxid,
-        reply: origin.reply.clone(),
-    };
+    let stored = StoredReply::new(stamp.zxid, &origin.reply);
+    session.reply_bytes += stored.bytes;
     // It is added first, so that the session's queue of replies is not freed and created again.
     let key = Key::Reply(id, origin.request);
-    store.put(key, Some(Value::Reply(Box::new(stored))));
+    store.put(key, Some(Value::Reply(stored)));
     for request in session.acked_up_to.0 + 1..=origin.acked_up_to.0 {
         let request = RequestId(request);
         if let Some(stored) = store.reply(id, request) {
-            session.reply_bytes -= reply_bytes(&stored.reply);
+            session.reply_bytes -= stored.bytes;
         }
         store.put(Key::Reply(id, request), None);
     }
     session.acked_up_to = origin.acked_up_to;
     session.last_id = origin.request;
-    session.reply_bytes += reply_bytes(&origin.reply);
     put(store, session);
     Ok(())
 }
