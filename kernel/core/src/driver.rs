@@ -177,8 +177,7 @@ pub fn execution_turn(
             progress = Progress::More;
         }
     }
-    let mut actions: Vec<_> = core::iter::from_fn(|| execution.poll_action()).collect();
     let applied = execution.newly_applied();
-    actions.extend(applied.map(|index| ExecutionAction::Applied { index }));
-    (actions, progress)
+    let applied = applied.map(|index| ExecutionAction::Applied { index });
+    (execution.drain_actions().chain(applied).collect(), progress)
 }

@@ -149,6 +149,10 @@ impl Context {
         self.actions.pop_front()
     }
 
+    pub(super) fn drain_actions(&mut self) -> impl ExactSizeIterator<Item = ExecutionAction> {
+        self.actions.drain(..)
+    }
+
     /// Sends a frame to a session's client.
     pub(super) fn send_frame(&mut self, stream: StreamId, frame: ServerFrame) {
         self.act(ExecutionAction::ToStream { stream, frame });

@@ -224,6 +224,11 @@ impl Execution {
         self.cx.poll_action()
     }
 
+    /// Takes all actions, in order.
+    pub(crate) fn drain_actions(&mut self) -> impl ExactSizeIterator<Item = ExecutionAction> {
+        self.cx.drain_actions()
+    }
+
     /// Returns when [`Execution::step`] must be called next if no input arrives before. A time in
     /// the past means immediately.
     #[must_use]
@@ -338,7 +343,11 @@ impl Execution {
     /// and the server stops (rules R3, R5, R6).
     fn apply(&mut self, entry: &Entry) {
         let cx = &mut self.cx;
-        let txns = match cx.state_mut().apply_entry(entry) {
+        let decoded = self
+            .leader
+            .as_mut()
+            .and_then(|leader| leader.take_decoded(entry));
+        let txns = match cx.state_mut().apply_decoded(entry, decoded) {
             Ok(txns) => txns,
             Err(error) => return cx.stop(format!("cannot apply entry {}: {error}", entry.index)),
         };

@@ -561,6 +561,8 @@ impl Log {
                         self.queue.push_front(Queued::Record(record));
                         break;
                     }
+                    // The padding must fit, too, so that it does not cause a copy.
+                    data.reserve(format::encoded_bytes(&record) + BLOCK_BYTES);
                     let record = StoredRecord::Consensus(record);
                     record.encode(data);
                     span.record(&record);

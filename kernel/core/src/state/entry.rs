@@ -11,7 +11,7 @@ use super::checkpoint::FEATURE_LEVEL;
 use super::committed::{Position, State};
 use super::view::View;
 
-/// The size of a batch from which on its nodes are loaded into the cache together.
+/// The number of transactions from which on their nodes are loaded into the cache together.
 const PREFETCH_TXNS_MIN: usize = 8;
 
 impl State {
@@ -22,6 +22,15 @@ impl State {
     /// If a precondition does not hold. The state of this server is wrong, or the entry was applied
     /// halfway: the server must stop (rules R3, R5, R6).
     pub fn apply_entry(&mut self, entry: &Entry) -> Result<Vec<AppliedTxn>, ApplyError> {
+        self.apply_decoded(entry, None)
+    }
+
+    /// The same for a caller that may have decoded the entry's payload already.
+    pub(crate) fn apply_decoded(
+        &mut self,
+        entry: &Entry,
+        decoded: Option<Batch>,
+    ) -> Result<Vec<AppliedTxn>, ApplyError> {
         let before = self.position();
         let next = before.index.next();
         if entry.index != next {
@@ -56,7 +65,7 @@ impl State {
                 }
             }
             EntryKind::Batch => {
-                let batch = Batch::decode(&entry.payload)?;
+                let batch = decoded.map_or_else(|| Batch::decode(&entry.payload), Ok)?;
                 check_batch(entry, &batch, before)?;
                 position.zxid = batch.last_zxid();
                 position.log_time = batch.log_time;
@@ -73,15 +82,21 @@ impl State {
         Ok(applied)
     }
 
-    fn apply_batch(&mut self, batch: Batch) -> Result<Vec<AppliedTxn>, ApplyError> {
-        if batch.txns.len() >= PREFETCH_TXNS_MIN {
-            let effects = batch.txns.iter().flat_map(|txn| &txn.effects);
-            self.tree
-                .prefetch(effects.filter_map(|effect| match effect {
-                    Effect::SetNode { path, .. } | Effect::DeleteNode { path, .. } => Some(&**path),
-                    _ => None,
-                }));
+    /// Loads the nodes that the next `txns` transactions change into the processor's cache, if they
+    /// are enough to gain from it.
+    pub(crate) fn prefetch<'a>(&self, txns: usize, paths: impl Iterator<Item = &'a str>) {
+        if txns >= PREFETCH_TXNS_MIN {
+            self.tree.prefetch(txns, paths);
         }
+    }
+
+    fn apply_batch(&mut self, batch: Batch) -> Result<Vec<AppliedTxn>, ApplyError> {
+        let effects = batch.txns.iter().flat_map(|txn| &txn.effects);
+        let paths = effects.filter_map(|effect| match effect {
+            Effect::SetNode { path, .. } | Effect::DeleteNode { path, .. } => Some(&**path),
+            _ => None,
+        });
+        self.prefetch(batch.txns.len(), paths);
         let mut applied = Vec::with_capacity(batch.txns.len());
         let mut stamp = Stamp {
             zxid: batch.first_zxid,
@@ -96,7 +111,7 @@ impl State {
     }
 
     fn apply_txn(&mut self, stamp: Stamp, mut txn: Txn) -> Result<AppliedTxn, ApplyError> {
-        let mut changes = Vec::new();
+        let mut changes = Vec::with_capacity(txn.effects.len());
         let mut notices = Vec::new();
         for effect in &mut txn.effects {
             let acls = match effect {

@@ -22,11 +22,19 @@ pub(super) struct Batches {
     open: Option<OpenBatch>,
     /// Full batches that wait to be proposed, oldest first.
     full: VecDeque<OpenBatch>,
-    /// Proposed batches of the current overlay: the last zxid and the bytes of each.
-    in_flight: VecDeque<(Zxid, Bytes)>,
+    /// Proposed batches of the current overlay.
+    in_flight: VecDeque<InFlight>,
     /// Proposals that are neither applied nor refused, including those of a discarded overlay.
     unanswered: usize,
     in_flight_max: usize,
+}
+
+#[derive(Debug)]
+struct InFlight {
+    last_zxid: Zxid,
+    payload: Bytes,
+    /// The result of decoding `payload`, until the batch is applied.
+    decoded: Option<Batch>,
 }
 
 #[derive(Debug)]
@@ -144,8 +152,12 @@ impl Batches {
             txns: open.txns,
         };
         let last_zxid = batch.last_zxid();
-        let payload = encode_checked(&batch);
-        self.in_flight.push_back((last_zxid, payload.clone()));
+        let (payload, decoded) = encode_checked(&batch);
+        self.in_flight.push_back(InFlight {
+            last_zxid,
+            payload: payload.clone(),
+            decoded,
+        });
         self.unanswered += 1;
         Some(ProposedBatch {
             term: self.term,
@@ -155,12 +167,23 @@ impl Batches {
         })
     }
 
+    /// Takes the decoded form of a payload, if it is that of the oldest batch in flight.
+    pub(super) fn take_decoded(&mut self, payload: &Bytes) -> Option<Batch> {
+        let oldest = self.in_flight.front_mut()?;
+        oldest.decoded.take_if(|_| oldest.payload == payload)
+    }
+
     /// Removes an applied batch of this term. Unless the overlay was discarded, the batch must be
     /// the oldest in flight, byte for byte: otherwise, later transactions were executed on a
     /// different state (rule R3).
     pub(super) fn applied(&mut self, zxid: Zxid, payload: &Bytes) {
         self.unanswered = self.unanswered.saturating_sub(1);
-        if let Some((last_zxid, proposed)) = self.in_flight.pop_front() {
+        if let Some(InFlight {
+            last_zxid,
+            payload: proposed,
+            ..
+        }) = self.in_flight.pop_front()
+        {
             assert!(
                 last_zxid == zxid && proposed == payload,
                 "the batch applied at {zxid} differs from the one proposed at {last_zxid}"
@@ -188,11 +211,11 @@ impl Batches {
 /// Encodes a batch, and checks that it decodes to exactly what was applied to the overlay. If it
 /// does not, this leader stops: a committed transaction that no server can read would stop all of
 /// them, at each start (rule R5).
-fn encode_checked(batch: &Batch) -> Bytes {
+fn encode_checked(batch: &Batch) -> (Bytes, Option<Batch>) {
     let mut payload = batch.encode();
     if mutation::is_on(Mutation::ProposeUnchecked) {
         payload.pop();
-        return payload.into();
+        return (payload.into(), None);
     }
     let decoded = Batch::decode(&payload);
     assert!(
@@ -200,5 +223,5 @@ fn encode_checked(batch: &Batch) -> Bytes {
         "the batch at {} does not decode to itself: {decoded:?}",
         batch.first_zxid
     );
-    payload.into()
+    (payload.into(), decoded.ok())
 }

@@ -1,6 +1,6 @@
 //! Execution of transactions on the overlay, and their proposal in batches (rules R1–R5).
 
-use folkmoot_proto::batch::Origin;
+use folkmoot_proto::batch::{Batch, Origin};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{LogIndex, LogTime, Term, Tick, WallTime, Zxid};
@@ -137,6 +137,11 @@ impl Executor {
     /// clock has started.
     pub(super) fn tick_of(&self, time: LogTime) -> Option<Tick> {
         self.clock.map(|clock| clock.tick_of(time))
+    }
+
+    /// Takes the batch of an entry, if this leader has proposed it and need not decode it again.
+    pub(super) fn take_decoded(&mut self, entry: &Entry) -> Option<Batch> {
+        self.batches.take_decoded(&entry.payload)
     }
 
     /// Handles an applied entry: its batch is no longer in flight.

@@ -36,6 +36,7 @@ mod usage;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use folkmoot_proto::batch::Batch;
 use folkmoot_proto::client::{CalledPlugin, PluginUsage};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::peer::{AttachAttempt, FrontendMessage, LeaderMessage};
@@ -436,6 +437,11 @@ impl Leader {
         if entry.term == self.term() && !self.executor.has_started() {
             self.start_clocks(cx);
         }
+    }
+
+    /// See [`Executor::take_decoded`].
+    pub(in crate::execution) fn take_decoded(&mut self, entry: &Entry) -> Option<Batch> {
+        self.executor.take_decoded(entry)
     }
 
     pub(in crate::execution) fn start_clocks(&mut self, cx: &mut Context) {

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
-use folkmoot_proto::client::{Operation, Request, request_bytes};
+use folkmoot_proto::client::{Operation, Request, TreeOperation, request_bytes};
+use folkmoot_proto::zookeeper::WriteOperation;
 use folkmoot_proto::{ConnEpoch, Digest, SecretHash, ServerId, SessionId, Tick};
 
 use super::Attempt;
+use crate::state::State;
 
 /// Maximum size of all queued requests: about a second's worth of large values.
 const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -21,6 +23,11 @@ const KEYS_WITHOUT_PAUSE: u64 = 64 * 1024;
 /// Length of the pause for each touched key, in nanoseconds. It is several times the time needed to
 /// execute and apply, so that one client gets only a small part of the leader's time.
 const PAUSE_NANOS_PER_KEY: u64 = 2_000;
+
+/// Maximum number of commands whose nodes are prefetched for a step. More would displace each other.
+const PREFETCHED_MAX: usize = 256;
+/// Longer paths are not prefetched.
+const PREFETCHED_PATH_BYTES_MAX: usize = 256;
 
 /// A command for the leader.
 #[derive(Debug)]
@@ -69,6 +76,21 @@ impl QueuedCommand {
         match self {
             Self::Request { session, .. } => Some(*session),
             Self::Attach { .. } | Self::Open { .. } | Self::Examined { .. } => None,
+        }
+    }
+
+    /// Returns the path of the node whose value the command sets, if that is all it does.
+    fn set_path(&self) -> Option<&str> {
+        let Self::Request { request, .. } = self else {
+            return None;
+        };
+        match &request.operation {
+            Operation::Tree(TreeOperation::Set { path, .. }) => Some(path),
+            Operation::ZooKeeper(write) => match write.operations.as_slice() {
+                [WriteOperation::Set { path, .. }] => Some(path),
+                _ => None,
+            },
+            _ => None,
         }
     }
 
@@ -200,6 +222,18 @@ impl Queue {
             self.yielding.entry(path).or_default().push_back(command);
             self.yielding_count += 1;
         }
+    }
+
+    /// Prefetches the nodes that the commands of the next step set.
+    pub(super) fn prefetch(&self, state: &State) {
+        let next = self.commands.iter().take(PREFETCHED_MAX);
+        let next = next.take_while(|command| !command.calls_guest());
+        let paths = next.clone().filter_map(QueuedCommand::set_path);
+        // No path is checked yet, and a command can wait here for many steps.
+        state.prefetch(
+            next.count(),
+            paths.filter(|path| path.len() <= PREFETCHED_PATH_BYTES_MAX),
+        );
     }
 
     /// Returns whether an attachment of the session is queued.

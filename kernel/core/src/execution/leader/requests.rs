@@ -62,6 +62,9 @@ impl Leader {
         plugins: &mut dyn PluginRuntime,
         guest_allowed: bool,
     ) -> bool {
+        if self.executor.may_execute_requests(cx) {
+            self.queue.prefetch(cx.state());
+        }
         let mut called = false;
         let began = cx.overlay().touched();
         while cx.overlay().touched() - began < KEYS_PER_STEP

@@ -118,25 +118,25 @@ impl Tree {
                 return self.child(*id, name.as_bytes());
             }
         }
-        let names = path.split('/').filter(|name| !name.is_empty());
+        let names = path.as_bytes().split(|&byte| byte == b'/');
         let mut at = ROOT;
-        for name in names {
-            at = self.child(at, name.as_bytes())?;
+        for name in names.filter(|name| !name.is_empty()) {
+            at = self.child(at, name)?;
         }
         Some(at)
     }
 
     /// Loads nodes into the processor's cache. Finding a node takes three cache misses in a row. In
     /// separate loops, those of different nodes overlap.
-    pub(super) fn prefetch<'a>(&self, paths: impl Iterator<Item = &'a str>) {
-        let names = paths.filter_map(|path| {
+    pub(super) fn prefetch<'a>(&self, expected: usize, paths: impl Iterator<Item = &'a str>) {
+        let mut names = Vec::with_capacity(expected);
+        names.extend(paths.filter_map(|path| {
             let (parent, name) = split_last(path)?;
             Some((self.find(parent)?, name.as_bytes()))
-        });
-        let names: Vec<_> = names.collect();
+        }));
         let candidate = |(parent, name): &(NodeId, &[u8])| self.index.find(*parent, name, |_| true);
-        let ids: Vec<_> = names.iter().filter_map(candidate).collect();
-        let slots = ids.iter().map(|id| self.slot(*id));
+        let ids: Vec<_> = names.iter().map(candidate).collect();
+        let slots = ids.iter().map(|id| self.slot(id.unwrap_or(ROOT)));
         let contents: Vec<_> = slots.map(|slot| (&*slot.bytes, slot.dirty)).collect();
         for (bytes, _) in black_box(contents) {
             for byte in bytes
