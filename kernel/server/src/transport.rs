@@ -51,6 +51,9 @@ const CLIENT_IDLE_MS: u32 = 10_000;
 /// The same for a peer's connection. It is shorter, because forwarded requests wait for the next
 /// connection.
 const PEER_IDLE_MS: u32 = 3_000;
+/// The longest pause of a server that its connections to peers are certain to survive.
+pub(crate) const PEER_PAUSE_MAX: Duration =
+    Duration::from_millis(PEER_IDLE_MS as u64).saturating_sub(KEEP_ALIVE);
 
 /// The default of quinn.
 const CONNECTION_ID_BYTES: usize = 8;

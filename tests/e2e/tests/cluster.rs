@@ -407,6 +407,30 @@ fn an_expired_session_loses_its_nodes_and_locks(cluster: &Cluster) {
     assert_eq!(ran.error()["error"], "session-ended", "{ran}");
 }
 
+/// After a pause, QUIC can keep a connection that the peer has dropped, and send nothing for several
+/// times the length of the pause. That needs lost packets and a race, so this checks the remedy with a
+/// pause that is too short for a timeout.
+#[test]
+fn a_server_replaces_its_connections_after_a_pause() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader_of(3);
+    let server = cluster.process(leader);
+    let wait_for_connections = |server: &Process, expected: usize| {
+        let count = || server.stderr().matches("connected to a peer").count();
+        wait_until(
+            "connections to both peers",
+            || Some(count()).filter(|count| *count >= expected),
+            || server.stderr(),
+        )
+    };
+    let before = wait_for_connections(server, 2);
+    server.signal(Signal::STOP);
+    std::thread::sleep(std::time::Duration::from_millis(2200));
+    server.signal(Signal::CONT);
+    wait_for_connections(server, before + 2);
+    cluster.cli().run_ok(&["create", "/after", "the pause"]);
+}
+
 #[test]
 fn a_single_server_restarts_with_its_data() {
     let mut cluster = Cluster::start(1);

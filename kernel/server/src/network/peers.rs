@@ -35,6 +35,8 @@ const DIAL_ADDRESSES_MAX: usize = 8;
 /// The pause between two attempts, at first and at most.
 const DIAL_PAUSE_MIN: Duration = Duration::from_millis(20);
 const DIAL_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The time between two checks whether this server was paused.
+const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The time in which a peer must send its hello on a new stream.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum bytes that wait for one stream to a peer: enough for the unacknowledged entries of
@@ -353,6 +355,11 @@ async fn keep_connected(
                     result = link.ordered.write(&mut ordered, |_| {}) => result.err(),
                     result = link.priority.write(&mut priority, |_| {}) => result.err(),
                     reason = connection.closed() => Some(reason.into()),
+                    length = end_of_pause() => {
+                        let millis = length.as_millis();
+                        tracing::warn!(%peer, millis, "this server was paused: connecting to a peer again");
+                        None
+                    }
                 };
                 link.set(None);
                 // The error of a stream contains only that the connection was lost, so log the
@@ -387,6 +394,22 @@ async fn keep_connected(
         }
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(DIAL_PAUSE_MAX);
+    }
+}
+
+/// Waits until this thread has not run for so long that its peers may have dropped their connections.
+/// Returns the length of that pause.
+///
+/// QUIC would notice too late. It takes the acknowledgements that waited during the pause for a round
+/// trip of that length, and extends its timeouts to several times as much.
+async fn end_of_pause() -> Duration {
+    loop {
+        let began = tokio::time::Instant::now();
+        tokio::time::sleep(PAUSE_CHECK_INTERVAL).await;
+        let length = began.elapsed();
+        if length >= transport::PEER_PAUSE_MAX {
+            return length;
+        }
     }
 }
 
