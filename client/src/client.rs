@@ -244,7 +244,8 @@ pub async fn back_up(
     mut write: impl FnMut(&[u8]) -> std::io::Result<()>,
 ) -> Result<(), BackupError> {
     let connector = Arc::new(Connector::new(config)?);
-    let endpoint = up_to_date_server(&connector).await?;
+    let endpoint =
+        up_to_date_server(FOLLOWER_TIMEOUT, APPLY_TIMEOUT, || positions(&connector)).await?;
     let connection = connector.connect(&endpoint).await?;
     let copied = async {
         let (_control, mut stream) = link::back_up(&connection).await?;
@@ -258,30 +259,53 @@ pub async fn back_up(
     copied
 }
 
+/// The progress of a server in the log.
+#[derive(Clone, Debug)]
+struct Position {
+    endpoint: String,
+    role: String,
+    applied: LogIndex,
+    last: LogIndex,
+}
+
+/// Returns the positions of the servers that answer.
+async fn positions(connector: &Arc<Connector>) -> Vec<Position> {
+    let answers = ask_cluster(connector).await.into_iter();
+    let positions = answers.filter_map(|(endpoint, answer)| {
+        let (_, status) = answer.ok()?;
+        Some(Position {
+            endpoint,
+            role: status.role,
+            applied: status.applied_index,
+            last: status.last_index,
+        })
+    });
+    positions.collect()
+}
+
 /// Returns a server that has applied the present log of the leader: a follower, if there is one in
 /// time. The leader's own state is not enough, because a follower can acknowledge a write first.
-async fn up_to_date_server(connector: &Arc<Connector>) -> Result<String, BackupError> {
+async fn up_to_date_server<F: Future<Output = Vec<Position>>>(
+    follower_timeout: Duration,
+    timeout: Duration,
+    mut ask: impl FnMut() -> F,
+) -> Result<String, BackupError> {
     let began = tokio::time::Instant::now();
     let mut expected = LogIndex(u64::MAX);
-    while began.elapsed() < APPLY_TIMEOUT {
-        let answers = ask_cluster(connector).await;
+    while began.elapsed() < timeout {
+        let positions = ask().await;
         let of_role = |role: &str| {
-            let statuses = answers.iter().filter_map(|(endpoint, answer)| {
-                let (_, status) = answer.as_ref().ok()?;
-                let indexes = (status.applied_index, status.last_index);
-                (status.role == role).then_some((indexes, endpoint))
-            });
-            statuses.max()
+            let servers = positions.iter().filter(|server| server.role == role);
+            servers.max_by_key(|server| (server.applied, server.last))
         };
         let leader = of_role("leader").ok_or(BackupError::NoLeader)?;
-        let ((_, last), _) = leader;
         // The log of the next leader can be shorter.
-        expected = expected.min(last);
+        expected = expected.min(leader.last);
         let follower = of_role("follower");
-        let leader = (follower.is_none() || began.elapsed() >= FOLLOWER_TIMEOUT).then_some(leader);
+        let leader = (follower.is_none() || began.elapsed() >= follower_timeout).then_some(leader);
         let mut servers = follower.into_iter().chain(leader);
-        if let Some((_, endpoint)) = servers.find(|((applied, _), _)| *applied >= expected) {
-            return Ok(endpoint.clone());
+        if let Some(server) = servers.find(|server| server.applied >= expected) {
+            return Ok(server.endpoint.clone());
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -351,4 +375,59 @@ async fn ask_all(
         ));
     }
     answers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn position(role: &str, applied: u64, last: u64) -> Position {
+        Position {
+            endpoint: role.to_owned(),
+            role: role.to_owned(),
+            applied: LogIndex(applied),
+            last: LogIndex(last),
+        }
+    }
+
+    /// The follower that has applied entry 8 and acknowledged its write cannot be reached (rule R48).
+    fn before_the_last_write() -> Vec<Position> {
+        vec![position("leader", 7, 8), position("follower", 7, 7)]
+    }
+
+    #[tokio::test]
+    async fn a_backup_waits_for_a_write_that_only_a_follower_has_applied() {
+        let mut rounds = 0;
+        let chosen = up_to_date_server(Duration::ZERO, Duration::MAX, || {
+            rounds += 1;
+            std::future::ready(match rounds {
+                ..3 => before_the_last_write(),
+                // Later writes do not delay it.
+                _ => vec![position("leader", 8, 20), position("follower", 8, 20)],
+            })
+        });
+        assert_eq!(chosen.await.expect("a server"), "follower");
+        assert_eq!(rounds, 3);
+    }
+
+    #[tokio::test]
+    async fn a_backup_comes_from_the_leader_if_no_follower_catches_up() {
+        let lagging = || async { vec![position("leader", 8, 8), position("follower", 7, 7)] };
+        assert_eq!(
+            up_to_date_server(Duration::ZERO, Duration::MAX, lagging)
+                .await
+                .expect("a server"),
+            "leader"
+        );
+    }
+
+    #[tokio::test]
+    async fn a_backup_fails_if_no_server_applies_the_log() {
+        let stalled = || async { before_the_last_write() };
+        let chosen = up_to_date_server(Duration::ZERO, Duration::from_millis(100), stalled).await;
+        assert!(
+            matches!(chosen, Err(BackupError::NotCommitted)),
+            "{chosen:?}"
+        );
+    }
 }
