@@ -50,6 +50,8 @@ pub(super) struct Cluster {
     /// Read barriers that are not answered, while `hold_barriers` is set.
     pub(super) barriers: VecDeque<(ServerId, ReadContext)>,
     pub(super) hold_barriers: bool,
+    /// While set, only confirmations of the leader succeed, as when no follower's disk works.
+    pub(super) stall_reads: bool,
     /// While set, components are not examined.
     pub(super) hold_examinations: bool,
     messages: VecDeque<(ServerId, ServerId, ExecutionMessage)>,
@@ -119,6 +121,7 @@ impl Cluster {
             proposed: VecDeque::new(),
             barriers: VecDeque::new(),
             hold_barriers: false,
+            stall_reads: false,
             hold_examinations: false,
             messages: VecDeque::new(),
             frames: BTreeMap::new(),
@@ -346,6 +349,7 @@ impl Cluster {
                 };
                 self.consensus(id, event);
             }
+            ExecutionAction::ReadBarrier { .. } if self.stall_reads => {}
             ExecutionAction::ReadBarrier { context }
             | ExecutionAction::ConfirmLeadership { context } => {
                 self.barriers.push_back((id, context));

@@ -341,6 +341,16 @@ pub(super) fn r16_no_heartbeat_is_acknowledged_without_a_quorum() {
 }
 
 #[test]
+fn r48_heartbeats_are_acknowledged_while_reads_wait_for_the_disks_of_followers() {
+    let mut cluster = Cluster::new(3);
+    let client = cluster.open(server(2));
+    cluster.stall_reads = true;
+    cluster.heartbeat(&client, 1);
+    cluster.pass_ms(200);
+    assert_eq!(cluster.acknowledged(&client), [1]);
+}
+
+#[test]
 pub(super) fn r16_a_touch_that_arrived_in_time_delays_the_expiry() {
     let mut cluster = Cluster::new(3);
     let client = cluster.open(server(2));
