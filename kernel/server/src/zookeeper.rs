@@ -5,6 +5,8 @@
 //! queue, because the gateway relies on the order of changes and replies.
 
 mod listeners;
+#[cfg(test)]
+mod tests;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -474,6 +476,7 @@ impl Shared {
         connection: &Connection,
     ) -> Option<bool> {
         let mut state = self.state();
+        let now = clock::now().tick;
         let mut is_done = false;
         while !is_busy(&state, id, connection) {
             let Some((length, rest)) = buffer.split_first_chunk::<4>() else {
@@ -494,7 +497,6 @@ impl Shared {
                 is_done = true;
                 break;
             };
-            let now = clock::now().tick;
             state.gateway.received(now, id, frame, || self.password());
             buffer.advance(4 + length);
         }
