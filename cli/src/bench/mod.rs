@@ -64,7 +64,8 @@ pub(crate) struct Bench {
     /// Size of a value in bytes.
     #[arg(long, default_value_t = 128)]
     value_size: usize,
-    /// Duration of the measurement in seconds. Ctrl-C ends it earlier, and prints the result.
+    /// Duration of the measurement in seconds. Ctrl-C ends it earlier and prints the result, except
+    /// for `load` and `disk`.
     #[arg(long, default_value_t = 5)]
     seconds: u64,
     /// Number of nodes that `load` creates.
