@@ -235,9 +235,11 @@ impl Shared {
 }
 
 fn put_record(to: &mut BytesMut, content: impl FnOnce(&mut BytesMut)) {
-    let mut record = BytesMut::new();
-    content(&mut record);
-    put_bytes(to, &record);
+    let start = to.len();
+    to.put_i32(0);
+    content(to);
+    let length = i32::try_from(to.len() - start - 4).unwrap_or_else(|_| panic!("a short record"));
+    (&mut to[start..]).put_i32(length);
 }
 
 pub(super) fn put_bytes(to: &mut BytesMut, bytes: &[u8]) {
