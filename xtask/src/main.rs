@@ -1,5 +1,7 @@
 //! The commands for developing this project, run as `cargo xtask COMMAND`.
 
+mod release;
+
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 
@@ -26,6 +28,7 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
   bench [ARGUMENTS]      Measure three servers with fsync on, and print ratios within the run
   compare [ARGUMENTS]    Measure Folkmoot, ZooKeeper and etcd beside each other, and write
                          `docs/performance.md`
+  release                Build the fastest `folkmoot`: profile servers under load, and optimise for that
   guests                 Build the plugins as components in `target/guests`
 ";
 
@@ -110,7 +113,7 @@ fn execute(arguments: &[String]) -> Result<()> {
             Command::new(target_directory().join("release/bench"))
         }
         "compare" => {
-            build_guests(|guest| is_standard(guest) && !guest.starts_with("policies/"))?;
+            build_guests(is_recipe)?;
             if !arguments.iter().any(|of| of.starts_with("--folkmoot")) {
                 run(build(&["folkmoot"]).arg("--release"))?;
             }
@@ -121,6 +124,10 @@ fn execute(arguments: &[String]) -> Result<()> {
             }
             run(compare.arg("--release"))?;
             Command::new(target_directory().join("release/compare"))
+        }
+        "release" => {
+            println!("{}", release::build_optimised()?.display());
+            return Ok(());
         }
         "guests" => {
             println!("{}", build_guests(|_| true)?.display());
@@ -139,6 +146,11 @@ fn execute(arguments: &[String]) -> Result<()> {
 /// Returns whether `folkmoot dev` installs a guest.
 fn is_standard(guest: &str) -> bool {
     !guest.starts_with("examples/") && !guest.starts_with("for-tests/")
+}
+
+/// Returns whether a guest is one of the standard recipes.
+fn is_recipe(guest: &str) -> bool {
+    is_standard(guest) && !guest.starts_with("policies/")
 }
 
 /// Creates a command that builds some programs. `--workspace` gives their dependencies the same

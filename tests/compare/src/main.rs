@@ -143,6 +143,7 @@ async fn compare(arguments: &Arguments) -> Result<()> {
     let mut comparison = Comparison::start(arguments)?;
     comparison.measure_loads().await;
     comparison.observe_situations().await;
+    comparison.clusters.into_iter().for_each(Servers::stop);
     let report = comparison.report;
     if !arguments.only.is_empty() {
         print!("{}", report.tables());

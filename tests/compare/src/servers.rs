@@ -91,6 +91,14 @@ impl Servers {
         }
     }
 
+    /// Stops the servers of Folkmoot with SIGTERM, so that those of `cargo xtask release` write their
+    /// profiles. Kills all others.
+    pub(crate) fn stop(self) {
+        if let Self::Folkmoot { mut cluster, .. } = self {
+            (1..=SERVERS as u64).for_each(|server| drop(cluster.stop(server)));
+        }
+    }
+
     /// Starts a server that was killed, and waits until all follow a leader.
     pub(crate) fn start(&mut self, server: usize) {
         match self {
