@@ -198,7 +198,6 @@ impl StoredReply {
     /// # Panics
     ///
     /// If its memory is damaged.
-    #[must_use]
     pub fn reply(&self) -> Reply {
         Reply::from_compact(&self.encoded)
             .unwrap_or_else(|error| panic!("the reply of {} is damaged: {error}", self.zxid))
