@@ -125,6 +125,10 @@ fn execute(arguments: &[String]) -> Result<()> {
             run(compare.arg("--release"))?;
             Command::new(target_directory().join("release/compare"))
         }
+        // Otherwise, `release --help` would start a long build.
+        "release" if !arguments.is_empty() => {
+            return Err(format!("`release` takes no arguments\n\n{HELP}").into());
+        }
         "release" => {
             println!("{}", release::build_optimised()?.display());
             return Ok(());
