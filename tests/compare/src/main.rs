@@ -143,15 +143,16 @@ async fn compare(arguments: &Arguments) -> Result<()> {
     let mut comparison = Comparison::start(arguments)?;
     comparison.measure_loads().await;
     comparison.observe_situations().await;
-    comparison.clusters.into_iter().for_each(Servers::stop);
     let report = comparison.report;
-    if !arguments.only.is_empty() {
+    if arguments.only.is_empty() {
+        let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/performance.md");
+        std::fs::write(&document, report.document())?;
+        eprintln!("wrote {}", document.canonicalize()?.display());
+    } else {
         print!("{}", report.tables());
-        return Ok(());
     }
-    let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/performance.md");
-    std::fs::write(&document, report.document())?;
-    eprintln!("wrote {}", document.canonicalize()?.display());
+    // This comes last, so that a server that cannot be stopped does not cost the results.
+    comparison.clusters.into_iter().for_each(Servers::stop);
     Ok(())
 }
 
