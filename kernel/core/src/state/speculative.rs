@@ -490,8 +490,8 @@ impl Speculative {
     }
 }
 
-/// Returns the names of a node's children that the overlay may have added or removed, in order, and whether they
-/// still exist.
+/// Returns the names of a node's children that the overlay may have added or removed, in order,
+/// and whether they still exist.
 fn changed_children<'a>(
     slots: &'a Slots,
     path: &'a str,
