@@ -27,6 +27,14 @@ impl Consensus {
         self.election_deadline.0 = self.now.0.saturating_add(wait_us);
     }
 
+    /// Ends the election timer within one heartbeat interval. Several followers usually do this at
+    /// the same time. With a random wait, the first one is elected before the next one begins.
+    pub(super) fn hasten_election(&mut self) {
+        let longest_us = self.config.heartbeat_ms.saturating_mul(1000).max(1);
+        let soon = Tick(self.now.0.saturating_add(self.rng.next_u64() % longest_us));
+        self.election_deadline = self.election_deadline.min(soon);
+    }
+
     /// Restarts the election timer after this server has voted, for itself or for another server;
     /// `since` is the time at which it began to write that vote to disk. The votes of the others
     /// can take twice as long, because a busy disk finishes an earlier write first. A new election
@@ -133,6 +141,10 @@ impl Consensus {
         let free = self.vote.is_none_or(|vote| vote == from);
         let in_time = term > self.term || (term == self.term && free);
         let granted = in_time && has_our_log && self.may_vote() && !self.has_live_leader();
+        // The sender cannot win this server's vote, but is ready to give its own.
+        if in_time && !has_our_log && self.has_lost_leader() {
+            self.hasten_election();
+        }
         let term = if granted { term } else { self.term };
         self.out.send(
             from,
@@ -142,6 +154,12 @@ impl Consensus {
                 granted,
             },
         );
+    }
+
+    /// Returns whether this server has followed a leader in this term, and no longer has contact.
+    /// There is then no election in this term that it could disturb.
+    fn has_lost_leader(&self) -> bool {
+        self.following.round > 0 && !self.has_live_leader()
     }
 
     /// Answers a vote request. While a server is in contact with a leader, it ignores even the

@@ -14,7 +14,8 @@ use crate::mutation::{self, Mutation};
 pub(super) struct FollowerState {
     /// The last entry that is known to match the leader's log (rule R18).
     pub(super) verified: LogIndex,
-    round: u64,
+    /// The newest round of the leader; 0 before its first message.
+    pub(super) round: u64,
     /// The newest round whose heartbeat this server has answered.
     answered_round: u64,
     /// The last entry that this server has acknowledged.

@@ -2,7 +2,6 @@
 //! for an election timeout after a crash.
 
 use folkmoot_proto::{Term, Tick};
-use rand_core::Rng as _;
 
 use super::{Action, Consensus};
 
@@ -58,10 +57,6 @@ impl Consensus {
         self.leader_checks.ended = Some(term);
         self.following.last_contact = None;
         self.set_leader(None);
-        // All followers receive this report at about the same time. With a random wait, the first
-        // one is usually elected before the next one begins.
-        let longest_us = self.config.heartbeat_ms.saturating_mul(1000).max(1);
-        self.election_deadline = self.now;
-        self.election_deadline.0 += self.rng.next_u64() % longest_us;
+        self.hasten_election();
     }
 }

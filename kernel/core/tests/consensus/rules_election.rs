@@ -395,6 +395,33 @@ fn an_ended_leader_is_replaced_at_once() {
     assert_eq!(machine.status().role, Role::PreCandidate);
 }
 
+/// Only the follower with the longer log can win, and its own request may have come too early.
+#[test]
+fn a_pre_vote_for_a_shorter_log_hastens_the_election() {
+    let asks_soon = |machine: &mut Consensus, ms| {
+        machine.handle_message(at(ms), server(3), vote_request(5, true, (1, 0)));
+        machine.handle_timeout(at(ms + 50));
+        let is_request =
+            |(_, message): &(_, _)| matches!(message, ConsensusMessage::VoteRequest { .. });
+        sent(&drain(machine)).iter().any(is_request)
+    };
+    let mut machine = follower(4, &[4]);
+    machine.handle_message(at(100), server(2), heartbeat(4, 0, 1));
+    assert!(!asks_soon(&mut machine, 125), "the leader is alive");
+    machine.handle_leader_ended(at(180), term(4));
+    machine.handle_timeout(at(230));
+    assert_eq!(machine.status().role, Role::PreCandidate);
+    drain(&mut machine);
+    assert!(asks_soon(&mut machine, 240));
+
+    // This server has voted for a candidate that may still win.
+    let mut machine = follower(3, &[3]);
+    machine.handle_message(at(600), server(2), vote_request(4, false, (2, 3)));
+    let write = persist_id(&drain(&mut machine));
+    machine.handle_durable(at(600), write);
+    assert!(!asks_soon(&mut machine, 601));
+}
+
 /// A firewall can refuse the checks, but not the connection. Only the first short pause of a leader
 /// then leads to an election.
 #[test]
