@@ -200,7 +200,8 @@ pub(crate) fn start(parts: Parts) -> Result<Threads, StartError> {
         spawn("execution", STACK_BYTES, &fatal, || executing.run())?,
     ];
     if let Some(zookeeper) = zookeeper {
-        let run = || zookeeper.run();
+        let runtime = runtime("zookeeper")?;
+        let run = move || run_as_task(&runtime, zookeeper.serve());
         handles.push(spawn("zookeeper", STACK_BYTES, &fatal, run)?);
     }
     if let Some(keeper) = keeper {
@@ -320,6 +321,16 @@ fn runtime(what: &'static str) -> Result<tokio::runtime::Runtime, StartError> {
         .map_err(|source| StartError::Thread { what, source })
 }
 
+/// Runs the loop of a thread until it ends.
+///
+/// As a task, the loop runs right after the ones that wake it. For the future in `block_on`, the
+/// runtime would first poll the sockets again.
+fn run_as_task(runtime: &tokio::runtime::Runtime, body: impl Future<Output = ()> + Send + 'static) {
+    if let Err(panic) = runtime.block_on(runtime.spawn(body)) {
+        std::panic::resume_unwind(panic.into_panic());
+    }
+}
+
 fn build_network(
     identity: &Identity,
     (peer_socket, client_socket): (UdpSocket, UdpSocket),
@@ -419,12 +430,7 @@ struct Network {
 
 impl Network {
     fn run(self) {
-        // As a task, the loop runs right after the one that wakes it. For the future in `block_on`,
-        // the runtime would first poll the sockets again.
-        let task = self.runtime.spawn(self.thread.run());
-        if let Err(panic) = self.runtime.block_on(task) {
-            std::panic::resume_unwind(panic.into_panic());
-        }
+        run_as_task(&self.runtime, self.thread.run());
         // Does not wait for pending name look-ups, which run on the runtime's helper threads.
         self.runtime.shutdown_background();
     }

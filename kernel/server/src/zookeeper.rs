@@ -128,8 +128,8 @@ struct Shared {
     view: Arc<ExecutionView>,
     next_id: AtomicU64,
     random: SystemRandom,
-    /// The gateway has something to do earlier than before.
-    rescheduled: Notify,
+    /// There are inputs for execution, or the gateway has something to do earlier than before.
+    has_work: Notify,
 }
 
 struct State {
@@ -140,6 +140,9 @@ struct State {
     places: Places,
     /// The number of queued turns that were handled.
     turns: u64,
+    /// Inputs for execution. They wait until all connections that are ready were read, so that
+    /// execution wakes up once for them, and forwards them in one packet.
+    inputs: Vec<ToExecution>,
 }
 
 impl State {
@@ -147,6 +150,47 @@ impl State {
         let now = clock::now().tick;
         for action in turn {
             self.gateway.handle_execution(now, action);
+        }
+    }
+
+    /// Carries out the actions of the gateway.
+    fn carry_out(&mut self) {
+        while let Some(action) = self.gateway.poll_action() {
+            match action {
+                Action::Send { client, bytes } => {
+                    if let Some(connection) = self.connections.get(&client) {
+                        connection.outgoing.push(&bytes);
+                        connection.sent.notify_one();
+                    }
+                }
+                Action::Close { client } => {
+                    if let Some(connection) = self.connections.get(&client) {
+                        connection.outgoing.finish();
+                        connection.closing.notify_one();
+                    }
+                }
+                Action::Silence { client } => {
+                    if let Some(connection) = self.connections.get(&client)
+                        && connection.unread.bytes() > 0
+                    {
+                        connection.silent.notify_one();
+                    }
+                }
+                Action::ToKernel { client, frame } => {
+                    let event = ClientEvent::Frame {
+                        connection: ConnectionId(FIRST_ID),
+                        stream: client,
+                        frame,
+                    };
+                    self.inputs.push(ExecutionInput::Client(event).into());
+                }
+                Action::TooManyWatches { address } => tracing::warn!(
+                    client = %address,
+                    "disconnected the ZooKeeper client with the most watches: let it watch fewer \
+                     nodes, or raise `watch_bytes_max`"
+                ),
+                Action::Event(event) => self.inputs.push(ExecutionInput::Client(event).into()),
+            }
         }
     }
 }
@@ -181,13 +225,14 @@ impl ZooKeeperThread {
                 sleeps_until: None,
                 places: Places::new(&parts.config),
                 turns: 0,
+                inputs: Vec::new(),
             }),
             config: parts.config,
             queue: parts.queue,
             view: parts.view,
             next_id: AtomicU64::new(FIRST_ID + 1),
             random: SystemRandom::new(),
-            rescheduled: Notify::new(),
+            has_work: Notify::new(),
         });
         let (sender, turns) = mpsc::channel(TURNS_MAX);
         let link = GatewayLink {
@@ -205,17 +250,7 @@ impl ZooKeeperThread {
     }
 
     /// Serves clients until execution ends.
-    pub(crate) fn run(self) {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build();
-        match runtime {
-            Ok(runtime) => runtime.block_on(self.serve()),
-            Err(error) => tracing::error!(%error, "cannot serve ZooKeeper's clients"),
-        }
-    }
-
-    async fn serve(mut self) {
+    pub(crate) async fn serve(mut self) {
         let shared = self.shared;
         for (listener, tls) in self.listeners {
             let Ok(listener) = tokio::net::TcpListener::from_std(listener) else {
@@ -225,11 +260,15 @@ impl ZooKeeperThread {
             self.fatal.spawn(accepting);
         }
         loop {
-            let due = {
+            let (inputs, due) = {
                 let mut state = shared.state();
+                // The timer below cannot fire while the loop keeps replacing it.
+                state.gateway.handle_timeout(clock::now().tick);
+                state.carry_out();
                 state.sleeps_until = state.gateway.poll_timeout();
-                state.sleeps_until
+                (std::mem::take(&mut state.inputs), state.sleeps_until)
             };
+            shared.queue.send(inputs);
             let wait = due.map_or(Duration::from_secs(3600), |due| {
                 Duration::from_micros(due.0.saturating_sub(clock::now().tick.0))
             });
@@ -238,12 +277,8 @@ impl ZooKeeperThread {
                     Some(turn) => shared.handle(turn),
                     None => return,
                 },
-                () = tokio::time::sleep_until(Instant::now() + wait) => {
-                    let mut state = shared.state();
-                    state.gateway.handle_timeout(clock::now().tick);
-                    shared.carry_out(&mut state);
-                }
-                () = shared.rescheduled.notified() => {}
+                () = tokio::time::sleep_until(Instant::now() + wait) => {}
+                () = shared.has_work.notified() => {}
             }
         }
     }
@@ -297,58 +332,20 @@ impl Shared {
         }
     }
 
-    /// Handles the actions of a turn of execution.
+    /// Passes the actions of a queued turn of execution to the gateway.
     fn handle(&self, turn: Turn) {
         let mut state = self.state();
         state.turns += 1;
         state.handle(turn);
-        self.carry_out(&mut state);
     }
 
-    /// Carries out the actions of the gateway.
+    /// Carries out the actions of the gateway for a connection, and wakes the loop for the rest.
     fn carry_out(&self, state: &mut State) {
-        let mut inputs: Vec<ToExecution> = Vec::new();
-        while let Some(action) = state.gateway.poll_action() {
-            match action {
-                Action::Send { client, bytes } => {
-                    if let Some(connection) = state.connections.get(&client) {
-                        connection.outgoing.push(&bytes);
-                        connection.sent.notify_one();
-                    }
-                }
-                Action::Close { client } => {
-                    if let Some(connection) = state.connections.get(&client) {
-                        connection.outgoing.finish();
-                        connection.closing.notify_one();
-                    }
-                }
-                Action::Silence { client } => {
-                    if let Some(connection) = state.connections.get(&client)
-                        && connection.unread.bytes() > 0
-                    {
-                        connection.silent.notify_one();
-                    }
-                }
-                Action::ToKernel { client, frame } => {
-                    let event = ClientEvent::Frame {
-                        connection: ConnectionId(FIRST_ID),
-                        stream: client,
-                        frame,
-                    };
-                    inputs.push(ExecutionInput::Client(event).into());
-                }
-                Action::TooManyWatches { address } => tracing::warn!(
-                    client = %address,
-                    "disconnected the ZooKeeper client with the most watches: let it watch fewer \
-                     nodes, or raise `watch_bytes_max`"
-                ),
-                Action::Event(event) => inputs.push(ExecutionInput::Client(event).into()),
-            }
-        }
-        self.queue.send(inputs);
+        state.carry_out();
         let due = state.gateway.poll_timeout();
-        if due.is_some_and(|due| state.sleeps_until.is_none_or(|until| due < until)) {
-            self.rescheduled.notify_one();
+        let is_earlier = due.is_some_and(|due| state.sleeps_until.is_none_or(|until| due < until));
+        if is_earlier || !state.inputs.is_empty() {
+            self.has_work.notify_one();
         }
     }
 
