@@ -32,6 +32,7 @@ pub(super) struct Batches {
 #[derive(Debug)]
 struct InFlight {
     last_zxid: Zxid,
+    txns: usize,
     payload: Bytes,
     /// The result of decoding `payload`, until the batch is applied.
     decoded: Option<Batch>,
@@ -130,14 +131,17 @@ impl Batches {
     ///
     /// A batch costs the cluster as much as a dozen transactions. A small one therefore lingers
     /// while `more_follow` immediately, or while it only begins waits. The request that queues for
-    /// a lock thus shares its batch with the next release.
+    /// a lock thus shares its batch with the next release. A batch also lingers until it has two
+    /// thirds of the size of the one in flight: under load, further requests are about to arrive.
     pub(super) fn cut(&mut self, now: Tick, more_follow: bool) -> Option<ProposedBatch> {
         if self.in_flight.len() >= self.in_flight_max {
             return None;
         }
+        let txns_min = self.in_flight.back().map_or(0, |last| last.txns * 2 / 3);
         let is_ready = |open: &mut OpenBatch| {
             let is_large = open.txns.len() >= LARGE_TXNS || open.bytes >= LARGE_BYTES;
-            (open.is_urgent && !more_follow) || is_large || now >= open.due
+            let lingers = !open.is_urgent || more_follow || open.txns.len() < txns_min;
+            !lingers || is_large || now >= open.due
         };
         let open = self
             .full
@@ -155,6 +159,7 @@ impl Batches {
         let (payload, decoded) = encode_checked(&batch);
         self.in_flight.push_back(InFlight {
             last_zxid,
+            txns: batch.txns.len(),
             payload: payload.clone(),
             decoded,
         });

@@ -78,6 +78,36 @@ fn a_write_does_not_wait_for_the_batch_before_it() {
 }
 
 #[test]
+fn a_small_batch_lingers_behind_a_large_one() {
+    let (mut cluster, mut client, _) = lingering();
+    cluster.proposals = Proposals::Hold;
+    let mut batches_after = |writes| {
+        for _ in 0..writes {
+            cluster.send(&mut client, create("/a"));
+        }
+        cluster.run();
+        cluster.proposed.len()
+    };
+    assert_eq!(batches_after(9), 1);
+    assert_eq!(batches_after(5), 1);
+    assert_eq!(batches_after(1), 2);
+}
+
+#[test]
+fn a_small_batch_is_proposed_when_the_large_one_is_applied() {
+    let (mut cluster, mut client, _) = lingering();
+    cluster.proposals = Proposals::Hold;
+    for writes in [9, 1] {
+        for _ in 0..writes {
+            cluster.send(&mut client, create("/a"));
+        }
+        cluster.run();
+    }
+    cluster.commit_one();
+    assert_eq!(cluster.proposed.len(), 1);
+}
+
+#[test]
 fn reads_that_arrive_together_share_a_barrier() {
     let mut cluster = Cluster::new(3);
     let client = cluster.open(server(2));
