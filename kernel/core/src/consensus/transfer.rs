@@ -77,7 +77,7 @@ impl Consensus {
                 deadline,
                 is_requested: false,
             });
-            self.send_appends(target);
+            self.end_deferrals();
             self.finish_transfer();
         }
     }

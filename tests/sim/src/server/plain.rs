@@ -212,6 +212,7 @@ impl PlainEngine {
                 base_zxid,
                 last_zxid,
                 payload: payload.into(),
+                idle_servers: Vec::new(),
             },
         });
     }

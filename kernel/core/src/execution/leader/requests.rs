@@ -116,8 +116,7 @@ impl Leader {
         };
         if let Some(stamp) = self.turn(cx).transact(|draft| draft.effect(effect)) {
             let id = SessionId(stamp.zxid.0);
-            self.arm_deadline(id, timeout_ms);
-            self.remember(id, attempt);
+            self.attached(id, attempt, timeout_ms);
         }
     }
 
@@ -151,9 +150,16 @@ impl Leader {
         };
         let attached = self.turn(cx).transact(|draft| draft.effect(effect));
         if attached.is_some() {
-            self.arm_deadline(id, timeout_ms);
-            self.remember(id, attempt);
+            self.attached(id, attempt, timeout_ms);
         }
+    }
+
+    /// Records that a transaction has opened or attached a session.
+    fn attached(&mut self, session: SessionId, attempt: Attempt, timeout_ms: u32) {
+        let (server, _) = attempt;
+        self.attachments.attach(session, server);
+        self.arm_deadline(session, timeout_ms);
+        self.remember(session, attempt);
     }
 
     /// Executes a request, or refuses it without consuming its id. Returns whether it called a
