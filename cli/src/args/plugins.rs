@@ -1,0 +1,132 @@
+//! The arguments of `dev`, `plugin` and `mount`.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+#[derive(Debug, Args)]
+pub(crate) struct Dev {
+    /// Data directory, which also contains the certificates. It is created at the first start.
+    #[arg(long, value_name = "DIR", default_value = "./folkmoot-data")]
+    pub(crate) data: PathBuf,
+    /// Directory with components to install, some of them in a subdirectory `policies`. Those of
+    /// the standard recipes are also mounted, such as `lock.wasm` at /locks. [default: none]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) plugins: Option<PathBuf>,
+    /// Port for clients on 127.0.0.1. Later starts use the port of the first one.
+    #[arg(long, default_value_t = 7201)]
+    pub(crate) client_port: u16,
+    /// Port for other servers on 127.0.0.1. Later starts use the port of the first one.
+    #[arg(long, default_value_t = 7101)]
+    pub(crate) peer_port: u16,
+    /// Also serve ZooKeeper's clients. They see the nodes below /zk.
+    #[arg(
+        long,
+        value_name = "IP:PORT",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "127.0.0.1:2181"
+    )]
+    pub(crate) zookeeper: Option<SocketAddr>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Plugin {
+    #[command(flatten)]
+    Project(crate::project::Project),
+    /// Install a component and print its digest.
+    Install {
+        /// File of the component, or of the module that `cargo build` creates for
+        /// wasm32-unknown-unknown.
+        file: PathBuf,
+        /// Name of the plugin. [default: the file name without its extension]
+        #[arg(long)]
+        name: Option<String>,
+    },
+    /// List the installed plugins.
+    List,
+    /// Check whether a policy accepts a configuration, without changing anything.
+    Check {
+        /// Installed policy: NAME, NAME@VERSION, or the first digits of its digest.
+        plugin: String,
+        /// Configuration to check.
+        #[arg(long, default_value = "", hide_default_value = true)]
+        config: String,
+    },
+    /// Show the calls of each plugin and what they use, as measured by the leader.
+    Top(crate::top::Top),
+    /// Compare a candidate with the active plugin, on live calls and without any effect.
+    ///
+    /// A recipe is compared with that of a mount. The leader makes each call with the candidate
+    /// first, undoes its effects, and makes the real call. The candidate gets at most a tenth of
+    /// the leader's time, so that under load some calls are not compared. It runs first, with cold
+    /// caches: to compare costs, look at the fuel.
+    ///
+    /// A rebalancer is compared with the one that plans for a group's partition map, now and after
+    /// every change, and a failure detector with the one that assesses a group's members, while a
+    /// client is silent. If there is none, the candidate is compared with the kernel's own
+    /// decisions.
+    ///
+    /// The candidate gets the configuration of the active plugin. The comparison ends if the leader
+    /// changes.
+    #[command(
+        after_help = "Examples:\n  folkmoot plugin shadow /stock stock.wasm\n  folkmoot plugin shadow shards load-aware"
+    )]
+    Shadow(crate::shadow::Shadow),
+    /// Record the live calls of a mount in a file, for `plugin replay`.
+    ///
+    /// The file also contains the nodes of the mount and all changes to them. This is the data of
+    /// your users, so protect the file accordingly. If the leader changes, the recording ends with
+    /// an error, and the file contains the calls until then.
+    Record(crate::record::Record),
+    /// Remove a plugin that is not in use.
+    Remove {
+        /// Installed plugin: NAME, NAME@VERSION, or the first digits of its digest.
+        plugin: String,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Mount {
+    /// Mount a plugin, or change the plugin or configuration of a mount.
+    ///
+    /// The nodes of an existing mount are migrated in the same transaction. If the migration fails,
+    /// nothing changes. To roll back, mount the previous plugin again.
+    Add {
+        /// Path of the mount.
+        path: String,
+        /// Installed plugin: NAME, NAME@VERSION, or the first digits of its digest.
+        plugin: String,
+        /// Configuration of the plugin. [default: that of the existing mount, or empty]
+        #[arg(long)]
+        config: Option<String>,
+    },
+    /// Replace the plugin of a mount, and keep the configuration.
+    ///
+    /// The nodes are migrated in the same transaction. If the migration fails, nothing changes. To
+    /// go back, upgrade to the previous plugin.
+    Upgrade(Upgrade),
+    /// Remove a mount, but keep its nodes.
+    Remove {
+        /// Path of the mount.
+        path: String,
+    },
+    /// List the mounts.
+    List,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Upgrade {
+    /// Path of the mount.
+    pub(crate) path: String,
+    /// The new plugin: a file, which is installed under the name of the present plugin, or an
+    /// installed plugin as NAME, NAME@VERSION, or the first digits of its digest.
+    pub(crate) plugin: String,
+    /// Check the upgrade and print what it would change. Nothing changes.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Upgrade even if the new plugin cannot convert its nodes back for the present one.
+    #[arg(long)]
+    pub(crate) no_way_back: bool,
+}
