@@ -1,0 +1,159 @@
+//! The working tree opens the files of release 6c3d24b, and runs its programs and command lines.
+
+#![cfg(test)]
+
+use std::fs;
+use std::time::Duration;
+
+use folkmoot_client::{
+    ClientConfig, GrantGuard, Guard, Lock, NodeKind, Session, SessionId, WatchOptions, Zxid,
+};
+use folkmoot_e2e::{Cli, Cluster, PATIENCE, Process, wait_until};
+use folkmoot_released::{
+    Opened, PARTS, Release, ZOOKEEPER_USER, begin_wait, config, lasting_nodes, open_session,
+    operator, script,
+};
+use serde_json::{Value, json};
+use zookeeper_client::{Acls, CreateMode, Error};
+
+fn release() -> Release {
+    Release::named("6c3d24b")
+}
+
+#[test]
+fn the_files_of_a_cluster_open_whole() {
+    let opened = Opened::start(&release()).unwrap();
+    let cli = opened.cli();
+    check_contents(&opened.config().unwrap(), &cli, &opened.gateway);
+
+    // The server continues the archive of the release.
+    let last = cli.ask(&["create", "/last"])["zxid"].as_u64().unwrap();
+    let verify = || cli.run(&["backup", "verify", "archive"]);
+    let archived = || {
+        let verified: Value = serde_json::from_str(&verify().stdout).ok()?;
+        (verified["zxid"].as_u64()? >= last).then_some(())
+    };
+    wait_until("the archived write", archived, || verify().to_string());
+}
+
+#[test]
+fn a_backup_is_restored_whole() {
+    check_restored("today.backup");
+}
+
+#[test]
+fn an_archive_is_restored_whole() {
+    check_restored("archive");
+}
+
+#[test]
+fn command_lines_keep_their_output() {
+    let cluster = release().new_cluster(3).unwrap();
+    script::check(&release().file("commands.txt"), &operator(&cluster)).unwrap();
+}
+
+#[test]
+fn the_client_program_runs() {
+    let cluster = release().new_cluster(1).unwrap();
+    let mut program = cluster.cli().command_of("client-6c3d24b", &["components"]);
+    let ran = Process::start(&mut program).end_within(3 * PATIENCE);
+    assert!(ran.succeeded().stdout.ends_with("operations work\n"));
+}
+
+fn check_restored(source: &str) {
+    let mut cluster = Cluster::restore_in(release().unpack().unwrap(), 1, source);
+    let gateway = cluster.serve_zookeeper().concat();
+    let cluster = cluster.start_all();
+    let config = config(&cluster.folder(), &cluster.endpoint(1)).unwrap();
+    check_contents(&config, &cluster.cli(), &gateway);
+}
+
+/// Checks that a cluster has the whole state of the fixtures, and continues from it.
+fn check_contents(config: &ClientConfig, cli: &Cli, gateway: &str) {
+    let lines = fs::read_to_string(release().file("nodes.jsonl")).unwrap();
+    let nodes: Vec<Value> = lines.lines().map(|line| line.parse().unwrap()).collect();
+    block_on(async {
+        let session = open_session(config).await.unwrap();
+        let found = lasting_nodes(&session).await.unwrap();
+        for (found, node) in found.iter().zip(&nodes) {
+            assert_eq!(found, node);
+        }
+        assert_eq!(found.len(), nodes.len());
+        for part in PARTS {
+            check_zookeeper(gateway, part).await;
+        }
+    });
+    script::check(&release().file("contents.txt"), cli).unwrap();
+    block_on(async {
+        let session = open_session(config).await.unwrap();
+        let other = open_session(config).await.unwrap();
+        check_new_lock(&session, &other, &nodes).await;
+        for part in PARTS {
+            check_old_locks(&session, &nodes, part).await;
+        }
+    });
+}
+
+fn block_on(test: impl Future<Output = ()>) {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let bounded = async { tokio::time::timeout(2 * PATIENCE, test).await };
+    let runtime = runtime.enable_all().build().unwrap();
+    runtime.block_on(bounded).unwrap();
+}
+
+/// ZooKeeper's nodes keep their versions, owners, access lists and sequence numbers.
+async fn check_zookeeper(gateway: &str, part: &str) {
+    let client = zookeeper_client::Client::connect(gateway).await.unwrap();
+    let private = format!("/{part}/private");
+    assert_eq!(client.get_data(&private).await.unwrap_err(), Error::NoAuth);
+    client.auth("digest", ZOOKEEPER_USER).await.unwrap();
+    let (data, stat) = client.get_data(&private).await.unwrap();
+    assert_eq!((data.as_slice(), stat.version), (&b"two"[..], 1));
+    let (_, own) = client.get_data(&format!("/{part}/own")).await.unwrap();
+    assert_ne!(own.ephemeral_owner, 0);
+    let sequential = CreateMode::PersistentSequential.with_acls(Acls::anyone_all());
+    let prefix = format!("/{part}/container/n-");
+    let (_, sequence) = client.create(&prefix, b"", &sequential).await.unwrap();
+    assert_eq!(sequence.into_i64(), 1);
+}
+
+/// The release's component grants, queues and releases a lock, with tokens above the former ones.
+async fn check_new_lock(session: &Session, other: &Session, nodes: &[Value]) {
+    let held = Lock::new(session, "/locks", "new").acquire().await.unwrap();
+    let token = held.token();
+    let is_older = |node: &Value| node["zxids"][1].as_u64().unwrap() < token.0;
+    assert!(nodes.iter().all(is_older));
+    let call = begin_wait(other, "/locks", "acquire", json!({"name": "new"}));
+    let mut call = call.await.unwrap();
+    held.release().await.unwrap();
+    let next = GrantGuard::new(other, "/locks", &call.reply().await.unwrap()).unwrap();
+    assert!(next.token() > token);
+    next.release().await.unwrap();
+}
+
+/// A holder keeps its lock and its token, and a waiter gets a lock whose holder expires.
+async fn check_old_locks(session: &Session, nodes: &[Value], part: &str) {
+    let node = |prefix: &str| {
+        let has_prefix = |node: &&Value| node["path"].as_str().unwrap().starts_with(prefix);
+        nodes.iter().find(has_prefix).unwrap()
+    };
+    let path = format!("/locks/holders/{part}");
+    let token = Zxid(node(&path)["zxids"][0].as_u64().unwrap());
+    let guarded = session.guarded_by(Guard { path, token });
+    let written = format!("/{part}/guarded");
+    let written = guarded.create(&written, "", NodeKind::PERSISTENT).await;
+    written.unwrap();
+    let lock = Lock::new(session, "/locks", part);
+    let granted = lock.try_acquire_for(Duration::from_millis(10)).await;
+    assert!(granted.unwrap().is_none());
+
+    // The same session waits for both locks.
+    let waiter = node(&format!("/locks/queue/{part}#"))["owner"].as_u64();
+    let waiter = SessionId(waiter.unwrap());
+    let path = format!("/expiring/holders/{part}");
+    let mut watch = session.watch(WatchOptions::node(&path)).await.unwrap();
+    let holder = async || session.exists(&path).await.unwrap()?.ephemeral_owner;
+    while holder().await != Some(waiter) {
+        watch.next().await.unwrap().unwrap();
+    }
+}
