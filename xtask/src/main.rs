@@ -20,6 +20,7 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
   sim run --seeds 0..50  Run the simulator with other arguments, such as these
   chaos [--runs N]       Run servers and clients on separate hosts under faults of processes, disks and
                          the network, and check the clients' histories
+  upgrade [--old FILE]   Upgrade three servers from the last release to the working tree, under load
   compat [SUITES]        Install the test suites of ZooKeeper's clients, and run them against the
                          gateway: kazoo, zk-shell, tooz, tools
   soak [--hours H]       Run the simulator on new seeds, and add a line to `docs/soak.md`
@@ -87,6 +88,10 @@ fn execute(arguments: &[String]) -> Result<()> {
             build_guests(|name| ["lock", "counter"].contains(&name))?;
             run(&mut build(&["folkmoot", "chaos"]))?;
             program("chaos")
+        }
+        "upgrade" => {
+            run(&mut build(&["folkmoot", "upgrade"]))?;
+            program("upgrade")
         }
         "compat" => {
             run(&mut build(&["folkmoot"]))?;

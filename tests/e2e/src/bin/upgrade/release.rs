@@ -1,0 +1,63 @@
+//! Builds the program of the release from git.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+
+/// The release that the servers run first.
+pub(crate) const RELEASE: &str = "6c3d24b";
+
+/// Builds the program below the target directory, unless it is already there. Returns its path.
+pub(crate) fn build(target: &Path) -> Result<PathBuf> {
+    let directory = target.join("released").join(RELEASE);
+    let program = directory.join("debug/folkmoot");
+    if program.is_file() {
+        return Ok(program);
+    }
+    let (archive, sources) = (directory.join("sources.tar"), directory.join("sources"));
+    fs::create_dir_all(&sources)?;
+    let mut git = Command::new("git");
+    git.args(["archive", RELEASE, "--output"]).arg(&archive);
+    run(git.current_dir(root())).with_context(|| {
+        format!("cannot read release {RELEASE}: fetch the whole history, or pass --old")
+    })?;
+    unpack(&archive, &sources, &[])?;
+
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    // `--workspace` gives the dependencies the features that they have in the tests.
+    cargo.args(["build", "--locked", "--workspace", "--bin", "folkmoot"]);
+    // Both builds share their dependencies, but each has its own programs.
+    cargo.env("CARGO_BUILD_BUILD_DIR", target);
+    cargo.env("CARGO_TARGET_DIR", &directory);
+    // The crates of both workspaces would get the same file names, and cargo would take those of
+    // one for those of the other. The name of a wrapper is part of their hashes.
+    cargo.env("RUSTC_WORKSPACE_WRAPPER", "env");
+    run(cargo.current_dir(&sources))?;
+    Ok(program)
+}
+
+/// Unpacks the components of the release to `components` in this directory.
+pub(crate) fn unpack_components(directory: &Path) -> Result<()> {
+    let archive = root().join(format!("tests/released/{RELEASE}/files.tar.xz"));
+    unpack(&archive, directory, &["components"])
+}
+
+fn unpack(archive: &Path, directory: &Path, names: &[&str]) -> Result<()> {
+    let mut tar = Command::new("tar");
+    // With the times of the commit, cargo could take the crates of another release as fresh.
+    tar.arg("-xmf").arg(archive).args(names);
+    run(tar.current_dir(directory))
+}
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+fn run(command: &mut Command) -> Result<()> {
+    let status = command.status();
+    let status = status.with_context(|| format!("{command:?} did not start"))?;
+    ensure!(status.success(), "{command:?} failed ({status})");
+    Ok(())
+}
