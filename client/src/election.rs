@@ -115,7 +115,7 @@ impl Election {
     ///
     /// See [`Session::watch`].
     pub async fn observe(&self) -> Result<Leaders, WatchError> {
-        let path = format!("{}/leaders/{}", self.mount, self.name);
+        let path = format!("{}/leaders/{}", self.mount, node_name(&self.name));
         let options = WatchOptions::node(&path).with_data();
         let (snapshot, changes) = self.session.watch_and_read(options).await?;
         let node = snapshot.nodes.first();
@@ -125,6 +125,15 @@ impl Election {
             changes,
         })
     }
+}
+
+/// Returns the name of an election's node, as `QueueName` of the SDK makes it.
+fn node_name(name: &str) -> String {
+    if !name.contains('/') {
+        return name.to_owned();
+    }
+    let escaped = name.replace('%', "%25").replace('~', "%7E");
+    format!("#{}", escaped.replace('/', "~"))
 }
 
 /// The value of a leader's node.

@@ -149,7 +149,7 @@ impl FairQueue for RateLimit {
         _session: SessionId,
         request: &Request,
     ) -> Result<Option<Taken>, Rejection> {
-        let (limit, now) = (self.limit_of(name.as_str()), cx.now());
+        let (limit, now) = (self.limit_of(&name.original()), cx.now());
         let bucket = read(cx, name)?;
         match limit.take(bucket, now, request.permits) {
             Ok(bucket) => {
@@ -184,7 +184,7 @@ impl RateLimit {
 
     fn take(&self, cx: &mut Context, take: Take) -> Result<Outcome, Rejection> {
         let name = QueueName::parse(take.name)?;
-        let limit = self.limit_of(name.as_str());
+        let limit = self.limit_of(&name.original());
         if take.permits == 0 {
             let message = "take: the number of permits must be at least 1";
             return Err(Rejection::bad_arguments(message));

@@ -1,6 +1,8 @@
 //! The names of queues and of their entries.
 
-use serde::Serialize;
+use std::borrow::Cow;
+
+use serde::{Serialize, Serializer};
 
 use crate::rejection::Rejection;
 
@@ -9,10 +11,20 @@ pub(super) const SEPARATOR: char = '#';
 /// The number of digits that the kernel appends to the names of sequential nodes.
 const NUMBER_DIGITS: usize = 20;
 
+/// Stands for a slash in the name of a node.
+const SLASH: &str = "~";
+/// The maximum length of a name with slashes as the name of a node. Some of its characters take
+/// three bytes there.
+const ENCODED_BYTES_MAX: usize = 220;
+
 /// The name of a queue, which is also that of the lock or semaphore that its requests wait for: 1 to
-/// 200 bytes, without `/`, `#` and control characters.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(transparent)]
+/// 200 bytes, without `#` and control characters. Slashes can divide it into parts, such as
+/// `db/migrate`. No part can be empty, `.` or `..`.
+///
+/// The name of a node has no slash. So a name with slashes has another form there, which no other
+/// name has: `#db~migrate`, with `%7E` for `~` and `%25` for `%`. [`QueueName::as_str`] and
+/// `Display` return the form for nodes, and [`QueueName::original`] that of the client.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueueName(String);
 
 impl QueueName {
@@ -20,49 +32,60 @@ impl QueueName {
     /// name of a node, which has at most 255.
     pub const BYTES_MAX: usize = 200;
 
-    /// Validates a name from a client.
+    /// Validates a name from a client. The result of [`QueueName::as_str`] is accepted too.
     ///
     /// # Errors
     ///
     /// A rejection `bad-name`.
     pub fn parse(name: String) -> Result<Self, Rejection> {
-        if Self::is_valid(&name) {
-            return Ok(Self(name));
-        }
-        Err(Rejection::new(
-            "bad-name",
-            "invalid name: use 1 to 200 bytes without '/', '#' and control characters",
-        )
-        .with("name", name))
+        let parsed = Self::of_client(&name).or_else(|| Self::of_node(&name));
+        parsed.ok_or_else(|| {
+            let message = "invalid name: use 1 to 200 bytes without '#' and control characters, \
+                           and no part between slashes that is empty, '.' or '..'";
+            Rejection::new("bad-name", message).with("name", name)
+        })
     }
 
-    /// Returns the name.
+    /// Returns the name as nodes have it.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+
+    /// Returns the name as clients and configurations have it.
+    #[must_use]
+    pub fn original(&self) -> Cow<'_, str> {
+        decode(&self.0)
     }
 
     /// Returns the name in the path of a grant or an entry: `holders/NAME` or `holders/NAME#7`.
     #[must_use]
     pub fn of_path(path: &str) -> Option<Self> {
         let node = path.rsplit('/').next().unwrap_or_default();
-        let name = node.split(SEPARATOR).next().unwrap_or_default();
-        Self::is_valid(name).then(|| Self(name.to_owned()))
+        Self::of_node(split(node).0)
     }
 
     /// Returns the queue of an entry.
     pub(super) fn of_entry(entry: &str) -> Option<Self> {
-        let (_, position) = entry.split_once(SEPARATOR)?;
-        let is_entry = position.len() >= NUMBER_DIGITS && !position.contains('/');
-        is_entry.then(|| Self::of_path(entry)).flatten()
+        let (name, position) = split(entry);
+        let is_entry = position.len() > NUMBER_DIGITS && !entry.contains('/');
+        is_entry.then(|| Self::of_node(name)).flatten()
     }
 
-    fn is_valid(name: &str) -> bool {
-        (1..=Self::BYTES_MAX).contains(&name.len())
-            && !matches!(name, "." | "..")
-            && !name
-                .chars()
-                .any(|c| c.is_control() || matches!(c, '/' | SEPARATOR))
+    fn of_client(name: &str) -> Option<Self> {
+        let is_valid = name.len() <= Self::BYTES_MAX
+            && !name.chars().any(|c| c.is_control() || c == SEPARATOR)
+            && !name.split('/').any(|part| matches!(part, "" | "." | ".."));
+        if !is_valid || !name.contains('/') {
+            return is_valid.then(|| Self(name.to_owned()));
+        }
+        let escaped = name.replace('%', "%25").replace(SLASH, "%7E");
+        let encoded = format!("{SEPARATOR}{}", escaped.replace('/', SLASH));
+        (encoded.len() <= ENCODED_BYTES_MAX).then_some(Self(encoded))
+    }
+
+    fn of_node(node: &str) -> Option<Self> {
+        Self::of_client(&decode(node)).filter(|name| name.0 == node)
     }
 
     /// Returns the prefix that the entries of this queue have in common.
@@ -74,6 +97,27 @@ impl QueueName {
     /// follows the separator.
     pub(super) fn behind_entries(&self) -> String {
         format!("{}$", self.0)
+    }
+}
+
+/// Splits the name of a node before the separator that follows the queue's name.
+fn split(node: &str) -> (&str, &str) {
+    let from = usize::from(node.starts_with(SEPARATOR));
+    let end = node.get(from..).and_then(|rest| rest.find(SEPARATOR));
+    node.split_at(end.map_or(node.len(), |end| from + end))
+}
+
+fn decode(node: &str) -> Cow<'_, str> {
+    let Some(encoded) = node.strip_prefix(SEPARATOR) else {
+        return node.into();
+    };
+    let escaped = encoded.replace(SLASH, "/");
+    escaped.replace("%7E", SLASH).replace("%25", "%").into()
+}
+
+impl Serialize for QueueName {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.original())
     }
 }
 
@@ -117,7 +161,22 @@ mod tests {
         for good in ["a", "deploy:prod", "ü", &"n".repeat(200)] {
             assert!(QueueName::parse(good.to_owned()).is_ok(), "{good}");
         }
-        for bad in ["", ".", "..", "a/b", "a#b", "a\n", &"n".repeat(201)] {
+        for bad in [
+            "",
+            ".",
+            "..",
+            "a#b",
+            "a\n",
+            &"n".repeat(201),
+            "/a",
+            "a/",
+            "a//b",
+            "a/../b",
+            "#a",
+            "#a~",
+            "#a~%7e",
+            &"~/".repeat(60)[..119],
+        ] {
             let rejection = QueueName::parse(bad.to_owned()).expect_err(bad);
             assert_eq!(rejection.code, "bad-name");
         }
@@ -133,6 +192,40 @@ mod tests {
         assert_eq!(QueueName::of_entry(&entry), Some(deploy));
         assert_eq!(QueueName::of_entry("deploy#7"), None);
         assert_eq!(QueueName::of_path("holders/"), None);
+    }
+
+    #[test]
+    fn names_with_slashes_have_nodes_of_their_own() {
+        let longest = "a/".repeat(99) + "ab";
+        let originals = [
+            "db/migrate",
+            "db~migrate",
+            "db%2Fmigrate",
+            "db",
+            "db/a~b",
+            "db/a/b",
+            "db/a%7Eb",
+            "ü/ö",
+            &longest,
+        ];
+        let names = originals.map(name);
+        assert_eq!(names[0].as_str(), "#db~migrate");
+        assert_eq!(names[1].as_str(), "db~migrate");
+        for (original, one) in originals.into_iter().zip(&names) {
+            assert_eq!(one.original(), original);
+            assert_eq!(serde_json::json!(one), original);
+            assert_eq!(&name(one.as_str()), one);
+            let position = Position::of_priority(7).0;
+            let entry = format!("{}{position}{:020}", one.entries(), 7);
+            assert!(entry.len() <= 255 && !entry.contains('/'), "{entry}");
+            assert_eq!(QueueName::of_entry(&entry).as_ref(), Some(one));
+            assert_eq!(
+                QueueName::of_path(&format!("holders/{one}")).as_ref(),
+                Some(one)
+            );
+            let sharing = names.iter().filter(|of| entry.starts_with(&of.entries()));
+            assert_eq!(sharing.collect::<Vec<_>>(), [one]);
+        }
     }
 
     #[test]

@@ -217,7 +217,7 @@ fn refuse_calls(cli: &Cli) {
                 "EOF while parsing",
             ),
             (
-                &["call", "/locks", "acquire", r#"{"name": "a/b"}"#],
+                &["call", "/locks", "acquire", r#"{"name": "a//b"}"#],
                 1,
                 "bad-name",
                 "invalid name",
@@ -307,7 +307,7 @@ fn refuse_components(cli: &Cli, folder: &Path) {
                 "missing.wasm: No such file",
             ),
             (
-                &["mount", "add", "/barrier", "barrier"],
+                &["mount", "add", "/turnstile", "turnstile"],
                 1,
                 "unknown-component",
                 "see `folkmoot plugin list`",

@@ -240,7 +240,7 @@ fn bad_arguments_are_rejected(mut mount: Mount) {
         ("enter", of(251), "bad-arguments"),
         (
             "enter",
-            json!({"name": "a/b", "participants": 1}),
+            json!({"name": "a//b", "participants": 1}),
             "bad-name",
         ),
         (

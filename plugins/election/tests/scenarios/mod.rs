@@ -125,7 +125,7 @@ fn bad_arguments_are_rejected(mut mount: Mount) {
             json!({"name": "a", "id": "b", "priority": -1}),
             "bad-arguments",
         ),
-        ("acquire", json!({"name": "a/b", "id": "b"}), "bad-name"),
+        ("acquire", json!({"name": "a//b", "id": "b"}), "bad-name"),
         ("acquire", candidate(16 * 1024), "too-large"),
         ("release", json!({"guard": "a"}), "bad-arguments"),
         ("steal", json!({"name": "a"}), "unknown-operation"),

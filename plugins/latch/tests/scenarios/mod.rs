@@ -133,7 +133,7 @@ fn bad_arguments_are_rejected(mut mount: Mount) {
     for (operation, arguments, code) in [
         ("close", json!({"name": "a", "count": 0}), "bad-arguments"),
         ("open", json!({"name": "a", "count": 1}), "bad-arguments"),
-        ("wait", json!({"name": "a/b"}), "bad-name"),
+        ("wait", json!({"name": "a//b"}), "bad-name"),
         ("steal", json!({"name": "a"}), "unknown-operation"),
     ] {
         let rejection = mount.call_rejected(session, operation, arguments);

@@ -385,7 +385,7 @@ fn bad_arguments_are_rejected(mut mount: Mount) {
             "bad-arguments",
         ),
         ("acquire", json!({"name": "a", "wait": 1}), "bad-arguments"),
-        ("acquire", json!({"name": "a/b"}), "bad-name"),
+        ("acquire", json!({"name": "a//b"}), "bad-name"),
         ("acquire", json!({"name": ""}), "bad-name"),
         ("release", json!({"guard": "a"}), "bad-arguments"),
         ("steal", json!({"name": "a"}), "unknown-operation"),

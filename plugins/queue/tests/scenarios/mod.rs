@@ -537,7 +537,7 @@ fn bad_arguments_are_rejected(mut mount: Mount) {
         ("put", json!({"name": "a"}), "bad-arguments"),
         ("put", json!({"name": "a", "items": []}), "bad-arguments"),
         ("put", json!({"name": "a", "items": many}), "bad-arguments"),
-        ("put", json!({"name": "a/b", "items": [1]}), "bad-name"),
+        ("put", json!({"name": "a//b", "items": [1]}), "bad-name"),
         (
             "put",
             json!({"name": "n".repeat(196), "items": [1]}),

@@ -175,7 +175,7 @@ fn bad_arguments_are_rejected(mut mount: Mount) {
     for (arguments, code) in [
         (json!({"name": "a", "permits": 0}), "bad-arguments"),
         (json!({"name": "a", "permits": 5}), "too-many"),
-        (json!({"name": "a/b"}), "bad-name"),
+        (json!({"name": "a//b"}), "bad-name"),
     ] {
         let rejection = mount.call_rejected(session, "take", arguments);
         assert_eq!(rejection.code, code);

@@ -210,7 +210,7 @@ fn bad_arguments_and_configurations_are_rejected(mut mount: Mount) {
             json!({"name": "a", "permits": 0}),
             "bad-arguments",
         ),
-        ("acquire", json!({"name": "a/b"}), "bad-name"),
+        ("acquire", json!({"name": "a//b"}), "bad-name"),
         ("release", json!({"guard": "a"}), "bad-arguments"),
         ("steal", json!({"name": "a"}), "unknown-operation"),
     ] {
