@@ -13,6 +13,17 @@ pub struct Description {
     #[serde(skip_serializing_if = "Option::is_none")]
     migrates_back_to: Option<u64>,
     operations: Vec<OperationDescription>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    events: Vec<&'static str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    views: Vec<View>,
+}
+
+/// A table of nodes, for operators.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+struct View {
+    title: &'static str,
+    nodes: &'static str,
 }
 
 /// An operation and its schemas.
@@ -38,6 +49,8 @@ impl Description {
             state_version: 1,
             migrates_back_to: None,
             operations: Vec::new(),
+            events: Vec::new(),
+            views: Vec::new(),
         }
     }
 
@@ -55,6 +68,25 @@ impl Description {
     #[must_use]
     pub const fn migrates_back_to(mut self, state_version: u64) -> Self {
         self.migrates_back_to = Some(state_version);
+        self
+    }
+
+    /// Declares that the recipe handles [`Event::changed_nodes`](crate::event::Event::changed_nodes),
+    /// as [`FairQueue::settle_after`](crate::fair_queue::FairQueue::settle_after) does. Without
+    /// this, a client's write to the mount's nodes causes an
+    /// [`Event::Resync`](crate::event::Event::Resync), which takes longer to handle.
+    #[must_use]
+    pub fn handles_changed_nodes(mut self) -> Self {
+        self.events.push(crate::event::NODES_CHANGED);
+        self
+    }
+
+    /// Gives a directory of the mount a title and columns in `folkmoot mount show`. `nodes` is the
+    /// directory, a slash, and the pattern of its nodes' names, such as
+    /// `holders/{name}#{permits}-{number}`. Each pair of braces is a column, except `{number}`.
+    #[must_use]
+    pub fn view(mut self, title: &'static str, nodes: &'static str) -> Self {
+        self.views.push(View { title, nodes });
         self
     }
 

@@ -34,19 +34,44 @@ pub enum Event {
         /// The payload with which it was set.
         payload: Vec<u8>,
     },
-    /// Too many events were queued, and some were lost: derive the current situation from the tree.
+    /// Some events were lost, or a client has written to the mount's nodes: derive the current
+    /// situation from the tree.
     Resync,
     /// The mount has another configuration or component. The instance already has the
     /// configuration. Grant what waits for it;
     /// [`FairQueue::settle_after`](crate::fair_queue::FairQueue::settle_after) does.
     ConfigurationChanged,
-    /// An event that this version of the SDK does not support. Ignore it.
+    /// A write of a client, for [`Event::changed_nodes`], or an event that this version of the SDK
+    /// does not support. Ignore those that you do not know.
     Other {
         /// The kind of event, in kebab-case.
         kind: String,
         /// Details, as JSON.
         payload: Vec<u8>,
     },
+}
+
+/// The kind of the event about the writes of a client.
+pub(crate) const NODES_CHANGED: &str = "nodes-changed";
+
+impl Event {
+    /// Returns the paths of the nodes that a client has created, set or deleted, relative to the
+    /// mount. The list is empty for all other events. See
+    /// [`Description::handles_changed_nodes`](crate::description::Description::handles_changed_nodes).
+    #[must_use]
+    pub fn changed_nodes(&self) -> Vec<String> {
+        #[derive(serde::Deserialize)]
+        struct Changed {
+            paths: Vec<String>,
+        }
+        match self {
+            Self::Other { kind, payload } if kind == NODES_CHANGED => {
+                serde_json::from_slice(payload)
+                    .map_or_else(|_| Vec::new(), |Changed { paths }| paths)
+            }
+            _ => Vec::new(),
+        }
+    }
 }
 
 /// The reason for which the kernel ended a wait.

@@ -13,7 +13,7 @@ use crate::ids::{LogTime, SessionId, Ticket};
 use crate::operation::{Outcome, to_json};
 use crate::rejection::Rejection;
 
-pub use grant::{Grant, with_parent};
+pub use grant::{Grant, TimedGrant, with_parent};
 pub use name::QueueName;
 use name::{Position, SEPARATOR};
 
@@ -240,16 +240,7 @@ pub trait FairQueue {
                 }
                 // The kernel sends an event of its own for each wait of the session.
                 let freed = removed.iter().filter(|path| !is_in_queue(path));
-                let mut names: Vec<_> = freed.filter_map(|path| QueueName::of_path(path)).collect();
-                names.sort();
-                names.dedup();
-                if names.len() > STEPS_MAX as usize / 2 {
-                    return begin_resync(self, cx);
-                }
-                let mut steps = Steps::default();
-                names.iter().try_for_each(|name| {
-                    advance(self, cx, name, Others::Serve, &mut steps).map(drop)
-                })
+                settle_paths(self, cx, freed)
             }
             Event::WaitEnded { memo, .. } => {
                 let entry = String::from_utf8_lossy(memo);
@@ -268,7 +259,7 @@ pub trait FairQueue {
                 name.map_or(Ok(()), |name| self.settle(cx, &name))
             }
             Event::Resync | Event::ConfigurationChanged => begin_resync(self, cx),
-            Event::Other { .. } => Ok(()),
+            Event::Other { .. } => settle_paths(self, cx, event.changed_nodes().iter()),
         }
     }
 }
@@ -351,6 +342,23 @@ impl Steps {
         let steps = u32::try_from(bytes / STEP_BYTES).unwrap_or(u32::MAX);
         self.0 = self.0.saturating_sub(steps);
     }
+}
+
+/// Settles the queues that these nodes are named after.
+fn settle_paths<'a, Q: FairQueue + ?Sized>(
+    queue: &Q,
+    cx: &mut Context,
+    paths: impl Iterator<Item = &'a String>,
+) -> Result<(), Rejection> {
+    let mut names: Vec<_> = paths.filter_map(|path| QueueName::of_path(path)).collect();
+    names.sort();
+    names.dedup();
+    if names.len() > STEPS_MAX as usize / 2 {
+        return begin_resync(queue, cx);
+    }
+    let mut steps = Steps::default();
+    let mut settle = |name| advance(queue, cx, name, Others::Serve, &mut steps).map(drop);
+    names.iter().try_for_each(&mut settle)
 }
 
 /// Serves the requests at the front of a queue, and removes those that no longer wait. Returns the

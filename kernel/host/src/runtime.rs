@@ -452,5 +452,9 @@ fn guest_event(event: MountEvent) -> guest::Event {
             kind: "configuration-changed".to_owned(),
             payload: b"{}".to_vec(),
         }),
+        MountEvent::NodesChanged { paths } => guest::Event::Other(guest::OtherEvent {
+            kind: MountEvent::NODES_CHANGED.to_owned(),
+            payload: MountEvent::payload_of_paths(&paths),
+        }),
     }
 }

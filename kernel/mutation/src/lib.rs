@@ -254,6 +254,20 @@ mutations! {
     HeaderWithoutVote = "R24",
     /// A server starts although its checkpoint is ahead of its log.
     CheckpointAheadStarts = "R25",
+    /// The leader expires a session as soon as a revocation is due, without waiting for its lease.
+    RevokeByDeadline = "R49",
+    /// The leader acknowledges heartbeats of a revoked holder that do not extend its session.
+    RevokedAcknowledged = "R49",
+    /// A holder that ignores a revocation keeps its session, and with it the grant.
+    RevokedKeepsLease = "R49",
+    /// A holder that ignores a revocation keeps its session by attaching it again and again.
+    RevokedAttachExtends = "R49",
+    /// An operator's request ends a session while its client has a lease.
+    ExpireWithoutLease = "R49",
+    /// The client library releases a revoked grant while the program still relies on it.
+    ReleaseBeforeLost = "R49",
+    /// A plugin gets no event when a client writes to its nodes.
+    WriteNotQueued = "R50",
 }
 
 #[cfg(feature = "mutants")]

@@ -9,6 +9,7 @@ mod request;
 use crate::members::{MemberChange, MembersRefused};
 use crate::partition::{MapDetail, MapUpdate, PartitionLoad};
 use crate::reply::Reply;
+use crate::session::{ClientProcess, SessionInfo, SessionQuery};
 use crate::zookeeper;
 use crate::{
     ClusterId, ConnEpoch, Digest, LogIndex, MountId, ReadId, RequestId, ServerId, SessionId,
@@ -212,7 +213,7 @@ pub struct PeerStatus {
     pub protocol: Option<u32>,
 }
 
-/// A frame from the client on a session's stream. The first is `Open` or `Resume`.
+/// A frame from the client on a session's stream. The first is `Open`, `OpenFor` or `Resume`.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum ClientFrame {
     /// Opens a session. A retry with the same secret gets the same session (rule R10).
@@ -265,6 +266,33 @@ pub enum ClientFrame {
         /// At most [`crate::limits::MAP_NAMED_MAX`].
         loads: Vec<PartitionLoad>,
     },
+    /// Does the same as `Open`, and names the client's process. Since version 3.
+    OpenFor {
+        secret: SessionSecret,
+        timeout_ms: u32,
+        process: Box<ClientProcess>,
+    },
+}
+
+impl ClientFrame {
+    /// Changes the process in a frame that opens a session, which makes it an `OpenFor`. Other
+    /// frames stay as they are.
+    pub fn name_process(&mut self, name: impl FnOnce(ClientProcess) -> ClientProcess) {
+        let (secret, timeout_ms, process) = match self {
+            Self::Open { secret, timeout_ms } => (*secret, *timeout_ms, ClientProcess::default()),
+            Self::OpenFor {
+                secret,
+                timeout_ms,
+                process,
+            } => (*secret, *timeout_ms, core::mem::take(&mut **process)),
+            _ => return,
+        };
+        *self = Self::OpenFor {
+            secret,
+            timeout_ms,
+            process: Box::new(name(process)),
+        };
+    }
 }
 
 /// A read. It consumes no request id (rule R2).
@@ -300,6 +328,8 @@ pub enum Query {
     Recording(Box<RecordingPart>),
     /// A read of a ZooKeeper client.
     ZooKeeper(Box<zookeeper::Read>),
+    /// Open sessions. Since version 3.
+    Sessions(Box<SessionQuery>),
 }
 
 /// A part of a recording. It is boxed in frames, whose encoding would otherwise change.
@@ -362,6 +392,8 @@ pub enum ReadOutcome {
     },
     /// The reply to `ZooKeeper`.
     ZooKeeper(Box<zookeeper::Found>),
+    /// The reply to `Sessions`. An empty one ends a list.
+    Sessions(Vec<SessionInfo>),
 }
 
 /// The nodes whose changes a watch delivers.

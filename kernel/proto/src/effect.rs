@@ -7,6 +7,7 @@
 use crate::partition::{
     Assignment, Layout, MapLedger, MapRecord, MemberIndex, PartitionId, PartitionRecord,
 };
+use crate::session::ClientProcess;
 use crate::zookeeper::Attributes;
 use crate::{
     ConnEpoch, Digest, LogTime, MapId, MountId, RequestId, SecretHash, ServerId, SessionId, Ticket,
@@ -210,6 +211,11 @@ pub enum Effect {
         path: String,
         attributes: Box<Attributes>,
     },
+    /// Records the process for which this transaction has opened a session. The record is deleted
+    /// with the session. Since feature level 2.
+    NameOpener {
+        process: Box<ClientProcess>,
+    },
 }
 
 /// An event for the plugin of a mount (rule R12).
@@ -241,6 +247,24 @@ pub enum MountEvent {
     Resync,
     /// The mount got another configuration or component, which may grant what the former did not.
     ConfigurationChanged,
+    /// A client has created, set or deleted nodes of the mount (rule R50). Since feature level 2.
+    NodesChanged {
+        /// Relative to the mount.
+        paths: Vec<String>,
+    },
+}
+
+impl MountEvent {
+    /// The kind with which plugins receive [`MountEvent::NodesChanged`].
+    pub const NODES_CHANGED: &str = "nodes-changed";
+
+    /// Returns the payload with which plugins receive [`MountEvent::NodesChanged`].
+    #[must_use]
+    pub fn payload_of_paths(paths: &[String]) -> Vec<u8> {
+        serde_json::json!({ "paths": paths })
+            .to_string()
+            .into_bytes()
+    }
 }
 
 /// The reason why the kernel ended a wait.
@@ -283,6 +307,7 @@ crate::compact_enum!(Effect {
     30 = SplitPartition { map, partition, parts },
     31 = PutMap { map, record, names },
     32 = SetAttributes { path, attributes },
+    33 = NameOpener { process },
 });
 
 crate::compact_enum!(MountEvent {
@@ -291,6 +316,7 @@ crate::compact_enum!(MountEvent {
     3 = Timer { name, due, payload },
     4 = Resync,
     5 = ConfigurationChanged,
+    6 = NodesChanged { paths },
 });
 
 crate::compact_enum!(WaitEndCause {

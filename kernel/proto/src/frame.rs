@@ -81,14 +81,14 @@ macro_rules! changed_since_v1 {
             fn to_payload(&self, version: Version) -> Result<AlignedVec, FrameError> {
                 match version {
                     Version::V1 => to_bytes(&v1::$name::from(self.clone())),
-                    Version::V2 => to_bytes(self),
+                    Version::V2 | Version::V3 => to_bytes(self),
                 }
             }
 
             fn from_payload(payload: &[u8], version: Version) -> Result<Self, FrameError> {
                 match version {
                     Version::V1 => from_bytes::<v1::$name>(payload).map(Into::into),
-                    Version::V2 => from_bytes(payload),
+                    Version::V2 | Version::V3 => from_bytes(payload),
                 }
             }
         })*

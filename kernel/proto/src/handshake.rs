@@ -19,18 +19,20 @@ pub fn server_name(server: ServerId) -> String {
     format!("server-{server}.folkmoot.internal")
 }
 
-/// A version of both protocols. A release supports its own version and the previous one.
+/// A version of both protocols. A release supports all versions up to its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Version {
     /// The frames that this version encodes differently are in [`crate::v1`].
     V1 = 1,
     V2 = 2,
+    /// It adds variants at the ends of enums, and encodes all frames of version 2 the same.
+    V3 = 3,
 }
 
 impl Version {
     pub const OLDEST: Self = Self::V1;
-    pub const NEWEST: Self = Self::V2;
-    const ALL: [Self; 2] = [Self::V1, Self::V2];
+    pub const NEWEST: Self = Self::V3;
+    const ALL: [Self; 3] = [Self::V1, Self::V2, Self::V3];
 
     #[must_use]
     pub const fn number(self) -> u32 {
@@ -106,7 +108,8 @@ mod tests {
             let name = names.find(|name| offered.contains(name))?;
             Protocol::Peer.selected(&name)
         };
-        assert_eq!(select(Version::V2, Version::V2), Some(Version::V2));
+        assert_eq!(select(Version::V3, Version::V3), Some(Version::V3));
+        assert_eq!(select(Version::V3, Version::V2), Some(Version::V2));
         assert_eq!(select(Version::V2, Version::V1), Some(Version::V1));
         assert_eq!(select(Version::V1, Version::V2), Some(Version::V1));
         assert_eq!(Protocol::Peer.selected(b"folkmoot/peer"), None);

@@ -1,12 +1,13 @@
 //! The formats that are exchanged between processes or stored on disk.
 //!
 //! - [`handshake`]: the versions of the protocols, and the names in certificates.
-//! - [`v1`]: the frames that the previous version encodes differently.
+//! - [`v1`]: the frames that version 1 encodes differently.
 //! - [`ids`]: distinct types for ids, positions, times and hashes, in place of `u64`.
 //! - [`client`]: the frames between a client and a server.
 //! - [`peer`]: the frames between servers.
 //! - [`reply`]: outcomes and refusals of writes.
 //! - [`entry`], [`batch`] and [`effect`]: the entries of the log, in a compact encoding.
+//! - [`session`]: sessions as operators see them, and revocations.
 //! - [`group`]: members of groups.
 //! - [`partition`]: partition maps.
 //! - [`detector`]: the configured failure detectors.
@@ -37,6 +38,7 @@ pub mod path;
 pub mod peer;
 pub mod record;
 pub mod reply;
+pub mod session;
 pub mod v1;
 pub mod zookeeper;
 

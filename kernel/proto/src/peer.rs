@@ -281,6 +281,15 @@ pub enum LeaderMessage {
     },
     /// A client reads the next part of a recording (`Query::Recording`).
     ReadRecording(Box<(RecordingReader, RecordingPart)>),
+    /// Does the same as `OpenSession`, and names the client's process. Since feature level 2.
+    OpenSessionFor(
+        Box<(
+            SecretHash,
+            u32,
+            AttachAttempt,
+            crate::session::ClientProcess,
+        )>,
+    ),
 }
 
 /// Identifies a read of a recording at the server that forwards it.

@@ -1,4 +1,4 @@
-//! The frames that version 1 encodes differently. All other frames are the same in both versions.
+//! The frames that version 1 encodes differently. All other frames are the same in all versions.
 //!
 //! Only [`crate::frame`] uses these types. The rest of the software uses the current ones.
 

@@ -276,6 +276,13 @@ fn every_effect() -> Vec<Effect> {
         },
     ];
     effects.extend(every_event().map(|event| Effect::QueueEvent { mount, event }));
+    let paths = vec!["holders/1".into()];
+    let event = MountEvent::NodesChanged { paths };
+    let process = Box::new(samples::process());
+    effects.extend([
+        Effect::QueueEvent { mount, event },
+        Effect::NameOpener { process },
+    ]);
     effects
 }
 

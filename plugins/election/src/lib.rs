@@ -25,6 +25,7 @@ pub struct Election;
 impl Recipe for Election {
     fn describe() -> Description {
         Description::new("election", env!("CARGO_PKG_VERSION"))
+            .handles_changed_nodes()
             .operation(
                 "acquire",
                 "Waits until this candidate leads the election `name`. Replies with a fencing \

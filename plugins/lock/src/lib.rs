@@ -44,6 +44,7 @@ pub struct Lock {
 impl Recipe for Lock {
     fn describe() -> Description {
         Description::new("lock", env!("CARGO_PKG_VERSION"))
+            .handles_changed_nodes()
             .operation(
                 "acquire",
                 "Acquires the lock `name`. Replies with a fencing token and the path of its guard \

@@ -130,6 +130,7 @@ impl Recipe for Queue {
         let guard = json!({"type": "string"});
         let empty = json!({"type": "object"});
         Description::new("queue", env!("CARGO_PKG_VERSION"))
+            .view("Delivered or delayed", "hidden/{due}#{session}#{number}")
             .operation(
                 "put",
                 "Adds `items`, which are any JSON values, to the queue `name`. Items with a higher \

@@ -49,6 +49,8 @@ impl Default for Semaphore {
 impl Recipe for Semaphore {
     fn describe() -> Description {
         Description::new("semaphore", env!("CARGO_PKG_VERSION"))
+            .handles_changed_nodes()
+            .view("Holders", "holders/{name}#{permits}-{number}")
             .operation(
                 "acquire",
                 "Acquires `permits` permits of the semaphore `name`, or 1 if no number is given. \
@@ -137,7 +139,7 @@ impl Semaphore {
     }
 
     fn permits_of(&self, name: &QueueName) -> u32 {
-        let own = self.by_name.get(name.as_str());
+        let own = self.by_name.get(&*name.original());
         own.copied().unwrap_or(self.permits)
     }
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{QueueName, is_in_queue};
 use crate::context::Context;
 use crate::host::{Stat, TreeError};
-use crate::ids::{SessionId, Zxid};
+use crate::ids::{LogTime, SessionId, Zxid};
 use crate::rejection::Rejection;
 
 /// A grant to a session: the reply to `acquire`, and the argument of `release`. `folkmoot hold` and the
@@ -19,7 +19,30 @@ pub struct Grant {
     pub guard: String,
 }
 
+/// A grant that its recipe ends at a certain time: a reply to `acquire`. See [`Grant::until`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct TimedGrant {
+    #[serde(flatten)]
+    grant: Grant,
+    /// The client counts it from before it sent the request.
+    grant_duration_ms: u64,
+}
+
 impl Grant {
+    /// Returns a reply that makes the holder stop before `end`. Set a timer that deletes the grant's
+    /// node then.
+    ///
+    /// `asked` is the time of the call that has made the request. If requests can wait, store it in
+    /// [`FairQueue::Request`](super::FairQueue::Request): the holder cannot know how long its
+    /// request has waited, so that it counts from before it sent the request.
+    #[must_use]
+    pub fn until(self, asked: LogTime, end: LogTime) -> TimedGrant {
+        TimedGrant {
+            grant: self,
+            grant_duration_ms: end.0.saturating_sub(asked.0),
+        }
+    }
+
     /// Creates the node of a grant, which the kernel deletes when `session` ends. Its parent is
     /// created if it does not exist.
     ///

@@ -12,12 +12,13 @@ use folkmoot_core::plugin::{
     PluginRuntime, TxnView,
 };
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall};
-use folkmoot_core::state::State;
+use folkmoot_core::state::{FEATURE_LEVEL, State};
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::client::{ClientFrame, Guard, Operation, Request, ServerFrame};
 use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::limits::{CHUNK_BYTES_MAX, Limits};
+use folkmoot_proto::members::Members;
 use folkmoot_proto::reply::{Outcome, Reply};
 use folkmoot_proto::{
     ClusterId, Digest, LogIndex, LogTime, Now, RequestId, ServerId, SessionId, SessionSecret, Term,
@@ -170,6 +171,10 @@ impl Server {
             }],
             limits: Limits::default(),
         };
+        let members = Members {
+            feature_level: Some(FEATURE_LEVEL),
+            ..Members::of_bootstrap(&bootstrap)
+        };
         let bootstrap = Bytes::from(bootstrap.to_bytes());
         let state = match State::new(bootstrap.clone()) {
             Ok(state) => state,
@@ -202,6 +207,12 @@ impl Server {
         };
         server.append(Term(1), EntryKind::Bootstrap, Zxid::ZERO, bootstrap);
         server.append(Term(2), EntryKind::NoOp, Zxid::ZERO, Bytes::new());
+        server.append(
+            Term(2),
+            EntryKind::Members,
+            Zxid::ZERO,
+            members.to_bytes().into(),
+        );
         let (term, leader) = (Term(2), Some(ServerId(1)));
         let first_index = LogIndex(2);
         server.consensus(ConsensusEvent::Elected { term, first_index });

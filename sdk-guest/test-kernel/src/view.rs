@@ -88,6 +88,10 @@ pub(super) fn event(event: MountEvent) -> sdk::Event {
         },
         MountEvent::Resync => sdk::Event::Resync,
         MountEvent::ConfigurationChanged => sdk::Event::ConfigurationChanged,
+        MountEvent::NodesChanged { paths } => sdk::Event::Other {
+            kind: MountEvent::NODES_CHANGED.to_owned(),
+            payload: MountEvent::payload_of_paths(&paths),
+        },
     }
 }
 

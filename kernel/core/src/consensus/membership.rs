@@ -181,7 +181,10 @@ impl Consensus {
 
     fn append_members(&mut self, members: Members) {
         // From now on, a directory that is created in place of the leader's own has no vote.
-        let members = members.named(self.config.server, self.config.incarnation);
+        self.append_servers(&members.named(self.config.server, self.config.incarnation));
+    }
+
+    fn append_servers(&mut self, members: &Members) {
         self.append_own(Entry {
             index: self.log.last_index().next(),
             term: self.term,
@@ -236,10 +239,12 @@ impl Consensus {
         let next = started_anew
             .and_then(|(server, incarnation)| members.started_anew(server, incarnation))
             .or_else(|| members.promoted(&caught_up))
-            .or_else(|| self.without_absent())
-            .or_else(|| self.with_more_features());
+            .or_else(|| self.without_absent());
         if let Some(next) = next {
             self.append_members(next);
+        } else if let Some(raised) = self.with_more_features() {
+            // The servers stay the same, so that founders are still admitted by rule R21.
+            self.append_servers(&raised);
         }
     }
 

@@ -3,6 +3,7 @@
 use folkmoot_proto::client::{Operation, TreeOperation};
 use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::partition::MapOperation;
+use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::zookeeper::WriteOperation;
 
 /// Returns whether an operation is refused while disks are full. Operations that remove something
@@ -34,6 +35,7 @@ pub(in crate::execution) fn takes_room(operation: &Operation) -> bool {
         | Operation::CloseSession
         | Operation::Unmount { .. }
         | Operation::RemoveComponent { .. } => false,
+        Operation::Invoke { mount, .. } => mount != KERNEL,
         Operation::Group { operation, .. } => {
             !matches!(operation, GroupOperation::Leave | GroupOperation::Forget)
         }

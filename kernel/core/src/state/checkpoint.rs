@@ -12,7 +12,9 @@ use super::view::View;
 
 /// The latest feature level that this version supports. The level of a state stands for what its
 /// records can contain, and is equal on all servers.
-pub const FEATURE_LEVEL: u32 = 1;
+pub const FEATURE_LEVEL: u32 = 2;
+/// The level that adds revocations, the processes of sessions, and the event about changed nodes.
+pub(crate) const LEVEL_OF_REVOCATIONS: u32 = 2;
 
 /// The changes that one step of a checkpoint writes in one atomic batch.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -342,6 +342,10 @@ impl View for State {
         &self.bootstrap
     }
 
+    fn feature_level(&self) -> u32 {
+        self.feature_level
+    }
+
     fn counters(&self) -> Counters {
         self.counters
     }

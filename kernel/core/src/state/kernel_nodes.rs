@@ -1,13 +1,14 @@
 //! The kernel's own nodes under `/folkmoot`. Every client can read and watch them; only the kernel
 //! writes them. Servers, limits, mounts and plugins are JSON nodes, written from the typed records
 //! in the same transaction, and therefore replicated and hashed like all others. The nodes of
-//! groups and of failure detectors are written by ordinary effects, and so are those of servers
-//! once the servers have changed.
+//! groups, failure detectors and revocations are written by ordinary effects, and so are those of
+//! servers once the servers have changed.
 
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::client::ChangeKind;
 use folkmoot_proto::detector::DETECTORS;
 use folkmoot_proto::group::GROUPS;
+use folkmoot_proto::session::REVOCATIONS;
 use folkmoot_proto::{Digest, MountId, WallTime, Zxid, split_last};
 
 use super::applied::NodeChange;
@@ -45,12 +46,14 @@ pub fn is_reserved(path: &str) -> bool {
 }
 
 /// Returns whether the node is derived from a record and therefore has no effects of its own. This
-/// holds for all of the kernel's nodes except those of servers, groups and failure detectors.
+/// holds for all of the kernel's nodes except those of servers, groups, failure detectors and
+/// revocations.
 #[must_use]
 pub(super) fn is_of_records(path: &str) -> bool {
     let is_of_groups = path != GROUPS && is_within(path, GROUPS);
     let is_of_servers = path != SERVERS && is_within(path, SERVERS);
-    is_reserved(path) && !is_of_groups && !is_of_servers && !is_within(path, DETECTORS)
+    let is_of_operators = || is_within(path, DETECTORS) || is_within(path, REVOCATIONS);
+    is_reserved(path) && !is_of_groups && !is_of_servers && !is_of_operators()
 }
 
 /// Creates the tree of a new cluster, as of zxid 0.

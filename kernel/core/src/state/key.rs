@@ -22,6 +22,7 @@
 //! | 15 | ledger | map |
 //! | 16 | partition | map, partition (u32) |
 //! | 17 | attributes | the path of the node, as for a node |
+//! | 18 | opener | session |
 //!
 //! Numbers are big-endian, so that their bytes sort in numeric order. Index keys are derived from
 //! other records: they have no tag, and checkpoints do not contain them.
@@ -180,6 +181,8 @@ pub enum Key {
     Partition(MapId, PartitionId),
     /// The attributes of a node that is not like most others.
     Attributes(PathKey),
+    /// The process that has opened a session.
+    Opener(SessionId),
     /// Index: sessions by secret.
     SessionBySecret(SecretHash),
     /// Index: the ephemeral nodes of a session.
@@ -227,6 +230,7 @@ impl Key {
         match self {
             Self::Node(path) => encode_node_key(path.as_str(), out),
             Self::Attributes(path) => encode_path(17, path.as_str(), out),
+            Self::Opener(session) => numbers(out, 18, &[session.0]),
             Self::Session(session) => numbers(out, 2, &[session.0]),
             Self::Reply(session, request) => numbers(out, 3, &[session.0, request.0]),
             Self::Completion(session, ticket) => numbers(out, 4, &[session.0, ticket.0]),
@@ -338,6 +342,7 @@ fn decode(bytes: &[u8]) -> Option<Key> {
             Key::Partition(MapId(u64::from_be_bytes(*map)), PartitionId(partition))
         }
         17 => Key::Attributes(decode_path(rest)?),
+        18 => Key::Opener(SessionId(one(rest)?)),
         _ => return None,
     })
 }

@@ -26,6 +26,7 @@ mod views;
 
 pub use applied::{AppliedTxn, ChangedAcls, NodeChange, Notice};
 pub use apply::{ApplyError, NodeProblem, Stamp, ephemeral_bytes};
+pub(crate) use checkpoint::LEVEL_OF_REVOCATIONS;
 pub use checkpoint::{Delta, FEATURE_LEVEL};
 pub use committed::{Position, State};
 pub use key::{BadKey, Due, Key, PathKey, compare_paths, is_within};

@@ -8,6 +8,7 @@ use folkmoot_proto::codec::{Compact, DecodeError, Input, put_byte_string, put_nu
 use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::partition::{MapLedger, MapRecord, PartitionRecord};
 use folkmoot_proto::reply::Reply;
+use folkmoot_proto::session::Opener;
 use folkmoot_proto::zookeeper::Attributes;
 use folkmoot_proto::{WallTime, Zxid};
 use xxhash_rust::xxh3::xxh3_64;
@@ -67,6 +68,7 @@ pub(super) fn encode_value(value: &Value, out: &mut Vec<u8>) {
         Value::Ledger(ledger) => ledger.encode(out),
         Value::Partition(partition) => partition.encode(out),
         Value::Attributes(attributes) => attributes.encode(out),
+        Value::Opener(opener) => opener.encode(out),
         Value::Present | Value::SessionId(_) | Value::MountId(_) | Value::MapId(_) => {}
     }
 }
@@ -97,6 +99,7 @@ pub(super) fn decode_value(key: &Key, bytes: &[u8]) -> Result<Value, RestoreErro
         Key::Attributes(_) => {
             Attributes::from_compact(bytes).map(|it| Value::Attributes(Box::new(it)))
         }
+        Key::Opener(_) => Opener::from_compact(bytes).map(|it| Value::Opener(Box::new(it))),
         Key::Follow(..) if bytes.is_empty() => Ok(Value::Present),
         _ => Err(DecodeError::Trailing { bytes: bytes.len() }),
     };

@@ -300,6 +300,10 @@ impl View for Speculative {
         self.base.bootstrap()
     }
 
+    fn feature_level(&self) -> u32 {
+        self.base.feature_level()
+    }
+
     fn counters(&self) -> Counters {
         self.overlay
             .tip

@@ -4,6 +4,7 @@ use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::partition::{MapLedger, MapRecord, PartitionRecord};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
+use folkmoot_proto::session::Opener;
 use folkmoot_proto::zookeeper::Attributes;
 use folkmoot_proto::{
     ConnEpoch, Digest, LogTime, MapId, MountId, RequestId, SecretHash, ServerId, SessionId, Ticket,
@@ -321,6 +322,7 @@ pub enum Value {
     Ledger(Box<MapLedger>),
     Partition(Box<PartitionRecord>),
     Attributes(Box<Attributes>),
+    Opener(Box<Opener>),
     /// The value of [`Key::Follow`](super::Key::Follow) and of all index keys without a value of
     /// their own.
     Present,
@@ -371,8 +373,8 @@ pub struct NodeLayout {
 #[must_use]
 pub fn event_bytes(event: &MountEvent) -> u64 {
     let bytes = match event {
-        MountEvent::SessionClosed { removed, .. } => {
-            removed.iter().map(|path| path.len() + 4).sum()
+        MountEvent::SessionClosed { removed: paths, .. } | MountEvent::NodesChanged { paths } => {
+            paths.iter().map(|path| path.len() + 4).sum()
         }
         MountEvent::WaitEnded { memo, .. } => memo.len(),
         MountEvent::Timer { name, payload, .. } => name.len() + payload.len(),

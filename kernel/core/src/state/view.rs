@@ -34,6 +34,11 @@ pub trait View {
 
     fn counters(&self) -> Counters;
 
+    /// Returns the feature level, which stands for everything that the state can contain (rule R5).
+    fn feature_level(&self) -> u32 {
+        folkmoot_proto::members::FIRST_FEATURE_LEVEL
+    }
+
     /// Returns the value of a key in any table except nodes.
     fn value(&self, key: &Key) -> Option<&Value>;
 

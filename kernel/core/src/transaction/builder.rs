@@ -346,6 +346,7 @@ fn effect_bytes(effect: &Effect) -> usize {
         Effect::Assign { assignment, .. } => compact_bytes(assignment),
         Effect::SplitPartition { parts, .. } => compact_bytes(parts),
         Effect::SetAttributes { path, attributes } => path.len() + compact_bytes(attributes),
+        Effect::NameOpener { process } => compact_bytes(process),
         _ => 0,
     };
     ENVELOPE_BYTES + variable

@@ -5,14 +5,17 @@
 //! - [`operations`]: the operations of clients that need no guest.
 //! - [`servers`]: the nodes that list the servers.
 //! - [`tree`]: nodes and guards. [`groups`]: members. [`sessions`]: the end of a session.
+//! - [`below_mounts`]: writes to the nodes of plugins. [`revocations`]: demands of operators.
 //! - [`zookeeper`]: the writes of ZooKeeper's clients.
 //! - [`components`]: uploads and installed components. [`policies`]: questions to policies.
 
+pub(crate) mod below_mounts;
 mod builder;
 pub(crate) mod components;
 pub(crate) mod groups;
 pub(crate) mod operations;
 pub(crate) mod policies;
+pub(crate) mod revocations;
 pub(crate) mod servers;
 pub(crate) mod sessions;
 pub(crate) mod tree;

@@ -1,8 +1,9 @@
 //! Operations that the kernel executes itself.
 
-use folkmoot_proto::client::Operation;
+use folkmoot_proto::client::{Guard, Operation};
 use folkmoot_proto::effect::{Effect, WaitEndCause};
 use folkmoot_proto::reply::{Outcome, Refusal};
+use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::{RequestId, SessionId, Ticket};
 
 use super::TransactionBuilder;
@@ -10,21 +11,32 @@ use super::components;
 use super::groups;
 use super::sessions::end_session;
 use super::tree::{check_count, parse};
-use super::{policies, tree, zookeeper};
+use super::{below_mounts, policies, revocations, tree, zookeeper};
 use crate::detection;
 use crate::partitions;
 use crate::state::View;
 
-/// Executes an operation that needs no guest. After a refusal, the caller rolls the draft back.
+/// Executes an operation that needs no guest, and whose `guards` hold. After a refusal, the caller
+/// rolls the draft back.
 pub(crate) fn execute(
     draft: &mut TransactionBuilder,
     session: SessionId,
     request: RequestId,
     operation: Operation,
+    guards: &[Guard],
 ) -> Result<Outcome, Refusal> {
     match operation {
-        Operation::Tree(operation) => tree::execute(draft, session, operation).map(Outcome::Tree),
-        Operation::Multi(operations) => tree::multi(draft, session, operations),
+        Operation::Tree(operation) => write(draft, guards, |draft| {
+            tree::execute(draft, session, operation).map(Outcome::Tree)
+        }),
+        Operation::Multi(operations) => write(draft, guards, |draft| {
+            tree::multi(draft, session, operations)
+        }),
+        Operation::Invoke {
+            mount,
+            operation,
+            payload,
+        } if mount == KERNEL => revocations::call(draft, session, &operation, &payload),
         Operation::Sync => Ok(Outcome::Synced),
         Operation::CancelWait { request } => cancel_wait(draft, session, request),
         Operation::AcknowledgeCompletions { tickets } => acknowledge(draft, session, tickets),
@@ -54,7 +66,9 @@ pub(crate) fn execute(
         Operation::SetDetector { group, choice } => {
             detection::choose(draft, &group, choice.as_ref())
         }
-        Operation::ZooKeeper(write) => zookeeper::execute(draft, session, *write),
+        Operation::ZooKeeper(of) => write(draft, guards, |draft| {
+            zookeeper::execute(draft, session, *of)
+        }),
         Operation::CheckPolicy { choice } => policies::begin_try(draft, (session, request), choice),
         call @ (Operation::Invoke { .. }
         | Operation::ZooKeeperCall(_)
@@ -62,6 +76,18 @@ pub(crate) fn execute(
         | Operation::CheckMount { .. }
         | Operation::Shadow { .. }) => panic!("{call:?} is not a native operation"),
     }
+}
+
+/// Executes a client's writes to nodes, and notifies the plugins that these belong to.
+fn write(
+    draft: &mut TransactionBuilder,
+    guards: &[Guard],
+    body: impl FnOnce(&mut TransactionBuilder) -> Result<Outcome, Refusal>,
+) -> Result<Outcome, Refusal> {
+    let receipts = below_mounts::receipts(draft.view(), guards);
+    let outcome = body(draft)?;
+    below_mounts::notify(draft, &receipts)?;
+    Ok(outcome)
 }
 
 fn cancel_wait(

@@ -8,6 +8,7 @@ use folkmoot_proto::{MountId, SessionId};
 
 use super::TransactionBuilder;
 use super::groups::live_node_removed;
+use super::revocations;
 use super::tree::delete_unchecked;
 use crate::mutation::{self, Mutation};
 use crate::state::View;
@@ -36,6 +37,7 @@ pub(crate) fn end_session(
     for digest in draft.view().uploads_of_session(session) {
         draft.effect(Effect::DropUpload { digest })?;
     }
+    revocations::forget(draft, session)?;
     draft.effect(Effect::CloseSession { session, expired })?;
     if mutation::is_on(Mutation::SessionEndNotQueued) {
         return Ok(());
@@ -58,7 +60,7 @@ fn end_waits(draft: &mut TransactionBuilder, session: SessionId) -> Result<(), R
 }
 
 /// Returns the mount above a node, and the node's path relative to it.
-fn below_mount(draft: &TransactionBuilder, path: &str) -> Option<(MountId, String)> {
+pub(super) fn below_mount(draft: &TransactionBuilder, path: &str) -> Option<(MountId, String)> {
     let mount = draft.view().mount_covering(path)?;
     let relative = path.strip_prefix(mount.path.as_str())?;
     Some((mount.id, relative.trim_start_matches('/').to_owned()))

@@ -8,6 +8,7 @@ use folkmoot_proto::reply::{Outcome, Refusal, TreeOutcome};
 use folkmoot_proto::{NodePath, PathError, SessionId, split_last};
 
 use super::TransactionBuilder;
+use super::below_mounts::check_not_waiting;
 use crate::mutation::{self, Mutation};
 use crate::state::kernel_nodes::is_reserved;
 use crate::state::{View, ephemeral_bytes};
@@ -159,10 +160,12 @@ pub(crate) fn execute(
             data,
             expected,
         } => {
+            check_not_waiting(draft.view(), &path)?;
             let version = set(draft, &path, data, expected)?;
             Ok(TreeOutcome::Set { version })
         }
         TreeOperation::Delete { path, expected } => {
+            check_not_waiting(draft.view(), &path)?;
             delete(draft, &path, expected)?;
             Ok(TreeOutcome::Deleted)
         }

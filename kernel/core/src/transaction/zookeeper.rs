@@ -11,6 +11,7 @@ use folkmoot_proto::zookeeper::{
 use folkmoot_proto::{NodePath, SessionId};
 
 use super::TransactionBuilder;
+use super::below_mounts::check_not_waiting;
 use super::tree::{self, check_count, refused_at};
 use crate::state::View;
 
@@ -51,6 +52,7 @@ fn execute_one(
             check_permission(draft, parent, identities, permission::DELETE)?;
             let before = stat_of(draft, &path)?;
             check_version(&path, version, before.stat.version)?;
+            check_not_waiting(draft.view(), &path)?;
             tree::delete(draft, &path, None)?;
             Ok(Written::Deleted)
         }
@@ -63,6 +65,7 @@ fn execute_one(
             let before = stat_of(draft, &path)?;
             check_permission(draft, &path, identities, permission::WRITE)?;
             check_version(&path, version, before.stat.version)?;
+            check_not_waiting(draft.view(), &path)?;
             let is_null = data.is_none();
             let data = data.unwrap_or_default();
             let is_empty = data.is_empty();

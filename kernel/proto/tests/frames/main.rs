@@ -33,6 +33,7 @@ use folkmoot_proto::peer::{
 };
 use folkmoot_proto::record::{RecordChange, StateMeta};
 use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::session::{SessionInfo, SessionQuery};
 use folkmoot_proto::zookeeper::{self, AclStat, Found, Life, NewNode, ReadKind, WriteOperation};
 use folkmoot_proto::{
     ClusterId, ConnEpoch, Digest, Incarnation, LogIndex, LogTime, MountId, PathError, ReadId,
@@ -48,7 +49,7 @@ use peers::*;
 /// servers and clients of this version do not know yet.
 #[test]
 fn golden_frames() {
-    for version in [Version::V1, Version::V2] {
+    for version in [Version::V1, Version::V2, Version::V3] {
         let mut lines = Lines {
             version,
             lines: Vec::new(),
@@ -61,9 +62,47 @@ fn golden_frames() {
         lines.extend(consensus_messages().map(PeerMessage::Consensus));
         lines.extend(execution_messages().map(PeerMessage::Execution));
         lines.extend(snapshot_frames());
+        if version >= Version::V3 {
+            add_frames_of_sessions(&mut lines);
+        }
         let text = lines.lines.join("\n") + "\n";
         samples::compare_with_golden(&format!("frames-{version}.txt"), &text);
     }
+}
+
+fn add_frames_of_sessions(lines: &mut Lines) {
+    let process = samples::process();
+    let queries = [
+        SessionQuery::After,
+        SessionQuery::One,
+        SessionQuery::WithPaths,
+    ];
+    lines.extend(queries.map(|query| {
+        ClientFrame::Read(Read {
+            id: ReadId(6),
+            after: RequestId(7),
+            linearizable: true,
+            query: Query::Sessions(Box::new(query(SESSION))),
+        })
+    }));
+    lines.extend([ClientFrame::OpenFor {
+        secret: SECRET,
+        timeout_ms: 10_000,
+        process: Box::new(process.clone()),
+    }]);
+    let mut info = SessionInfo::default();
+    (info.id, info.server, info.timeout_ms) = (SESSION, ServerId(1), 2);
+    (info.opened, info.process) = (Some(WallTime(3)), process.clone());
+    (info.ephemerals, info.waits, info.expiring) = (4, 5, true);
+    (info.revoked, info.paths) = (vec![text()], Some(vec![path()]));
+    lines.extend([ServerFrame::ReadReply {
+        id: ReadId(6),
+        zxid: Zxid(7),
+        result: Ok(ReadOutcome::Sessions(vec![info])),
+    }]);
+    let attempt = AttachAttempt { run: 1, stream: 2 };
+    let open = LeaderMessage::OpenSessionFor(Box::new((HASH, 3, attempt, process)));
+    lines.extend([PeerMessage::Execution(ExecutionMessage::ToLeader(open))]);
 }
 
 struct Lines {

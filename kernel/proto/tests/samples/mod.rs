@@ -34,6 +34,12 @@ pub(crate) fn compare_with_golden(file: &str, text: &str) {
     );
 }
 
+pub(crate) fn process() -> folkmoot_proto::session::ClientProcess {
+    let (host, program) = (Some("host".to_owned()), Some("job".to_owned()));
+    let process = folkmoot_proto::session::ClientProcess::new(host, 7, program);
+    process.at(([127, 0, 0, 1], 9).into())
+}
+
 pub(crate) fn identity() -> Identity {
     Identity::new("digest", "ann:x")
 }

@@ -447,7 +447,11 @@ async fn read_session(
 ) {
     let by_client = loop {
         match reader.read::<ClientFrame>().await {
-            Ok(Some((frames, bytes))) => {
+            Ok(Some((mut frames, bytes))) => {
+                // Only the first frame of a stream can open a session.
+                if let Some(first) = frames.first_mut() {
+                    first.name_process(|process| process.at(connection.remote_address()));
+                }
                 let permit = context.queue.admit(frames.len(), bytes).await;
                 context
                     .send(ClientsEvent::Frames {

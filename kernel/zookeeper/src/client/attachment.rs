@@ -2,6 +2,7 @@
 
 use folkmoot_proto::client::{ClientFrame, Operation, ReadOutcome, ReadRefusal};
 use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::zookeeper::{
     self, AclEntry, Identity, Life, NewNode, ReadKind, SESSION, WriteOperation, permission,
 };
@@ -32,9 +33,10 @@ impl Client {
             hello.password = password;
             // The leader counts the timeout from a later moment.
             self.lease.confirm(now, now);
-            ClientFrame::Open {
+            ClientFrame::OpenFor {
                 secret: secret_of(&password),
                 timeout_ms: Lease::of_kernel(hello.timeout_ms),
+                process: Box::new(ClientProcess::default().at(self.address)),
             }
         } else {
             self.probe = Some((RequestId::ZERO, hex(&password)));

@@ -4,6 +4,7 @@
 
 use folkmoot_proto::client::{AttachRefused, ServerFrame};
 use folkmoot_proto::peer::{AttachAttempt, LeaderMessage, ReadContext};
+use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{ConnEpoch, LogIndex, SecretHash, SessionId, Zxid};
 
 use super::Frontend;
@@ -12,7 +13,7 @@ use super::streams::{Attachment, Phase, Served, Stream};
 use crate::execution::context::Context;
 use crate::execution::{ConnectionId, ExecutionAction, StreamId};
 use crate::mutation::{self, Mutation};
-use crate::state::View;
+use crate::state::{LEVEL_OF_REVOCATIONS, View};
 
 impl Frontend {
     /// Handles a first frame that opens a session.
@@ -21,12 +22,16 @@ impl Frontend {
         cx: &mut Context,
         connection: ConnectionId,
         id: StreamId,
-        secret: SecretHash,
-        timeout_ms: u32,
+        (secret, timeout_ms): (SecretHash, u32),
+        process: Option<Box<ClientProcess>>,
     ) {
         let limits = cx.state().limits();
         let (min_ms, max_ms) = (limits.session_timeout_min_ms, limits.session_timeout_max_ms);
-        let phase = Phase::Opening { secret, timeout_ms };
+        let phase = Phase::Opening {
+            secret,
+            timeout_ms,
+            process,
+        };
         self.streams.insert(id, Stream::new(connection, phase));
         if timeout_ms < min_ms || timeout_ms > max_ms {
             return self.refuse_stream(cx, id, AttachRefused::BadTimeout { min_ms, max_ms });
@@ -72,7 +77,18 @@ impl Frontend {
         };
         let message = match stream.phase {
             Phase::Attached(_) => return,
-            Phase::Opening { secret, timeout_ms } => LeaderMessage::OpenSession {
+            // Below this level, the leader can have an earlier release.
+            Phase::Opening {
+                secret,
+                timeout_ms,
+                process: Some(ref process),
+            } if cx.state().feature_level() >= LEVEL_OF_REVOCATIONS => {
+                let process = ClientProcess::clone(process);
+                LeaderMessage::OpenSessionFor(Box::new((secret, timeout_ms, attempt, process)))
+            }
+            Phase::Opening {
+                secret, timeout_ms, ..
+            } => LeaderMessage::OpenSession {
                 secret,
                 timeout_ms,
                 attempt,

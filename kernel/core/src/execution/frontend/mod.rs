@@ -17,6 +17,7 @@ mod maps;
 mod publish;
 mod reads;
 mod recordings;
+mod sessions;
 mod streams;
 mod watching;
 mod zookeeper;
@@ -140,7 +141,7 @@ impl Frontend {
             return self.close_stream(cx, stream, "the session is not attached yet");
         };
         match frame {
-            ClientFrame::Open { .. } | ClientFrame::Resume { .. } => {
+            ClientFrame::Open { .. } | ClientFrame::OpenFor { .. } | ClientFrame::Resume { .. } => {
                 self.close_stream(cx, stream, "the stream already has a session");
             }
             ClientFrame::Request(request)
@@ -175,7 +176,15 @@ impl Frontend {
     ) {
         match frame {
             ClientFrame::Open { secret, timeout_ms } => {
-                self.open_stream(cx, connection, stream, secret.hash(), timeout_ms);
+                self.open_stream(cx, connection, stream, (secret.hash(), timeout_ms), None);
+            }
+            ClientFrame::OpenFor {
+                secret,
+                timeout_ms,
+                process,
+            } => {
+                let session = (secret.hash(), timeout_ms);
+                self.open_stream(cx, connection, stream, session, Some(process));
             }
             ClientFrame::Resume {
                 session,

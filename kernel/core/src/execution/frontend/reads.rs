@@ -294,6 +294,7 @@ impl Frontend {
                 let path = parse(path)?;
                 self.list(cx, stream, id, &path, after, limit)
             }
+            Query::Sessions(of) => Ok(ReadOutcome::Sessions(super::sessions::list(state, *of))),
             Query::Recording(_) | Query::ZooKeeper(_) => Err(ReadRefusal::NoLeader),
         }
     }

@@ -55,6 +55,7 @@ pub(super) enum Phase {
         secret: SecretHash,
         /// The requested timeout.
         timeout_ms: u32,
+        process: Option<Box<folkmoot_proto::session::ClientProcess>>,
     },
     /// The leader was asked to attach a session to this server. It is served here once its
     /// attachment is applied (rule R15).

@@ -10,6 +10,7 @@ use crate::detection::{BRAKE_TIMEOUTS, CEILING_TIMEOUTS};
 use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
 use crate::state::View;
+use crate::transaction::revocations;
 use crate::transaction::sessions::end_session;
 
 /// Maximum number of sessions that one step expires, each in its own transaction.
@@ -131,6 +132,11 @@ impl Leader {
         self.detection.attached(session, active, timeout_ms);
     }
 
+    /// Returns whether an operator's demand keeps a session from being extended (rule R49).
+    pub(super) fn is_cut_off(&self, cx: &Context, session: SessionId) -> bool {
+        revocations::is_cut_off(cx.overlay(), session, self.executor.next_log_time(cx))
+    }
+
     /// Starts a full timeout for every session that has no deadline.
     pub(super) fn arm_all(&mut self, cx: &Context) {
         let active = self.executor.active();
@@ -168,7 +174,7 @@ impl Leader {
         }
     }
 
-    fn expire(&mut self, cx: &mut Context, session: SessionId, timeout_ms: u32) {
+    pub(super) fn expire(&mut self, cx: &mut Context, session: SessionId, timeout_ms: u32) {
         let ended = self
             .turn(cx)
             .transact(|draft| end_session(draft, session, true));

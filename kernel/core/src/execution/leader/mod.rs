@@ -214,8 +214,19 @@ impl Leader {
                     attempt: (from, attempt),
                     secret,
                     timeout_ms,
+                    process: None,
                 },
             ),
+            LeaderMessage::OpenSessionFor(open) => {
+                let (secret, timeout_ms, attempt, process) = *open;
+                let command = QueuedCommand::Open {
+                    attempt: (from, attempt),
+                    secret,
+                    timeout_ms,
+                    process: Some(Box::new(process)),
+                };
+                self.enqueue(cx, command);
+            }
             LeaderMessage::AttachSession {
                 session,
                 secret,

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
 use folkmoot_proto::client::{Operation, Request, TreeOperation, request_bytes};
+use folkmoot_proto::session::{ClientProcess, KERNEL};
 use folkmoot_proto::zookeeper::WriteOperation;
 use folkmoot_proto::{ConnEpoch, Digest, SecretHash, ServerId, SessionId, Tick};
 
@@ -37,6 +38,7 @@ pub(super) enum QueuedCommand {
         attempt: Attempt,
         secret: SecretHash,
         timeout_ms: u32,
+        process: Option<Box<ClientProcess>>,
     },
     /// A client at a server resumes a session.
     Attach {
@@ -257,14 +259,14 @@ impl Queue {
 
 /// Returns whether an operation calls a plugin. A step executes at most one of these (rule R7).
 pub(super) fn calls_guest(operation: &Operation) -> bool {
-    matches!(
-        operation,
-        Operation::Invoke { .. }
-            | Operation::ZooKeeperCall(_)
-            | Operation::Mount { .. }
-            | Operation::CheckMount { .. }
-            | Operation::Shadow { .. }
-    )
+    match operation {
+        Operation::Invoke { mount, .. } => mount != KERNEL,
+        Operation::ZooKeeperCall(_)
+        | Operation::Mount { .. }
+        | Operation::CheckMount { .. }
+        | Operation::Shadow { .. } => true,
+        _ => false,
+    }
 }
 
 /// Sessions whose last request touched a large part of the state, and until when their next one

@@ -19,8 +19,9 @@ use crate::plugin::{CallCost, FaultKind, GuestCall, GuestOutcome, PluginFault, R
 use crate::state::Directory;
 
 const MAGIC: &[u8] = b"folkmoot recording\n";
-/// The version of the format. A release that changes an item increments it.
-const FORMAT: u32 = 1;
+/// The version of the format. A release that changes an item increments it. Format 2 adds
+/// the event about changed nodes.
+const FORMAT: u32 = 2;
 
 /// The reason why a recording cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -101,7 +102,7 @@ impl<'a> Items<'a> {
         }
         let has = rest.array().map(u32::from_le_bytes);
         match has.map_err(|_| BadRecording::OtherFile)? {
-            FORMAT => Ok(Self { recording, rest }),
+            1..=FORMAT => Ok(Self { recording, rest }),
             has => Err(BadRecording::Format { has }),
         }
     }

@@ -5,6 +5,7 @@ use folkmoot_proto::client::{AttachRefused, NotAdmitted, Request};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::peer::FrontendMessage;
 use folkmoot_proto::reply::{Outcome, Refusal};
+use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{ConnEpoch, RequestId, SecretHash, ServerId, SessionId};
 
 use super::queue::{KEYS_PER_STEP, QueuedCommand, calls_guest};
@@ -79,7 +80,8 @@ impl Leader {
                     attempt,
                     secret,
                     timeout_ms,
-                } => self.open(cx, attempt, secret, timeout_ms),
+                    process,
+                } => self.open(cx, attempt, (secret, timeout_ms), process),
                 QueuedCommand::Attach {
                     attempt,
                     session,
@@ -99,7 +101,13 @@ impl Leader {
         called
     }
 
-    fn open(&mut self, cx: &mut Context, attempt: Attempt, secret: SecretHash, timeout_ms: u32) {
+    fn open(
+        &mut self,
+        cx: &mut Context,
+        attempt: Attempt,
+        (secret, timeout_ms): (SecretHash, u32),
+        process: Option<Box<ClientProcess>>,
+    ) {
         if let Some(session) = cx.overlay().session_by_secret(secret) {
             return self.attach(cx, attempt, session, secret);
         }
@@ -114,9 +122,16 @@ impl Leader {
             timeout_ms,
             server,
         };
-        if let Some(stamp) = self.turn(cx).transact(|draft| draft.effect(effect)) {
+        let opened = self.turn(cx).transact(|draft| {
+            draft.effect(effect)?;
+            // The sender has applied a feature level that permits this, and so the log contains it.
+            process.map_or(Ok(()), |process| {
+                draft.effect(Effect::NameOpener { process })
+            })
+        });
+        if let Some(stamp) = opened {
             let id = SessionId(stamp.zxid.0);
-            self.attached(id, attempt, timeout_ms);
+            self.attached(cx, id, attempt, timeout_ms);
         }
     }
 
@@ -150,15 +165,19 @@ impl Leader {
         };
         let attached = self.turn(cx).transact(|draft| draft.effect(effect));
         if attached.is_some() {
-            self.attached(id, attempt, timeout_ms);
+            self.attached(cx, id, attempt, timeout_ms);
         }
     }
 
     /// Records that a transaction has opened or attached a session.
-    fn attached(&mut self, session: SessionId, attempt: Attempt, timeout_ms: u32) {
+    fn attached(&mut self, cx: &Context, session: SessionId, attempt: Attempt, timeout_ms: u32) {
         let (server, _) = attempt;
         self.attachments.attach(session, server);
-        self.arm_deadline(session, timeout_ms);
+        // An attachment extends no lease, and a client without acknowledgements tries server after
+        // server (rule R49).
+        if !self.is_cut_off(cx, session) || mutation::is_on(Mutation::RevokedAttachExtends) {
+            self.arm_deadline(session, timeout_ms);
+        }
         self.remember(session, attempt);
     }
 
@@ -246,7 +265,9 @@ impl Leader {
                 (draft, reply) = self.call_for(cx, draft, session, request, plugins);
                 reply
             }
-            Ok(()) => operations::execute(&mut draft, session, id, request.operation),
+            Ok(()) => {
+                operations::execute(&mut draft, session, id, request.operation, &request.guards)
+            }
         };
         // A call that was refused in this way leaves the step's guest call to another mount.
         let calls_guest = calls_guest && !matches!(reply, Err(Refusal::MountThrottled { .. }));

@@ -216,7 +216,7 @@ impl Leader {
 
     /// Extends the deadlines of a touch's sessions: a quorum has confirmed this leader since the
     /// touch arrived. Sessions that have ended in the overlay or are attached elsewhere are skipped
-    /// (rule R15).
+    /// (rule R15), and so are those that an operator has cut off (rule R49).
     fn accept_touch(&mut self, cx: &mut Context, touch: Touch) {
         let mut accepted = Vec::new();
         for &(id, epoch) in &touch.sessions {
@@ -227,6 +227,15 @@ impl Leader {
                 continue;
             }
             let timeout_ms = session.timeout_ms;
+            if self.is_cut_off(cx, id) {
+                if mutation::is_on(Mutation::RevokedAcknowledged) {
+                    accepted.push(id);
+                }
+                if mutation::is_on(Mutation::RevokeByDeadline) && self.executor.may_execute(cx) {
+                    self.expire(cx, id, timeout_ms);
+                }
+                continue;
+            }
             self.deadlines.arm(id, touch.at, timeout_ms);
             self.detection
                 .touched(id, touch.arrival, touch.at, timeout_ms);

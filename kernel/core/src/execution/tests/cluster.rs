@@ -227,6 +227,14 @@ impl Cluster {
         self.run();
     }
 
+    /// Commits the entry with which all servers begin to use the features of this version.
+    pub(super) fn raise_feature_level(&mut self) {
+        self.change_members(&Members {
+            feature_level: Some(crate::state::FEATURE_LEVEL),
+            ..self.state(ServerId(1)).members().clone()
+        });
+    }
+
     /// Appends and commits the oldest held batch.
     pub(super) fn commit_one(&mut self) {
         let batch = self.proposed.pop_front().expect("a proposed batch");

@@ -20,6 +20,7 @@ mod r16_expiry_under_load;
 mod r20_r32_reads_components;
 mod r28_streams;
 mod r43_detectors;
+mod r49_r50_revocations;
 mod random;
 mod recordings;
 mod shadow;

@@ -370,7 +370,7 @@ fn an_interrupted_recording_is_valid_up_to_its_last_item() {
     later[19] += 1;
     assert_eq!(
         replay_with(&later, "memory"),
-        Err(BadRecording::Format { has: 2 })
+        Err(BadRecording::Format { has: 3 })
     );
 }
 
@@ -484,7 +484,8 @@ fn a_new_child_of_a_large_node_adds_little_to_a_recording() {
     while reader.read(&mut cluster, "/c").expect("the calls") > 0 {}
     assert!(reader.bytes.len() - before < 10_000);
     let report = replay_with(&reader.bytes, "census").expect("a report");
-    assert_eq!([&report["compared"], &report["different"]], [5, 0]);
+    // Each new child also causes an event.
+    assert_eq!([&report["compared"], &report["different"]], [10, 0]);
 }
 
 /// Changes each byte of each item, and corrects the checksum.
@@ -523,9 +524,10 @@ fn a_read_reports_whether_more_calls_are_waiting() {
         let report = replay_with(&reader.bytes, "memory").expect("a report");
         report["compared"].as_u64()
     };
-    for (has_more, calls) in [(true, 0), (false, 1)] {
+    // The first call is the event for the client's write.
+    for (has_more, calls) in [(true, 0), (false, 2)] {
         reader.read(&mut cluster, "/m").expect("a part");
-        assert_eq!((reader.has_more, reader.calls), (has_more, 1));
+        assert_eq!((reader.has_more, reader.calls), (has_more, 2));
         assert_eq!(compared(&reader), Some(calls));
     }
 }

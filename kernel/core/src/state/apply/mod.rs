@@ -178,6 +178,7 @@ fn apply_strictly<S: Store>(
         Effect::SetAttributes { path, attributes } => {
             nodes::set_attributes(store, path, attributes)
         }
+        Effect::NameOpener { process } => sessions::name_opener(store, stamp, process),
     }
 }
 

@@ -1,5 +1,6 @@
 use folkmoot_proto::batch::{Completion, Origin, Txn};
 use folkmoot_proto::effect::Effect;
+use folkmoot_proto::session::{ClientProcess, Opener};
 use folkmoot_proto::{ConnEpoch, MountId, RequestId, SecretHash, ServerId, SessionId, Ticket};
 
 use super::{ApplyError, Stamp};
@@ -42,6 +43,20 @@ pub(super) fn open<S: Store>(
         Key::Session(id),
         Some(Value::Session(Box::new(session))),
     );
+    Ok(())
+}
+
+pub(super) fn name_opener<S: Store>(
+    store: &mut S,
+    stamp: Stamp,
+    process: &ClientProcess,
+) -> Result<(), ApplyError> {
+    let id = expect(store, SessionId(stamp.zxid.0))?.id;
+    let opener = Opener {
+        process: process.clone(),
+        opened: stamp.wall_time,
+    };
+    store.put(Key::Opener(id), Some(Value::Opener(Box::new(opener))));
     Ok(())
 }
 
@@ -96,6 +111,9 @@ pub(super) fn close<S: Store>(store: &mut S, id: SessionId) -> Result<(), ApplyE
         {
             super::components::drop_upload(store, digest)?;
         }
+    }
+    if store.value(&Key::Opener(id)).is_some() {
+        store.put(Key::Opener(id), None);
     }
     write(store, Key::Session(id), None);
     Ok(())

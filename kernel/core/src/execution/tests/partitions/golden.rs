@@ -4,18 +4,22 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use folkmoot_proto::client::Operation;
-use folkmoot_proto::{Digest, RequestId};
+use folkmoot_proto::session::ClientProcess;
+use folkmoot_proto::{Digest, RequestId, zookeeper};
 
 use super::*;
 use crate::execution::tests::clients::{create, create_ephemeral, invoke};
 use crate::log::{decode_state_meta, encode_state_meta};
-use crate::state::{Span, State};
+use crate::state::{Span, State, View as _};
 
-/// The tags of all records, from the table in `state/key.rs`.
-const TAGS: core::ops::RangeInclusive<u8> = 1..=16;
+/// The tags of the records at each feature level, from the table in `state/key.rs`.
+const TAGS: [core::ops::RangeInclusive<u8>; 2] = [1..=16, 1..=18];
 
 /// A checkpoint of each feature level. These files never change.
-const GOLDEN: [&str; 1] = [include_str!("checkpoint-1.txt")];
+const GOLDEN: [&str; 2] = [
+    include_str!("checkpoint-1.txt"),
+    include_str!("checkpoint-2.txt"),
+];
 
 /// If a record changes, `present` is the content of another golden file.
 #[test]
@@ -39,7 +43,9 @@ fn state_with_every_record() -> State {
         config: Vec::new(),
     };
     assert_eq!(cluster.call(admin, mount), Ok(Outcome::Mounted));
-    let mut client = cluster.open(server(3));
+    cluster.raise_feature_level();
+    let process = ClientProcess::new(Some("host".to_owned()), 7, Some("job".to_owned()));
+    let mut client = cluster.open_as(process.at("127.0.0.1:9".parse().expect("an address")));
     let upload = Operation::UploadChunk {
         digest: Digest([9; 32]),
         size: 4,
@@ -50,6 +56,14 @@ fn state_with_every_record() -> State {
         create("/a"),
         create_ephemeral("/a/b"),
         upload,
+        Operation::ZooKeeper(Box::new(zookeeper::Write {
+            identities: zookeeper::Identities::default(),
+            operations: vec![zookeeper::WriteOperation::Set {
+                path: "/a".to_owned(),
+                data: None,
+                version: None,
+            }],
+        })),
         invoke("/g", "follow"),
         invoke("/h", "timer"),
         invoke("/h", "wait"),
@@ -100,7 +114,8 @@ fn text_of(state: &mut State) -> String {
         text += &format!("{} {}\n", hex(&key), hex(&value));
     }
     assert!(
-        tags.into_iter().eq(TAGS),
+        tags.into_iter()
+            .eq(TAGS[state.feature_level() as usize - 1].clone()),
         "not every kind of record in\n{text}"
     );
     text
