@@ -1,5 +1,6 @@
 //! A call to a plugin, in progress.
 
+use folkmoot_proto::Tick;
 use folkmoot_proto::reply::Outcome;
 
 use crate::driver::{Command, Key, RequestResult};
@@ -16,6 +17,8 @@ pub struct Call {
     session: Session,
     key: Key,
     handle: ReplyHandle,
+    /// A time before the request was sent.
+    asked: Tick,
 }
 
 /// The result of cancelling a call.
@@ -28,11 +31,12 @@ pub enum CancelOutcome {
 }
 
 impl Call {
-    pub(crate) fn new(session: Session, key: Key, handle: ReplyHandle) -> Self {
+    pub(crate) fn new(session: Session, key: Key, handle: ReplyHandle, asked: Tick) -> Self {
         Self {
             session,
             key,
             handle,
+            asked,
         }
     }
 
@@ -45,7 +49,9 @@ impl Call {
     /// The plugin rejected the call or failed, the kernel refused it, or no reply arrived.
     pub async fn reply(&mut self) -> Result<Vec<u8>, CallError> {
         let bound = self.session.request_timeout();
-        reply_of(self.handle.reply(bound).await)
+        let reply = reply_of(self.handle.reply(bound).await)?;
+        self.session.timed_replies().record(&reply, self.asked);
+        Ok(reply)
     }
 
     /// Returns whether the cluster has confirmed that the call waits, as far as [`Call::reply`] has

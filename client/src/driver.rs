@@ -1,5 +1,7 @@
 //! The task that runs a session: it connects [`SessionCore`] to the network and to the handles.
 
+mod grants;
+
 use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -7,15 +9,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use folkmoot_client_core::{
-    LeaseView, MapEvent, MapKey, Output, OwnerEvent, OwnershipTracker, SessionCore, SharedTable,
-    WatchError, WatchEvent,
+    Grants, LeaseView, MapEvent, MapKey, Output, OwnerEvent, OwnershipTracker, SessionCore,
+    SharedTable, WatchError, WatchEvent,
 };
-use folkmoot_proto::client::{Guard, Operation, Query, ReadOutcome, ServerFrame, Watch};
+use folkmoot_proto::client::{
+    ClientFrame, Guard, Operation, Query, ReadOutcome, ServerFrame, Watch,
+};
+use folkmoot_proto::handshake::Version;
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, WatchId, Zxid};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+pub(crate) use self::grants::Following;
 use crate::clock;
 use crate::connector::Connector;
 use crate::error::{ConnectError, NoResponse, ReadError, WriteError};
@@ -99,6 +105,14 @@ pub(crate) enum Command {
     EndHold {
         key: Key,
     },
+    FollowGrant {
+        key: Key,
+        guard: Guard,
+        following: Following,
+    },
+    ForgetGrant {
+        key: Key,
+    },
     /// Makes the task check again whether there is something to send.
     Wake,
 }
@@ -158,6 +172,8 @@ pub(crate) struct Driver {
     /// The watched maps by key, each with the channel for its updates, if there is one.
     maps: HashMap<Key, (MapKey, Option<watch::Sender<MapState>>)>,
     owners: HashMap<Key, mpsc::UnboundedSender<OwnerEvent>>,
+    grants: Grants,
+    followed: HashMap<Key, Following>,
     lease: watch::Sender<LeaseView>,
     opened: Option<oneshot::Sender<Result<Opened, ConnectError>>>,
     /// The generation of the last connection that failed.
@@ -193,6 +209,8 @@ impl Driver {
             watch_keys: HashMap::new(),
             maps: HashMap::new(),
             owners: HashMap::new(),
+            grants: Grants::default(),
+            followed: HashMap::new(),
             lease,
             opened: Some(opened),
             avoid: None,
@@ -223,9 +241,11 @@ impl Driver {
     /// Waits for the next event, and passes it to [`SessionCore`].
     async fn turn(&mut self) {
         let now = clock::now();
-        let wake = self
-            .core
-            .poll_timeout(now)
+        let due = [self.core.poll_timeout(now), self.grants.poll_timeout()];
+        let wake = due
+            .into_iter()
+            .flatten()
+            .min()
             .map(|tick| Instant::now() + Duration::from_micros(tick.0.saturating_sub(now.0)));
         let later = self.later.iter().map(|(at, _)| *at).min();
         let wake = [wake, self.deadline, later].into_iter().flatten().min();
@@ -248,7 +268,9 @@ impl Driver {
             }
             () = sleep_until(wake) => {}
         }
-        self.core.handle_timeout(clock::now());
+        let now = clock::now();
+        self.core.handle_timeout(now);
+        self.grants.handle_timeout(now, &mut self.core);
         let now = Instant::now();
         for (_, due) in self.later.extract_if(.., |(at, _)| *at <= now) {
             let id = self.core.submit(due.operation, Vec::new());
@@ -354,7 +376,10 @@ impl Driver {
         let now = clock::now();
         while attachment.stream.queued() < WRITE_BUFFER_BYTES {
             match self.core.poll_frame(now) {
-                Some(frame) => attachment.stream.queue(&frame)?,
+                Some(mut frame) => {
+                    adapt(&mut frame, attachment.stream.version());
+                    attachment.stream.queue(&frame)?;
+                }
                 None => break,
             }
         }
@@ -389,6 +414,9 @@ impl Driver {
     }
 
     fn handle_command(&mut self, command: Command) {
+        if matches!(command, Command::Request { .. } | Command::Read { .. }) {
+            self.grants.watch_new(clock::now(), &mut self.core);
+        }
         match command {
             Command::Request {
                 operation,
@@ -452,6 +480,12 @@ impl Driver {
                 self.core.end_hold(key);
                 self.end_map(key);
             }
+            Command::FollowGrant {
+                key,
+                guard,
+                following,
+            } => self.follow_grant(key, guard, following),
+            Command::ForgetGrant { key } => self.forget_grant(key),
             // The frames are sent at the end of this turn.
             Command::Wake => {}
         }
@@ -486,7 +520,12 @@ impl Driver {
 
     /// Carries out the outputs of [`SessionCore`].
     fn carry_out(&mut self) {
+        self.notify_holders();
         while let Some(output) = self.core.poll_output() {
+            let Some(output) = self.grants.filter(clock::now(), &mut self.core, output) else {
+                self.notify_holders();
+                continue;
+            };
             match output {
                 Output::Answer(answer) => {
                     let zxid = answer.zxid;
@@ -633,6 +672,19 @@ pub(crate) fn event_bytes(event: &WatchEvent) -> usize {
             .map(|change| OVERHEAD + change.path.len() + change.data.len())
             .sum(),
         WatchEvent::Began(_) | WatchEvent::Progress(_) | WatchEvent::Ended(_) => OVERHEAD,
+    }
+}
+
+/// Adapts a frame to the version of the server that gets it.
+fn adapt(frame: &mut ClientFrame, version: Version) {
+    match frame {
+        _ if version >= Version::V3 => frame.name_process(|_| crate::sessions::this_process()),
+        // An earlier release would close the connection. It refuses this read instead.
+        ClientFrame::Read(read) if matches!(read.query, Query::Sessions(_)) => {
+            let path = "/folkmoot/sessions".to_owned();
+            read.query = Query::Get { path };
+        }
+        _ => {}
     }
 }
 

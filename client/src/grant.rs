@@ -1,9 +1,11 @@
 //! Grants: everything that recipes give to one session at a time, such as locks and permits.
 
+mod duration;
+mod guard;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use folkmoot_client_core::SessionState;
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{Guard, Operation};
 use folkmoot_proto::reply::{Outcome, Refusal};
@@ -11,12 +13,12 @@ use serde_json::{Map, Value};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
+pub(crate) use self::duration::TimedReplies;
+pub use self::guard::GrantGuard;
 use crate::call::{Call, json, parse};
-use crate::driver::Command;
 use crate::error::{CallError, NoResponse};
-use crate::pending::{FollowUp, OnAbandoned, PendingRequest};
+use crate::pending::{FollowUp, OnAbandoned};
 use crate::session::Session;
-use crate::state::StateChanges;
 
 /// The pause before a release is repeated, after a temporary refusal or a plugin fault.
 pub(crate) const RELEASE_PAUSE: Duration = Duration::from_millis(250);
@@ -308,132 +310,6 @@ pub(crate) fn release_again(operation: Operation, turn: Turn) -> OnAbandoned {
     })
 }
 
-/// Something that a recipe has granted to this session, such as a lock. If the guard is dropped
-/// without [`GrantGuard::release`], the grant is released in the background.
-///
-/// ```no_run
-/// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
-/// use folkmoot_client::{Lock, Multi};
-///
-/// let guard = Lock::new(&session, "/locks", "deploy").acquire().await?;
-/// println!("token {}: higher than that of every earlier holder", guard.token());
-/// // Refused if the lock was granted to another session, however long this process was paused.
-/// let both = Multi::new().guard(guard.guard()).set("/a", "1", None).set("/b", "1", None);
-/// tokio::select! {
-///     done = session.multi(both) => println!("done at {}", done?.zxid),
-///     () = guard.jeopardy() => println!("the lock may soon be granted to another session"),
-/// }
-/// guard.release().await?;
-/// # Ok(()) }
-/// ```
-#[derive(Debug)]
-pub struct GrantGuard {
-    turn: Turn,
-    guard: Guard,
-    session: Session,
-    state: StateChanges,
-    release: Operation,
-    released: bool,
-}
-
-impl GrantGuard {
-    /// Holds what a call of `session` to the plugin at `mount` has returned. Use this for an
-    /// operation that is not named `acquire`; otherwise prefer [`GrantRequest`], which also
-    /// releases what is granted to a dropped future.
-    ///
-    /// # Errors
-    ///
-    /// [`CallError::BadReply`] if the reply contains no token and no guard.
-    pub fn new(session: &Session, mount: &str, reply: &[u8]) -> Result<Self, CallError> {
-        Self::in_turn(session, mount, reply, None)
-    }
-
-    fn in_turn(
-        session: &Session,
-        mount: &str,
-        reply: &[u8],
-        turn: Turn,
-    ) -> Result<Self, CallError> {
-        let grant: Grant = parse(reply)?;
-        let guard = grant.guard(mount);
-        Ok(Self {
-            release: release_of(mount, &grant),
-            session: session.guarded_by(guard.clone()),
-            state: session.state_changes(),
-            guard,
-            turn,
-            released: false,
-        })
-    }
-
-    /// Returns the fencing token. Each grant of a lock has a higher token than the grants before.
-    /// Pass it to external systems that reject tokens lower than the highest they have seen: this
-    /// protects them from a holder that was paused.
-    #[must_use]
-    pub fn token(&self) -> Zxid {
-        self.guard.token
-    }
-
-    /// Returns a guard for writes and for a [`Multi`](crate::Multi): they take effect only while
-    /// this grant lasts.
-    #[must_use]
-    pub fn guard(&self) -> Guard {
-        self.guard.clone()
-    }
-
-    /// Returns a handle of the session that adds this guard to every write.
-    #[must_use]
-    pub fn session(&self) -> &Session {
-        &self.session
-    }
-
-    /// Returns whether the session is active. If so, the cluster cannot give the grant to another
-    /// session yet.
-    #[must_use]
-    pub fn is_safe(&self) -> bool {
-        self.session.state() == SessionState::Active
-    }
-
-    /// Waits until the session is in jeopardy. Stop the work that relies on the grant: a third of
-    /// the session timeout is left for that.
-    pub async fn jeopardy(&self) {
-        self.state.clone().wait_for(SessionState::Jeopardy).await;
-    }
-
-    /// Waits until another session may have the grant, because the lease has expired or the session
-    /// ended.
-    pub async fn lost(&self) {
-        self.state
-            .clone()
-            .wait_for(SessionState::LeaseExpired)
-            .await;
-    }
-
-    /// Releases the grant. The cluster then serves the next session in the queue. While the plugin
-    /// is throttled, loading or failing, the release is repeated.
-    ///
-    /// If the future is dropped, or fails while the grant may still last, the release continues in
-    /// the background.
-    ///
-    /// # Errors
-    ///
-    /// - [`GrantError::NotHeld`]: the grant was lost before.
-    /// - [`GrantError::Call`]: no reply arrived, or the release was still refused after
-    ///   [`ClientConfig::request_timeout`](crate::ClientConfig::request_timeout).
-    pub async fn release(mut self) -> Result<(), GrantError> {
-        let operation = self.release.clone();
-        let in_background = (operation.clone(), self.turn.clone());
-        let released = &mut self.released;
-        match release(&self.session, operation, in_background, released).await {
-            Err(CallError::Rejected { code, .. }) if code == "not-holder" => {
-                let Guard { path, token } = self.guard();
-                Err(GrantError::NotHeld { path, token })
-            }
-            result => Ok(result?),
-        }
-    }
-}
-
 /// Sends a release, and repeats it while the plugin is throttled, loading or failing. If the future
 /// is dropped, the other operation continues `in_background`. `released` is then true, or else the
 /// caller must still release.
@@ -463,23 +339,6 @@ pub(crate) async fn release(
             return Err(error);
         }
         tokio::time::sleep(RELEASE_PAUSE).await;
-    }
-}
-
-impl Drop for GrantGuard {
-    fn drop(&mut self) {
-        if self.released {
-            return;
-        }
-        let operation = self.release.clone();
-        let on_abandoned = release_again(operation.clone(), self.turn.clone());
-        let command = Command::Request {
-            operation,
-            guards: Vec::new(),
-            pending: PendingRequest::detached(on_abandoned),
-        };
-        // This fails only if the session has ended, which released everything.
-        let _ = self.session.command(command);
     }
 }
 

@@ -74,6 +74,7 @@ mod recording;
 mod router;
 mod semaphore;
 mod session;
+mod sessions;
 mod state;
 mod stream;
 mod tls;
@@ -107,6 +108,7 @@ pub use folkmoot_proto::partition::{
     PolicyConfig, key_hash, owner_path,
 };
 pub use folkmoot_proto::reply::{NodeChanges, Refusal, TreeOutcome};
+pub use folkmoot_proto::session::{ClientProcess, SessionInfo};
 pub use folkmoot_proto::{
     ClusterId, Digest, LogIndex, LogTime, MountId, NodePath, ServerId, SessionId, Term, WallTime,
     Zxid,

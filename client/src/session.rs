@@ -15,6 +15,7 @@ use crate::check;
 use crate::clock;
 use crate::driver::{BACKLOG_MAX, Command, Key, Opened, ReadResult, RequestResult};
 use crate::error::{CallError, NoResponse, ReadError, WriteError};
+use crate::grant::TimedReplies;
 use crate::lock::LockTurns;
 use crate::multi::{Multi, MultiResult};
 use crate::pending::{OnAbandoned, PendingRequest, ReplyHandle};
@@ -71,6 +72,7 @@ struct Shared {
     lease: watch::Receiver<LeaseView>,
     next_key: AtomicU64,
     lock_turns: Mutex<LockTurns>,
+    timed_replies: TimedReplies,
 }
 
 /// The value and the metadata of a node.
@@ -129,6 +131,7 @@ impl Session {
             lease,
             next_key: AtomicU64::new(1),
             lock_turns: Mutex::default(),
+            timed_replies: TimedReplies::default(),
         };
         Self {
             shared: Arc::new(shared),
@@ -551,12 +554,13 @@ impl Session {
         let permit = self.permit().await?;
         let key = self.key();
         let (pending, handle) = PendingRequest::new(Some(key), on_abandoned);
+        let asked = clock::now();
         self.command(Command::Request {
             operation,
             guards,
             pending: pending.holding(permit),
         })?;
-        Ok(Call::new(self.clone(), key, handle))
+        Ok(Call::new(self.clone(), key, handle, asked))
     }
 
     /// Waits until the session has ended, or has had no valid lease for `request_timeout`.
@@ -626,6 +630,10 @@ impl Session {
             .lock_turns
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn timed_replies(&self) -> &TimedReplies {
+        &self.shared.timed_replies
     }
 
     /// Returns a new key for a call or a watch.

@@ -10,6 +10,7 @@
 
 mod backoff;
 mod copies;
+mod grants;
 mod guards;
 mod heartbeats;
 mod holder;
@@ -35,6 +36,7 @@ use folkmoot_proto::{
 
 use backoff::Backoff;
 pub use copies::{FullMap, MapCopy, Routed, RoutingMap, SharedCopy};
+pub use grants::{GrantEvent, GrantKey, Grants, grant_lease};
 pub use guards::Guards;
 pub use heartbeats::{Heartbeat, Heartbeats};
 pub use holder::{Grant, HolderEnd, OwnerEvent, OwnershipTracker, SharedTable, Table};

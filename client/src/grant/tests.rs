@@ -4,18 +4,30 @@ use folkmoot_proto::Digest;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::*;
-use crate::driver::RequestResult;
+use crate::driver::{Command, RequestResult};
 use crate::error::{InstallError, WriteError};
+use crate::pending::PendingRequest;
 use crate::session::tests::{unattended, without_lease};
 use crate::{Counter, Lock, Semaphore};
 
 const BOUND: Duration = Duration::from_millis(50);
 
+/// Returns the next command that sends something.
 async fn next(inbox: &mut UnboundedReceiver<Command>) -> Command {
-    let command = tokio::time::timeout(Duration::from_secs(5), inbox.recv()).await;
-    command
-        .expect("a command is sent")
-        .expect("a handle is left")
+    loop {
+        let command = tokio::time::timeout(Duration::from_secs(5), inbox.recv()).await;
+        match command
+            .expect("a command is sent")
+            .expect("a handle is left")
+        {
+            // Without the task's side, the grant would count as lost.
+            Command::FollowGrant { following, .. } => {
+                tokio::spawn(async move { following.lease.closed().await });
+            }
+            Command::ForgetGrant { .. } => {}
+            command => return command,
+        }
+    }
 }
 
 /// Returns the next request: its text, and the handle for the reply.

@@ -13,6 +13,7 @@ mod log;
 mod maps;
 mod members;
 mod plugins;
+mod revocations;
 mod scale;
 mod sessions;
 mod watches;
@@ -346,5 +347,15 @@ pub const ALL: &[Scenario] = &[
         "R31",
         "a_stalled_upload_is_dropped",
         components::a_stalled_upload_is_dropped,
+    ),
+    scenario(
+        "R49",
+        "a_holder_that_ignores_a_revocation_loses_its_session",
+        revocations::a_holder_that_ignores_a_revocation_loses_its_session,
+    ),
+    scenario(
+        "R50",
+        "a_deleted_holder_makes_room_for_the_next",
+        revocations::a_deleted_holder_makes_room_for_the_next,
     ),
 ];

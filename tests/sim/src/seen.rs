@@ -115,6 +115,12 @@ events! {
     /// A client cancelled a wait.
     WaitCancelled => "waits cancelled",
     LockAcquired => "locks acquired",
+    /// A holder was notified that its grant is revoked or has ended.
+    GrantShortened => "grants revoked or ended early",
+    /// A program ignored a revocation, and the client library released the grant.
+    RevokedGrantReleased => "revoked grants that the library released",
+    /// A session expired while it had a revoked grant, or an operator had requested its end.
+    RevokedSessionExpired => "sessions expired after a revocation",
     PermitsAcquired => "permits acquired",
     CandidateElected => "candidates elected",
     BarrierEntered => "participants that entered a barrier",

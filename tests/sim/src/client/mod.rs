@@ -2,6 +2,7 @@
 //! that uses them, connections and clocks. It checks everything that the sessions receive, and
 //! everything that they report to the program.
 
+mod grants;
 mod links;
 mod receive;
 mod session;
@@ -134,7 +135,9 @@ impl Client {
         self.tend_links(ctx, reach);
         for place in 0..self.sessions.len() {
             let tick = self.clock.tick(ctx.now);
-            self.sessions[place].core.handle_timeout(tick);
+            let session = &mut self.sessions[place];
+            session.core.handle_timeout(tick);
+            session.grants.handle_timeout(tick, &mut session.core);
             self.carry_out(ctx, place)?;
         }
         self.tend_workers(ctx);
@@ -315,7 +318,7 @@ impl Client {
             let holds = session
                 .holds
                 .iter()
-                .filter(move |_| session.has_lease(tick));
+                .filter(move |hold| session.has_lease(tick) && !session.has_lost(tick, hold));
             let grants = holds.map(move |hold| Claim {
                 resource: Resource::Granted(hold.of.recipe, &hold.of.name),
                 shares: hold.of.shares,

@@ -107,8 +107,14 @@ impl Client {
 
     /// Handles the output of a session's state machine.
     pub(super) fn carry_out(&mut self, ctx: &mut Ctx, place: usize) -> Checked {
+        self.sessions[place].tend_grants(ctx);
         while let Some(output) = self.sessions[place].core.poll_output() {
             let session = &mut self.sessions[place];
+            let tick = self.clock.tick(ctx.now);
+            let Some(output) = session.grants.filter(tick, &mut session.core, output) else {
+                session.tend_grants(ctx);
+                continue;
+            };
             match output {
                 Output::Answer(answer) => self.answered(ctx, place, answer)?,
                 Output::Waits(id) => {
@@ -150,7 +156,6 @@ impl Client {
                     session.id = Some(id);
                     if let Some(attachment) = &mut session.attachment {
                         attachment.epoch = Some(epoch);
-                        let tick = self.clock.tick(ctx.now);
                         if let Some(heartbeats) = self.links.heartbeats(attachment.connection) {
                             heartbeats.attach(tick, id, epoch, timeout_ms);
                         }
@@ -252,6 +257,9 @@ impl Client {
             Known::Barrier => Event::BarrierEntered,
             _ => Event::LockAcquired,
         });
+        if hold.of.recipe != Known::Barrier && self.dice.chance(600) {
+            session.follow(self.clock.tick(ctx.now), &hold);
+        }
         session.holds.push(hold);
         ctx.claims_changed = true;
     }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use folkmoot_client_core::{Guards, LeaseView, SessionCore, SessionState};
+use folkmoot_client_core::{Grants, Guards, LeaseView, SessionCore, SessionState};
 use folkmoot_core::execution::{ConnectionId, StreamId};
 use folkmoot_proto::client::{ClientFrame, Guard, Operation, Query, Request, Watch};
 use folkmoot_proto::partition::PartitionId;
@@ -85,6 +85,16 @@ impl Hold {
     pub(crate) fn key(&self) -> (String, Zxid) {
         (self.guard.path.clone(), self.guard.token)
     }
+
+    /// Returns the request that releases it.
+    pub(crate) fn release(&self) -> Operation {
+        let (_, release) = self.of.recipe.grants_by();
+        Operation::Invoke {
+            mount: self.of.recipe.mount().to_owned(),
+            operation: release.to_owned(),
+            payload: self.grant.clone(),
+        }
+    }
 }
 
 /// The stream that carries a session.
@@ -121,6 +131,10 @@ pub(crate) struct Session {
     pub(super) read_after: BTreeMap<ReadId, RequestId>,
     pub(crate) watches: BTreeMap<WatchId, Watcher>,
     pub(crate) holds: Vec<Hold>,
+    pub(super) grants: Grants,
+    /// The keys and leases of all grants that were followed. Their positions are their keys in
+    /// `grants`.
+    pub(super) followed: Vec<((String, Zxid), LeaseView)>,
     /// The keys of released grants. A reply that still contains one was sent before the release.
     pub(crate) released: BTreeSet<(String, Zxid)>,
     /// The session's role in the group, if it has one.
@@ -145,6 +159,8 @@ impl Session {
             read_after: BTreeMap::new(),
             watches: BTreeMap::new(),
             holds: Vec::new(),
+            grants: Grants::default(),
+            followed: Vec::new(),
             released: BTreeSet::new(),
             worker: name,
         };
@@ -255,6 +271,7 @@ impl Session {
         let Some(attachment) = &mut self.attachment else {
             return;
         };
+        frame.name_process(|process| process.at(([10, 0, 0, 1], 1).into()));
         match frame {
             ClientFrame::Request(request) => {
                 attachment.newest.0 = attachment.newest.0.max(request.id);

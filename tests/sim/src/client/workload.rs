@@ -179,12 +179,13 @@ impl Client {
                 match self.workload.dice.below(100) {
                     0..30 => self.ask_read(ctx, place),
                     30..33 => self.ask_watch(place),
-                    33..46 => self.ask_grant(place),
+                    33..46 => self.ask_grant(ctx, place),
                     46..50 => self.ask_queue(place),
                     50..54 => self.ask_map(ctx, place),
                     54..57 => self.ask_latch(place),
                     57..59 => self.ask_permits(place),
                     59 => self.ask_trial(place),
+                    60 if self.dice.chance(150) => self.ask_revocation(ctx, place),
                     _ => self.ask_write(ctx, place),
                 }
             }

@@ -1,6 +1,6 @@
 //! A recipe never grants more than there is, and a partition never has two owners. At no instant do
 //! clients consider more of a resource theirs, whatever their clocks show: a claim ends with the
-//! client's own lease (rules R16, R35). In the committed log, a grant is a node, which exists only
+//! client's own lease (rules R16, R35, R49). In the committed log, a grant is a node, which exists only
 //! once (rule R13).
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -42,6 +42,7 @@ use folkmoot_proto::members::Members;
 use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::peer::ReadContext;
 use folkmoot_proto::reply::Reply;
+use folkmoot_proto::session::REVOCATIONS;
 use folkmoot_proto::{LogIndex, RequestId, ServerId, SessionId, Term, Ticket, WatchId, Zxid};
 
 use crate::client::watcher::Watcher;
@@ -228,6 +229,10 @@ impl Checks {
         waits::closed(&self.oracle, zxid, &txn)?;
         let closes = |effect: &Effect| matches!(effect, Effect::CloseSession { expired: true, .. });
         if txn.effects.iter().any(closes) {
+            let is_revoked = |effect: &Effect| matches!(effect, Effect::DeleteNode { path, .. } if path.starts_with(REVOCATIONS));
+            if txn.effects.iter().any(is_revoked) {
+                self.events.push(Event::RevokedSessionExpired);
+            }
             self.expiries.push((zxid, txn));
         }
         Ok(())

@@ -10,7 +10,7 @@ use folkmoot_core::execution::{
     ClientEvent, ConnectionId, Execution, ExecutionAction, ExecutionConfig, Progress, StreamId,
 };
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall, PolicyCallId};
-use folkmoot_core::state::State;
+use folkmoot_core::state::{FEATURE_LEVEL, State};
 use folkmoot_proto::client::{
     ClientFrame, ControlReply, NodeKind, Operation, Request, ServerFrame, TreeOperation,
 };
@@ -128,6 +128,14 @@ impl Leader {
             first_index: self.last.0.next(),
         });
         self.commit_entry(EntryKind::NoOp, self.last.1, Bytes::new());
+        self.run()
+    }
+
+    /// Commits the entry with which all servers begin to use the features of this version.
+    pub(super) fn raise_feature_level(&mut self) -> Result<(), String> {
+        let mut members = self.execution.state().members().clone();
+        members.feature_level = Some(FEATURE_LEVEL);
+        self.commit_entry(EntryKind::Members, self.last.1, members.to_bytes().into());
         self.run()
     }
 

@@ -235,7 +235,11 @@ impl Server {
             incarnation: 1,
             marked: false,
             is_added: false,
-            feature_level: FIRST_FEATURE_LEVEL,
+            // The other worlds begin with a former release, and may upgrade it.
+            feature_level: match options.layers == Layers::Whole && seed % 4 != 3 {
+                true => FEATURE_LEVEL,
+                false => FIRST_FEATURE_LEVEL,
+            },
             process: None,
             paused: false,
             stalled_until: Moment::START,

@@ -5,6 +5,7 @@ use folkmoot_proto::client::{Guard, Operation};
 use super::NAMES;
 use crate::client::Client;
 use crate::client::session::{Asked, Hold, Purpose, Session, Wanted};
+use crate::ctx::Ctx;
 use crate::dice::Dice;
 use crate::invariants::barriers;
 use crate::runtime::Known;
@@ -53,11 +54,12 @@ impl Client {
     }
 
     /// Asks a recipe for a grant, releases one, or cancels a request.
-    pub(super) fn ask_grant(&mut self, place: usize) {
+    pub(super) fn ask_grant(&mut self, ctx: &Ctx, place: usize) {
         let dice = &mut self.workload.dice;
         let session = &mut self.sessions[place];
         let held = dice.below(session.holds.len() as u64 + 1) as usize;
-        if held < session.holds.len() && dice.chance(600) {
+        let lets_go = |hold: &Hold| !session.clings_to(ctx, hold);
+        if session.holds.get(held).is_some_and(lets_go) && dice.chance(600) {
             return release(session, held);
         }
         let is_acquire = |asked: &Asked| matches!(asked.purpose, Purpose::Acquire(_));
@@ -220,11 +222,6 @@ impl Client {
 fn release(session: &mut Session, held: usize) {
     let hold = session.holds.remove(held);
     session.released.insert(hold.key());
-    let (_, release) = hold.of.recipe.grants_by();
-    let operation = Operation::Invoke {
-        mount: hold.of.recipe.mount().to_owned(),
-        operation: release.to_owned(),
-        payload: hold.grant.clone(),
-    };
-    session.ask(operation, Vec::new(), Purpose::Release(hold));
+    session.forget(&hold);
+    session.ask(hold.release(), Vec::new(), Purpose::Release(hold));
 }
