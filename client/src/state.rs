@@ -74,6 +74,31 @@ impl StateChanges {
             .unwrap_or(SessionState::LeaseExpired)
             .max(SessionState::LeaseExpired)
     }
+
+    /// Returns the time until the session's state is `at_best` or worse, if no further heartbeat is
+    /// acknowledged. Pass it to a watchdog that stops your work even if this process hangs. For
+    /// [`SessionState::Ended`], this is the time until the lease expires.
+    #[must_use]
+    pub fn time_until(&self, at_best: SessionState) -> Duration {
+        time_until(&self.lease.borrow(), at_best, clock::now())
+    }
+
+    /// Waits until [`StateChanges::time_until`] has a new deadline, usually because a heartbeat was
+    /// acknowledged. Waits forever once the session's task has stopped. Cancel safe.
+    pub async fn lease_changed(&mut self) {
+        if self.lease.changed().await.is_err() {
+            std::future::pending().await
+        }
+    }
+}
+
+fn time_until(view: &LeaseView, at_best: SessionState, now: Tick) -> Duration {
+    let at = match at_best {
+        _ if view.state >= at_best => now,
+        SessionState::Jeopardy => view.jeopardy_at,
+        _ => view.expires_at,
+    };
+    Duration::from_micros(at.0.saturating_sub(now.0))
 }
 
 /// Returns the time to sleep: until `at`, but at most [`PAUSE_MAX`].
@@ -91,6 +116,23 @@ async fn sleep(pause: Option<Duration>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_time_is_left_after_a_deadline_or_the_end_of_the_session() {
+        let mut view = LeaseView {
+            state: SessionState::Active,
+            jeopardy_at: Tick(600),
+            expires_at: Tick(990),
+        };
+        let left = |view: &LeaseView, now| {
+            [SessionState::Jeopardy, SessionState::LeaseExpired]
+                .map(|state| time_until(view, state, Tick(now)).as_micros())
+        };
+        assert_eq!(left(&view, 100), [500, 890]);
+        assert_eq!(left(&view, 700), [0, 290]);
+        view.state = SessionState::Ended { expired: false };
+        assert_eq!(left(&view, 100), [0, 0]);
+    }
 
     /// Rule R16: the lease runs out while the machine is suspended, but timers stand still.
     #[test]
