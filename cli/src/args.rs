@@ -1,5 +1,6 @@
 //! The command line, except `partition`, `detector` and `bench`, which have their own modules.
 
+mod jobs;
 mod plugins;
 mod servers;
 
@@ -9,6 +10,8 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::partition::args::Partition;
 
+use jobs::{GRANT_HELP, JOB_HELP};
+pub(crate) use jobs::{Hold, Join, Lock, WhileHeld};
 pub(crate) use plugins::{Dev, Mount, Plugin, Upgrade};
 pub(crate) use servers::{AddServer, Backup, Certificate, Cluster, Init, JoinCluster, Restore};
 
@@ -26,7 +29,8 @@ Exit codes:
   141  the output was closed by its reader
 
 `hold`, `lock` and `member join` exit with the code of COMMAND, or with:
-  75   nothing was granted in time, or the grant or membership was lost
+  75   COMMAND did not run, because nothing was granted in time or the session was lost;
+       or the grant or membership was lost
   126  COMMAND cannot be executed
   127  COMMAND was not found
 
@@ -195,25 +199,13 @@ pub(crate) enum Command {
     ///
     /// OPERATION must reply with a token and a guard, as `acquire` of the standard recipes does,
     /// and the plugin must have an operation `release`, which takes that reply.
-    ///
-    /// The environment of COMMAND contains FOLKMOOT_FENCING_TOKEN, and FOLKMOOT_GUARD in the form
-    /// PATH=TOKEN, which `folkmoot set --guard` accepts.
-    ///
-    /// When the session is in jeopardy, COMMAND gets SIGTERM. It gets SIGKILL after the grace
-    /// period, or when the lease ends if that is earlier, so that it never runs without the grant.
-    ///
-    /// SIGINT, SIGTERM, SIGHUP and SIGQUIT are forwarded to COMMAND. SIGTSTP (Ctrl-Z) pauses both
-    /// processes. If this process is killed, COMMAND is killed too, but not the processes that it
-    /// started. If this process is stopped with SIGSTOP, COMMAND runs on and can lose the grant:
-    /// guard its writes with FOLKMOOT_GUARD.
-    ///
-    /// COMMAND runs in its own process group, unless stdin is a terminal, so that it can read from
-    /// the terminal.
+    #[command(after_long_help = format!("{GRANT_HELP}\n\n{JOB_HELP}"))]
     Hold(Hold),
     /// Run a command while holding a lock.
     ///
-    /// This is the short form of `folkmoot hold MOUNT acquire '{"name": NAME}'`. See `folkmoot hold
-    /// --help` for the environment of COMMAND, and the signals that it gets.
+    /// This is the short form of `folkmoot hold MOUNT acquire '{"name": NAME}'`. Inside a job that
+    /// holds the same lock, it fails instead of waiting for itself.
+    #[command(after_long_help = format!("{GRANT_HELP}\n\n{JOB_HELP}"))]
     Lock(Lock),
     /// Create, test, install, observe, compare and remove plugins.
     #[command(subcommand)]
@@ -331,51 +323,6 @@ pub(crate) struct Watch {
     pub(crate) count: Option<u64>,
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct Hold {
-    /// Path at which the plugin is mounted.
-    pub(crate) mount: String,
-    /// Name of the operation, usually `acquire`.
-    pub(crate) operation: String,
-    /// Arguments of the operation, usually JSON.
-    #[arg(default_value = "{}")]
-    pub(crate) payload: String,
-    #[command(flatten)]
-    pub(crate) run: WhileHeld,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Lock {
-    /// The lock: the path at which the lock plugin is mounted, a slash, and a name.
-    #[arg(value_name = "MOUNT/NAME")]
-    pub(crate) lock: String,
-    /// Share the lock with others that also use this option.
-    #[arg(long)]
-    pub(crate) shared: bool,
-    #[command(flatten)]
-    pub(crate) run: WhileHeld,
-}
-
-/// The command to run, and its limits.
-#[derive(Debug, Args)]
-pub(crate) struct WhileHeld {
-    /// Seconds to wait; 0 fails immediately if nothing can be granted. [default: no limit]
-    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
-    wait: Option<f64>,
-    /// Seconds between SIGTERM and SIGKILL for COMMAND.
-    #[arg(long, value_name = "SECONDS", default_value_t = 5.0, value_parser = seconds)]
-    pub(crate) grace: f64,
-    /// The command and its arguments.
-    #[arg(last = true, required = true)]
-    pub(crate) command: Vec<std::ffi::OsString>,
-}
-
-impl WhileHeld {
-    pub(crate) fn wait(&self) -> Option<std::time::Duration> {
-        self.wait.map(std::time::Duration::from_secs_f64)
-    }
-}
-
 #[derive(Debug, Subcommand)]
 pub(crate) enum Member {
     /// Run a command as a member of a group.
@@ -385,10 +332,10 @@ pub(crate) enum Member {
     /// FOLKMOOT_INCARNATION, and FOLKMOOT_GUARD in the form PATH=TOKEN, a guard that holds while
     /// this incarnation of the member lives.
     ///
-    /// When COMMAND exits, processes that it left in its process group are killed, and the session
-    /// is closed. When the lease of the session expires, other members may take over the work:
-    /// COMMAND gets SIGTERM, and SIGKILL after the grace period. Signals are forwarded as by
-    /// `folkmoot lock`.
+    /// When COMMAND exits, the processes that it left get SIGTERM, and SIGKILL after the grace
+    /// period. The session is closed when all have ended. When the lease of the session expires,
+    /// other members may take over the work: the whole job is then stopped in the same way.
+    #[command(after_long_help = JOB_HELP)]
     Join(Join),
     /// List the members of a group.
     List {
@@ -435,44 +382,4 @@ pub(crate) struct OneMember {
     pub(crate) group: String,
     /// Id of the member.
     pub(crate) id: String,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Join {
-    /// Name of the group. It is created if it does not exist.
-    pub(crate) group: String,
-    /// Id of the member, unique in the group.
-    #[arg(long)]
-    pub(crate) id: String,
-    /// Address at which others reach the member.
-    #[arg(long, default_value = "", hide_default_value = true)]
-    pub(crate) address: String,
-    /// Location of the member, from the largest unit to the smallest, such as zone/rack.
-    #[arg(long, default_value = "", hide_default_value = true)]
-    pub(crate) zone: String,
-    /// Total weight of the partitions that the member can hold: up to four dimensions, separated by
-    /// commas. [default: no limit]
-    #[arg(long, value_delimiter = ',')]
-    pub(crate) capacity: Vec<u64>,
-    /// Metadata by which others can find the member. Can be repeated.
-    #[arg(long, value_name = "KEY=VALUE", value_parser = metadata)]
-    pub(crate) meta: Vec<(String, String)>,
-    /// Seconds for which the member's partitions wait for its return after COMMAND has exited, so
-    /// that a restart moves nothing; at most 86400. [default: the offline delay of the map]
-    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
-    pub(crate) restart_delay: Option<f64>,
-    /// Seconds between SIGTERM and SIGKILL for COMMAND.
-    #[arg(long, value_name = "SECONDS", default_value_t = 5.0, value_parser = seconds)]
-    pub(crate) grace: f64,
-    /// The command and its arguments.
-    #[arg(last = true, required = true)]
-    pub(crate) command: Vec<std::ffi::OsString>,
-}
-
-fn metadata(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
-    if key.is_empty() {
-        return Err("the key is empty".to_owned());
-    }
-    Ok((key.to_owned(), value.to_owned()))
 }

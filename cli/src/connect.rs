@@ -1,5 +1,6 @@
 //! Opens a session for the duration of a command.
 
+use std::ffi::OsString;
 use std::time::Duration;
 
 use folkmoot_client::{Client, ClientConfig, ContextChoice, Session, default_context};
@@ -31,6 +32,32 @@ pub(crate) fn config(global: &Global) -> Result<ClientConfig, Failure> {
         key: global.key.clone(),
     };
     Ok(with_timeouts(global, choice.resolve()?))
+}
+
+/// Returns the variables with which a child process gets the configuration of [`config`], in any
+/// directory and with any home.
+///
+/// They do not repeat the contents of the context file. Those would override the file of a child
+/// that chooses another cluster with `--context`.
+pub(crate) fn variables(global: &Global) -> Result<Vec<(&'static str, OsString)>, Failure> {
+    let default = || default_context().filter(|file| file.exists());
+    let files = [
+        ("FOLKMOOT_CONTEXT", global.context.clone().or_else(default)),
+        ("FOLKMOOT_CA", global.ca.clone()),
+        ("FOLKMOOT_CERTIFICATE", global.certificate.clone()),
+        ("FOLKMOOT_KEY", global.key.clone()),
+    ];
+    let mut variables = Vec::new();
+    for (name, file) in files {
+        if let Some(file) = file {
+            let file = std::path::absolute(&file).map_err(|error| Failure::file(&file, &error))?;
+            variables.push((name, file.into()));
+        }
+    }
+    if !global.endpoints.is_empty() {
+        variables.push(("FOLKMOOT_ENDPOINTS", global.endpoints.join(",").into()));
+    }
+    Ok(variables)
 }
 
 /// Applies the options `--timeout` and `--session-timeout`.
@@ -65,21 +92,32 @@ pub(crate) async fn with_session<T>(
         tokio::spawn(force_exit_after_interrupt());
     }
     let (client, session) = tokio::select! {
-        opened = async {
-            let client = Client::connect(config).await?;
-            let session = client.open_session().await?;
-            Ok::<_, Failure>((client, session))
-        } => opened.map_err(|failure| add_endpoint_hint(global, failure))?,
+        opened = open(global, config) => opened?,
         () = interrupt() => return Err(Failure::interrupted()),
     };
     let result = tokio::select! {
         result = body(&session) => result,
         () = interrupt(), if interrupts == Interrupts::End => Err(Failure::interrupted()),
     };
-    // The result does not depend on whether the session could be closed.
-    let _ = tokio::time::timeout(CLOSE_WITHIN, session.close()).await;
+    close(&session).await;
     client.close().await;
     result
+}
+
+/// Connects to the cluster, and opens a session.
+pub(crate) async fn open(
+    global: &Global,
+    config: ClientConfig,
+) -> Result<(Client, Session), Failure> {
+    let hint = |error| add_endpoint_hint(global, Failure::from(error));
+    let client = Client::connect(config).await.map_err(hint)?;
+    let session = client.open_session().await.map_err(hint)?;
+    Ok((client, session))
+}
+
+/// Closes a session, or leaves it to expire: the result of a command does not depend on it.
+pub(crate) async fn close(session: &Session) {
+    let _ = tokio::time::timeout(CLOSE_WITHIN, session.close()).await;
 }
 
 /// Exits some seconds after an interrupt, in case the command is still blocked on its output.

@@ -1,23 +1,34 @@
-//! `folkmoot hold` and `folkmoot lock`: run a command while the session holds something that a
-//! plugin has granted.
+//! `folkmoot hold` and `folkmoot lock`: run a job while the session holds something that a plugin
+//! has granted.
 
 use std::time::Duration;
 
-use folkmoot_client::{CallError, GrantGuard, Session};
+use folkmoot_client::{
+    CallError, GrantError, GrantGuard, Guard, NoResponse, Refusal, Session, Zxid,
+};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::args::{self, WhileHeld};
-use crate::connect::{interrupt, retry_transient};
+use crate::connect::retry_transient;
 use crate::failure::{Failure, NO_LOCK};
 use crate::node::Call;
 use crate::output::note;
-use crate::supervise::{Command, Signals, exit_code};
+use crate::supervise::{Claim, Job, Supervisor, no_answer, session_ended};
 
-/// Runs the command of `folkmoot hold`, and returns its exit code.
+/// The variable that lists the locks of the enclosing jobs.
+const ENCLOSING_LOCKS: &str = "FOLKMOOT_ENCLOSING_LOCKS";
+
+/// The size of the largest reply that a job gets. Linux limits a variable to 128 KiB.
+const REPLY_BYTES_MAX: usize = 127 * 1024;
+
+/// The exit code that shells use for SIGTERM.
+const TERMINATED: u8 = 143;
+
+/// Runs the job of `folkmoot hold`, and returns its exit code.
 pub(crate) async fn hold(
-    session: &Session,
+    supervisor: &mut Supervisor,
     arguments: args::Hold,
-    timeout: Duration,
 ) -> Result<u8, Failure> {
     let call = Call {
         mount: arguments.mount,
@@ -26,81 +37,150 @@ pub(crate) async fn hold(
         wait: arguments.run.wait(),
     };
     let held = "nothing was granted by the end of --wait, and the request was cancelled";
-    run(session, &call, held, &arguments.run, timeout).await
+    let grant = acquire(supervisor, &call, held).await?;
+    run(supervisor, grant, &arguments.run).await
 }
 
-/// Runs the command of `folkmoot lock`, and returns its exit code.
+/// Runs the job of `folkmoot lock`, and returns its exit code.
 pub(crate) async fn lock(
-    session: &Session,
+    supervisor: &mut Supervisor,
     arguments: args::Lock,
-    timeout: Duration,
 ) -> Result<u8, Failure> {
-    let lock = &arguments.lock;
+    let args::Lock { lock, shared, .. } = arguments;
     let parts = lock.rsplit_once('/');
     let Some((mount, name)) = parts.filter(|(mount, _)| !mount.is_empty()) else {
         let text = format!("{lock:?} is not of the form MOUNT/NAME");
         return Err(Failure::configuration(text));
     };
-    let payload = json!({"name": name, "shared": arguments.shared});
+    let payload = json!({"name": name, "shared": shared});
     let call = Call {
         mount: mount.to_owned(),
         operation: "acquire".to_owned(),
         payload: payload.to_string().into_bytes(),
         wait: arguments.run.wait(),
     };
-    let held = format!("{lock} is held by another session");
-    run(session, &call, &held, &arguments.run, timeout).await
-}
-
-/// Runs the command while the session has what `call` returns. `held` is the error message if it
-/// was not granted in time.
-async fn run(
-    session: &Session,
-    call: &Call,
-    held: &str,
-    arguments: &WhileHeld,
-    timeout: Duration,
-) -> Result<u8, Failure> {
-    let acquire = async || call.reply(session).await;
-    let reply = tokio::select! {
-        reply = retry_transient(timeout, CallError::is_retryable, acquire) => reply?,
-        () = interrupt() => return Err(Failure::interrupted()),
-    };
-    let Some(reply) = reply else {
-        return Err(Failure::new(NO_LOCK, "held", held));
-    };
-    let guard = GrantGuard::new(session, &call.mount, &reply)?;
-    let mut signals = Signals::listen()?;
-    let of = guard.guard();
-    let variables = [
-        ("FOLKMOOT_FENCING_TOKEN", of.token.to_string()),
-        ("FOLKMOOT_GUARD", format!("{}={}", of.path, of.token)),
-    ];
-    let mut command = Command::spawn(&arguments.command, &variables)?;
-    let jeopardy = guard.jeopardy();
-    match command
-        .wait(&mut signals, jeopardy, || guard.is_safe())
-        .await?
-    {
-        Some(status) => {
-            if let Err(error) = guard.release().await {
-                note(format!(
-                    "the grant could not be released, and lasts until the session ends: {error}"
-                ));
-            }
-            Ok(exit_code(status))
-        }
-        None => {
-            note(format!(
-                "the grant is in jeopardy (session state {:?}): stopping the command",
-                session.state()
-            ));
-            let grace = Duration::from_secs_f64(arguments.grace);
-            command.stop(guard.lost(), grace).await;
-            // Do not wait for the release: the cluster may be unreachable.
-            drop(guard);
-            let text = "the grant was lost, and the command was stopped";
-            Err(Failure::new(NO_LOCK, "grant-lost", text))
+    let mut enclosing = EnclosingLock::inherited();
+    let session = supervisor.session().clone();
+    for outer in &enclosing {
+        let conflicts = outer.lock == lock && !(outer.shared && shared);
+        if conflicts && supervisor.wait(outer.is_held(&session)).await? {
+            let text = format!(
+                "{lock} is held by the job that this command belongs to, which would wait for \
+                 itself: take the lock only once"
+            );
+            return Err(Failure::new(NO_LOCK, "held", text));
         }
     }
+    let held = format!("{lock} is held by another session");
+    let mut grant = acquire(supervisor, &call, &held).await?;
+    let Guard { path, token } = grant.guard.guard();
+    enclosing.push(EnclosingLock {
+        lock,
+        shared,
+        path,
+        token,
+    });
+    let enclosing = json!(enclosing).to_string();
+    grant.variables.push((ENCLOSING_LOCKS, enclosing));
+    run(supervisor, grant, &arguments.run).await
+}
+
+/// The lock of a job that this process belongs to.
+#[derive(Deserialize, Serialize)]
+struct EnclosingLock {
+    lock: String,
+    shared: bool,
+    path: String,
+    token: Zxid,
+}
+
+impl EnclosingLock {
+    fn inherited() -> Vec<Self> {
+        let text = std::env::var(ENCLOSING_LOCKS).unwrap_or_default();
+        serde_json::from_str(&text).unwrap_or_default()
+    }
+
+    /// Returns whether the grant exists. The variable can outlive it, or stem from another cluster.
+    async fn is_held(&self, session: &Session) -> bool {
+        let node = session.linearizable().exists(&self.path).await;
+        matches!(node, Ok(Some(node)) if node.czxid == self.token)
+    }
+}
+
+/// A grant, and the variables that describe it to the job.
+struct Grant {
+    guard: GrantGuard,
+    variables: Vec<(&'static str, String)>,
+}
+
+/// Waits for what `call` grants. `held` is the error message if it is not granted in time.
+async fn acquire(supervisor: &mut Supervisor, call: &Call, held: &str) -> Result<Grant, Failure> {
+    let session = supervisor.session().clone();
+    let request = async || call.reply(&session).await;
+    let reply = retry_transient(supervisor.timeout(), CallError::is_retryable, request);
+    let reply = match supervisor.wait(reply).await? {
+        Ok(Some(reply)) => reply,
+        Ok(None) => return Err(Failure::new(NO_LOCK, "held", held)),
+        Err(CallError::NoResponse(NoResponse::SessionEnded { .. }))
+        | Err(CallError::Refused(Refusal::SessionEnded)) => return Err(session_ended()),
+        Err(CallError::NoResponse(_)) => return Err(no_answer()),
+        Err(error) => return Err(error.into()),
+    };
+    let guard = GrantGuard::new(&session, &call.mount, &reply)?;
+    let Guard { path, token } = guard.guard();
+    let mut reply = String::from_utf8_lossy(&reply).into_owned();
+    if reply.len() > REPLY_BYTES_MAX {
+        note("FOLKMOOT_REPLY is empty: the plugin's reply is too large for a variable");
+        reply.clear();
+    }
+    let variables = vec![
+        ("FOLKMOOT_FENCING_TOKEN", token.to_string()),
+        ("FOLKMOOT_GUARD", format!("{path}={token}")),
+        ("FOLKMOOT_REPLY", reply),
+    ];
+    Ok(Grant { guard, variables })
+}
+
+/// Runs the job, and releases the grant after it.
+async fn run(
+    supervisor: &mut Supervisor,
+    grant: Grant,
+    arguments: &WhileHeld,
+) -> Result<u8, Failure> {
+    let Grant { guard, variables } = grant;
+    let job = Job {
+        command: &arguments.command,
+        variables: &variables,
+        grace: Duration::from_secs_f64(arguments.grace),
+    };
+    let ended = supervisor.run(job, Claim::Grant(&guard)).await;
+    let lost = |text: &str| Failure::new(NO_LOCK, "grant-lost", text);
+    let code = ended.and_then(|code| {
+        code.ok_or_else(|| lost("the grant was lost, and the command was stopped"))
+    });
+    // A shutdown can signal the job before this process.
+    if arguments.keep_on_signal && (code == Ok(TERMINATED) || supervisor.was_told_to_stop()) {
+        supervisor.leave_session_open();
+    }
+    if supervisor.leaves_session_open() {
+        note("the grant is not released, and the session is left to expire");
+        // Dropping the guard would release the grant.
+        std::mem::forget(guard);
+        return code;
+    }
+    // After a failure, the guard releases in the background: the cluster may be unreachable.
+    let code = code?;
+    match guard.release().await {
+        Ok(()) => {}
+        Err(GrantError::NotHeld { .. }) => {
+            return Err(lost(&format!(
+                "the grant was lost before its release, and the command exited with {code}: check \
+                 whether it ran beside another holder"
+            )));
+        }
+        Err(error) => note(format!(
+            "the grant could not be released, and lasts until the session ends: {error}"
+        )),
+    }
+    Ok(code)
 }

@@ -44,6 +44,7 @@ use crate::failure::{CONFIGURATION, Failure};
 use crate::node::Call;
 use crate::output::{Output, note};
 use crate::partition::args::Partition;
+use crate::supervise::with_supervisor;
 
 /// A server often frees memory on another thread than the one that allocated it. With the system's
 /// allocator, this took a third of the execution thread's time. jemalloc also reuses the memory that
@@ -57,6 +58,9 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 static ALLOCATOR_OPTIONS: &[u8; 43] = b"background_thread:true,dirty_decay_ms:1000\0";
 
 fn main() -> ExitCode {
+    if supervise::is_helper() {
+        return supervise::run_helper();
+    }
     let cli = Cli::parse();
     if let Command::CompileComponent {
         component,
@@ -65,6 +69,12 @@ fn main() -> ExitCode {
     {
         // This must run before there are other threads: it limits its own process.
         return folkmoot_host::compile::compile_main(component, compiled);
+    }
+    if let Command::Lock(_) | Command::Hold(_) | Command::Member(args::Member::Join(_)) =
+        &cli.command
+    {
+        // This must run before there are other threads: they inherit the signal mask.
+        supervise::block_signals();
     }
     log_to_stderr(&cli);
     let format = cli.global.output;
@@ -176,18 +186,16 @@ async fn run(cli: Cli) -> Result<u8, Failure> {
             }
         },
         Command::Lock(arguments) => {
-            let timeout = connect::timeout(&global);
-            let body = async |session: &_| hold::lock(session, arguments, timeout).await;
-            return with_session(&global, Interrupts::HandledByCommand, body).await;
+            let body = async |supervisor: &mut _| hold::lock(supervisor, arguments).await;
+            return with_supervisor(&global, body).await;
         }
         Command::Hold(arguments) => {
-            let timeout = connect::timeout(&global);
-            let body = async |session: &_| hold::hold(session, arguments, timeout).await;
-            return with_session(&global, Interrupts::HandledByCommand, body).await;
+            let body = async |supervisor: &mut _| hold::hold(supervisor, arguments).await;
+            return with_supervisor(&global, body).await;
         }
         Command::Member(args::Member::Join(arguments)) => {
-            let body = async |session: &_| member::join(session, arguments).await;
-            return with_session(&global, Interrupts::HandledByCommand, body).await;
+            let body = async |supervisor: &mut _| member::join(supervisor, arguments).await;
+            return with_supervisor(&global, body).await;
         }
         command => {
             let (input, timeout) = (node::input(&command)?, connect::timeout(&global));

@@ -4,31 +4,35 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use folkmoot_client::{
-    Group, GroupView, Member, MemberInfo, MemberSpec, MemberState, PartitionMap, Refusal, Session,
-    SessionState, WriteError,
+    Group, GroupView, Member, MemberInfo, MemberSpec, MemberState, NoResponse, PartitionMap,
+    Refusal, Session, WriteError,
 };
 use serde_json::{Value, json};
 
 use crate::args;
-use crate::connect::interrupt;
 use crate::failure::{Failure, NO_LOCK, REFUSED};
 use crate::output::{Output, note};
-use crate::supervise::{Command, Signals, exit_code};
+use crate::supervise::{Claim, Job, Supervisor, no_answer, session_ended};
 
 /// Joins the group, runs the command, and returns its exit code.
-pub(crate) async fn join(session: &Session, arguments: args::Join) -> Result<u8, Failure> {
+pub(crate) async fn join(
+    supervisor: &mut Supervisor,
+    arguments: args::Join,
+) -> Result<u8, Failure> {
     let spec = MemberSpec {
         address: arguments.address,
         zone: arguments.zone,
         capacity: arguments.capacity,
         meta: meta(arguments.meta)?,
     };
-    let group = Group::new(session, &arguments.group);
-    let member = tokio::select! {
-        member = group.join(&arguments.id, spec) => member?,
-        () = interrupt() => return Err(Failure::interrupted()),
-    };
-    let mut signals = Signals::listen()?;
+    let group = Group::new(supervisor.session(), &arguments.group);
+    let joined = supervisor.wait(group.join(&arguments.id, spec)).await?;
+    let member = joined.map_err(|error| match error {
+        WriteError::NoResponse(NoResponse::SessionEnded { .. })
+        | WriteError::Refused(Refusal::SessionEnded) => session_ended(),
+        WriteError::NoResponse(_) => no_answer(),
+        error => error.into(),
+    })?;
     let guard = member.guard();
     let variables = [
         ("FOLKMOOT_GROUP", arguments.group),
@@ -36,23 +40,19 @@ pub(crate) async fn join(session: &Session, arguments: args::Join) -> Result<u8,
         ("FOLKMOOT_INCARNATION", member.incarnation().to_string()),
         ("FOLKMOOT_GUARD", format!("{}={}", guard.path, guard.token)),
     ];
-    let mut command = Command::spawn(&arguments.command, &variables)?;
-    let is_held = || session.state() < SessionState::LeaseExpired;
-    if let Some(status) = command
-        .wait(&mut signals, lease_expired(session), is_held)
-        .await?
-    {
-        command.kill_group();
-        if let Some(delay) = arguments.restart_delay {
-            announce(&member, Duration::from_secs_f64(delay)).await;
-        }
-        return Ok(exit_code(status));
+    let job = Job {
+        command: &arguments.command,
+        variables: &variables,
+        grace: Duration::from_secs_f64(arguments.grace),
+    };
+    let Some(code) = supervisor.run(job, Claim::Membership).await? else {
+        let text = "the lease of the session expired, and the command was stopped";
+        return Err(Failure::new(NO_LOCK, "session-lost", text));
+    };
+    if let Some(delay) = arguments.restart_delay {
+        announce(&member, Duration::from_secs_f64(delay)).await;
     }
-    note("the lease of the session has expired: stopping the command");
-    let grace = Duration::from_secs_f64(arguments.grace);
-    command.stop(std::future::pending(), grace).await;
-    let text = "the lease of the session expired, and the command was stopped";
-    Err(Failure::new(NO_LOCK, "session-lost", text))
+    Ok(code)
 }
 
 /// Announces a restart. An error is only noted, so that this process still exits with the code of
@@ -61,11 +61,6 @@ async fn announce(member: &Member, delay: Duration) {
     if let Err(error) = member.announce_restart(delay).await {
         note(format!("the restart could not be announced: {error}"));
     }
-}
-
-async fn lease_expired(session: &Session) {
-    let mut changes = session.state_changes();
-    changes.wait_for(SessionState::LeaseExpired).await;
 }
 
 /// Collects the metadata, and refuses duplicate keys.

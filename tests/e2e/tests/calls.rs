@@ -92,8 +92,8 @@ fn a_command_runs_while_its_permits_are_held() {
     next.note("that the call waits", |line| {
         line.contains("the call waits")
     });
-    holder.signal(Signal::INT);
-    assert_eq!(holder.end().code, Some(130));
+    holder.signal(Signal::TERM);
+    assert_eq!(holder.end().code, Some(143));
     assert_eq!(next.end().code, Some(7));
     cli.run(&["set", "/guarded", "2", "--guard", &guard])
         .failed(1, "guard-failed", "does not hold");

@@ -276,9 +276,9 @@ fn a_lock_is_held_for_a_command_and_no_longer() {
     );
     let next = lock(&cli, &[], PRINT_TOKEN);
 
-    // Ctrl-C ends the command, and the next waiter acquires the lock.
-    holder.signal(Signal::INT);
-    assert_eq!(holder.end().code, Some(130));
+    // SIGTERM ends the command, and the next waiter acquires the lock.
+    holder.signal(Signal::TERM);
+    assert_eq!(holder.end().code, Some(143));
     assert!(ended(next.end(), 0) > second);
     cli.run(&["set", "/guarded", "2", "--guard", &guard])
         .failed(1, "guard-failed", "does not hold");
