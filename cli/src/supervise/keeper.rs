@@ -1,6 +1,6 @@
 //! The keeper: the parent of the command, and of every orphan of the job.
 //!
-//! It has a session of its own, so that no signal for a process group or from a terminal reaches it.
+//! It has its own session, so that no signal for a process group or from a terminal reaches it.
 //! It ends the job when the wrapper orders that, dies, or lets the lease run out.
 
 use std::io::{self, BufReader, Read as _, Write as _};
@@ -47,7 +47,7 @@ pub(super) fn run(wrapper: &UnixStream, mut sentry: Sentry, tripwire: &Tripwire)
     };
     set_child_subreaper(Some(getpid()))?;
     let tree = Tree::of_this_process()?;
-    // Only the foreground process group can use a terminal. It also contains the rest of a pipeline.
+    // Only the foreground group can use a terminal, and the rest of a pipeline needs it too.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let has_terminal = rustix::fs::open("/dev/tty", flags, Mode::empty()).is_ok();
     let wrappers_group = tree::group_of(getpid());

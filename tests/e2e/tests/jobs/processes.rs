@@ -82,7 +82,7 @@ fn no_process_survives_a_kill_of_its_supervisors() {
     send_to_group(member.id(), Signal::KILL);
     site.wait_until_none_left();
 
-    // Any one of the three processes is enough. The others are paused first, so that they cannot react.
+    // Any one of the three is enough. The others are paused first, so that they cannot react.
     for survivor in ["wrapper", "sentry", "keeper"] {
         let holder = site.ready(&format!("lock /locks/only-{survivor}"), &job);
         let keeper = id_of(&holder, "keeper");
