@@ -644,7 +644,7 @@ pub enum ReadRefusal {
     Clone, Debug, PartialEq, Eq, thiserror::Error, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub enum RecordingEnd {
-    #[error("nothing is mounted at {mount}")]
+    #[error("{}", crate::reply::nothing_mounted(mount))]
     UnknownMount { mount: String },
     /// The cluster makes one recording at a time.
     #[error("another recording is in progress: wait until it has ended")]

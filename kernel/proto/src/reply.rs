@@ -142,7 +142,7 @@ pub enum Refusal {
         /// The code of the operation's refusal ([`Refusal::code`]).
         code: String,
     },
-    #[error("nothing is mounted at {mount}")]
+    #[error("{}", nothing_mounted(mount))]
     UnknownMount { mount: String },
     /// There is a mount at the path, above it or below it.
     #[error("the path conflicts with the mount at {mount}: mounts cannot be nested")]
@@ -257,6 +257,29 @@ pub enum Refusal {
     /// An argument is invalid, or a combination of them.
     #[error("invalid arguments: {reason}")]
     BadArguments { reason: String },
+}
+
+/// The standard recipes, and the paths at which `folkmoot` mounts them.
+pub const STANDARD_MOUNTS: &[(&str, &str)] = &[
+    ("lock", "/locks"),
+    ("counter", "/counter"),
+    ("semaphore", "/semaphores"),
+    ("election", "/elections"),
+    ("queue", "/queues"),
+    ("barrier", "/barriers"),
+    ("latch", "/latches"),
+    ("rate-limit", "/rate-limits"),
+];
+
+/// Returns the message for a path without a mount. For a standard path, it names the remedy.
+pub(crate) fn nothing_mounted(path: &str) -> String {
+    match STANDARD_MOUNTS.iter().find(|(_, mount)| *mount == path) {
+        Some((name, _)) => format!(
+            "nothing is mounted at {path}: run `folkmoot plugin install --standard`, or `folkmoot \
+             mount add {path} {name}` if a node exists there"
+        ),
+        None => format!("nothing is mounted at {path}"),
+    }
 }
 
 impl Refusal {
