@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::fs;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -10,8 +11,8 @@ pub type Result<T> = std::result::Result<T, Box<dyn Error>>;
 const WASM: &str = "wasm32-unknown-unknown";
 /// The cargo profile of guests, in the workspace's `Cargo.toml`.
 const PROFILE: &str = "guest";
-/// The guests: package, target, and the name of the component. `folkmoot dev` installs the recipes
-/// and the policies, and ignores the directories `examples` and `for-tests`.
+/// The guests: package, target, and the name of the component. All are standard plugins, except
+/// those in the directories `examples` and `for-tests`.
 const GUESTS: &[(&str, &str, &str)] = &[
     ("folkmoot-lock", LIB, "lock"),
     ("folkmoot-counter", LIB, "counter"),
@@ -46,41 +47,84 @@ const GUESTS: &[(&str, &str, &str)] = &[
 ];
 const LIB: &str = "--lib";
 
+/// Returns whether a guest is a standard plugin, which the program `folkmoot` contains.
+#[must_use]
+pub fn is_standard(guest: &str) -> bool {
+    !guest.starts_with("examples/") && !guest.starts_with("for-tests/")
+}
+
+/// Returns the names of the standard plugins' guests, such as `lock` and `policies/rendezvous`.
+pub fn standard_guests() -> impl Iterator<Item = &'static str> {
+    let names = GUESTS.iter().map(|(_, _, name)| *name);
+    names.filter(|name| is_standard(name))
+}
+
 /// Builds the guests whose names are `wanted`, and copies their components to
-/// `target/guests/NAME.wasm`. Returns that directory. Several processes can do this at the same
-/// time: cargo locks its target directory, and components are replaced atomically.
+/// `target/guests/NAME.wasm`. Returns that directory.
 pub fn build_guests(wanted: impl Fn(&str) -> bool) -> Result<PathBuf> {
-    add_target()?;
-    let built = target_directory().join(WASM).join(PROFILE);
     let directory = target_directory().join("guests");
+    build_guests_in(root(), &target_directory(), &directory, wanted)?;
+    Ok(directory)
+}
+
+/// Builds the `wanted` guests of the sources in `root` below the directory `target`, and copies
+/// their components to `directory/NAME.wasm`. Several processes can do this at the same time: cargo
+/// locks its target directory, and components are replaced atomically.
+pub fn build_guests_in(
+    root: &Path,
+    target: &Path,
+    directory: &Path,
+    wanted: impl Fn(&str) -> bool,
+) -> Result<()> {
+    add_target(root)?;
+    let build = build_directory(root, target);
+    let built = build.join(WASM).join(PROFILE);
     for (package, target, name) in GUESTS.iter().copied().filter(|(_, _, name)| wanted(name)) {
         // Build only the `cdylib`: with an `rlib` as well, cargo ignores the profile's `lto`.
-        run(cargo(&["rustc", "--package", package, target]).args([
-            "--crate-type",
-            "cdylib",
-            "--target",
-            WASM,
-            "--profile",
-            PROFILE,
-        ]))?;
+        let mut cargo = cargo(&["rustc", "--locked", "--package", package, target]);
+        cargo
+            .args(["--crate-type", "cdylib", "--target", WASM])
+            .args(["--profile", PROFILE])
+            .current_dir(root)
+            .env("CARGO_TARGET_DIR", &build)
+            .env("CARGO_BUILD_BUILD_DIR", &build)
+            // The flags for the host, and clippy, must neither change the guests nor rebuild them.
+            .env("CARGO_ENCODED_RUSTFLAGS", "")
+            .env_remove("RUSTC_WORKSPACE_WRAPPER")
+            .env_remove("CARGO_INCREMENTAL");
+        run(&mut cargo)?;
         let file = match target.strip_prefix("--example=") {
             Some(example) => format!("examples/{example}.wasm"),
             None => format!("{}.wasm", package.replace('-', "_")),
         };
         let component = directory.join(format!("{name}.wasm"));
         let partial = component.with_extension(format!("{}.new", std::process::id()));
-        fs::create_dir_all(component.parent().unwrap_or(&directory))?;
+        fs::create_dir_all(component.parent().unwrap_or(directory))?;
         fs::copy(built.join(file), &partial)?;
         fs::rename(&partial, &component)?;
     }
-    Ok(directory)
+    Ok(())
+}
+
+/// Returns cargo's target directory for guests. They have their own, because the cargo that runs
+/// the build script of `folkmoot` holds the lock of `target`.
+fn build_directory(root: &Path, target: &Path) -> PathBuf {
+    let directory = target.join("guest-build");
+    if target.starts_with(root) {
+        return directory;
+    }
+    // Checkouts can share this directory. Cargo compares only the times of files, and would take
+    // the components of one checkout for those of an older one.
+    let mut hasher = DefaultHasher::new();
+    root.hash(&mut hasher);
+    directory.join(format!("{:016x}", hasher.finish()))
 }
 
 /// Installs the WebAssembly target with rustup, unless the compiler already supports it.
-fn add_target() -> Result<()> {
+fn add_target(root: &Path) -> Result<()> {
     let libraries = Command::new(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()))
         .args(["--print", "target-libdir", "--target", WASM])
-        .current_dir(root())
+        .current_dir(root)
         .output();
     if let Ok(output) = libraries
         && output.status.success()
@@ -90,7 +134,7 @@ fn add_target() -> Result<()> {
     }
     run(Command::new("rustup")
         .args(["target", "add", WASM])
-        .current_dir(root()))
+        .current_dir(root))
     .map_err(|error| {
         format!(
             "the plugins are built for {WASM}, and this Rust toolchain does not support it \
@@ -124,7 +168,13 @@ pub fn run(command: &mut Command) -> Result<()> {
 /// Returns the target directory of cargo.
 #[must_use]
 pub fn target_directory() -> PathBuf {
-    root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
+    target_directory_of(root())
+}
+
+/// Returns the target directory of cargo for the sources in `root`.
+#[must_use]
+pub fn target_directory_of(root: &Path) -> PathBuf {
+    root.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
 /// Returns the root directory of the project.

@@ -5,7 +5,10 @@ mod release;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 
-use xtask::{Result, build_guests, cargo, root, run, target_directory};
+use xtask::{Result, build_guests, cargo, is_standard, root, run, target_directory};
+
+/// Selects the cargo profile that builds the fastest programs, and takes longest.
+const OPTIMISED: &str = "--profile=optimised";
 
 const HELP: &str = "\
 Build, test, demonstrate and measure Folkmoot.
@@ -53,10 +56,6 @@ fn execute(arguments: &[String]) -> Result<()> {
     };
     let mut last = match command.as_str() {
         "demo" => {
-            build_guests(|name| {
-                let policies = ["policies/rendezvous", "policies/sticky-balanced"];
-                ["lock", "counter"].contains(&name) || policies.contains(&name)
-            })?;
             run(&mut build(&["folkmoot", "demo"]))?;
             program("demo")
         }
@@ -100,35 +99,28 @@ fn execute(arguments: &[String]) -> Result<()> {
             python.env("FOLKMOOT_PROGRAM", program("folkmoot").get_program());
             python
         }
-        "soak" => cargo(&[
-            "run",
-            "--release",
-            "--package",
-            "folkmoot-sim",
-            "--",
-            "soak",
-        ]),
+        "soak" => cargo(&["run", OPTIMISED, "--package", "folkmoot-sim", "--", "soak"]),
         "mutants" => {
             let simulator = ["run", "--package", "folkmoot-sim", "--features", "mutants"];
             cargo(&[&simulator[..], &["--", "mutants"]].concat())
         }
         "bench" => {
             build_guests(|guest| is_standard(guest) || guest == "for-tests/hostile")?;
-            run(build(&["folkmoot", "bench"]).arg("--release"))?;
-            Command::new(target_directory().join("release/bench"))
+            run(build(&["folkmoot", "bench"]).arg(OPTIMISED))?;
+            Command::new(target_directory().join("optimised/bench"))
         }
         "compare" => {
             build_guests(is_recipe)?;
             if !arguments.iter().any(|of| of.starts_with("--folkmoot")) {
-                run(build(&["folkmoot"]).arg("--release"))?;
+                run(build(&["folkmoot"]).arg(OPTIMISED))?;
             }
             let mut compare = build(&["compare"]);
             // Without this compiler, etcd's client cannot be built, and etcd is skipped.
             if Command::new("protoc").arg("--version").output().is_ok() {
                 compare.args(["--features", "folkmoot-compare/etcd"]);
             }
-            run(compare.arg("--release"))?;
-            Command::new(target_directory().join("release/compare"))
+            run(compare.arg(OPTIMISED))?;
+            Command::new(target_directory().join("optimised/compare"))
         }
         // Otherwise, `release --help` would start a long build.
         "release" if !arguments.is_empty() => {
@@ -150,11 +142,6 @@ fn execute(arguments: &[String]) -> Result<()> {
     };
     let error = last.args(arguments).exec();
     Err(format!("{last:?} did not start: {error}").into())
-}
-
-/// Returns whether `folkmoot dev` installs a guest.
-fn is_standard(guest: &str) -> bool {
-    !guest.starts_with("examples/") && !guest.starts_with("for-tests/")
 }
 
 /// Returns whether a guest is one of the standard recipes.

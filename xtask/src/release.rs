@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use xtask::{Result, build_guests, cargo, run, target_directory};
 
-use crate::{build, is_recipe, program};
+use crate::{OPTIMISED, build, is_recipe, program};
 
 /// The options of `compare` for each profiled run. Code that none of them executes is optimised for
 /// size. A killed server writes no profile, so the restart has a run of its own.
@@ -20,7 +20,7 @@ pub(crate) fn build_optimised() -> Result<PathBuf> {
     run(Command::new("rustup").args(["component", "add", "llvm-tools"]))?;
     build_guests(is_recipe)?;
     run(&mut build(&["compare"]))?;
-    let directory = target_directory().join("optimised");
+    let directory = target_directory().join("profile-guided");
     let (counts, profile) = (
         directory.join("counts"),
         directory.join("folkmoot.profdata"),
@@ -62,7 +62,7 @@ fn build_with(directory: &Path, option: &str, path: &Path) -> Result<PathBuf> {
     let host = rustc_print("host-tuple")?;
     let mut build = cargo(&[
         "build",
-        "--release",
+        OPTIMISED,
         "--package",
         "folkmoot",
         "--target",
@@ -74,7 +74,7 @@ fn build_with(directory: &Path, option: &str, path: &Path) -> Result<PathBuf> {
         "CARGO_ENCODED_RUSTFLAGS",
         format!("-C{option}={}", path.display()),
     ))?;
-    Ok(directory.join(host).join("release/folkmoot"))
+    Ok(directory.join(host).join("optimised/folkmoot"))
 }
 
 fn rustc_print(what: &str) -> Result<String> {

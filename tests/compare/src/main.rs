@@ -64,7 +64,7 @@ struct Arguments {
     /// Number that determines these requests.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Program `folkmoot` to measure. [default: a release build]
+    /// Program `folkmoot` to measure. [default: a build with the profile `optimised`]
     #[arg(long)]
     folkmoot: Option<PathBuf>,
     /// Directory of another ZooKeeper release, or of its jars. [default: Debian's package]
