@@ -29,7 +29,8 @@ pub(crate) enum Detector {
         /// Name of the group, which does not need to exist yet.
         #[arg(required_unless_present = "default", conflicts_with = "default")]
         group: Option<String>,
-        /// Installed failure detector: NAME, NAME@VERSION, or the first digits of its digest.
+        /// Standard or installed failure detector: NAME, NAME@VERSION, or the first digits of its
+        /// digest.
         component: String,
         /// Set the default, for groups without their own detector and for sessions without a group.
         #[arg(long)]
@@ -108,7 +109,7 @@ pub(crate) async fn operate(
                 }
                 None => String::new(),
             };
-            let digest = plugin::find(&session.plugins().await?, &component)?;
+            let digest = plugin::find_or_install(session, &component).await?;
             let choice = PolicyConfig {
                 digest,
                 configuration,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use folkmoot_client::{Client, Context, ContextChoice, PluginInfo, Session, default_context};
 use folkmoot_proto::ServerId;
 use folkmoot_proto::limits::Limits;
+use folkmoot_proto::reply::STANDARD_MOUNTS;
 use folkmoot_server::ServerConfig;
 use folkmoot_server::config::{SEGMENT_BYTES_MIN, ZooKeeper};
 
@@ -17,21 +18,9 @@ use crate::connect::{CLOSE_WITHIN, interrupt};
 use crate::failure::Failure;
 use crate::init::{self, Plan, ServerSpec};
 use crate::output::note;
-use crate::plugin::{self, stem};
+use crate::plugin::{self, standard, stem};
 use crate::progress;
 use crate::server;
-
-/// The standard recipes and their mounts.
-const STANDARD_MOUNTS: &[(&str, &str)] = &[
-    ("lock", "/locks"),
-    ("counter", "/counter"),
-    ("semaphore", "/semaphores"),
-    ("election", "/elections"),
-    ("queue", "/queues"),
-    ("barrier", "/barriers"),
-    ("latch", "/latches"),
-    ("rate-limit", "/rate-limits"),
-];
 
 /// The subdirectory of the plugins that are installed but not mounted.
 const POLICIES: &str = "policies";
@@ -44,7 +33,15 @@ const READY_WITHIN: Duration = Duration::from_secs(20);
 
 pub(crate) async fn run(arguments: Dev) -> Result<(), Failure> {
     serve(&arguments, async |_| {
-        note("Try `folkmoot create /greeting hello` in another terminal. Press Ctrl-C to stop.");
+        if !arguments.standard && arguments.plugins.is_none() {
+            note(
+                "Commands install the standard plugins that they need. For your own programs, run \
+                 `folkmoot plugin install --standard`.",
+            );
+        }
+        note(
+            "Try `folkmoot lock /locks/nightly -- date` in another terminal. Press Ctrl-C to stop.",
+        );
         std::future::pending().await
     })
     .await
@@ -72,7 +69,7 @@ pub(crate) async fn serve(
     let interrupted = interrupt();
     tokio::pin!(serving, interrupted);
     let working = async {
-        if !set_up(&directory, arguments.plugins.as_deref(), &mut interrupted).await? {
+        if !set_up(&directory, arguments, &mut interrupted).await? {
             return Ok(());
         }
         note(format!(
@@ -169,7 +166,7 @@ fn write_context(directory: &Path) -> Result<String, Failure> {
 /// interrupted.
 async fn set_up(
     directory: &Path,
-    plugins: Option<&Path>,
+    arguments: &Dev,
     mut interrupted: impl Future<Output = ()> + Unpin,
 ) -> Result<bool, Failure> {
     let choice = ContextChoice {
@@ -188,10 +185,16 @@ async fn set_up(
         () = &mut interrupted => return Ok(false),
     };
     let installed = async {
-        match plugins {
-            Some(plugins) => install_all(&session, plugins).await,
-            None => Ok(()),
+        if let Some(plugins) = &arguments.plugins {
+            install_directory(&session, plugins).await?;
         }
+        if arguments.standard {
+            let all = standard::install_all(&session).await?;
+            all.iter()
+                .filter_map(standard::Provided::obstacle)
+                .for_each(note);
+        }
+        Ok::<_, Failure>(())
     };
     let result = tokio::select! {
         installed = installed => installed.map(|()| true),
@@ -204,7 +207,7 @@ async fn set_up(
     result
 }
 
-async fn install_all(session: &Session, plugins: &Path) -> Result<(), Failure> {
+async fn install_directory(session: &Session, plugins: &Path) -> Result<(), Failure> {
     let mut files = components_in(plugins)?;
     let policies = plugins.join(POLICIES);
     if policies.is_dir() {

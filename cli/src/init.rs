@@ -118,7 +118,8 @@ pub(crate) fn run(init: &args::Init, output: Output) -> Result<(), Failure> {
     }
     text += &format!(
         "Connect with --context {out}/context.toml. Keep {out}/ca.key secret: it can create \
-         certificates for servers and clients."
+         certificates for servers and clients.\nOnce the servers run, `folkmoot plugin install \
+         --standard` adds locks, elections and the other standard plugins."
     );
     let document = json!({ "cluster": cluster, "directory": init.new.out, "endpoints": endpoints });
     output.print(&text, &document)

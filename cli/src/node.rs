@@ -12,6 +12,7 @@ use crate::args;
 use crate::connect::retry_transient;
 use crate::failure::{Failure, NO_CLUSTER, NO_LOCK};
 use crate::output::{self, Output, note};
+use crate::plugin::standard;
 
 pub(crate) async fn get(
     session: &Session,
@@ -177,8 +178,23 @@ impl Call {
         }
     }
 
-    /// Returns the reply, or `None` if the call waited too long and was cancelled.
+    /// Returns the reply, or `None` if the call waited too long and was cancelled. At an unused
+    /// standard path, this mounts the recipe, which does not count as waiting.
     pub(crate) async fn reply(&self, session: &Session) -> Result<Option<Vec<u8>>, CallError> {
+        let reply = self.attempt(session).await;
+        let is_unknown = matches!(reply, Err(CallError::Refused(Refusal::UnknownMount { .. })));
+        if !is_unknown || standard::mount_of(&self.mount) != Some(&self.mount) {
+            return reply;
+        }
+        // The error of the command remains that of the call, which is known to have had no effect.
+        if let Err(failure) = standard::mount_if_unused(session, &self.mount).await {
+            note(format!("cannot mount {}: {}", self.mount, failure.message));
+            return reply;
+        }
+        self.attempt(session).await
+    }
+
+    async fn attempt(&self, session: &Session) -> Result<Option<Vec<u8>>, CallError> {
         let payload = self.payload.clone();
         let call = session.begin_call(&self.mount, &self.operation, payload);
         let mut call = call.await?;

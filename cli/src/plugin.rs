@@ -1,5 +1,7 @@
 //! `folkmoot plugin` and `folkmoot mount`.
 
+pub(crate) mod standard;
+
 use std::path::Path;
 
 use folkmoot_client::{Digest, PluginInfo, PolicyConfig, Session, Zxid};
@@ -9,9 +11,10 @@ use wit_component::ComponentEncoder;
 
 use crate::args;
 use crate::failure::{Failure, REFUSED};
-use crate::output::Output;
+use crate::output::{Output, note};
 use crate::progress;
 use crate::upgrade::upgrade;
+use standard::Standard;
 
 /// The beginning of the names of the sections in which wit-bindgen records a module's interfaces.
 const TYPE_SECTION: &str = "component-type";
@@ -24,10 +27,13 @@ pub(crate) async fn plugin(
     match command {
         // These commands need no session.
         args::Plugin::Project(_) => Ok(()),
-        args::Plugin::Install { file, name } => {
-            let name = name.unwrap_or_else(|| stem(&file));
-            let component = read(&file)?;
-            let digest = progress::install(session, &component, &name).await?;
+        args::Plugin::Install { file: None, .. } => standard::run(session, out).await,
+        args::Plugin::Install {
+            file: Some(file),
+            name,
+            standard: _,
+        } => {
+            let (name, digest) = install(session, &file, name).await?;
             out.print(
                 &digest.to_string(),
                 &json!({ "name": name, "digest": digest }),
@@ -42,7 +48,7 @@ pub(crate) async fn plugin(
             )
         }
         args::Plugin::Check { plugin, config } => {
-            let digest = find(&session.plugins().await?, &plugin)?;
+            let digest = find_or_install(session, &plugin).await?;
             let choice = PolicyConfig {
                 digest,
                 configuration: config,
@@ -58,6 +64,9 @@ pub(crate) async fn plugin(
         args::Plugin::Top(_) | args::Plugin::Shadow(_) | args::Plugin::Record(_) => Ok(()),
         args::Plugin::List => {
             let (plugins, mounts) = (session.plugins().await?, session.mounts().await?);
+            if plugins.is_empty() && out.format == args::Format::Text {
+                note("no plugin is installed yet: see `folkmoot plugin install --help`");
+            }
             let mounted_at = |plugin: &PluginInfo| -> Vec<&str> {
                 let mounted = mounts.iter().filter(|mount| mount.digest == plugin.digest);
                 mounted.map(|mount| mount.path.as_str()).collect()
@@ -92,9 +101,41 @@ pub(crate) async fn plugin(
     }
 }
 
-/// Reads a component, or a core module from `cargo build`, which it encodes as a component. The
-/// cluster examines the result, except for an empty file, which would not be sent.
+/// Installs a file or a standard plugin, and returns its name and its digest.
+async fn install(
+    session: &Session,
+    file: &Path,
+    name: Option<String>,
+) -> Result<(String, Digest), Failure> {
+    if let (Some(plugin), None) = (standard_instead_of(file), &name) {
+        let (name, digest) = (
+            plugin.name,
+            find_or_install(session, &file.to_string_lossy()).await?,
+        );
+        if digest != Digest::of(plugin.component) {
+            note(format!(
+                "the cluster keeps its own plugin {name}: add --name NAME to install the one of \
+                 this program beside it"
+            ));
+        }
+        return Ok((name.to_owned(), digest));
+    }
+    let name = name.unwrap_or_else(|| stem(file));
+    let digest = progress::install(session, &read(file)?, &name).await?;
+    Ok((name, digest))
+}
+
+/// Returns the standard plugin that a path names, unless there is such a file.
+fn standard_instead_of(file: &Path) -> Option<Standard> {
+    Standard::named(file.to_str()?).filter(|_| !file.is_file())
+}
+
+/// Reads a component, a standard plugin, or a core module from `cargo build`, which it encodes as a
+/// component. The cluster examines the result, except for an empty file, which would not be sent.
 pub(crate) fn read(file: &Path) -> Result<Vec<u8>, Failure> {
+    if let Some(plugin) = standard_instead_of(file) {
+        return Ok(plugin.component.to_vec());
+    }
     let bytes = std::fs::read(file).map_err(|error| Failure::file(file, &error))?;
     let component = if bytes.is_empty() {
         Err("is empty: it is not a component".to_owned())
@@ -152,7 +193,7 @@ pub(crate) async fn mount(
             plugin,
             config,
         } => {
-            let digest = find(&session.plugins().await?, &plugin)?;
+            let digest = find_or_install(session, &plugin).await?;
             let zxid = mount_at(session, &path, digest, config).await?;
             let document = json!({ "path": path, "digest": digest, "zxid": zxid });
             out.print(&format!("mounted {plugin} at {path}"), &document)
@@ -203,15 +244,18 @@ pub(crate) async fn mount_at(
     digest: Digest,
     config: Option<String>,
 ) -> Result<Zxid, Failure> {
-    let config = match config {
-        Some(config) => config,
-        None => {
-            let mut mounts = session.mounts().await?.into_iter();
-            let present = mounts.find(|mount| mount.path == path);
-            present.map(|mount| mount.config).unwrap_or_default()
-        }
+    let mount = async |session: &Session| {
+        let config = match config {
+            Some(config) => config,
+            None => {
+                let mut mounts = session.mounts().await?.into_iter();
+                let present = mounts.find(|mount| mount.path == path);
+                present.map(|mount| mount.config).unwrap_or_default()
+            }
+        };
+        Ok(session.mount(path, digest, config).await?)
     };
-    Ok(session.mount(path, digest, config).await?)
+    standard::without_rivals(session, path, mount).await
 }
 
 /// Returns the name of a plugin with its version, as [`find`] accepts it.
@@ -222,8 +266,21 @@ pub(crate) fn label(plugin: &PluginInfo) -> String {
     }
 }
 
+/// Finds a plugin as [`find`] does. A standard plugin is installed first, if the cluster has none of
+/// its name.
+pub(crate) async fn find_or_install(session: &Session, wanted: &str) -> Result<Digest, Failure> {
+    let Some(plugin) = Standard::named(wanted) else {
+        return find(&session.plugins().await?, wanted);
+    };
+    let installed = plugin.install(session).await?;
+    match plugin.among(&installed).as_slice() {
+        [renamed] if renamed.name != plugin.name => Ok(renamed.digest),
+        _ => find(&installed, wanted),
+    }
+}
+
 /// Finds a plugin by its name, by its name and version, or by the first digits of its digest.
-pub(crate) fn find(plugins: &[PluginInfo], wanted: &str) -> Result<Digest, Failure> {
+fn find(plugins: &[PluginInfo], wanted: &str) -> Result<Digest, Failure> {
     let matches: [fn(&PluginInfo, &str) -> bool; 3] = [
         |plugin, wanted| plugin.name == wanted,
         |plugin, wanted| label(plugin) == wanted,
@@ -236,11 +293,15 @@ pub(crate) fn find(plugins: &[PluginInfo], wanted: &str) -> Result<Digest, Failu
     let matching = matching.into_iter().find(|found| !found.is_empty());
     match matching.unwrap_or_default().as_slice() {
         [one] => Ok(one.digest),
-        [] => Err(Failure::new(
-            REFUSED,
-            "unknown-component",
-            format!("no plugin {wanted:?} is installed: see `folkmoot plugin list`"),
-        )),
+        [] => {
+            let standard: Vec<_> = Standard::all().map(|plugin| plugin.name).collect();
+            let text = format!(
+                "no plugin {wanted:?} is installed: see `folkmoot plugin list`\nThe standard \
+                 plugins are: {}",
+                standard.join(", ")
+            );
+            Err(Failure::new(REFUSED, "unknown-component", text))
+        }
         several => {
             let several = several.iter();
             let choices = several.map(|plugin| format!("\n  {}  {}", plugin.digest, label(plugin)));

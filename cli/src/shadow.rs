@@ -26,18 +26,17 @@ pub(crate) struct Shadow {
     /// Path of a mount, or name of a group. `@default` stands for the default failure detector.
     #[arg(value_name = "PATH|GROUP")]
     path: String,
-    /// The candidate: a file, which is installed for the comparison, or an installed plugin: NAME,
-    /// NAME@VERSION, or the first digits of its digest.
+    /// The candidate: a file, which is installed for the comparison, or a standard or installed
+    /// plugin: NAME, NAME@VERSION, or the first digits of its digest.
     plugin: String,
     /// Duration in seconds, at most 600.
     #[arg(long, default_value_t = 10.0, value_parser = seconds)]
     seconds: f64,
 }
 
-/// Compares the candidate until the time is over or the command is interrupted. Removes it
-/// afterwards, if it was not installed before.
+/// Compares the candidate until the time is over or the command is interrupted. Removes a file's
+/// component afterwards, if it was not installed before.
 pub(crate) async fn run(session: &Session, options: &Shadow, out: Output) -> Result<(), Failure> {
-    let installed = session.plugins().await?;
     let file = Path::new(&options.plugin);
     let component = match file.is_file() {
         true => Some(plugin::read(file)?),
@@ -45,8 +44,12 @@ pub(crate) async fn run(session: &Session, options: &Shadow, out: Output) -> Res
     };
     let candidate = match &component {
         Some(component) => Digest::of(component),
-        None => plugin::find(&installed, &options.plugin)?,
+        None => tokio::select! {
+            found = plugin::find_or_install(session, &options.plugin) => found?,
+            () = interrupt() => return Err(Failure::interrupted()),
+        },
     };
+    let installed = session.plugins().await?;
     let compared = async {
         if let Some(component) = &component {
             progress::install(session, component, &plugin::stem(file)).await?;

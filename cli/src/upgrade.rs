@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use folkmoot_client::{Digest, PluginInfo, Session};
+use folkmoot_client::{Digest, PluginInfo, Refusal, Session};
 use serde_json::{Value, json};
 
 use crate::args;
 use crate::failure::{Failure, REFUSED};
 use crate::output::Output;
-use crate::plugin::{find, label, read, remove_unless_in};
+use crate::plugin::{find_or_install, label, read, remove_unless_in, standard};
 use crate::progress;
 
 pub(crate) async fn upgrade(
@@ -19,7 +19,11 @@ pub(crate) async fn upgrade(
     let path = &arguments.path;
     let mut mounts = session.mounts().await?.into_iter();
     let Some(mount) = mounts.find(|mount| mount.path == *path) else {
-        let text = format!("nothing is mounted at {path}: see `folkmoot mount list`");
+        let mount = path.clone();
+        let text = match standard::mount_of(path) == Some(path) {
+            true => Refusal::UnknownMount { mount }.to_string(),
+            false => format!("nothing is mounted at {path}: see `folkmoot mount list`"),
+        };
         return Err(Failure::new(REFUSED, "unknown-mount", text));
     };
     let installed = session.plugins().await?;
@@ -27,7 +31,7 @@ pub(crate) async fn upgrade(
     let file = Path::new(&arguments.plugin);
     let digest = match file.is_file() {
         true => progress::install(session, &read(file)?, &present.name).await?,
-        false => find(&installed, &arguments.plugin)?,
+        false => find_or_install(session, &arguments.plugin).await?,
     };
     let plugins = session.plugins().await?;
     let change = Change {

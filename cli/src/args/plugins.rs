@@ -14,6 +14,10 @@ pub(crate) struct Dev {
     /// the standard recipes are also mounted, such as `lock.wasm` at /locks. [default: none]
     #[arg(long, value_name = "DIR")]
     pub(crate) plugins: Option<PathBuf>,
+    /// Install all standard plugins, and mount the recipes at their paths if these are unused.
+    /// Otherwise, each command installs the one that it needs.
+    #[arg(long)]
+    pub(crate) standard: bool,
     /// Port for clients on 127.0.0.1. Later starts use the port of the first one.
     #[arg(long, default_value_t = 7201)]
     pub(crate) client_port: u16,
@@ -35,20 +39,30 @@ pub(crate) struct Dev {
 pub(crate) enum Plugin {
     #[command(flatten)]
     Project(crate::project::Project),
-    /// Install a component and print its digest.
+    /// Install a component and print its digest, or install all standard plugins.
+    ///
+    /// This program contains the standard plugins. A command that names one, or calls its standard
+    /// path, installs it if the cluster has no plugin of that name. Your own programs do not: run
+    /// `folkmoot plugin install --standard` once for them.
     Install {
         /// File of the component, or of the module that `cargo build` creates for
-        /// wasm32-unknown-unknown.
-        file: PathBuf,
+        /// wasm32-unknown-unknown. If there is no such file: the name of a standard plugin. With
+        /// --name, it is installed even if the cluster has another plugin of its name.
+        #[arg(required_unless_present = "standard")]
+        file: Option<PathBuf>,
+        /// Install the standard plugins that the cluster lacks, and mount the recipes at their
+        /// paths, such as /locks. Existing plugins, mounts and nodes do not change.
+        #[arg(long, conflicts_with_all = ["file", "name"])]
+        standard: bool,
         /// Name of the plugin. [default: the file name without its extension]
         #[arg(long)]
         name: Option<String>,
     },
     /// List the installed plugins.
     List,
-    /// Check whether a policy accepts a configuration, without changing anything.
+    /// Check whether a policy accepts a configuration, without applying it.
     Check {
-        /// Installed policy: NAME, NAME@VERSION, or the first digits of its digest.
+        /// Standard or installed policy: NAME, NAME@VERSION, or the first digits of its digest.
         plugin: String,
         /// Configuration to check.
         #[arg(long, default_value = "", hide_default_value = true)]
@@ -96,7 +110,7 @@ pub(crate) enum Mount {
     Add {
         /// Path of the mount.
         path: String,
-        /// Installed plugin: NAME, NAME@VERSION, or the first digits of its digest.
+        /// Standard or installed plugin: NAME, NAME@VERSION, or the first digits of its digest.
         plugin: String,
         /// Configuration of the plugin. [default: that of the existing mount, or empty]
         #[arg(long)]
@@ -120,8 +134,8 @@ pub(crate) enum Mount {
 pub(crate) struct Upgrade {
     /// Path of the mount.
     pub(crate) path: String,
-    /// The new plugin: a file, which is installed under the name of the present plugin, or an
-    /// installed plugin as NAME, NAME@VERSION, or the first digits of its digest.
+    /// The new plugin: a file, which is installed under the name of the present plugin, or a
+    /// standard or installed plugin as NAME, NAME@VERSION, or the first digits of its digest.
     pub(crate) plugin: String,
     /// Check the upgrade and print what it would change. Nothing changes.
     #[arg(long)]

@@ -22,6 +22,7 @@ use crate::args::Global;
 use crate::connect;
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::plugin::standard;
 use beside::Beside;
 use drive::{Measured, closed_loop};
 use machine::{Usage, Used};
@@ -89,7 +90,7 @@ pub(crate) struct Bench {
     /// Seconds between two losses of a member for `replan`.
     #[arg(long, default_value_t = 1.0, value_parser = crate::args::seconds)]
     loss_every: f64,
-    /// Installed rebalancer for `replan`.
+    /// Standard or installed rebalancer for `replan`.
     #[arg(long, default_value = "sticky-balanced")]
     policy: String,
     /// Measure again while 8 other sessions call this operation of another mount, each without a
@@ -242,6 +243,17 @@ fn measure_disk(options: &Bench) -> Result<BenchReport, Failure> {
 async fn measure_cluster(options: &Bench, config: ClientConfig) -> Result<BenchReport, Failure> {
     let connections = options.connections.unwrap_or(options.clients.min(8)).max(1);
     let (clients, sessions) = connect(config.clone(), connections, options.clients).await?;
+    if let Some(session) = sessions.first() {
+        let called = match options.workload {
+            Workload::Lock => Some(&options.locks),
+            Workload::Counter => Some(&options.counter),
+            Workload::Queue => Some(&options.queues),
+            _ => None,
+        };
+        for mount in called.into_iter().chain(options.beside.first()) {
+            standard::mount_if_unused(session, mount).await?;
+        }
+    }
     let run = Run {
         root: format!("/bench-{}", std::process::id()),
         sessions,

@@ -48,7 +48,7 @@ impl Large {
         admin: &Session,
     ) -> Result<Self, Failure> {
         let group = format!("bench-{}", std::process::id());
-        let digest = plugin::find(&admin.plugins().await?, &options.policy)?;
+        let digest = plugin::find_or_install(admin, &options.policy).await?;
         let config = config.clone().session_timeout(TIMEOUT);
         let mut clients = Vec::new();
         let mut joining = JoinSet::new();

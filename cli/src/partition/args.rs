@@ -175,8 +175,9 @@ pub(crate) struct Options {
 
 #[derive(Debug, Args)]
 pub(crate) struct Policy {
-    /// Installed rebalancer: NAME, NAME@VERSION, or the first digits of its digest. With `none`,
-    /// the kernel replaces missing owners and replicas and completes drains, but does not balance.
+    /// Standard or installed rebalancer: NAME, NAME@VERSION, or the first digits of its digest. With
+    /// `none`, the kernel replaces missing owners and replicas and completes drains, but does not
+    /// balance.
     #[arg(long)]
     pub(crate) policy: Option<String>,
     /// Configuration of the policy.

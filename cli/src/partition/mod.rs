@@ -175,7 +175,7 @@ async fn chosen(
     let digest = match options.policy.as_deref() {
         None => before.as_ref().map(|choice| choice.digest),
         Some("none") => None,
-        Some(name) => Some(plugin::find(&session.plugins().await?, name)?),
+        Some(name) => Some(plugin::find_or_install(session, name).await?),
     };
     let kept = |digest: Digest| {
         let same = before.filter(|choice| choice.digest == digest);

@@ -17,7 +17,7 @@ use crate::{plugin, shadow};
 
 #[derive(Debug, Args)]
 pub(crate) struct Replay {
-    /// File of the component.
+    /// File of the component, or name of a standard recipe.
     file: PathBuf,
     /// File from `folkmoot plugin record`.
     recording: PathBuf,
