@@ -13,7 +13,9 @@ struct Demo<'a> {
 }
 
 pub(crate) fn run(cluster: &mut Cluster, workers: u8) -> Vec<Row> {
-    cluster.cli().install_standard_plugins();
+    for (plugin, mount) in [("lock", "/locks"), ("counter", "/counter")] {
+        cluster.cli().run_ok(&["mount", "add", mount, plugin]);
+    }
     log("installed the plugins lock and counter");
     cluster.cli().run_ok(&["create", "/demo", ""]);
     cluster.cli().run_ok(&["create", "/demo/value", "nobody"]);

@@ -79,7 +79,6 @@ impl<'a> Demo<'a> {
             partitions,
             rows: Vec::new(),
         };
-        demo.cluster.cli().install(&format!("policies/{policy}"));
         demo.run(&["create", VALUES, ""]);
         for number in 1..=workers {
             demo.start_worker(number);
@@ -152,7 +151,6 @@ impl<'a> Demo<'a> {
     fn change_policy(&mut self) {
         let (before, began) = (self.map(), now());
         let cli = self.cluster.cli();
-        cli.install("policies/sticky-balanced");
         let plan = cli.text(&["partition", "plan", GROUP, "--policy", "sticky-balanced"]);
         let sum = plan.lines().last().unwrap_or_default();
         log(&format!("preview of sticky-balanced: {sum}"));
