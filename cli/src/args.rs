@@ -204,9 +204,22 @@ pub(crate) enum Command {
     /// Run a command while holding a lock.
     ///
     /// This is the short form of `folkmoot hold MOUNT acquire '{"name": NAME}'`. Inside a job that
-    /// holds the same lock, it fails instead of waiting for itself.
+    /// holds the same lock, it fails instead of waiting for itself. `folkmoot mount show MOUNT/NAME`
+    /// prints who holds the lock.
     #[command(after_long_help = format!("{GRANT_HELP}\n\n{JOB_HELP}"))]
     Lock(Lock),
+    /// Take a lock, a leadership or permits away from their holders.
+    ///
+    /// The holder is asked to stop. The next one gets the grant after its release, or once the
+    /// holder's lease has certainly ended, which takes at most about two of its session timeouts. A
+    /// holder that has not released by then loses its whole session.
+    #[command(
+        after_help = "Examples:\n  folkmoot revoke /locks/nightly\n  folkmoot revoke /semaphores/database --token 57"
+    )]
+    Revoke(crate::revoke::Revoke),
+    /// List, inspect and end the sessions of clients.
+    #[command(subcommand)]
+    Session(crate::session::SessionCommand),
     /// Create, test, install, observe, compare and remove plugins.
     #[command(subcommand)]
     Plugin(Plugin),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use folkmoot_client::{
     CallError, GrantError, GrantGuard, Guard, NoResponse, Refusal, Session, Zxid,
 };
+use folkmoot_sdk::fair_queue::QueueName;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -14,7 +15,9 @@ use crate::connect::retry_transient;
 use crate::failure::{Failure, NO_LOCK};
 use crate::node::Call;
 use crate::output::note;
+use crate::plugin::standard;
 use crate::supervise::{Claim, Job, Supervisor, no_answer, session_ended};
+use crate::views::Place;
 
 /// The variable that lists the locks of the enclosing jobs.
 const ENCLOSING_LOCKS: &str = "FOLKMOOT_ENCLOSING_LOCKS";
@@ -47,11 +50,8 @@ pub(crate) async fn lock(
     arguments: args::Lock,
 ) -> Result<u8, Failure> {
     let args::Lock { lock, shared, .. } = arguments;
-    let parts = lock.rsplit_once('/');
-    let Some((mount, name)) = parts.filter(|(mount, _)| !mount.is_empty()) else {
-        let text = format!("{lock:?} is not of the form MOUNT/NAME");
-        return Err(Failure::configuration(text));
-    };
+    let session = supervisor.session().clone();
+    let (mount, name) = supervisor.wait(split(&session, &lock)).await??;
     let payload = json!({"name": name, "shared": shared});
     let call = Call {
         mount: mount.to_owned(),
@@ -60,7 +60,6 @@ pub(crate) async fn lock(
         wait: arguments.run.wait(),
     };
     let mut enclosing = EnclosingLock::inherited();
-    let session = supervisor.session().clone();
     for outer in &enclosing {
         let conflicts = outer.lock == lock && !(outer.shared && shared);
         if conflicts && supervisor.wait(outer.is_held(&session)).await? {
@@ -72,7 +71,22 @@ pub(crate) async fn lock(
         }
     }
     let held = format!("{lock} is held by another session");
-    let mut grant = acquire(supervisor, &call, &held).await?;
+    let mut grant = match acquire(supervisor, &call, &held).await {
+        Ok(grant) => grant,
+        // This release accepts the name, so the plugin is from an earlier one.
+        Err(failure)
+            if failure.code == "bad-name"
+                && name.contains('/')
+                && QueueName::parse(name.to_owned()).is_ok() =>
+        {
+            let text = format!(
+                "the plugin at {mount} accepts no slash in a name: if it is the standard one, run \
+                 `folkmoot mount upgrade {mount} lock`"
+            );
+            return Err(Failure::new(failure.exit, &failure.code, text));
+        }
+        Err(failure) => return Err(failure),
+    };
     let Guard { path, token } = grant.guard.guard();
     enclosing.push(EnclosingLock {
         lock,
@@ -83,6 +97,24 @@ pub(crate) async fn lock(
     let enclosing = json!(enclosing).to_string();
     grant.variables.push((ENCLOSING_LOCKS, enclosing));
     run(supervisor, grant, &arguments.run).await
+}
+
+/// Divides the path of a lock into its mount and its name. Both can contain slashes.
+async fn split<'a>(session: &Session, lock: &'a str) -> Result<(&'a str, &'a str), Failure> {
+    let parts = lock.rsplit_once('/');
+    let Some((parent, last)) = parts.filter(|(parent, _)| !parent.is_empty()) else {
+        let text = format!("{lock:?} is not of the form MOUNT/NAME");
+        return Err(Failure::configuration(text));
+    };
+    if parent.rfind('/') == Some(0) {
+        return Ok((parent, last));
+    }
+    let mount = Place::find(session, parent)
+        .await?
+        .map(|of| of.mount.path.len());
+    let length = mount.or(standard::mount_of(parent).map(str::len));
+    let parts = length.and_then(|length| Some((lock.get(..length)?, lock.get(length + 1..)?)));
+    Ok(parts.unwrap_or((parent, last)))
 }
 
 /// The lock of a job that this process belongs to.

@@ -22,12 +22,15 @@ mod plugin;
 mod progress;
 mod project;
 mod record;
+mod revoke;
 mod server;
 mod servers;
+mod session;
 mod shadow;
 mod supervise;
 mod top;
 mod upgrade;
+mod views;
 mod watch;
 
 use std::io::IsTerminal;
@@ -61,7 +64,12 @@ fn main() -> ExitCode {
     if supervise::is_helper() {
         return supervise::run_helper();
     }
-    let cli = Cli::parse();
+    let mut cli = Cli::parse();
+    if let Command::Lock(lock) = &cli.command
+        && let Some(revoke) = lock.as_revoke()
+    {
+        cli.command = Command::Revoke(revoke);
+    }
     if let Command::CompileComponent {
         component,
         compiled,
@@ -248,6 +256,8 @@ async fn operate(
         }
         Command::Plugin(command) => plugin::plugin(session, command, out).await,
         Command::Mount(command) => plugin::mount(session, command, out).await,
+        Command::Revoke(arguments) => revoke::run(session, &arguments, out).await,
+        Command::Session(command) => session::run(session, command, out).await,
         Command::Member(command) => member::operate(session, command, out).await,
         Command::Partition(command) => partition::operate(session, command, out).await,
         Command::Init(_)

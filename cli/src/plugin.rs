@@ -206,6 +206,7 @@ pub(crate) async fn mount(
                 &json!({ "path": path, "zxid": zxid }),
             )
         }
+        args::Mount::Show { path, limit } => crate::views::show(session, &path, limit, out).await,
         args::Mount::List => {
             let (mounts, plugins) = (session.mounts().await?, session.plugins().await?);
             let name = |digest: Digest| {

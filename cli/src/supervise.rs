@@ -121,7 +121,7 @@ impl Claim<'_> {
             Self::Grant(guard) => {
                 guard.jeopardy().await;
                 match session.state() {
-                    SessionState::Active => "the grant is about to end, or has ended",
+                    SessionState::Active => "the grant was revoked, is about to end, or has ended",
                     _ => "the grant is in jeopardy, because the session was not renewed in time",
                 }
             }
@@ -145,14 +145,19 @@ impl Claim<'_> {
     fn deadlines(self, session: &Session, grace: Duration) -> Deadlines {
         // The clock is read first, so that a pause between these lines makes no deadline later.
         let now = system::now();
-        let at = |state| now + session.state_changes().time_until(state);
+        let at = |state| match self {
+            Self::Grant(guard) => now + guard.time_until(state),
+            Self::Membership => now + session.state_changes().time_until(state),
+        };
         let expiry = at(SessionState::LeaseExpired);
         match self {
-            Self::Grant(_) => Deadlines {
-                stop: at(SessionState::Jeopardy),
-                // Killing takes time too.
-                kill: expiry.saturating_sub(session.timeout() / 50),
-            },
+            Self::Grant(_) => {
+                let stop = at(SessionState::Jeopardy);
+                // Killing takes time too. A short grant still leaves the job time to stop.
+                let margin = (session.timeout() / 50).min(expiry.saturating_sub(stop) / 4);
+                let kill = expiry.saturating_sub(margin);
+                Deadlines { stop, kill }
+            }
             Self::Membership => Deadlines {
                 stop: expiry,
                 kill: expiry + grace,

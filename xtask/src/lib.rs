@@ -44,6 +44,7 @@ const GUESTS: &[(&str, &str, &str)] = &[
         "--example=next_counter",
         "for-tests/next-counter",
     ),
+    ("folkmoot-hostile", "--example=permits", "for-tests/permits"),
 ];
 const LIB: &str = "--lib";
 

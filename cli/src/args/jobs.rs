@@ -3,6 +3,7 @@
 use clap::Args;
 
 use super::seconds;
+use crate::revoke::Revoke;
 
 pub(super) const GRANT_HELP: &str = "\
 The grant:
@@ -43,14 +44,37 @@ pub(crate) struct Hold {
 
 #[derive(Debug, Args)]
 pub(crate) struct Lock {
-    /// The lock: the path at which the lock plugin is mounted, a slash, and a name.
+    /// The lock: the path at which the lock plugin is mounted, a slash, and a name, which can
+    /// contain further slashes.
     #[arg(value_name = "MOUNT/NAME")]
     pub(crate) lock: String,
     /// Share the lock with others that also use this option.
     #[arg(long)]
     pub(crate) shared: bool,
+    /// Take the lock away from its holders, instead of running a command.
+    ///
+    /// They are asked to stop. The next holder gets the lock after their release, or once their
+    /// leases have certainly ended. This is the same as `folkmoot revoke`.
+    #[arg(long, conflicts_with_all = ["command", "shared", "grace", "keep_on_signal"])]
+    revoke: bool,
+    /// With --revoke: do not wait for the holders. The next holder then starts while they may still
+    /// work, and only guarded writes are safe.
+    #[arg(long, requires = "revoke", conflicts_with = "command")]
+    now: bool,
     #[command(flatten)]
     pub(crate) run: WhileHeld,
+}
+
+impl Lock {
+    /// Returns the arguments of `folkmoot revoke`, if this command is its other form.
+    pub(crate) fn as_revoke(&self) -> Option<Revoke> {
+        self.revoke.then(|| Revoke {
+            path: self.lock.clone(),
+            token: None,
+            now: self.now,
+            wait: self.run.wait,
+        })
+    }
 }
 
 /// The command to run, and its limits.

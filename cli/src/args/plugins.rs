@@ -128,6 +128,17 @@ pub(crate) enum Mount {
     },
     /// List the mounts.
     List,
+    /// Print the holders, the waiting requests and the other nodes of a mount.
+    #[command(
+        after_help = "Examples:\n  folkmoot mount show /locks\n  folkmoot mount show /locks/nightly"
+    )]
+    Show {
+        /// Path of the mount, or MOUNT/NAME for one lock, election or semaphore.
+        path: String,
+        /// Number of rows in each table.
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+        limit: u32,
+    },
 }
 
 #[derive(Debug, Args)]

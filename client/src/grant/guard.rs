@@ -136,17 +136,13 @@ impl GrantGuard {
             && self.lease.borrow().state_at(clock::now()) == SessionState::Active
     }
 
-    /// Returns the time until the grant is lost, unless a heartbeat extends it or the grant ends
-    /// early. Zero if it is lost.
+    /// Returns the time until [`jeopardy`](Self::jeopardy) for [`SessionState::Jeopardy`], and until
+    /// [`lost`](Self::lost) for the worse states. A heartbeat can extend it, and the grant can end
+    /// earlier.
     #[must_use]
-    pub fn time_left(&self) -> Duration {
-        let now = clock::now();
-        let left = |lease: LeaseView| match lease.state_at(now) < SessionState::LeaseExpired {
-            true => Duration::from_micros(lease.expires_at.0.saturating_sub(now.0)),
-            false => Duration::ZERO,
-        };
-        let of_session = *self.session.lease().borrow();
-        left(of_session).min(left(*self.lease.borrow()))
+    pub fn time_until(&self, at_best: SessionState) -> Duration {
+        let of_grant = StateChanges::new(self.lease.clone()).time_until(at_best);
+        of_grant.min(self.session.state_changes().time_until(at_best))
     }
 
     /// Waits until the grant may soon be lost, or is lost. Stop the work that relies on it, and
