@@ -3,7 +3,7 @@
 //! It is JSON, so that operators can read it. `folkmoot init` writes the file once, and every
 //! server is started with a copy. The bytes of the file are the payload of entry 1.
 
-use crate::limits::Limits;
+use crate::limits::{Limits, TXN_BYTES_MIN};
 use crate::{ClusterId, ServerId, WallTime};
 
 /// The definition of a new cluster.
@@ -13,6 +13,7 @@ pub struct Bootstrap {
     pub cluster: ClusterId,
     pub created: WallTime,
     /// The voters: 1, 3 or 5.
+    #[serde(alias = "members")]
     pub servers: Vec<BootstrapServer>,
     #[serde(default)]
     pub limits: Limits,
@@ -63,8 +64,19 @@ impl Bootstrap {
         if ids.len() != bootstrap.servers.len() || ids.first() == Some(&ServerId::ZERO) {
             return Err(BootstrapError::ServerIds);
         }
-        bootstrap.limits.check()?;
+        match Self::is_of_first_release(bytes) {
+            true => within_present_bounds(&bootstrap.limits).check()?,
+            false => bootstrap.limits.check()?,
+        }
         Ok(bootstrap)
+    }
+
+    /// Returns whether a bootstrap file is that of a cluster that the first release has created.
+    /// Only that release called the servers `members` (decision 37).
+    #[must_use]
+    pub fn is_of_first_release(bytes: &[u8]) -> bool {
+        serde_json::from_slice::<serde_json::Value>(bytes)
+            .is_ok_and(|file| file.get("members").is_some())
     }
 
     /// Returns the ids of the voters in ascending order.
@@ -73,5 +85,65 @@ impl Bootstrap {
         let mut voters: Vec<_> = self.servers.iter().map(|server| server.id).collect();
         voters.sort_unstable();
         voters
+    }
+}
+
+/// Returns limits that pass the check if the first release has accepted the given ones. It had
+/// wider bounds for four limits, and the limits of an existing cluster cannot change.
+fn within_present_bounds(limits: &Limits) -> Limits {
+    const FIRST_TXN_BYTES_MIN: u32 = 16 * 1024;
+    Limits {
+        txn_bytes_max: match limits.txn_bytes_max {
+            FIRST_TXN_BYTES_MIN..TXN_BYTES_MIN => TXN_BYTES_MIN,
+            bytes => bytes,
+        },
+        session_ephemerals_max: limits.session_ephemerals_max.min(1),
+        session_waits_max: limits.session_waits_max.min(1),
+        mounts_max: limits.mounts_max.min(1),
+        ..limits.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn file(key: &str, limits: &Value) -> Vec<u8> {
+        let server = json!({"id": 1, "peer_address": "h:1", "client_address": "h:2"});
+        let cluster = ClusterId([1; 16]);
+        let file = json!({"cluster": cluster, "created": 0, key: [server], "limits": limits});
+        file.to_string().into_bytes()
+    }
+
+    #[test]
+    fn the_first_release_called_the_servers_members() {
+        let (first, later) = (file("members", &json!({})), file("servers", &json!({})));
+        let read = |bytes: &[u8]| Bootstrap::from_bytes(bytes).expect("valid");
+        assert_eq!(read(&first), read(&later));
+        assert!(Bootstrap::is_of_first_release(&first));
+        assert!(!Bootstrap::is_of_first_release(&later));
+    }
+
+    #[test]
+    fn only_clusters_of_the_first_release_keep_its_bounds() {
+        for limits in [
+            json!({"txn_bytes_max": 16 * 1024, "value_bytes_max": 1024}),
+            json!({"session_ephemerals_max": 1_000_000}),
+            json!({"session_waits_max": 1_000_000}),
+            json!({"mounts_max": 1_000_000}),
+        ] {
+            let first = Bootstrap::from_bytes(&file("members", &limits)).expect("valid");
+            let written: Limits = serde_json::from_value(limits.clone()).expect("limits");
+            assert_eq!(first.limits, written);
+            assert!(Bootstrap::from_bytes(&file("servers", &limits)).is_err());
+        }
+        for limits in [
+            json!({"txn_bytes_max": 16 * 1024 - 1, "value_bytes_max": 1024}),
+            json!({"mounts_max": 0}),
+        ] {
+            assert!(Bootstrap::from_bytes(&file("members", &limits)).is_err());
+        }
     }
 }

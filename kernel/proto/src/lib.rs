@@ -37,6 +37,7 @@ pub mod partition;
 pub mod path;
 pub mod peer;
 pub mod record;
+pub mod renamed;
 pub mod reply;
 pub mod session;
 pub mod v1;
@@ -44,3 +45,4 @@ pub mod zookeeper;
 
 pub use ids::*;
 pub use path::{NodePath, PathError, split_last};
+pub use renamed::MemberId;

@@ -1,0 +1,48 @@
+//! The names that the first release used (decision 37).
+#![allow(non_upper_case_globals, reason = "the constants stand for variants")]
+
+use crate::WallTime;
+use crate::client::WatchEnd;
+use crate::group::MemberRecord;
+use crate::partition::MoveReason;
+use crate::reply::Refusal;
+
+/// Deprecated: use [`ServerId`](crate::ServerId). It is not a type alias, because `MemberId(1)`
+/// would not compile with one.
+#[doc(hidden)]
+pub use crate::ServerId as MemberId;
+
+/// Returns the name that a server's certificate of the first release has in place of `name`, or
+/// `None` if `name` is not that of a server.
+#[must_use]
+pub fn former_server_name(name: &str) -> Option<String> {
+    Some(format!("member{}", name.strip_prefix("server")?))
+}
+
+#[doc(hidden)]
+impl Refusal {
+    #[deprecated(note = "use `Refusal::OwnerSessionClosed`")]
+    pub const OwnerNotOpen: Self = Self::OwnerSessionClosed;
+    #[deprecated(note = "use `Refusal::DeadlineExceeded`")]
+    pub const DeadlinePassed: Self = Self::DeadlineExceeded;
+}
+
+#[doc(hidden)]
+impl WatchEnd {
+    #[deprecated(note = "use `WatchEnd::CancelledByClient`")]
+    pub const Unwatched: Self = Self::CancelledByClient;
+}
+
+#[doc(hidden)]
+impl MoveReason {
+    #[deprecated(note = "use `MoveReason::Rejoin`")]
+    pub const Return: Self = Self::Rejoin;
+}
+
+#[doc(hidden)]
+impl MemberRecord {
+    #[deprecated(note = "use `MemberRecord::update_state`")]
+    pub fn tell(&mut self, why: &str, now: WallTime) {
+        self.update_state(why, now);
+    }
+}
