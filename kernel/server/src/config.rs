@@ -61,6 +61,7 @@ const SESSION_MS_MIN: u32 = 2000;
 #[serde(deny_unknown_fields)]
 pub struct ServerConfig {
     /// This server's id in the bootstrap file.
+    #[serde(alias = "member")]
     pub id: ServerId,
     /// The data directory. It is created if it does not exist.
     pub data: PathBuf,
@@ -434,6 +435,13 @@ key = "server.key"
         assert_eq!(config.bootstrap, Path::new("conf/../bootstrap.json"));
         assert_eq!(config.tls.ca, Path::new("/etc/folkmoot/ca.pem"));
         assert_eq!(config.log.segment_bytes, 64 * 1024 * 1024);
+    }
+
+    #[test]
+    fn the_first_release_called_the_id_member() {
+        let former = parse(&TEXT.replace("id = 2", "member = 2"));
+        assert_eq!(former.expect("valid"), parse(TEXT).expect("valid"));
+        assert!(parse(&format!("member = 3\n{TEXT}")).is_err());
     }
 
     #[test]

@@ -60,11 +60,15 @@ struct Identity {
     #[serde(default = "first_format")]
     format: u32,
     cluster: ClusterId,
+    #[serde(alias = "member")]
     server: ServerId,
     incarnation: Incarnation,
     origin: Origin,
     /// Set once the log was created. It must not be missing from then on.
     begun: bool,
+    /// The file is still that of the first release.
+    #[serde(skip)]
+    is_of_first_release: bool,
 }
 
 /// The format of directories from before `identity.json` contained it.
@@ -131,11 +135,13 @@ impl DataDir {
         !self.identity.begun
     }
 
-    /// Records that the log was created.
+    /// Records that the log was created or opened. This also replaces a file of the first release,
+    /// which then refuses the directory instead of failing on a later entry of the log.
     pub(crate) fn log_created(&mut self) -> Result<(), StartError> {
-        if self.identity.begun {
+        if self.identity.begun && !self.identity.is_of_first_release {
             return Ok(());
         }
+        self.identity.is_of_first_release = false;
         self.identity.begun = true;
         self.identity
             .write(&self.path)
@@ -210,7 +216,10 @@ fn parse_identity(
             supported: FORMAT,
         });
     }
-    let identity: Identity = serde_json::from_value(fields).map_err(damaged)?;
+    let identity = Identity {
+        is_of_first_release: fields.get("member").is_some(),
+        ..serde_json::from_value(fields).map_err(damaged)?
+    };
     if identity.cluster != cluster {
         return Err(StartError::OtherCluster {
             path: path.to_owned(),
@@ -261,6 +270,7 @@ fn create_identity(
         incarnation: Incarnation(random().map_err(unusable)?),
         origin,
         begun: false,
+        is_of_first_release: false,
     };
     identity.write(path).map_err(unusable)?;
     Ok(identity)
@@ -418,6 +428,24 @@ mod tests {
             "{error}"
         );
         assert_eq!(fs::read_to_string(&file).expect("readable"), later);
+    }
+
+    #[test]
+    fn the_identity_of_the_first_release_is_replaced_once_the_log_is_open() {
+        let place = Place::new();
+        let mut created = place.open(CLUSTER, 1).expect("created");
+        created.log_created().expect("writable");
+        drop(created);
+        let file = place.data().join(IDENTITY);
+        let present = fs::read_to_string(&file).expect("readable");
+        let former = present.replace("\"format\": 1,", "");
+        let former = former.replace("\"server\"", "\"member\"");
+        fs::write(&file, &former).expect("writable");
+
+        let mut directory = place.open(CLUSTER, 1).expect("opened");
+        assert_eq!(fs::read_to_string(&file).expect("readable"), former);
+        directory.log_created().expect("writable");
+        assert_eq!(fs::read_to_string(&file).expect("readable"), present);
     }
 
     #[test]

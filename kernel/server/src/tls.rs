@@ -5,7 +5,8 @@
 //! `server-<ID>.folkmoot.internal`, a client's has `client.folkmoot.internal`. The handshake
 //! requires the name of the role. A client's certificate therefore cannot be used for the protocol
 //! between servers, nor a server's for that of clients, and certificates of another cluster, which
-//! has another authority, are rejected.
+//! has another authority, are rejected. The first release's certificates have `member` in place of
+//! `server`, which is accepted too.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -16,9 +17,10 @@ use std::time::SystemTime;
 
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::{CLIENT_NAME, Protocol, SERVER_NAME, Version, server_name};
+use folkmoot_proto::renamed::former_server_name;
 use ring::hmac;
-use rustls::client::danger::HandshakeSignatureValid;
-use rustls::client::verify_server_name;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -192,10 +194,15 @@ impl Identity {
 
     /// Returns the configuration for connections to other servers.
     pub(crate) fn peer_client(&self) -> Result<rustls::ClientConfig, CertificateError> {
+        let verifier =
+            WebPkiServerVerifier::builder_with_provider(self.roots.clone(), self.provider.clone())
+                .build()
+                .map_err(|error| self.key_error(&rustls::Error::General(error.to_string())))?;
         let mut config = rustls::ClientConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|error| self.key_error(&error))?
-            .with_root_certificates(self.roots.clone())
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(ServerVerifier(verifier)))
             .with_client_auth_cert(self.chain.clone(), self.key.clone_key())
             .map_err(|error| self.key_error(&error))?;
         config.alpn_protocols = Protocol::Peer.names(self.protocol);
@@ -320,14 +327,21 @@ pub(crate) fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
     Some(parts.join(","))
 }
 
-/// Returns whether the certificate is valid for `name`.
+/// Returns whether the certificate is valid for `name`, or for the first release's form of it.
 pub(crate) fn has_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
-    let Ok(name) = ServerName::try_from(name) else {
-        return false;
+    check_name(certificate, name).is_ok()
+}
+
+fn check_name(certificate: &CertificateDer<'_>, name: &str) -> Result<(), rustls::Error> {
+    let parsed = ParsedCertificate::try_from(certificate)?;
+    let check = |name: &str| match ServerName::try_from(name) {
+        Ok(name) => verify_server_name(&parsed, &name),
+        Err(error) => Err(rustls::Error::General(error.to_string())),
     };
-    ParsedCertificate::try_from(certificate)
-        .and_then(|parsed| verify_server_name(&parsed, &name))
-        .is_ok()
+    check(name).or_else(|error| match former_server_name(name) {
+        Some(former) if check(&former).is_ok() => Ok(()),
+        _ => Err(error),
+    })
 }
 
 /// Returns the ring provider, with AES-128-GCM first: it is the fastest cipher on processors with
@@ -398,7 +412,7 @@ impl ClientCertVerifier for RoleVerifier {
         let verified = self
             .inner
             .verify_client_cert(end_entity, intermediates, now)?;
-        verify_server_name(&ParsedCertificate::try_from(end_entity)?, &self.role)?;
+        check_name(end_entity, &self.role.to_str())?;
         Ok(verified)
     }
 
@@ -424,5 +438,54 @@ impl ClientCertVerifier for RoleVerifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.inner.supported_verify_schemes()
+    }
+}
+
+/// Verifies a server's certificate, which can also have the names of the first release.
+#[derive(Debug)]
+struct ServerVerifier(Arc<WebPkiServerVerifier>);
+
+impl ServerCertVerifier for ServerVerifier {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let verify = |name| {
+            self.0
+                .verify_server_cert(own, intermediates, name, ocsp, now)
+        };
+        let former = former_server_name(&name.to_str());
+        match former.and_then(|former| ServerName::try_from(former).ok()) {
+            Some(former) => verify(name).or_else(|error| verify(&former).or(Err(error))),
+            None => verify(name),
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0
+            .verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0
+            .verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
     }
 }
