@@ -28,6 +28,7 @@ pub mod service;
 pub mod world;
 
 mod contents;
+mod first_release;
 mod generated;
 mod meter;
 mod state;

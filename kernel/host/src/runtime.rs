@@ -16,6 +16,7 @@ use wasmtime::component::{Component, Linker};
 use crate::components::Components;
 use crate::engine::Sandbox;
 use crate::fault::{fault, fault_of};
+use crate::first_release;
 use crate::generated::exports::folkmoot::plugin::guest;
 use crate::generated::{Recipe, RecipePre};
 use crate::imports::{self, rejection_bytes};
@@ -48,8 +49,16 @@ pub struct WasmRuntime {
 pub(crate) struct Guests {
     sandbox: Sandbox,
     linker: Linker<CallState>,
-    linked: BTreeMap<Digest, RecipePre<CallState>>,
+    /// The linker for components of the first release.
+    former_linker: Linker<CallState>,
+    linked: BTreeMap<Digest, Linked>,
     limits: CallLimits,
+}
+
+/// A component whose imports are resolved.
+pub(crate) struct Linked {
+    recipe: RecipePre<CallState>,
+    is_of_first_release: bool,
 }
 
 /// A configured instance.
@@ -63,6 +72,7 @@ struct Warm {
 pub(crate) struct Instance {
     store: Store<CallState>,
     recipe: Recipe,
+    is_of_first_release: bool,
 }
 
 impl WasmRuntime {
@@ -233,19 +243,32 @@ impl Guests {
         let offered = imports::add_to_linker(&mut linker);
         // This fails only if a name is defined twice.
         assert!(offered.is_ok(), "the imports can be linked: {offered:?}");
+        let mut former_linker = linker.clone();
+        let replaced = first_release::replace_imports(&mut former_linker);
+        assert!(
+            replaced.is_ok(),
+            "the imports can be replaced: {replaced:?}"
+        );
         Self {
             sandbox,
             linker,
+            former_linker,
             linked: BTreeMap::new(),
             limits,
         }
     }
 
     /// Checks the types of a component's imports and exports against its world.
-    pub(crate) fn link(&self, component: &Component) -> Result<RecipePre<CallState>, WrongWorld> {
-        self.linker
-            .instantiate_pre(component)
-            .and_then(RecipePre::new)
+    pub(crate) fn link(&self, component: &Component) -> Result<Linked, WrongWorld> {
+        let link = |linker: &Linker<CallState>, is_of_first_release| {
+            let recipe = linker.instantiate_pre(component).and_then(RecipePre::new);
+            recipe.map(|recipe| Linked {
+                recipe,
+                is_of_first_release,
+            })
+        };
+        link(&self.linker, false)
+            .or_else(|error| link(&self.former_linker, true).or(Err(error)))
             .map_err(|error| WrongWorld {
                 world: World::Recipe,
                 reason: format!("{error:#}"),
@@ -273,8 +296,12 @@ impl Guests {
         );
         meter::limit(&mut store, HOSTCALL_BYTES_MAX);
         set_fuel(&mut store, &self.limits);
-        match linked.instantiate(&mut store) {
-            Ok(recipe) => Ok(Instance { store, recipe }),
+        match linked.recipe.instantiate(&mut store) {
+            Ok(recipe) => Ok(Instance {
+                store,
+                recipe,
+                is_of_first_release: linked.is_of_first_release,
+            }),
             Err(error) => Err(fault_of(&error, &store.data().meter)),
         }
     }
@@ -312,8 +339,29 @@ impl Instance {
             .saturating_sub(self.store.get_fuel().unwrap_or(0))
     }
 
-    /// Makes one call. Its view is in the store while it runs.
+    /// Makes a call. If a component of the first release rejects the present arguments of a
+    /// lock, it is called again with the former ones.
     fn call(
+        &mut self,
+        limits: &CallLimits,
+        call: GuestCall,
+        view: TxnView,
+    ) -> (TxnView, CallResult) {
+        let former = match self.is_of_first_release {
+            true => first_release::former_call(&call),
+            false => None,
+        };
+        let (view, result) = self.call_once(limits, call, view);
+        match former {
+            Some(call) if first_release::has_bad_arguments(&result) && !view.wrote() => {
+                self.call_once(limits, call, view)
+            }
+            _ => (view, result),
+        }
+    }
+
+    /// Makes one call. Its view is in the store while it runs.
+    fn call_once(
         &mut self,
         limits: &CallLimits,
         call: GuestCall,
