@@ -53,6 +53,7 @@ pub mod policy;
 pub mod rebalancer;
 pub mod recipe;
 pub mod rejection;
+mod renamed;
 pub mod table;
 #[cfg(target_arch = "wasm32")]
 #[doc(hidden)]

@@ -18,6 +18,7 @@ mod lease;
 mod maps;
 mod output;
 mod reads;
+mod renamed;
 mod requests;
 #[cfg(test)]
 mod tests;

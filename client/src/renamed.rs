@@ -1,0 +1,126 @@
+//! The names that the first release used. `docs/compatibility.md` lists those that Rust cannot
+//! alias.
+#![allow(non_upper_case_globals, reason = "the constants stand for variants")]
+
+use std::time::Duration;
+
+use crate::{
+    CancelOutcome, GrantError, GrantGuard, Group, Lock, MapChanges, MapError, MultiResult,
+    NoResponse, PartitionMap, PolicyConfig, Session, SessionState, SetResult, StateChanges,
+    TreeOutcome, WriteError, Zxid,
+};
+
+#[doc(hidden)]
+pub use folkmoot_proto::MemberId;
+
+#[doc(hidden)]
+#[deprecated(note = "use `CancelOutcome`")]
+pub type Cancelled = CancelOutcome;
+
+#[doc(hidden)]
+#[deprecated(note = "use `GrantError`")]
+pub type LockError = GrantError;
+
+#[doc(hidden)]
+#[deprecated(note = "use `GrantGuard`")]
+pub type LockGuard = GrantGuard;
+
+#[doc(hidden)]
+#[deprecated(note = "use `MultiResult`")]
+pub type MultiDone = MultiResult;
+
+#[doc(hidden)]
+#[deprecated(note = "use `PolicyConfig`")]
+pub type PolicyChoice = PolicyConfig;
+
+#[doc(hidden)]
+#[deprecated(note = "use `SessionState`")]
+pub type Standing = SessionState;
+
+#[doc(hidden)]
+#[deprecated(note = "use `StateChanges`")]
+pub type StandingChanges = StateChanges;
+
+#[doc(hidden)]
+#[deprecated(note = "use `TreeOutcome`")]
+pub type SubOutcome = TreeOutcome;
+
+#[doc(hidden)]
+#[deprecated(note = "use `NoResponse`")]
+pub type Unanswered = NoResponse;
+
+#[doc(hidden)]
+#[deprecated(note = "use `SetResult`")]
+pub type Written = SetResult;
+
+#[doc(hidden)]
+impl CancelOutcome {
+    #[deprecated(note = "use `CancelOutcome::Cancelled`")]
+    pub const InTime: Self = Self::Cancelled;
+}
+
+#[doc(hidden)]
+impl MapError {
+    #[deprecated(note = "use `MapError::RuntimeStopped`")]
+    pub const TaskGone: Self = Self::RuntimeStopped;
+}
+
+#[doc(hidden)]
+impl NoResponse {
+    #[deprecated(note = "use `NoResponse::RuntimeStopped`")]
+    pub const TaskGone: Self = Self::RuntimeStopped;
+}
+
+#[doc(hidden)]
+impl Group {
+    #[deprecated(note = "use `Group::remove_member`")]
+    pub async fn forget(&self, id: &str) -> Result<Zxid, WriteError> {
+        self.remove_member(id).await
+    }
+}
+
+#[doc(hidden)]
+impl Lock {
+    #[deprecated(note = "use `Lock::try_acquire_for`")]
+    pub async fn acquire_within(
+        &self,
+        patience: Duration,
+    ) -> Result<Option<GrantGuard>, GrantError> {
+        self.try_acquire_for(patience).await
+    }
+}
+
+#[doc(hidden)]
+impl PartitionMap {
+    #[deprecated(note = "use `PartitionMap::watch`")]
+    pub async fn follow(&self) -> Result<MapChanges, MapError> {
+        self.watch().await
+    }
+}
+
+#[doc(hidden)]
+impl Session {
+    #[deprecated(note = "use `Session::set_detector`")]
+    pub async fn choose_detector(
+        &self,
+        group: &str,
+        choice: Option<PolicyConfig>,
+    ) -> Result<Zxid, WriteError> {
+        self.set_detector(group, choice).await
+    }
+
+    #[deprecated(note = "use `Session::check_policy`")]
+    pub async fn try_policy(&self, choice: PolicyConfig) -> Result<(), WriteError> {
+        self.check_policy(choice).await
+    }
+
+    #[deprecated(note = "use `Session::state`")]
+    pub fn standing(&self) -> SessionState {
+        self.state()
+    }
+
+    #[deprecated(note = "use `Session::state_changes`")]
+    pub fn standing_changes(&self) -> StateChanges {
+        self.state_changes()
+    }
+}
