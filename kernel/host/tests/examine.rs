@@ -280,6 +280,12 @@ fn a_policy_that_needs_an_unknown_column_is_refused() {
 }
 
 #[test]
+fn a_detector_can_need_the_column_of_the_first_release() {
+    let json = r#"{"name": "x", "version": "1", "needs": ["subjects.member"]}"#;
+    assert!(Manifest::parse(World::FailureDetector, json).is_ok());
+}
+
+#[test]
 fn a_policy_imports_nothing_but_the_log() {
     for (export, import) in [
         ("planner", "folkmoot:plugin/tree@0.1.0"),
