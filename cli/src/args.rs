@@ -371,6 +371,7 @@ pub(crate) enum Member {
     /// Undo `drain`: allow partitions on the member again.
     Undrain(OneMember),
     /// Remove the record of a member that is gone.
+    #[command(alias = "forget")]
     Remove(OneMember),
     /// Check whether members can be stopped together, and reserve a permit for it.
     ///

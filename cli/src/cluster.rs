@@ -289,6 +289,7 @@ fn server_document(endpoint: &str, status: &ServerStatus) -> Value {
         .map(|peer| {
             json!({
                 "server": peer.server,
+                "member": peer.server,
                 "match_index": peer.match_index,
                 "last_contact_ms": peer.last_contact_ms,
                 "applied_index": peer.applied_index,
@@ -312,6 +313,8 @@ fn server_document(endpoint: &str, status: &ServerStatus) -> Value {
         "endpoint": endpoint,
         "cluster": status.cluster,
         "server": status.server,
+        // The first release's key, as in `peers`.
+        "member": status.server,
         "role": status.role,
         "term": status.term,
         "leader": status.leader,

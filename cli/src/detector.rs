@@ -24,7 +24,7 @@ pub(crate) enum Detector {
     /// Compare the standard failure detectors on generated and recorded traces, without a cluster.
     Simulate(Simulate),
     /// Set the failure detector of a group, or the default one.
-    #[command(allow_missing_positional = true)]
+    #[command(allow_missing_positional = true, alias = "use")]
     Set {
         /// Name of the group, which does not need to exist yet.
         #[arg(required_unless_present = "default", conflicts_with = "default")]
@@ -42,6 +42,7 @@ pub(crate) enum Detector {
     /// Unset the failure detector of a group, or the default one.
     ///
     /// The group then uses the default. Without a default, sessions expire after their timeout.
+    #[command(alias = "drop")]
     Unset {
         /// Name of the group.
         #[arg(required_unless_present = "default", conflicts_with = "default")]

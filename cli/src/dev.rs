@@ -20,6 +20,7 @@ use crate::init::{self, Plan, ServerSpec};
 use crate::output::note;
 use crate::plugin::{self, standard, stem};
 use crate::progress;
+use crate::renamed::dev_config;
 use crate::server;
 
 /// The subdirectory of the plugins that are installed but not mounted.
@@ -54,8 +55,8 @@ pub(crate) async fn serve(
     work: impl AsyncFnOnce(PathBuf) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let directory = prepare(arguments)?;
-    let mut config = ServerConfig::from_file(&directory.join("server-1/server.toml"))
-        .map_err(Failure::configuration)?;
+    let mut config =
+        ServerConfig::from_file(&dev_config(&directory)).map_err(Failure::configuration)?;
     let zookeeper = arguments.zookeeper.map(ZooKeeper::at);
     config.zookeeper = zookeeper.or(config.zookeeper);
     let zookeeper = config.zookeeper.as_ref().and_then(|of| of.listen);
@@ -112,7 +113,7 @@ pub(crate) fn is_running() -> bool {
 fn prepare(arguments: &Dev) -> Result<PathBuf, Failure> {
     let directory = std::path::absolute(&arguments.data)
         .map_err(|error| Failure::file(&arguments.data, &error))?;
-    if !directory.join("server-1/server.toml").exists() {
+    if !dev_config(&directory).exists() {
         let server = ServerSpec {
             id: ServerId(1),
             host: "127.0.0.1".to_owned(),

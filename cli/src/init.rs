@@ -100,19 +100,25 @@ pub(crate) struct Plan<'a> {
 }
 
 pub(crate) fn run(init: &args::Init, output: Output) -> Result<(), Failure> {
+    let (servers, noun) = match init.members.is_empty() {
+        true => (&init.new.servers, "server"),
+        false => (&init.members, "member"),
+    };
     let plan = Plan {
-        servers: &init.new.servers,
+        servers,
         segment_bytes: init.segment_bytes,
         limits: Limits::default(),
         authority: None,
     };
-    let cluster = create(&plan, &init.new.out, |_| Ok(()))?;
-    let endpoints: Vec<_> = init.new.servers.iter().map(client_address).collect();
+    let cluster = create(&plan, &init.new.out, |directory| {
+        crate::renamed::use_former_files(directory, &init.members)
+    })?;
+    let endpoints: Vec<_> = servers.iter().map(client_address).collect();
     let out = init.new.out.display();
     let mut text = format!("Created cluster {cluster} in {out}. Start its servers with:\n");
-    for server in &init.new.servers {
+    for server in servers {
         text += &format!(
-            "  folkmoot server --config {out}/server-{}/server.toml\n",
+            "  folkmoot server --config {out}/{noun}-{}/server.toml\n",
             server.id
         );
     }
@@ -121,7 +127,12 @@ pub(crate) fn run(init: &args::Init, output: Output) -> Result<(), Failure> {
          certificates for servers and clients.\nOnce the servers run, `folkmoot plugin install \
          --standard` adds locks, elections and the other standard plugins."
     );
-    let document = json!({ "cluster": cluster, "directory": init.new.out, "endpoints": endpoints });
+    let document = json!({
+        "cluster": cluster,
+        "directory": init.new.out,
+        "folder": init.new.out,
+        "endpoints": endpoints,
+    });
     output.print(&text, &document)
 }
 

@@ -22,6 +22,7 @@ mod plugin;
 mod progress;
 mod project;
 mod record;
+mod renamed;
 mod revoke;
 mod server;
 mod servers;

@@ -79,6 +79,7 @@ mod sessions;
 mod state;
 mod stream;
 mod tls;
+mod verifier;
 mod watch;
 mod zookeeper;
 

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use folkmoot_proto::handshake::{Protocol, Version};
 use quinn::crypto::rustls::{HandshakeData, QuicClientConfig};
+use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::ClientConfig;
 use crate::error::ConfigError;
+use crate::verifier::ServerVerifier;
 
 /// The minimum idle timeout. A shorter one would close connections while a busy machine pauses.
 const IDLE_MIN: Duration = Duration::from_millis(1500);
@@ -37,10 +39,14 @@ pub(crate) fn client_config(config: &ClientConfig) -> Result<quinn::ClientConfig
     let key = PrivateKeyDer::from_pem_slice(&config.key)
         .map_err(|error| refuse("key")(error.to_string()))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone())
+        .build()
+        .map_err(|error| refuse("CA")(error.to_string()))?;
     let mut tls = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|error| refuse("CA")(error.to_string()))?
-        .with_root_certificates(roots)
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(ServerVerifier(verifier)))
         .with_client_auth_cert(chain, key)
         .map_err(|error| refuse("certificate")(error.to_string()))?;
     tls.alpn_protocols = Protocol::Client.names(Version::NEWEST);

@@ -338,6 +338,7 @@ fn subjects_table(subjects: &[Subject]) -> Table {
         .with("class", of(subjects, |of| of.class.clone()))
         .with("zone", of(subjects, |of| of.zone.unwrap_or(NONE)))
         .with("server", of(subjects, |of| of.server))
+        .with("member", of(subjects, |of| of.server))
         .with("age-ms", of(subjects, |of| of.age_ms))
         .with("silent-ms", of(subjects, |of| of.silent_ms))
         .with("timeout-ms", of(subjects, |of| of.timeout_ms))

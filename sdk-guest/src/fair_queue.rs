@@ -313,9 +313,16 @@ fn is_in_queue(path: &str) -> bool {
 
 /// The value of a waiting request's node.
 #[derive(Serialize, Deserialize)]
+#[serde(bound(deserialize = "R: Deserialize<'de> + From<serde_json::Value>"))]
 struct Entry<R> {
     ticket: Ticket,
+    /// Missing in the entries of the first release's lock.
+    #[serde(default = "without_fields")]
     request: R,
+}
+
+fn without_fields<R: From<serde_json::Value>>() -> R {
+    serde_json::json!({}).into()
 }
 
 /// Whether a call serves the requests that already wait.

@@ -27,6 +27,9 @@ pub(crate) struct NewCluster {
 pub(crate) struct Init {
     #[command(flatten)]
     pub(crate) new: NewCluster,
+    /// The first release's name of `--servers`. The files then have its names too.
+    #[arg(long, hide = true, value_delimiter = ',', conflicts_with = "servers")]
+    pub(crate) members: Vec<ServerSpec>,
     /// Size of a log segment in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 64 * 1024 * 1024)]
     pub(crate) segment_bytes: u64,

@@ -101,7 +101,7 @@ pub(crate) struct Bench {
     #[arg(long, value_delimiter = ',')]
     processes: Vec<u32>,
     /// Directory for the file of `disk`.
-    #[arg(long, default_value = ".")]
+    #[arg(long, default_value = ".", alias = "folder")]
     directory: PathBuf,
 }
 

@@ -152,13 +152,13 @@ pub(crate) struct Options {
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     pub(crate) revoke_timeout: Option<f64>,
     /// Seconds that a partition stays with its owner before it can move for balance. [new maps: 0]
-    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds, alias = "residence")]
     pub(crate) min_residence: Option<f64>,
     /// Maximum number of moves in progress in the map; 1 to 4096. [new maps: 256]
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", alias = "moves")]
     pub(crate) max_moves: Option<u32>,
     /// Maximum number of moves in progress to or from one member; 1 to 4096. [new maps: 32]
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", alias = "member-moves")]
     pub(crate) max_moves_per_member: Option<u32>,
     /// Moves for balance that can begin per minute; 0 to 1000000. [new maps: 1000]
     #[arg(long, value_name = "COUNT")]

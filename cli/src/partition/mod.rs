@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use crate::failure::{Failure, REFUSED};
 use crate::output::Output;
 use crate::plugin;
+use crate::renamed::with_former_key;
 use args::{Create, Options, Partition, Policy, Set};
 
 pub(crate) use simulate::simulate;
@@ -34,7 +35,8 @@ pub(crate) async fn operate(
         Partition::Plan { group, policy } => plan(session, &group, policy, out).await,
         Partition::Explain { group, partition } => {
             let explained = map(&group).explain(PartitionId(partition)).await?;
-            out.print(&explanation(&group, &explained), &json!(explained))
+            let document = with_former_key(json!(explained), "reasons_against", "not");
+            out.print(&explanation(&group, &explained), &document)
         }
         Partition::Move {
             group,

@@ -18,6 +18,7 @@ use super::{svg, terminal};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::renamed::with_former_key;
 
 /// The shortest time between two drawings of a map that changes continuously.
 const DRAW_EVERY: Duration = Duration::from_millis(200);
@@ -183,7 +184,7 @@ impl Drawing<'_> {
                 fields.insert("state".to_owned(), json!(state));
             }
         }
-        document
+        with_former_key(document, "min_residence_ms", "residence_ms")
     }
 }
 

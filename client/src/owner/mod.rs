@@ -46,17 +46,41 @@ pub trait PartitionHandler: Send + Sync + 'static {
 
     /// The member now owns the partition. Serve it, and use [`PartitionOwner::guard`] for its
     /// writes.
-    fn assigned(&self, grant: &Grant) -> impl Future<Output = ()> + Send;
+    ///
+    /// You must implement this. The default calls the method by its former name.
+    fn assigned(&self, grant: &Grant) -> impl Future<Output = ()> + Send {
+        #[allow(deprecated, reason = "handlers of the first release implement it")]
+        self.gain(grant)
+    }
 
     /// The partition will move to another member. Finish or reject the requests in progress, and
     /// hand over the data. The partition is released when this returns, and
     /// [`PartitionOwner::owns`] is false from then on. The time for this is limited by the map's
     /// `revoke_timeout_ms` and by the lease.
-    fn revoked(&self, partition: PartitionId) -> impl Future<Output = ()> + Send;
+    ///
+    /// You must implement this. The default calls the method by its former name.
+    fn revoked(&self, partition: PartitionId) -> impl Future<Output = ()> + Send {
+        #[allow(deprecated, reason = "handlers of the first release implement it")]
+        self.revoke(partition)
+    }
 
     /// The lease has expired, or another member owns the partition. Stop serving it immediately. A
     /// running `assigned` or `revoked` is aborted before this is called.
     fn lost(&self, partition: PartitionId) -> impl Future<Output = ()> + Send;
+
+    #[doc(hidden)]
+    #[deprecated(note = "implement `assigned`")]
+    fn gain(&self, grant: &Grant) -> impl Future<Output = ()> + Send {
+        let _ = grant;
+        async { panic!("the partition handler does not implement `assigned`") }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "implement `revoked`")]
+    fn revoke(&self, partition: PartitionId) -> impl Future<Output = ()> + Send {
+        let _ = partition;
+        async { panic!("the partition handler does not implement `revoked`") }
+    }
 }
 
 /// The partitions that this member owns, by its own clock. Cheap to clone.

@@ -177,6 +177,11 @@ pub enum Effect {
         /// others are left out, so that a large group does not log all of its names each time.
         names: Vec<(MemberIndex, String)>,
     },
+    /// Like `PutMap`, with the names of all members in the record. Only the first release wrote it.
+    PutWholeMap {
+        map: MapId,
+        record: Box<MapRecord>,
+    },
     /// Deletes a map with its partitions.
     RemoveMap {
         map: MapId,
@@ -300,6 +305,7 @@ crate::compact_enum!(Effect {
     20 = PutComponent { digest, description },
     21 = RemoveComponent { digest },
     22 = CreateMap { record, layout },
+    23 = PutWholeMap { map, record },
     24 = RemoveMap { map },
     25 = PutLedger { map, ledger },
     26 = PutPartition { map, partition, record },

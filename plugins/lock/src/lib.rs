@@ -84,7 +84,7 @@ impl Recipe for Lock {
     fn invoke(&self, cx: &mut Context, operation: Operation) -> Result<Outcome, Rejection> {
         match operation.name() {
             "acquire" => self.acquire(cx, operation.arguments()?),
-            "release" => self.release_one(cx, &operation.arguments()?),
+            "release" => self.release_one(cx, &grant_to_release(&operation)?),
             _ => Err(operation.unknown()),
         }
     }
@@ -124,9 +124,27 @@ struct Acquire {
     wait_ms: MaxWait,
 }
 
+/// Returns the argument of `release`. Callers of the first release pass the name of the lock in
+/// place of the guard.
+fn grant_to_release(operation: &Operation) -> Result<Grant, Rejection> {
+    #[derive(serde::Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct ByName {
+        name: String,
+        token: Zxid,
+    }
+
+    operation.arguments().or_else(|rejection| {
+        let ByName { name, token } = operation.arguments().or(Err(rejection))?;
+        let guard = holder_of(&QueueName::parse(name)?);
+        Ok(Grant { token, guard })
+    })
+}
+
 /// A waiting request.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub struct Request {
+    #[serde(default)]
     shared: bool,
 }
 

@@ -135,6 +135,7 @@ fn subject_table(
         .with("class", Cells::Strings(classes.collect()))
         .with("zone", u32s(&zone))
         .with("server", u64s(&|row| row.server))
+        .with("member", u64s(&|row| row.server))
         .with("age-ms", u64s(&|row| now.millis_since(row.opened)))
         .with("silent-ms", u64s(&|row| row.subject.silent_ms(active)))
         .with("timeout-ms", u64s(&timeout_ms))

@@ -137,6 +137,7 @@ const DETECTOR_INPUT: [Schema; 4] = [
             ("class", Text),
             ("zone", U32),
             ("server", U64),
+            ("member", U64),
             ("age-ms", U64),
             ("silent-ms", U64),
             ("timeout-ms", U64),

@@ -133,12 +133,16 @@ impl State {
             state.set_members(&meta.members)?;
         }
         let mut last = Bytes::new();
+        let mut former_queues = Vec::new();
         for (key, value) in records {
             if last >= key {
                 let key = Key::decode(&key)?;
                 return Err(RestoreError::OutOfOrder { key });
             }
-            state.restore(&key, &value)?;
+            // Only a record that the present format rejects can be of the first release.
+            if let Err(error) = state.restore(&key, &value) {
+                former_queues.push(state.restore_former_queue(&key, &value).ok_or(error)?);
+            }
             last = key;
         }
         if let Some(id) = state.tree.miscounted() {
@@ -161,6 +165,8 @@ impl State {
                 actual,
             });
         }
+        state.convert_queues(former_queues);
+        state.add_missing_servers();
         Ok(state)
     }
 }

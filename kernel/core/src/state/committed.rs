@@ -42,7 +42,7 @@ pub struct State {
     /// All other records, and the indexes.
     pub(super) records: BTreeMap<Key, Value>,
     /// The wrapping sum of the hashes of all records, nodes included (rule R27).
-    records_hash: u64,
+    pub(super) records_hash: u64,
     /// The keys that changed since the last delta (rule R26). Of the nodes and replies, only
     /// deleted ones: their own tables mark those that changed.
     pub(super) dirty: BTreeMap<Key, Dirty>,
@@ -82,7 +82,12 @@ impl State {
     pub fn new(bootstrap: Bytes) -> Result<Self, BootstrapError> {
         let cluster = Bootstrap::from_bytes(&bootstrap)?;
         let mut state = Self::empty(cluster.clone(), bootstrap);
-        kernel_nodes::make_first(&mut state, &cluster);
+        if Bootstrap::is_of_first_release(&state.bootstrap_bytes) {
+            kernel_nodes::make_first(&mut state, &cluster, kernel_nodes::MEMBERS);
+            state.add_missing_servers();
+        } else {
+            kernel_nodes::make_first(&mut state, &cluster, kernel_nodes::SERVERS);
+        }
         Ok(state)
     }
 

@@ -215,6 +215,7 @@ fn notice_of(stamp: Stamp, effect: &Effect) -> Option<Notice> {
             map: MapId(stamp.zxid.0),
         },
         Effect::PutMap { map, .. }
+        | Effect::PutWholeMap { map, .. }
         | Effect::RemoveMap { map }
         | Effect::SplitPartition { map, .. } => Notice::MapChanged { map },
         _ => return None,

@@ -20,6 +20,8 @@ use super::value::{Component, Directory, Mount, NodeFixed};
 pub const ROOT: &str = "/folkmoot";
 
 pub(crate) const SERVERS: &str = "/folkmoot/servers";
+/// The same nodes as below [`SERVERS`], only in clusters that the first release has created.
+pub(crate) const MEMBERS: &str = "/folkmoot/members";
 const LIMITS: &str = "/folkmoot/limits";
 const MOUNTS: &str = "/folkmoot/mounts";
 const PLUGINS: &str = "/folkmoot/plugins";
@@ -51,29 +53,41 @@ pub fn is_reserved(path: &str) -> bool {
 #[must_use]
 pub(super) fn is_of_records(path: &str) -> bool {
     let is_of_groups = path != GROUPS && is_within(path, GROUPS);
-    let is_of_servers = path != SERVERS && is_within(path, SERVERS);
-    let is_of_operators = || is_within(path, DETECTORS) || is_within(path, REVOCATIONS);
-    is_reserved(path) && !is_of_groups && !is_of_servers && !is_of_operators()
+    let is_below = |directory| path != directory && is_within(path, directory);
+    let is_of_servers = is_below(SERVERS) || is_below(MEMBERS);
+    let is_of_operators = is_within(path, DETECTORS) || is_within(path, REVOCATIONS);
+    is_reserved(path) && !is_of_groups && !is_of_servers && !is_of_operators
 }
 
-/// Creates the tree of a new cluster, as of zxid 0.
-pub(super) fn make_first<S: Store>(store: &mut S, bootstrap: &Bootstrap) {
-    let stamp = Stamp {
-        zxid: Zxid::ZERO,
-        log_time: folkmoot_proto::LogTime::ZERO,
-        wall_time: bootstrap.created,
-    };
+/// Creates the tree of a new cluster, as of zxid 0, with the servers in the directory `servers`.
+pub(super) fn make_first<S: Store>(store: &mut S, bootstrap: &Bootstrap, servers: &str) {
+    let stamp = first_stamp(bootstrap);
     store.insert_node("/", fixed(stamp.zxid, stamp.wall_time), b"");
     let ignored = &mut Vec::new();
-    for directory in [ROOT, SERVERS, MOUNTS, PLUGINS, GROUPS] {
+    for directory in [ROOT, MOUNTS, PLUGINS, GROUPS] {
         put(store, stamp, directory, Vec::new(), ignored);
     }
     put(store, stamp, LIMITS, json(&bootstrap.limits), ignored);
+    put_servers(store, bootstrap, servers);
+}
+
+/// Creates a directory with the servers of a new cluster, as of zxid 0.
+pub(super) fn put_servers<S: Store>(store: &mut S, bootstrap: &Bootstrap, directory: &str) {
+    let (stamp, ignored) = (first_stamp(bootstrap), &mut Vec::new());
+    put(store, stamp, directory, Vec::new(), ignored);
     let mut servers: Vec<_> = bootstrap.servers.iter().collect();
     servers.sort_by_key(|server| server.id);
     for server in servers {
-        let path = format!("{SERVERS}/{}", server.id);
+        let path = format!("{directory}/{}", server.id);
         put(store, stamp, &path, json(server), ignored);
+    }
+}
+
+fn first_stamp(bootstrap: &Bootstrap) -> Stamp {
+    Stamp {
+        zxid: Zxid::ZERO,
+        log_time: folkmoot_proto::LogTime::ZERO,
+        wall_time: bootstrap.created,
     }
 }
 

@@ -10,6 +10,7 @@ mod apply;
 mod checkpoint;
 mod committed;
 mod entry;
+mod first_release;
 pub mod kernel_nodes;
 mod key;
 mod map_copy;

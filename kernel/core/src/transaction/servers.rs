@@ -7,7 +7,7 @@ use super::TransactionBuilder;
 use super::groups::{json, put};
 use super::tree::delete_unchecked;
 use crate::state::View;
-use crate::state::kernel_nodes::SERVERS;
+use crate::state::kernel_nodes::{MEMBERS, SERVERS};
 
 /// The value of a server's node.
 #[derive(serde::Serialize)]
@@ -31,14 +31,25 @@ fn node(member: &Member) -> Vec<u8> {
 
 /// Writes the nodes that differ from the servers of the cluster.
 pub(crate) fn publish(draft: &mut TransactionBuilder, members: &Members) -> Result<(), Refusal> {
-    for name in draft.view().children(SERVERS, None, usize::MAX) {
+    if draft.view().node(MEMBERS).is_some() {
+        publish_in(draft, MEMBERS, members)?;
+    }
+    publish_in(draft, SERVERS, members)
+}
+
+fn publish_in(
+    draft: &mut TransactionBuilder,
+    directory: &str,
+    members: &Members,
+) -> Result<(), Refusal> {
+    for name in draft.view().children(directory, None, usize::MAX) {
         let is_member = |member: &Member| member.id.to_string() == name;
         if !members.servers.iter().any(is_member) {
-            delete_unchecked(draft, &format!("{SERVERS}/{name}"))?;
+            delete_unchecked(draft, &format!("{directory}/{name}"))?;
         }
     }
     for member in &members.servers {
-        let (path, value) = (format!("{SERVERS}/{}", member.id), node(member));
+        let (path, value) = (format!("{directory}/{}", member.id), node(member));
         let node = draft.view().node(&path);
         if node.is_none_or(|node| node.data != value) {
             put(draft, &path, value, None)?;

@@ -61,6 +61,7 @@ pub struct MapConfig {
     /// partition by force once the owner's lease has expired (rule R35).
     pub revoke_timeout_ms: u64,
     /// The time for which a partition stays with its owner before it can be moved for balance.
+    #[serde(alias = "residence_ms")]
     pub min_residence_ms: u64,
     /// The maximum number of moves in progress in the map.
     pub moves_in_flight_max: u32,

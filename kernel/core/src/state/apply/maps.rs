@@ -91,6 +91,19 @@ pub(super) fn put<S: Store>(
     Ok(())
 }
 
+/// Applies a record that names all members. The list of members never becomes shorter.
+pub(super) fn put_whole<S: Store>(
+    store: &mut S,
+    stamp: Stamp,
+    map: MapId,
+    record: &MapRecord,
+) -> Result<(), ApplyError> {
+    let mut record = record.clone();
+    let members = core::mem::take(&mut record.members);
+    let names: Vec<_> = (0..).map(MemberIndex).zip(members).collect();
+    put(store, stamp, map, &record, &names)
+}
+
 pub(super) fn remove<S: Store>(store: &mut S, map: MapId) -> Result<(), ApplyError> {
     expect(store, map)?;
     for partition in store.partitions(map) {

@@ -158,6 +158,7 @@ fn apply_strictly<S: Store>(
         Effect::RemoveComponent { digest } => components::remove(store, stamp, *digest, changes),
         Effect::CreateMap { record, layout } => maps::create(store, stamp, record, layout),
         Effect::PutMap { map, record, names } => maps::put(store, stamp, *map, record, names),
+        Effect::PutWholeMap { map, record } => maps::put_whole(store, stamp, *map, record),
         Effect::RemoveMap { map } => maps::remove(store, *map),
         Effect::PutLedger { map, ledger } => maps::put_ledger(store, *map, ledger),
         Effect::PutPartition {
