@@ -81,7 +81,7 @@ pub(crate) async fn lock(
         {
             let text = format!(
                 "the plugin at {mount} accepts no slash in a name: if it is the standard one, run \
-                 `folkmoot mount upgrade {mount} lock`"
+                 `folkmoot mount upgrade {mount} lock --standard`"
             );
             return Err(Failure::new(failure.exit, &failure.code, text));
         }

@@ -295,11 +295,9 @@ fn find(plugins: &[PluginInfo], wanted: &str) -> Result<Digest, Failure> {
     match matching.unwrap_or_default().as_slice() {
         [one] => Ok(one.digest),
         [] => {
-            let standard: Vec<_> = Standard::all().map(|plugin| plugin.name).collect();
             let text = format!(
-                "no plugin {wanted:?} is installed: see `folkmoot plugin list`\nThe standard \
-                 plugins are: {}",
-                standard.join(", ")
+                "no plugin {wanted:?} is installed: see `folkmoot plugin list`\n{}",
+                Standard::listed()
             );
             Err(Failure::new(REFUSED, "unknown-component", text))
         }

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use crate::args;
 use crate::failure::{Failure, REFUSED};
 use crate::output::Output;
-use crate::plugin::{find_or_install, label, read, remove_unless_in, standard};
+use crate::plugin::standard::{self, Standard};
+use crate::plugin::{find_or_install, label, read, remove_unless_in};
 use crate::progress;
 
 pub(crate) async fn upgrade(
@@ -29,9 +30,13 @@ pub(crate) async fn upgrade(
     let installed = session.plugins().await?;
     let present = with_digest(&installed, mount.digest)?;
     let file = Path::new(&arguments.plugin);
-    let digest = match file.is_file() {
-        true => progress::install(session, &read(file)?, &present.name).await?,
-        false => find_or_install(session, &arguments.plugin).await?,
+    let digest = if arguments.standard {
+        let plugin = Standard::required(&arguments.plugin)?;
+        progress::install(session, plugin.component, plugin.name).await?
+    } else if file.is_file() {
+        progress::install(session, &read(file)?, &present.name).await?
+    } else {
+        find_or_install(session, &arguments.plugin).await?
     };
     let plugins = session.plugins().await?;
     let change = Change {

@@ -148,6 +148,10 @@ pub(crate) struct Upgrade {
     /// The new plugin: a file, which is installed under the name of the present plugin, or a
     /// standard or installed plugin as NAME, NAME@VERSION, or the first digits of its digest.
     pub(crate) plugin: String,
+    /// Take the standard plugin of this name from this program, even if the cluster has another
+    /// plugin of that name, such as the one of an earlier release.
+    #[arg(long)]
+    pub(crate) standard: bool,
     /// Check the upgrade and print what it would change. Nothing changes.
     #[arg(long)]
     pub(crate) dry_run: bool,

@@ -155,6 +155,20 @@ impl Standard {
         Self::all().find(|plugin| plugin.name == name.unwrap_or(wanted))
     }
 
+    /// Returns the plugin that `wanted` names, or an error that lists all.
+    pub(crate) fn required(wanted: &str) -> Result<Self, Failure> {
+        Self::named(wanted).ok_or_else(|| {
+            let text = format!("{wanted:?} is not a standard plugin\n{}", Self::listed());
+            Failure::new(REFUSED, "unknown-component", text)
+        })
+    }
+
+    /// Returns a sentence with all names.
+    pub(super) fn listed() -> String {
+        let names: Vec<_> = Self::all().map(|plugin| plugin.name).collect();
+        format!("The standard plugins are: {}", names.join(", "))
+    }
+
     fn at(path: &str) -> Option<Self> {
         Self::all().find(|plugin| plugin.path() == Some(path))
     }

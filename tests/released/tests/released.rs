@@ -37,6 +37,20 @@ fn the_files_of_a_cluster_open_whole() {
 }
 
 #[test]
+fn the_lock_of_the_release_accepts_slashes_after_the_upgrade_that_its_error_names() {
+    let opened = Opened::start(&release()).unwrap();
+    let cli = opened.cli();
+    let lock = ["lock", "/locks/db/migrate", "--", "true"];
+    let upgrade = ["mount", "upgrade", "/locks", "lock", "--standard"];
+    cli.run(&lock).failed(1, "bad-name", &upgrade.join(" "));
+    let holders = cli.children("/locks/holders");
+    assert!(!holders.is_empty());
+    cli.run_ok(&upgrade);
+    cli.run_ok(&lock);
+    assert_eq!(cli.children("/locks/holders"), holders);
+}
+
+#[test]
 fn a_backup_is_restored_whole() {
     check_restored("today.backup");
 }
