@@ -153,7 +153,13 @@ fn data_that_is_not_a_component_is_refused() {
 #[test]
 fn a_truncated_component_is_refused() {
     let whole = component("counter");
-    for length in (0..whole.len()).step_by(997) {
+    // Only custom sections follow the exports, and a component is complete without them.
+    let sections = wasmparser::Parser::new(0).parse_all(&whole);
+    let exports = sections.filter_map(|section| match section.expect("a section") {
+        wasmparser::Payload::ComponentExportSection(exports) => Some(exports.range().end),
+        _ => None,
+    });
+    for length in (0..exports.last().expect("exports")).step_by(997) {
         let error = gate(&whole[..length], BYTES_MAX).expect_err("a part");
         // A part that ends with a section is well-formed, but lacks the exports.
         assert!(
