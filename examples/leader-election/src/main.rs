@@ -2,7 +2,7 @@
 //! one takes over immediately; when it crashes, after one session timeout.
 //!
 //! ```text
-//! cargo xtask dev                                          # in one terminal
+//! folkmoot dev --standard                                  # in one terminal
 //! cargo run -p example-leader-election -- reports alice    # in others, several at once
 //! cargo run -p example-leader-election -- reports bob
 //! cargo run -p example-leader-election -- reports          # observes the election

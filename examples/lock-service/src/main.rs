@@ -2,7 +2,7 @@
 //! holds the lock, and releases it.
 //!
 //! ```text
-//! cargo xtask dev                                     # in one terminal
+//! folkmoot dev --standard                             # in one terminal
 //! cargo run -p example-lock-service -- nightly 3      # in others, several at once
 //! ```
 //!

@@ -1,7 +1,7 @@
 //! Services that publish their properties, and clients that find them.
 //!
 //! ```text
-//! cargo xtask dev                                                                # in one terminal
+//! folkmoot dev --standard                                                        # in one terminal
 //! cargo run -p example-service-discovery -- serve shop db-1 10.0.0.1:5432 role=db # in others
 //! cargo run -p example-service-discovery -- find shop role=db
 //! ```

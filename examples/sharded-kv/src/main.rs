@@ -3,7 +3,7 @@
 //! find the owner of a key with a router.
 //!
 //! ```text
-//! cargo xtask dev                                              # in one terminal
+//! folkmoot dev --standard                                      # in one terminal
 //! folkmoot partition create shards --ranges 12 --policy sticky-balanced
 //! cargo run --bin sharded-kv -- worker --id w1                 # in others, several at once
 //! cargo run --bin sharded-kv -- put colour blue

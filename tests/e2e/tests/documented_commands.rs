@@ -25,7 +25,10 @@ use folkmoot_e2e::{Cli, PATIENCE, Process, Signal, free_ports, guest, program, w
 /// stands for all of them.
 const NOT_RUN: &[(&str, &str, &str)] = &[
     ("", "cargo ", "it builds this repository"),
+    ("", "apt ", "it changes the machine"),
     ("", "pip ", "`.ci/run` installs it"),
+    ("README.md", "folkmoot dev", RUNNING),
+    ("docs/coming-from-zookeeper.md", "folkmoot dev", RUNNING),
     ("README.md", "folkmoot plugin dev", PROJECTS),
     ("sdk-guest/README.md", "folkmoot plugin dev", PROJECTS),
     ("docs/plugins.md", "folkmoot plugin dev", PROJECTS),
@@ -86,6 +89,8 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "it takes minutes",
     ),
 ];
+const RUNNING: &str =
+    "each document has a server, and `tests/standard_plugins.rs` starts a new one";
 const PROJECTS: &str = "it builds the template, which `tests/projects.rs` does";
 const ZOOKEEPER: &str = "it needs a client of ZooKeeper, as `tests/zookeeper` has";
 const BUILT: &str = "it needs a plugin that an earlier command has built";
