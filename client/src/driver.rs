@@ -1,16 +1,16 @@
 //! The task that runs a session: it connects [`SessionCore`] to the network and to the handles.
 
 mod grants;
+mod sink;
 
 use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use folkmoot_client_core::{
     Grants, LeaseView, MapEvent, MapKey, Output, OwnerEvent, OwnershipTracker, SessionCore,
-    SharedTable, WatchError, WatchEvent,
+    SharedTable, WatchEvent,
 };
 use folkmoot_proto::client::{
     ClientFrame, Guard, Operation, Query, ReadOutcome, ServerFrame, Watch,
@@ -22,6 +22,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 pub(crate) use self::grants::Following;
+pub(crate) use self::sink::{WatchSink, event_bytes};
 use crate::clock;
 use crate::connector::Connector;
 use crate::error::{ConnectError, NoResponse, ReadError, WriteError};
@@ -38,9 +39,6 @@ const WRITE_BUFFER_BYTES: usize = 256 * 1024;
 
 /// The maximum number of commands that are handled in one turn. Their frames can share a packet.
 const COMMANDS_PER_TURN: usize = 256;
-
-/// The maximum number of bytes of events that the program has not read, for each watch.
-pub(crate) const WATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The first and the longest pause between attempts to attach.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
@@ -124,13 +122,6 @@ pub(crate) struct Holding {
     pub(crate) incarnation: Zxid,
     pub(crate) table: SharedTable,
     pub(crate) events: mpsc::UnboundedSender<OwnerEvent>,
-}
-
-/// The channel for a watch's events.
-pub(crate) struct WatchSink {
-    pub(crate) events: mpsc::UnboundedSender<WatchEvent>,
-    /// The number of bytes of events that the program has not read.
-    pub(crate) unread_bytes: Arc<AtomicUsize>,
 }
 
 /// The result of opening a session.
@@ -640,38 +631,6 @@ impl Driver {
             self.watches.remove(&id);
             self.core.end_watch(id);
         }
-    }
-}
-
-impl WatchSink {
-    /// Delivers an event. Returns whether more can follow.
-    fn deliver(&self, event: WatchEvent) -> bool {
-        let over = matches!(event, WatchEvent::Ended(_));
-        let unread = self
-            .unread_bytes
-            .fetch_add(event_bytes(&event), Ordering::Relaxed);
-        if unread <= WATCH_BYTES_MAX || over {
-            return self.events.send(event).is_ok() && !over;
-        }
-        let limit = WATCH_BYTES_MAX;
-        let _ = self
-            .events
-            .send(WatchEvent::Ended(WatchError::ConsumerTooSlow { limit }));
-        false
-    }
-}
-
-/// Returns the number of bytes that an event counts against [`WATCH_BYTES_MAX`].
-pub(crate) fn event_bytes(event: &WatchEvent) -> usize {
-    const OVERHEAD: usize = 64;
-    match event {
-        // The program requested the whole snapshot. Only the events after it count.
-        WatchEvent::Snapshot { .. } => 0,
-        WatchEvent::Events { changes, .. } => changes
-            .iter()
-            .map(|change| OVERHEAD + change.path.len() + change.data.len())
-            .sum(),
-        WatchEvent::Began(_) | WatchEvent::Progress(_) | WatchEvent::Ended(_) => OVERHEAD,
     }
 }
 

@@ -1,7 +1,11 @@
 //! Tests of the task of a session, without a connection.
 
+use std::sync::atomic::AtomicUsize;
+
+use folkmoot_client_core::WatchError;
 use folkmoot_proto::client::{Change, ChangeKind, SnapshotNode, Stat, TreeOperation};
 
+use super::sink::WATCH_BYTES_MAX;
 use super::*;
 use crate::pending::OnAbandoned;
 
