@@ -6,7 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use folkmoot_client::{MountInfo, ReadError, ReadRefusal, Session, SessionId, SessionInfo, Stat};
+use folkmoot_client::{
+    MountInfo, ReadError, ReadRefusal, Refusal, Session, SessionId, SessionInfo, Stat,
+};
 use folkmoot_sdk::fair_queue::QueueName;
 use serde_json::{Map, Value, json};
 use tokio::task::JoinSet;
@@ -14,7 +16,7 @@ use tokio::task::JoinSet;
 use crate::args::Format;
 use crate::failure::{Failure, REFUSED};
 use crate::output::Output;
-use crate::plugin::label;
+use crate::plugin::{label, standard};
 use crate::session::{host, printable, state_of, time};
 
 /// The directory of a fair queue's waiting requests.
@@ -333,7 +335,10 @@ pub(crate) async fn show(
     out: Output,
 ) -> Result<(), Failure> {
     let Some(place) = Place::find(session, path).await? else {
-        let text = format!("nothing is mounted at or above {path}: see `folkmoot mount list`");
+        let text = match standard::mount_of(path).map(str::to_owned) {
+            Some(mount) => Refusal::UnknownMount { mount }.to_string(),
+            None => format!("nothing is mounted at or above {path}: see `folkmoot mount list`"),
+        };
         return Err(Failure::new(REFUSED, "unknown-mount", text));
     };
     let mut plugins = session.plugins().await?.into_iter();

@@ -252,7 +252,11 @@ async fn the_error_of_a_program_names_the_command() {
         let error = Counter::new(&session, path).add(1).await.unwrap_err();
         assert_eq!(error.to_string().contains(REMEDY), is_standard, "{error}");
     }
-    for command in ["mount upgrade /locks lock", "plugin record /locks"] {
+    for command in [
+        "mount upgrade /locks lock",
+        "plugin record /locks",
+        "mount show /locks/db/migrate",
+    ] {
         let ran = cluster.cli().run(&words(command));
         ran.failed(1, "unknown-mount", REMEDY);
     }
