@@ -55,10 +55,14 @@ pub(super) async fn without_rivals(
     path: &str,
     mount: impl AsyncFnOnce(&Session) -> Result<Zxid, Failure>,
 ) -> Result<Zxid, Failure> {
-    match mount_of(path).and_then(Standard::at) {
-        Some(recipe) => recipe.in_turn(session, mount).await,
-        None => mount(session).await,
+    // The node of a mount outlasts it, and no command mounts a recipe on a node by itself.
+    if let Some(standard) = mount_of(path)
+        && let Some(recipe) = Standard::at(standard)
+        && !is_mounted(session, standard).await?
+    {
+        return recipe.in_turn(session, mount).await;
     }
+    mount(session).await
 }
 
 /// Installs all standard plugins that the cluster lacks, and mounts the recipes at those of their
