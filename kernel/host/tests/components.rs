@@ -300,10 +300,7 @@ fn jobs_are_retried_if_the_machine_is_at_fault() {
 fn an_invalid_component_is_not_retried() {
     let directory = tempfile::tempdir().expect("a directory");
     let count = directory.path().join("starts");
-    let mut damaged = component("counter");
-    let middle = damaged.len() / 2;
-    damaged[middle..middle + 64].fill(0xff);
-    let damaged = Bytes::from(damaged);
+    let damaged = Bytes::from(support::component_with_invalid_code());
     let compiler = killed_at_first(0, &count);
     let components = Arc::new(in_directory(compiler, &directory.path().join("compiled")));
     let (sender, done) = crossbeam_channel::unbounded();

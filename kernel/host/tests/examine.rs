@@ -188,17 +188,8 @@ fn damaged_bytes_never_panic_the_gate() {
 
 #[test]
 fn a_component_with_damaged_code_is_refused() {
-    let mut damaged = component("counter");
-    let middle = damaged.len() / 2;
-    damaged[middle..middle + 64].fill(0xff);
-    let error = examine(&damaged).expect_err("damaged");
-    assert!(
-        matches!(
-            error,
-            ExamineError::NotWasm { .. } | ExamineError::Compile(_)
-        ),
-        "{error}"
-    );
+    let error = examine(&support::component_with_invalid_code()).expect_err("damaged");
+    assert!(matches!(error, ExamineError::Compile(_)), "{error}");
 }
 
 #[test]
