@@ -7,12 +7,13 @@ use std::process::ExitCode;
 use std::{env, fs, io};
 
 /// The packed crates, and their directories in the repository.
-const CRATES: [(&str, &str); 7] = [
+const CRATES: [(&str, &str); 8] = [
     ("folkmoot-sdk", "sdk-guest"),
     ("folkmoot-test-kernel", "sdk-guest/test-kernel"),
     ("folkmoot-core", "kernel/core"),
     ("folkmoot-proto", "kernel/proto"),
     ("folkmoot-mutation", "kernel/mutation"),
+    ("folkmoot-io", "kernel/io"),
     ("folkmoot-client", "client"),
     ("folkmoot-client-core", "client/core"),
 ];

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use folkmoot_client_core::{LeaseView, SessionCore, SessionState};
 use folkmoot_proto::client::{ControlRequest, ServerStatus};
+use folkmoot_proto::health::ServerHealth;
 use folkmoot_proto::members::MemberChange;
 use folkmoot_proto::{LogIndex, ServerId, SessionSecret, Tick};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -129,6 +130,27 @@ pub struct EndpointStatus {
 /// The configuration is not usable. If a server does not answer, its [`EndpointStatus`] contains
 /// the reason.
 pub async fn cluster_status(config: ClientConfig) -> Result<Vec<EndpointStatus>, ConfigError> {
+    let reports = cluster_report(config).await?.into_iter();
+    Ok(reports.map(|report| report.endpoint).collect())
+}
+
+/// The status and the health of one endpoint, as [`cluster_report`] returns them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EndpointReport {
+    /// The endpoint and its status.
+    pub endpoint: EndpointStatus,
+    /// `None` if the server has not answered, or is of a release that reports no health.
+    pub health: Option<ServerHealth>,
+}
+
+/// Does the same as [`cluster_status`], and also returns the health of each server: the end of its
+/// log, its room for the state, and the failures that it has survived.
+///
+/// # Errors
+///
+/// The configuration is not usable.
+pub async fn cluster_report(config: ClientConfig) -> Result<Vec<EndpointReport>, ConfigError> {
     let learn = config.learn_servers;
     let connector = Arc::new(Connector::new(config)?);
     let answers = match learn {
@@ -136,13 +158,15 @@ pub async fn cluster_status(config: ClientConfig) -> Result<Vec<EndpointStatus>,
         false => ask_all(&connector, connector.endpoints().await).await,
     };
     connector.close().await;
-    Ok(answers
-        .into_iter()
-        .map(|(endpoint, answer)| EndpointStatus {
-            endpoint,
-            status: answer.map(|(_, status)| status),
-        })
-        .collect())
+    let report = |(endpoint, answer): (String, StatusAnswer)| {
+        let (status, health) = match answer {
+            Ok((_, (status, health))) => (Ok(status), health),
+            Err(error) => (Err(error), None),
+        };
+        let endpoint = EndpointStatus { endpoint, status };
+        EndpointReport { endpoint, health }
+    };
+    Ok(answers.into_iter().map(report).collect())
 }
 
 /// Asks the leader to change the servers of the cluster. The leader continues the change by itself:
@@ -206,7 +230,7 @@ async fn ask_leader(
     let connector = Arc::new(Connector::new(config)?);
     let result = loop {
         let answers = ask_cluster(&connector).await;
-        let is_leader = |(_, answer): &&(String, StatusAnswer)| matches!(answer, Ok((_, status)) if status.role == "leader");
+        let is_leader = |(_, answer): &&(String, StatusAnswer)| matches!(answer, Ok((_, (status, _))) if status.role == "leader");
         let asked = match answers.iter().find(is_leader) {
             None => Err(ChangeError::NoLeader),
             Some((endpoint, _)) => {
@@ -272,7 +296,7 @@ struct Position {
 async fn positions(connector: &Arc<Connector>) -> Vec<Position> {
     let answers = ask_cluster(connector).await.into_iter();
     let positions = answers.filter_map(|(endpoint, answer)| {
-        let (_, status) = answer.ok()?;
+        let (_, (status, _)) = answer.ok()?;
         Some(Position {
             endpoint,
             role: status.role,
@@ -320,7 +344,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum bytes of one read from the stream of a backup.
 const BACKUP_READ_BYTES: usize = 1024 * 1024;
 
-type StatusAnswer = Result<(link::Welcome, ServerStatus), AttemptError>;
+type StatusAnswer = Result<(link::Welcome, link::Report), AttemptError>;
 
 /// Returns the addresses of servers that the cluster has reported, but that were not asked yet. A
 /// server that has answered under another name is left out.
@@ -328,7 +352,11 @@ fn unlisted_servers(answers: &[(String, StatusAnswer)]) -> Vec<String> {
     let answered = answers
         .iter()
         .filter_map(|(_, answer)| answer.as_ref().ok());
-    let has_answered = |server| answered.clone().any(|(_, status)| status.server == server);
+    let has_answered = |server| {
+        answered
+            .clone()
+            .any(|(_, (status, _))| status.server == server)
+    };
     let was_asked = |address| answers.iter().any(|(endpoint, _)| endpoint == address);
     let mut unlisted = Vec::new();
     for (server, address) in answered.clone().flat_map(|(welcome, _)| &welcome.servers) {

@@ -86,8 +86,8 @@ mod zookeeper;
 pub use barrier::{Barrier, Participant};
 pub use call::{Call, CancelOutcome};
 pub use client::{
-    Client, EndpointStatus, back_up, change_servers, cluster_status, renew_certificate,
-    transfer_leadership,
+    Client, EndpointReport, EndpointStatus, back_up, change_servers, cluster_report,
+    cluster_status, renew_certificate, transfer_leadership,
 };
 pub use config::{ClientConfig, Context, ContextChoice, default_context, split_endpoints};
 pub use counter::Counter;
@@ -104,6 +104,7 @@ pub use folkmoot_proto::client::{
     WatchScope,
 };
 pub use folkmoot_proto::group::{MemberRecord, MemberSpec, MemberState};
+pub use folkmoot_proto::health::{Problem, ServerHealth};
 pub use folkmoot_proto::members::{MemberChange, MembersRefused};
 pub use folkmoot_proto::partition::{
     Layout, MapConfig, MovePhase, MoveReason, PartitionChange, PartitionId, PartitionKey,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use folkmoot_client_core::{Heartbeat, Heartbeats};
 use folkmoot_proto::client::{ControlReply, ControlRequest, ServerStatus};
 use folkmoot_proto::handshake::Version;
+use folkmoot_proto::health::ServerHealth;
 use folkmoot_proto::members::MembersRefused;
 use folkmoot_proto::{ClusterId, ConnEpoch, ServerId, SessionId, Tick, Zxid};
 use tokio::sync::{mpsc, watch};
@@ -181,12 +182,24 @@ async fn no_common_version(connection: &quinn::Connection) -> AttemptError {
     }
 }
 
-/// Asks a server for its status, on a separate connection.
+/// The status of a server, and its health unless it is of an earlier release.
+pub(crate) type Report = (ServerStatus, Option<ServerHealth>);
+
+/// Asks a server for its status and its health, on a separate connection.
 pub(crate) async fn status(
     connection: &quinn::Connection,
-) -> Result<(Welcome, ServerStatus), AttemptError> {
-    ask(connection, &ControlRequest::Status, |reply| match reply {
-        ControlReply::Status(status) => Some(*status),
+) -> Result<(Welcome, Report), AttemptError> {
+    let requests: &[_] = match tls::version(connection) >= Some(Version::V3) {
+        true => &[ControlRequest::Health, ControlRequest::Status],
+        false => &[ControlRequest::Status],
+    };
+    let mut health = None;
+    ask(connection, requests, |reply| match reply {
+        ControlReply::Health(reported) => {
+            health = Some(*reported);
+            None
+        }
+        ControlReply::Status(status) => Some((*status, health.take())),
         _ => None,
     })
     .await
@@ -197,10 +210,14 @@ pub(crate) async fn change_servers(
     connection: &quinn::Connection,
     request: &ControlRequest,
 ) -> Result<Result<ServerId, MembersRefused>, AttemptError> {
-    let answer = ask(connection, request, |reply| match reply {
-        ControlReply::ServersChanged { result } => Some(*result),
-        _ => None,
-    });
+    let answer = ask(
+        connection,
+        std::slice::from_ref(request),
+        |reply| match reply {
+            ControlReply::ServersChanged { result } => Some(*result),
+            _ => None,
+        },
+    );
     answer.await.map(|(_, result)| result)
 }
 
@@ -209,10 +226,14 @@ pub(crate) async fn renew(
     connection: &quinn::Connection,
     request: &ControlRequest,
 ) -> Result<Result<(), String>, AttemptError> {
-    let answer = ask(connection, request, |reply| match reply {
-        ControlReply::CertificateRenewed { result } => Some(result),
-        _ => None,
-    });
+    let answer = ask(
+        connection,
+        std::slice::from_ref(request),
+        |reply| match reply {
+            ControlReply::CertificateRenewed { result } => Some(result),
+            _ => None,
+        },
+    );
     answer.await.map(|(_, result)| result)
 }
 
@@ -240,17 +261,19 @@ pub(crate) async fn back_up(
     Ok((stream, backup))
 }
 
-/// Sends a request, and waits for the reply that `select` accepts.
+/// Sends requests, and waits for the reply that `select` accepts.
 async fn ask<T>(
     connection: &quinn::Connection,
-    request: &ControlRequest,
-    select: impl Fn(ControlReply) -> Option<T>,
+    requests: &[ControlRequest],
+    mut select: impl FnMut(ControlReply) -> Option<T>,
 ) -> Result<(Welcome, T), AttemptError> {
     let (mut stream, welcome) = Link::greet(connection, None).await?;
     let failed = |error: StreamLost| attempt_error(connection, &error);
-    stream
-        .queue(request)
-        .map_err(|error| failed(error.into()))?;
+    for request in requests {
+        stream
+            .queue(request)
+            .map_err(|error| failed(error.into()))?;
+    }
     loop {
         match stream.next().await.map_err(failed)? {
             ControlReply::Closing { reason } => return Err(AttemptError::Failed { reason }),
@@ -344,6 +367,7 @@ impl ControlTask {
             ControlReply::Closing { reason } => tracing::debug!(reason, "the server is closing"),
             ControlReply::Welcome { servers, .. } => _ = self.servers.send_replace(servers),
             ControlReply::Status(_)
+            | ControlReply::Health(_)
             | ControlReply::ServersChanged { .. }
             | ControlReply::CertificateRenewed { .. } => {}
         }

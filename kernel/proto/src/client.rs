@@ -6,6 +6,7 @@
 
 mod request;
 
+use crate::health::ServerHealth;
 use crate::members::{MemberChange, MembersRefused};
 use crate::partition::{MapDetail, MapUpdate, PartitionLoad};
 use crate::reply::Reply;
@@ -45,6 +46,8 @@ pub enum ControlRequest {
     /// Replaces the server's certificate and key, both in PEM. The server accepts only what the
     /// authority of the cluster has issued for it.
     RenewCertificate { certificate: Vec<u8>, key: Vec<u8> },
+    /// Requests the [`ServerHealth`]. Since version 3.
+    Health,
 }
 
 /// A frame to the client on a connection's control stream.
@@ -85,6 +88,8 @@ pub enum ControlReply {
     },
     /// The reply to `RenewCertificate`: the reason if the server keeps the former certificate.
     CertificateRenewed { result: Result<(), String> },
+    /// The reply to `Health`.
+    Health(Box<ServerHealth>),
 }
 
 /// The state of one server, and of the cluster from that server's point of view.

@@ -30,6 +30,7 @@ pub mod entry;
 pub mod frame;
 pub mod group;
 pub mod handshake;
+pub mod health;
 pub mod ids;
 pub mod limits;
 pub mod members;

@@ -49,6 +49,10 @@ pub enum StreamPurpose {
 pub enum PeerMessage {
     Consensus(ConsensusMessage),
     Execution(ExecutionMessage),
+    /// The size up to which the sender has memory for the state. Since version 3.
+    Room {
+        state_bytes_max: u64,
+    },
 }
 
 impl PeerMessage {

@@ -104,6 +104,7 @@ former!(struct PeerHello = crate::peer::PeerHello {
 former!(enum PeerMessage = crate::peer::PeerMessage {
     Consensus(message: ConsensusMessage),
     Execution(message: ExecutionMessage),
+    Room { state_bytes_max: u64, },
 });
 
 former!(enum ConsensusMessage = crate::peer::ConsensusMessage {
@@ -155,6 +156,7 @@ former!(enum ControlRequest = crate::client::ControlRequest {
     TransferLeadership { to: Option<ServerId>, },
     BackUp,
     RenewCertificate { certificate: Vec<u8>, key: Vec<u8>, },
+    Health,
 });
 
 former!(enum ControlReply = crate::client::ControlReply {
@@ -165,6 +167,7 @@ former!(enum ControlReply = crate::client::ControlReply {
     Closing { reason: String, },
     ServersChanged { result: Box<Result<ServerId, crate::members::MembersRefused>>, },
     CertificateRenewed { result: Result<(), String>, },
+    Health(health: Box<crate::health::ServerHealth>),
 });
 
 former!(struct ServerStatus = crate::client::ServerStatus {

@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use crate::config::{Endpoint, ServerConfig};
 use crate::error::{RunError, StartError};
 use crate::fatal::Fatal;
+use crate::problems::Problems;
 use crate::threads::{self, Threads};
 use crate::tls::Identity;
 use crate::{data, servers_file, tls, transport, zookeeper};
@@ -36,6 +37,8 @@ pub struct ServerOptions {
     /// The way to compile components. By default, they are compiled in this process, which can use
     /// gigabytes of memory for seconds; a production server should use a child process.
     pub compiler: Option<Compiler>,
+    /// The failures in the server's status. The process can add its own, such as those of its log.
+    pub problems: Problems,
 }
 
 /// The conditions for a checkpoint. One is taken as soon as any of them is reached.
@@ -139,6 +142,7 @@ impl Server {
             checkpoint: options.checkpoint,
             never_started: options.never_started,
             compiler: options.compiler.unwrap_or(Compiler::Here),
+            problems: options.problems,
             stopped,
             fatal: fatal.clone(),
         })?;

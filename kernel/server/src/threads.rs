@@ -33,6 +33,7 @@ use crate::network::{
     PeersContext, snapshot::SnapshotSink,
 };
 use crate::plugins::Plugins;
+use crate::problems::Problems;
 use crate::servers_file::ServersFile;
 use crate::snapshots::Snapshots;
 use crate::state_access::StateAccess;
@@ -53,6 +54,7 @@ pub(crate) struct Parts {
     pub(crate) checkpoint: CheckpointPolicy,
     pub(crate) never_started: Vec<ServerId>,
     pub(crate) compiler: Compiler,
+    pub(crate) problems: Problems,
     pub(crate) stopped: oneshot::Receiver<()>,
     pub(crate) fatal: Fatal,
 }
@@ -83,6 +85,7 @@ pub(crate) fn start(parts: Parts) -> Result<Threads, StartError> {
     let machines = Machines::new(server, &data.directory)?;
     let recovered = data.recovered.last_index;
     let bootstrap = Digest::of(&data.bootstrap_bytes);
+    let bootstrap_bytes = data.bootstrap_bytes.clone();
     let mut consensus = machines.consensus(data.recovered, data.bootstrap_bytes)?;
     consensus.count_never_started(&parts.never_started);
     let execution = machines.execution(data.state, !parts.zookeeper.is_empty());
@@ -157,6 +160,8 @@ pub(crate) fn start(parts: Parts) -> Result<Threads, StartError> {
                 bootstrap,
                 address: parts.config.peer.advertise.clone(),
             },
+            bootstrap: bootstrap_bytes,
+            problems: parts.problems,
             first_servers: data.servers,
             servers_file: ServersFile::start(&parts.config.bootstrap, &fatal)?,
             consensus,
@@ -294,6 +299,8 @@ impl Machines {
 /// Everything that the network thread needs.
 struct NetworkParts {
     own: LocalServer,
+    bootstrap: Bytes,
+    problems: Problems,
     first_servers: Members,
     servers_file: ServersFile,
     consensus: Consensus,
@@ -384,6 +391,8 @@ fn build_network(
         parts.fatal.clone(),
     );
     let thread = NetworkThread {
+        bootstrap: parts.bootstrap,
+        problems: parts.problems,
         first_servers: parts.first_servers,
         servers_file: parts.servers_file,
         election_timeout_ms: parts.election_timeout_ms,

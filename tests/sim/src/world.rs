@@ -420,6 +420,8 @@ impl World {
                 let input = ConsensusInput::Message(from, incarnation, message);
                 self.server(to).give_network(input);
             }
+            // The simulated servers have no limit of memory.
+            PeerMessage::Room { .. } => {}
             PeerMessage::Execution(_) if self.servers[place(to)].replaced(from, incarnation) => {}
             PeerMessage::Execution(message) => {
                 let input = ExecutionInput::Peer(from, message);

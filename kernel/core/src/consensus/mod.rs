@@ -467,6 +467,12 @@ impl Consensus {
         self.log.last_index()
     }
 
+    /// Returns the term of the last entry in the log, and the last transaction in it.
+    #[must_use]
+    pub fn log_end(&self) -> (Term, Zxid) {
+        (self.log.last_term(), self.log.last_zxid())
+    }
+
     /// Advances the time to that of an input. A leader that has lost its quorum steps down before
     /// it handles the input (rule R19): after a pause, a process finds queued inputs before its
     /// timeout.

@@ -330,6 +330,12 @@ async fn read_control(
                     context.send(event).await;
                     continue;
                 }
+                ControlRequest::Health => {
+                    let turn = status_turns.clone().acquire_owned().await.ok();
+                    // This fails only while the server stops.
+                    let _ = context.events.send(NetworkEvent::Health(id, turn)).await;
+                    continue;
+                }
                 ControlRequest::BackUp => {
                     context
                         .fatal

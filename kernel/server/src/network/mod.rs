@@ -16,6 +16,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use folkmoot_core::consensus::{Action, Consensus, ConsensusStatus, Role};
 use folkmoot_core::driver::{ConsensusInput, ExecutionInput, consensus_turn};
 use folkmoot_core::execution::ConnectionId;
@@ -23,6 +24,7 @@ use folkmoot_proto::client::{
     ControlReply, DetectorStatus, MemberStatus, PeerStatus, ServerStatus,
 };
 use folkmoot_proto::handshake::Version;
+use folkmoot_proto::health::ServerHealth;
 use folkmoot_proto::members::{Member, MemberRole, Members, MembersRefused};
 use folkmoot_proto::peer::{ExecutionMessage, PeerHello, PeerMessage};
 use folkmoot_proto::{Incarnation, ServerId, Term};
@@ -36,6 +38,7 @@ use crate::error::RunError;
 use crate::execution::{ExecutionQueue, ExecutionView, ToExecution, TurnOutput};
 use crate::fatal::Fatal;
 use crate::log::LogLink;
+use crate::problems::Problems;
 use crate::servers_file::ServersFile;
 use crate::snapshots::Snapshots;
 
@@ -67,6 +70,8 @@ pub(crate) enum NetworkEvent {
         request: ServersRequest,
         turn: Option<OwnedSemaphorePermit>,
     },
+    /// A client requests the server's health. Its next request waits until the permit is dropped.
+    Health(ConnectionId, Option<OwnedSemaphorePermit>),
     /// The reply to a request that needs nothing from this thread.
     Reply(ConnectionId, ControlReply),
     PeerMessages(ServerId, Incarnation, Vec<PeerMessage>),
@@ -79,6 +84,9 @@ pub(crate) enum NetworkEvent {
 
 pub(crate) struct NetworkThread {
     pub(crate) own: LocalServer,
+    /// The payload of the bootstrap entry.
+    pub(crate) bootstrap: Bytes,
+    pub(crate) problems: Problems,
     /// The servers to connect to until the log names others.
     pub(crate) first_servers: Members,
     /// Stores the servers, so that this server finds them even if its data is lost.
@@ -214,6 +222,10 @@ impl NetworkThread {
                 state.clients.send_on_controls(Some(connection), &reply);
                 drop(turn);
             }
+            NetworkEvent::Health(connection, _turn) => {
+                let reply = ControlReply::Health(Box::new(self.server_health()));
+                state.clients.send_on_controls(Some(connection), &reply);
+            }
             NetworkEvent::Reply(connection, reply) => {
                 state.clients.send_on_controls(Some(connection), &reply);
             }
@@ -246,6 +258,7 @@ impl NetworkThread {
                         }
                         PeerMessage::Execution(ExecutionMessage::ToLeader(_))
                             if self.consensus.is_replaced(from, incarnation) => {}
+                        PeerMessage::Room { .. } => {}
                         PeerMessage::Execution(message) => {
                             state
                                 .execution
@@ -399,6 +412,15 @@ impl NetworkThread {
                 let _ = events.send(NetworkEvent::Consensus(ended)).await;
             }
         }
+    }
+
+    fn server_health(&self) -> ServerHealth {
+        let mut health = ServerHealth::default();
+        (health.last_term, health.last_zxid) = self.consensus.log_end();
+        health.feature_level = self.consensus.members().feature_level();
+        health.problems = self.problems.list();
+        health.bootstrap = self.bootstrap.to_vec();
+        health
     }
 
     fn server_status(&self, peers: &peers::Peers) -> ServerStatus {

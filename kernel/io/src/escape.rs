@@ -1,0 +1,42 @@
+//! Text of users, made safe for terminals and logs.
+
+use std::borrow::Cow;
+
+/// Returns the text as one line that cannot control a terminal, or reorder the text around it.
+#[must_use]
+pub fn line(text: &str) -> Cow<'_, str> {
+    if !text.contains(is_unsafe) {
+        return text.into();
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match is_unsafe(character) {
+            true => escaped.extend(character.escape_default()),
+            false => escaped.push(character),
+        }
+    }
+    escaped.into()
+}
+
+/// Returns whether a character controls a terminal, ends a line, or changes the direction of text.
+fn is_unsafe(character: char) -> bool {
+    character.is_control()
+        || matches!(
+            character,
+            '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
+        )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_characters_that_control_the_output_are_escaped() {
+        assert_eq!(line("größe \\ \"日本\""), "größe \\ \"日本\"");
+        assert_eq!(
+            line("a\n\u{1b}[31m\u{9b}\u{202e}"),
+            r"a\n\u{1b}[31m\u{9b}\u{202e}"
+        );
+    }
+}

@@ -1,0 +1,4 @@
+//! Input from the host and from people, which servers, clients and the command line all handle in
+//! the same way.
+
+pub mod escape;

@@ -1,0 +1,44 @@
+//! The report of a server on itself and its host, since version 3 of the protocol.
+
+use crate::{Term, Zxid};
+
+/// The part of a server's report that [`ServerStatus`](crate::client::ServerStatus) lacks.
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
+#[non_exhaustive]
+pub struct ServerHealth {
+    /// The term of the last entry in the server's log, committed or not. Of several servers, the
+    /// one with the highest term and then the highest index has the most.
+    pub last_term: Term,
+    /// The last transaction in that log.
+    pub last_zxid: Zxid,
+    /// The feature level that the cluster uses.
+    pub feature_level: u32,
+    /// The size of the state in bytes. It is the same on all servers at the same zxid.
+    pub state_bytes: u64,
+    /// The size up to which this server has room for the state at present.
+    pub state_bytes_max: u64,
+    /// The failures since the server's start.
+    pub problems: Vec<Problem>,
+    /// The content of the cluster's bootstrap file.
+    pub bootstrap: Vec<u8>,
+}
+
+/// A kind of failure that a server has survived.
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
+#[non_exhaustive]
+pub struct Problem {
+    /// The name of the kind, such as `backup-store`.
+    pub code: String,
+    /// The last failure, and what to do about it.
+    pub message: String,
+    /// The number of failures since the server's start.
+    pub count: u64,
+    /// Milliseconds since the last failure.
+    pub age_ms: u64,
+    /// Whether the cause still exists.
+    pub is_present: bool,
+}

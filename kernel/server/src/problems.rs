@@ -1,0 +1,132 @@
+//! Failures around the kernel, which a server survives, counts, and reports in its status.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use folkmoot_proto::health::Problem;
+
+/// A kind of failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum ProblemKind {
+    /// Lines of the log were lost.
+    LogOutput,
+    /// A regular backup or the archived log cannot be written.
+    BackupStore,
+    /// A peer's name cannot be resolved, or only slowly.
+    NameServer,
+    /// The process has nearly as many open files as it may have.
+    OpenFiles,
+    /// A component cannot be compiled or loaded.
+    Plugin,
+    /// The state has no room to grow.
+    Memory,
+    /// Connections were closed, because their buffers exceeded the server's budget.
+    Buffers,
+    /// A certificate expires soon, or its new files cannot be used.
+    Certificate,
+    /// A peer runs on a copy of its data directory.
+    CopiedData,
+}
+
+impl ProblemKind {
+    /// Returns the name for programs.
+    const fn code(self) -> &'static str {
+        match self {
+            Self::LogOutput => "log-output",
+            Self::BackupStore => "backup-store",
+            Self::NameServer => "name-server",
+            Self::OpenFiles => "open-files",
+            Self::Plugin => "plugin",
+            Self::Memory => "memory",
+            Self::Buffers => "buffers",
+            Self::Certificate => "certificate",
+            Self::CopiedData => "copied-data",
+        }
+    }
+}
+
+/// The failures of a server. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct Problems(Arc<Mutex<BTreeMap<ProblemKind, Failures>>>);
+
+#[derive(Debug)]
+struct Failures {
+    count: u64,
+    last: Instant,
+    message: String,
+    /// The last message for each subject that still fails.
+    present: BTreeMap<String, String>,
+}
+
+impl Problems {
+    /// Counts a failure, which lasts until [`Problems::end`] is called for the same `subject`, such
+    /// as a name or a digest. The message says what has failed, and after a colon what to do.
+    /// Returns whether the subject has worked before, so that callers can log the change.
+    pub fn begin(&self, kind: ProblemKind, subject: &str, message: impl Display) -> bool {
+        let message = message.to_string();
+        let mut problems = self.lock();
+        let failures = problems.entry(kind).or_insert_with(|| Failures {
+            count: 0,
+            last: Instant::now(),
+            message: String::new(),
+            present: BTreeMap::new(),
+        });
+        failures.count += 1;
+        failures.last = Instant::now();
+        failures.message.clone_from(&message);
+        let before = failures.present.insert(subject.to_owned(), message);
+        before.is_none()
+    }
+
+    /// Records that a subject works. Returns whether it has failed before.
+    pub fn end(&self, kind: ProblemKind, subject: &str) -> bool {
+        let mut problems = self.lock();
+        let failures = problems.get_mut(&kind);
+        failures.is_some_and(|failures| failures.present.remove(subject).is_some())
+    }
+
+    /// Returns each kind that has failed since the start.
+    #[must_use]
+    pub fn list(&self) -> Vec<Problem> {
+        let describe = |(kind, failures): (&ProblemKind, &Failures)| {
+            let present = failures.present.values().next();
+            let mut problem = Problem::default();
+            problem.code = kind.code().to_owned();
+            problem.message = present.unwrap_or(&failures.message).clone();
+            problem.count = failures.count;
+            problem.age_ms = u64::try_from(failures.last.elapsed().as_millis()).unwrap_or(u64::MAX);
+            problem.is_present = present.is_some();
+            problem
+        };
+        self.lock().iter().map(describe).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ProblemKind, Failures>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_lasts_until_all_its_subjects_work() {
+        let (problems, kind) = (Problems::default(), ProblemKind::NameServer);
+        let listed = || {
+            let problem = problems.list().remove(0);
+            (problem.count, problem.is_present, problem.message)
+        };
+        assert!(problems.begin(kind, "a", "a fails"));
+        assert!(problems.begin(kind, "b", "b fails"));
+        assert!(!problems.begin(kind, "b", "b fails again"));
+        assert!(problems.end(kind, "b"));
+        assert_eq!(listed(), (3, true, "a fails".to_owned()));
+        assert!(problems.end(kind, "a"));
+        assert!(!problems.end(kind, "a"));
+        assert_eq!(listed(), (3, false, "b fails again".to_owned()));
+    }
+}
