@@ -33,8 +33,6 @@ pub struct ConsensusConfig {
     pub election_timeout_ms: u64,
     /// The interval between two heartbeats of a leader.
     pub heartbeat_ms: u64,
-    /// The time for which a leader collects the entries for a server without sessions (decision 35).
-    pub deferral_ms: u64,
     /// Maximum bytes of unacknowledged entries per follower.
     pub inflight_bytes_max: usize,
     /// Maximum bytes of recent entries kept in memory.
@@ -58,7 +56,6 @@ impl ConsensusConfig {
             run,
             election_timeout_ms: 500,
             heartbeat_ms: 50,
-            deferral_ms: 10,
             inflight_bytes_max: 4 * 1024 * 1024,
             cache_bytes_max: 16 * 1024 * 1024,
             append_bytes_max: 1024 * 1024,
@@ -201,8 +198,6 @@ pub struct ProposedBatch {
     pub last_zxid: Zxid,
     /// The encoded [`folkmoot_proto::batch::Batch`].
     pub payload: Bytes,
-    /// The servers without a session, where no client waits for the batch.
-    pub idle_servers: Vec<ServerId>,
 }
 
 /// The reason a batch was not appended. Execution then discards its overlay (rule R3).

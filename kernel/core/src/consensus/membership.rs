@@ -195,7 +195,7 @@ impl Consensus {
         // A server that leaves does not receive this entry. If it alone had it, it could not be
         // elected, and would refuse its vote to the others.
         self.update_peers();
-        self.end_deferrals();
+        self.send_appends_to_all();
     }
 
     /// Records the servers of an entry that is appended to the log.

@@ -22,7 +22,7 @@
 //! - `membership`: changes of the servers.
 //! - `election`: timeouts, votes, becoming leader and stepping down.
 //! - `replication`: sending entries and committing them; `progress`: the leader's record of one
-//!   peer; `deferral`: fewer appends to peers without clients.
+//!   peer.
 //! - `follower`: appending and acknowledging entries, and repairing a damaged log.
 //! - `delivery`: passing committed entries to execution, and reading old entries from disk.
 //! - `snapshot`: catching up from a snapshot when the log no longer has the entries.
@@ -35,7 +35,6 @@ mod action;
 mod admission;
 mod backlog;
 mod configuration;
-mod deferral;
 mod delivery;
 mod election;
 mod follower;
@@ -397,7 +396,6 @@ impl Consensus {
             kind: EntryKind::Batch,
             payload: batch.payload,
         });
-        self.defer_appends(index, &batch.idle_servers);
         self.send_appends_to_all();
         Ok(index)
     }
@@ -421,7 +419,7 @@ impl Consensus {
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Tick> {
         if let RoleState::Leader(leader) = &self.role {
-            return Some(leader.timeout());
+            return Some(leader.heartbeat_due());
         }
         let others = [
             self.identity_request_due(),

@@ -19,10 +19,9 @@ pub(super) struct Progress {
     /// The next entry to send.
     pub(super) next_index: LogIndex,
     pub(super) state: ProgressState,
-    in_flight: VecDeque<InFlight>,
+    /// The unacknowledged appends: (last entry, bytes).
+    in_flight: VecDeque<(LogIndex, usize)>,
     in_flight_bytes: usize,
-    /// The time that the peer needed to acknowledge its last append.
-    pub(super) latency_ms: u64,
     /// The pending disk read for this peer, and its first entry. There is only one at a time, even
     /// if its result is no longer needed: repeating reads at each answer of the peer would delay a
     /// slow disk further.
@@ -49,18 +48,8 @@ pub(super) struct Progress {
     pub(super) sent_commit: LogIndex,
     /// The last entry that was announced to the peer as durable on the leader (rule R48).
     pub(super) sent_durable: LogIndex,
-    /// The time until which new entries are collected instead of sent.
-    pub(super) deferred_until: Option<Tick>,
     /// The time of the last progress: an acknowledgement, or the first append after a pause.
     moved_at: Tick,
-}
-
-/// An append that is not acknowledged yet.
-#[derive(Debug)]
-struct InFlight {
-    last: LogIndex,
-    bytes: usize,
-    sent_at: Tick,
 }
 
 /// The way in which entries are sent to a peer.
@@ -96,7 +85,6 @@ impl Progress {
             state: ProgressState::Probe { sent_at: None },
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
-            latency_ms: 0,
             reading: None,
             acked_round: 0,
             answered_round: 0,
@@ -109,7 +97,6 @@ impl Progress {
             verified: LogIndex::ZERO,
             sent_commit: LogIndex::ZERO,
             sent_durable: LogIndex::ZERO,
-            deferred_until: None,
             moved_at: now,
         }
     }
@@ -146,9 +133,7 @@ impl Progress {
         match self.state {
             ProgressState::Probe { sent_at } => sent_at.is_none() && self.reading.is_none(),
             ProgressState::Replicate => {
-                self.reading.is_none()
-                    && self.deferred_until.is_none()
-                    && self.in_flight_bytes < config.inflight_bytes_max
+                self.reading.is_none() && self.in_flight_bytes < config.inflight_bytes_max
             }
             ProgressState::Snapshot(_) => false,
         }
@@ -182,11 +167,7 @@ impl Progress {
                 if self.in_flight.is_empty() {
                     self.moved_at = now;
                 }
-                self.in_flight.push_back(InFlight {
-                    last,
-                    bytes,
-                    sent_at: now,
-                });
+                self.in_flight.push_back((last, bytes));
                 self.in_flight_bytes += bytes;
                 self.next_index = last.next();
             }
@@ -204,9 +185,14 @@ impl Progress {
             self.verified = self.verified.max(index);
             self.moved_at = now;
         }
-        while let Some(append) = self.in_flight.pop_front_if(|append| append.last <= index) {
-            self.in_flight_bytes -= append.bytes;
-            self.latency_ms = now.millis_since(append.sent_at);
+        while self
+            .in_flight
+            .front()
+            .is_some_and(|(last, _)| *last <= index)
+        {
+            if let Some((_, bytes)) = self.in_flight.pop_front() {
+                self.in_flight_bytes -= bytes;
+            }
         }
         let reaches_probe = index >= before(self.next_index);
         match self.state {

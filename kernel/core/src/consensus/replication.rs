@@ -79,17 +79,8 @@ impl Leader {
         }
     }
 
-    /// Returns when a heartbeat or a deferred append is due.
-    pub(super) fn timeout(&self) -> Tick {
-        let deferred = self.deferred_until();
-        deferred.map_or(self.heartbeat_due, |due| due.min(self.heartbeat_due))
-    }
-
-    pub(super) fn deferred_until(&self) -> Option<Tick> {
-        self.peers
-            .values()
-            .filter_map(|peer| peer.deferred_until)
-            .min()
+    pub(super) fn heartbeat_due(&self) -> Tick {
+        self.heartbeat_due
     }
 
     pub(super) fn take_reads(&mut self) -> Vec<PendingRead> {
@@ -174,12 +165,11 @@ fn commit_for(progress: &Progress, commit: LogIndex) -> LogIndex {
 }
 
 impl Consensus {
-    /// Handles a leader's timeouts: heartbeats, deferred appends and overdue transfers.
+    /// Handles a leader's timeouts: heartbeats and overdue transfers.
     pub(super) fn tick_leader(&mut self) {
         self.end_overdue_transfer();
         self.watch_own_disk();
         self.check_room();
-        self.end_due_deferrals();
         if let RoleState::Leader(leader) = &mut self.role
             && self.now >= leader.heartbeat_due
         {

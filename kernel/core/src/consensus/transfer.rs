@@ -77,7 +77,7 @@ impl Consensus {
                 deadline,
                 is_requested: false,
             });
-            self.end_deferrals();
+            self.send_appends(target);
             self.finish_transfer();
         }
     }

@@ -295,16 +295,6 @@ impl Cluster {
         id: ServerId,
         text: &str,
     ) -> Option<Result<LogIndex, ProposeRefused>> {
-        self.propose_with_idle(id, text, Vec::new())
-    }
-
-    /// The same while these servers have no sessions.
-    pub(crate) fn propose_with_idle(
-        &mut self,
-        id: ServerId,
-        text: &str,
-        idle_servers: Vec<ServerId>,
-    ) -> Option<Result<LogIndex, ProposeRefused>> {
         let term = self.nodes[&id].machine.as_ref()?.status().term;
         let log = self.nodes[&id].disk.written();
         let last = log
@@ -316,7 +306,6 @@ impl Cluster {
             base_zxid: last,
             last_zxid: Zxid(last.0 + 1),
             payload: Bytes::from(text.to_owned()),
-            idle_servers,
         };
         self.input(id, |machine, now| machine.propose(now, batch))
     }

@@ -214,7 +214,6 @@ pub(crate) fn batch(in_term: u64, base_zxid: u64, last_zxid: u64) -> ProposedBat
         base_zxid: Zxid(base_zxid),
         last_zxid: Zxid(last_zxid),
         payload: Bytes::from_static(b"batch"),
-        idle_servers: Vec::new(),
     }
 }
 

@@ -89,7 +89,7 @@ impl Schedule {
             3 => {
                 let leader = self.cluster.leader().unwrap_or(id);
                 let text = format!("{}", self.roll(1000));
-                self.cluster.propose_with_idle(leader, &text, vec![id]);
+                self.cluster.propose(leader, &text);
             }
             4 => drop(self.cluster.read(id)),
             5 => self.cluster.answer_log_read(id),

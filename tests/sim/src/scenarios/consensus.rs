@@ -468,7 +468,6 @@ fn append_next(leader: &mut Machine) -> Result<LogIndex, String> {
         base_zxid: Zxid::ZERO,
         last_zxid: Zxid(1),
         payload: Bytes::from_static(b"a batch"),
-        idle_servers: Vec::new(),
     };
     let index = leader.consensus.propose(leader.now, batch);
     leader.settle();

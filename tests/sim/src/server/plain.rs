@@ -212,7 +212,6 @@ impl PlainEngine {
                 base_zxid,
                 last_zxid,
                 payload: payload.into(),
-                idle_servers: Vec::new(),
             },
         });
     }

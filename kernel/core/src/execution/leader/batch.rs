@@ -169,7 +169,6 @@ impl Batches {
             base_zxid: batch.base_zxid,
             last_zxid,
             payload,
-            idle_servers: Vec::new(),
         })
     }
 

@@ -5,7 +5,6 @@ use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{LogIndex, LogTime, Term, Tick, WallTime, Zxid};
 
-use super::attachments::Attachments;
 use super::batch::Batches;
 use super::recorder::Recorder;
 use crate::execution::ExecutionAction;
@@ -179,14 +178,8 @@ impl Executor {
     }
 
     /// Proposes the batches that are ready. See [`Batches::cut`].
-    pub(super) fn propose(
-        &mut self,
-        cx: &mut Context,
-        more_follow: bool,
-        attachments: &Attachments,
-    ) {
-        while let Some(mut batch) = self.batches.cut(cx.tick(), more_follow) {
-            batch.idle_servers = attachments.idle_servers(cx.state());
+    pub(super) fn propose(&mut self, cx: &mut Context, more_follow: bool) {
+        while let Some(batch) = self.batches.cut(cx.tick(), more_follow) {
             cx.act(ExecutionAction::Propose { batch });
         }
     }

@@ -4,7 +4,6 @@
 //! - `executor`: transactions on the overlay, and the batches in which they are proposed.
 //! - `requests`: the clients' requests. `native` and `calls` execute them.
 //! - `touches` and `expiry`: heartbeats, and the end of sessions without them.
-//! - `attachments`: the servers that have sessions.
 //! - `lives`: containers and nodes with a time to live.
 //! - `events`: events and timers of mounts. `health`: the limits of each mount. `usage`: what
 //!   plugins have used, for operators. `shadow` and `policy_shadow`: a candidate that runs beside a
@@ -14,7 +13,6 @@
 //! - `detection` and `partitions`: failure detectors, and the controllers of partition maps. They
 //!   use only a [`Turn`](executor::Turn).
 
-mod attachments;
 mod batch;
 mod calls;
 mod due;
@@ -46,7 +44,6 @@ use folkmoot_proto::{
     ConnEpoch, Digest, LogIndex, MountId, ServerId, SessionId, Term, Tick, Ticket,
 };
 
-use self::attachments::Attachments;
 use self::executor::Executor;
 use self::expiry::Deadlines;
 use self::health::MountHealth;
@@ -86,7 +83,6 @@ pub(in crate::execution) struct Leader {
     pauses: Pauses,
     /// The streams for which each session was recently attached in this term.
     attempts: BTreeMap<SessionId, VecDeque<Attempt>>,
-    attachments: Attachments,
     /// Sessions that were asked to resend from a missing request on, and have not done so yet.
     rewinds_sent: BTreeMap<SessionId, ConnEpoch>,
     /// Heartbeats that wait for a quorum round.
@@ -136,7 +132,6 @@ impl Leader {
             queue: Queue::default(),
             pauses: Pauses::default(),
             attempts: BTreeMap::new(),
-            attachments: Attachments::default(),
             rewinds_sent: BTreeMap::new(),
             touches: Touches::starting(now),
             deadlines: Deadlines::default(),
@@ -373,7 +368,7 @@ impl Leader {
         self.answer_recording_read(cx);
         self.run_calls_and_queue(cx, plugins);
         let more_follow = self.queue.has_next_in_order() && self.executor.may_execute_requests(cx);
-        self.executor.propose(cx, more_follow, &self.attachments);
+        self.executor.propose(cx, more_follow);
         self.usage.publish(&self.health, cx.tick());
         let event_ready = self.next_event_mount(cx, plugins).is_some() || self.maps.are_ready();
         let request_ready = !self.queue.is_empty() && self.executor.may_execute_requests(cx);
@@ -441,7 +436,6 @@ impl Leader {
                 Notice::SessionClosed { session, .. } => {
                     self.deadlines.remove(session);
                     self.attempts.remove(&session);
-                    self.attachments.remove(session);
                     self.rewinds_sent.remove(&session);
                 }
                 Notice::MountRemoved { mount } => {
@@ -463,12 +457,6 @@ impl Leader {
 
     pub(in crate::execution) fn start_clocks(&mut self, cx: &mut Context) {
         self.executor.start_clock(cx);
-        self.continue_from_state(cx);
-    }
-
-    /// Takes over the sessions and uploads of the applied state, while the overlay is empty.
-    fn continue_from_state(&mut self, cx: &mut Context) {
-        self.attachments = Attachments::of(cx.state());
         self.arm_all(cx);
         self.examine_sealed(cx);
     }
@@ -517,7 +505,8 @@ impl Leader {
         if !self.executor.resume(cx) {
             return;
         }
-        self.continue_from_state(cx);
+        self.arm_all(cx);
+        self.examine_sealed(cx);
         let servers = cx.state().members().servers.iter().map(|of| of.id);
         for server in servers.collect::<Vec<_>>() {
             cx.send_to_frontend(server, FrontendMessage::RewindAll);

@@ -171,8 +171,6 @@ impl Leader {
 
     /// Records that a transaction has opened or attached a session.
     fn attached(&mut self, cx: &Context, session: SessionId, attempt: Attempt, timeout_ms: u32) {
-        let (server, _) = attempt;
-        self.attachments.attach(session, server);
         // An attachment extends no lease, and a client without acknowledgements tries server after
         // server (rule R49).
         if !self.is_cut_off(cx, session) || mutation::is_on(Mutation::RevokedAttachExtends) {

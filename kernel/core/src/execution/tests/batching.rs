@@ -107,52 +107,6 @@ fn a_small_batch_is_proposed_when_the_large_one_is_applied() {
     assert_eq!(cluster.proposed.len(), 1);
 }
 
-/// Returns the servers without sessions according to the only held batch, and commits it.
-fn commit_with_idle_servers(cluster: &mut Cluster) -> Vec<u64> {
-    cluster.run();
-    assert_eq!(cluster.proposed.len(), 1);
-    let idle = cluster.proposed[0].idle_servers.iter();
-    let idle = idle.map(|server| server.0).collect();
-    cluster.commit_one();
-    idle
-}
-
-/// Decision 35.
-#[test]
-fn a_batch_names_the_servers_where_no_client_waits() {
-    let mut cluster = Cluster::new(3);
-    let (mut writer, moving) = (cluster.open(server(2)), cluster.open(server(2)));
-    // The new leader finds the sessions in its state.
-    cluster.elect(server(1));
-    cluster.run();
-    cluster.proposals = Proposals::Hold;
-    cluster.send(&mut writer, create("/a"));
-    assert_eq!(commit_with_idle_servers(&mut cluster), [1, 3]);
-
-    // A client waits for its attachment, and for the end of its session.
-    cluster.ask_resume(&moving, server(3));
-    assert_eq!(commit_with_idle_servers(&mut cluster), [1]);
-    cluster.send(&mut writer, Operation::CloseSession);
-    assert_eq!(commit_with_idle_servers(&mut cluster), [1]);
-
-    cluster.ask_resume(&moving, server(1));
-    assert_eq!(commit_with_idle_servers(&mut cluster), [2, 3]);
-}
-
-/// The session's server must not count as idle after an attachment that never took effect.
-#[test]
-fn a_refused_attachment_leaves_the_session_at_its_server() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
-    cluster.proposals = Proposals::Hold;
-    cluster.ask_resume(&client, server(3));
-    cluster.run();
-    cluster.server(server(3)).cut_off = true;
-    cluster.refuse_one();
-    cluster.send(&mut client, create("/a"));
-    assert_eq!(commit_with_idle_servers(&mut cluster), [1, 3]);
-}
-
 #[test]
 fn reads_that_arrive_together_share_a_barrier() {
     let mut cluster = Cluster::new(3);
