@@ -50,7 +50,8 @@ impl Consensus {
         if let Some(server) = self.outdated_peer(leaves) {
             return Err(MembersRefused::Outdated { server });
         }
-        if !self.may_change_members() {
+        let needs_answers = matches!(change, MemberChange::Remove { .. });
+        if !self.may_change_members() || (needs_answers && self.awaits_first_answers(leader)) {
             return Err(MembersRefused::InProgress);
         }
         let members = self.configurations.latest().members();
@@ -85,11 +86,18 @@ impl Consensus {
             .failures_survived(|id| self.is_up(leader, id))
     }
 
+    /// Returns whether a server has answered this leader within the last election timeout.
     fn is_up(&self, leader: &Leader, server: ServerId) -> bool {
-        let timeout_ms = self.config.election_timeout_ms;
-        let is_silent = |of: &Progress| of.is_silent(leader.since, self.now, timeout_ms);
-        let progress = leader.peers.get(&server);
-        server == self.config.server || progress.is_some_and(|of| !is_silent(of))
+        let is_recent = |at| self.now.millis_since(at) < self.config.election_timeout_ms;
+        let contact = leader.peers.get(&server).and_then(|of| of.contact);
+        server == self.config.server || contact.is_some_and(is_recent)
+    }
+
+    /// Returns whether the leader is too new to tell a voter that is down from one that is slow.
+    fn awaits_first_answers(&self, leader: &Leader) -> bool {
+        let voters = self.configurations.latest().voters();
+        self.now.millis_since(leader.since) < self.config.election_timeout_ms
+            && voters.iter().any(|voter| !self.is_up(leader, *voter))
     }
 
     /// Handles a message from a peer with this data directory, like [`Consensus::handle_message`].
