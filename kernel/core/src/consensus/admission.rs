@@ -6,6 +6,9 @@
 //! data directory. It votes only after a majority *of the others* has durably recorded this
 //! incarnation, and no earlier one. Any two such majorities have a server in common, so a second
 //! incarnation is never admitted as long as that server keeps its data.
+//!
+//! An admitted server continues to ask the others that have not answered, which may start much
+//! later. With their records, a cluster of five survives the loss of two disks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,13 +19,17 @@ use super::{Action, Consensus};
 use crate::log::LogRecord;
 use crate::mutation::{self, Mutation};
 
+/// Election timeouts between the requests of a server that is admitted already.
+const ADMITTED_TIMEOUTS: u64 = 2;
+
 /// The state of this server's own admission, and the incarnations of its peers.
 #[derive(Debug)]
 pub(super) struct Admission {
     pub(super) is_admitted: bool,
     /// Set once the record of the admission is being written.
     pub(super) is_recorded: bool,
-    /// The peers that have recorded this incarnation, and no earlier one.
+    /// The peers that have recorded this incarnation, and no earlier one. After the admission, all
+    /// that have answered.
     confirmed_by: BTreeSet<ServerId>,
     /// The voters that have never started, as the operator has stated.
     never_started: BTreeSet<ServerId>,
@@ -50,9 +57,12 @@ impl Admission {
 }
 
 impl Consensus {
-    /// Returns when to request admission again; none if this server is admitted, or never will be.
+    /// Returns when to send this server's incarnation again; none if no further answer can matter.
     pub(super) fn identity_request_due(&self) -> Option<Tick> {
-        let asks = !self.admission.is_admitted && !self.wiped;
+        let asks = match self.admission.is_admitted {
+            true => !self.members().has_changed() && self.unanswered().next().is_some(),
+            false => !self.wiped,
+        };
         asks.then_some(self.admission.identity_request_due)
     }
 
@@ -61,14 +71,22 @@ impl Consensus {
         if self.identity_request_due().is_none_or(|due| due > self.now) {
             return;
         }
-        self.admission.identity_request_due = self.now.plus_millis(self.config.heartbeat_ms);
+        let interval_ms = match self.admission.is_admitted {
+            true => ADMITTED_TIMEOUTS * self.config.election_timeout_ms,
+            false => self.config.heartbeat_ms,
+        };
+        self.admission.identity_request_due = self.now.plus_millis(interval_ms);
         let incarnation = self.config.incarnation;
-        for to in self.other_founders() {
-            if !self.admission.confirmed_by.contains(&to) {
-                self.out
-                    .send(to, ConsensusMessage::IdentityRequest { incarnation });
-            }
+        for to in self.unanswered().collect::<Vec<_>>() {
+            self.out
+                .send(to, ConsensusMessage::IdentityRequest { incarnation });
         }
+    }
+
+    /// Returns the other founders that have not answered since this process began.
+    fn unanswered(&self) -> impl Iterator<Item = ServerId> {
+        let founders = self.founders.iter().copied();
+        founders.filter(|id| *id != self.config.server && !self.admission.confirmed_by.contains(id))
     }
 
     /// Returns the voters of the bootstrap entry except this server. Only these are admitted in
@@ -120,6 +138,11 @@ impl Consensus {
 
     pub(super) fn handle_identity_reply(&mut self, from: ServerId, known: Incarnation) {
         if self.identity_request_due().is_none() {
+            return;
+        }
+        if self.admission.is_admitted {
+            // An incarnation that differs from this one was never admitted.
+            self.admission.confirmed_by.insert(from);
             return;
         }
         if known != self.config.incarnation {

@@ -403,11 +403,11 @@ impl Consensus {
     /// Handles the timeouts that are due. Call it when `poll_timeout` has been reached.
     pub fn handle_timeout(&mut self, now: Tick) {
         self.begin(now);
+        self.request_identity();
         if matches!(self.role, RoleState::Leader(_)) {
             self.tick_leader();
         } else {
             self.retry_reads();
-            self.request_identity();
             if self.now >= self.election_deadline {
                 self.end_election_timeout();
             }

@@ -121,7 +121,7 @@ impl Cluster {
     }
 
     /// Lets the servers exchange their incarnations, so that they are admitted.
-    fn meet(&mut self) {
+    pub(crate) fn meet(&mut self) {
         for id in self.ids() {
             self.time_out(id);
         }

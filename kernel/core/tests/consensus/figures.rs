@@ -32,6 +32,7 @@ fn cluster(in_term: u64, logs: &[&[u64]]) -> Cluster {
     for id in 1..=voters {
         cluster.start(server(id));
     }
+    cluster.meet();
     cluster
 }
 

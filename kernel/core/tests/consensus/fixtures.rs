@@ -111,8 +111,15 @@ pub(crate) fn log(voters: u64, in_term: u64, terms: &[u64]) -> RecoveredLog {
     }
 }
 
+/// Starts a server. If it is admitted, all others have answered its request for that already.
 pub(crate) fn recover(id: u64, log: RecoveredLog) -> Consensus {
-    Consensus::recover(config(id), log, 1, at(0)).unwrap()
+    let is_admitted = log.admitted;
+    let mut machine = Consensus::recover(config(id), log, 1, at(0)).unwrap();
+    for peer in machine.status().voters.into_iter().filter(|_| is_admitted) {
+        let known = Incarnation(1);
+        machine.handle_message(at(0), peer, ConsensusMessage::IdentityReply { known });
+    }
+    machine
 }
 
 /// Creates server 1 of three, with these terms in its log and the current term `in_term`.

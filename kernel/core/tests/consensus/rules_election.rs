@@ -43,7 +43,10 @@ fn different_seeds_give_different_timeouts_and_one_seed_one() {
     let due = |seed| {
         let log = log(3, 1, &[]);
         let machine = folkmoot_core::consensus::Consensus::recover(config(1), log, seed, at(0));
-        machine.unwrap().poll_timeout().unwrap()
+        let mut machine = machine.unwrap();
+        // It first sends its incarnation.
+        machine.handle_timeout(at(0));
+        machine.poll_timeout().unwrap()
     };
     assert_eq!(due(1), due(1));
     assert!((2..10).any(|seed| due(seed) != due(1)));
