@@ -411,35 +411,35 @@ impl Members {
     }
 
     /// Returns the servers after as many of these learners as possible have begun to become voters,
-    /// or `None` if none can. The number of voters stays odd: a further voter would be one more
+    /// or `None` if nothing changes. The number of voters stays odd: a further voter would be one more
     /// server that can fail, and the cluster would survive no more failures.
+    ///
+    /// The server that such a learner replaces leaves, even if it has become a learner itself.
     #[must_use]
     pub fn promoted(&self, caught_up: &[ServerId]) -> Option<Self> {
         let mut changed = self.clone();
         let mut further = Vec::new();
-        for id in caught_up {
-            let Some(replaces) = self.get(*id).map(|learner| learner.replaces) else {
-                continue;
-            };
-            let former = replaces.filter(|of| {
-                let former = changed.get(*of);
-                former.is_some_and(|of| of.role == MemberRole::Voter)
-            });
-            match former {
-                Some(former) => {
-                    changed.leave(former);
-                    changed.join(*id);
+        for learner in caught_up.iter().filter_map(|id| self.get(*id)) {
+            match learner.replaces.and_then(|former| self.get(former)) {
+                Some(former) if former.role == MemberRole::Voter => {
+                    changed.leave(former.id);
+                    changed.join(learner.id);
                 }
-                None => further.push(*id),
+                Some(former) => {
+                    changed.servers.retain(|of| of.id != former.id);
+                    further.push(learner.id);
+                }
+                None => further.push(learner.id),
             }
         }
+        further.retain(|id| changed.get(*id).is_some());
         let voters = changed.voters().len();
         let room = VOTERS_MAX.saturating_sub(voters).min(further.len());
         let added = (0..=room).rev().find(|added| (voters + added) % 2 == 1);
         for id in further.into_iter().take(added.unwrap_or_default()) {
             changed.join(id);
         }
-        changed.is_joint().then_some(changed)
+        (changed != *self).then_some(changed)
     }
 
     fn join(&mut self, server: ServerId) {
@@ -568,6 +568,24 @@ mod tests {
         );
         let joint = settled.promoted(&[ServerId(3)]).expect("it has caught up");
         assert_eq!(ids(&joint.voters()), [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_replaced_server_leaves_although_it_is_a_learner() {
+        let mut members = add(&voters(3), Some(3));
+        members.servers[2].role = MemberRole::Learner;
+        for caught_up in [&[ServerId(4)][..], &[ServerId(3), ServerId(4)]] {
+            let joint = members.promoted(caught_up).expect("it has caught up");
+            assert_eq!(ids(&joint.voters()), [1, 2, 4]);
+            assert_eq!(joint.get(ServerId(3)), None);
+        }
+        // Another server has become the third voter meanwhile.
+        members.servers.push(member(5, MemberRole::Voter));
+        let without = members.promoted(&[ServerId(3), ServerId(4)]);
+        let without = without.expect("server 3 leaves");
+        assert_eq!(ids(&without.voters()), [1, 2, 5]);
+        assert_eq!(without.get(ServerId(3)), None);
+        assert_eq!(without.promoted(&[ServerId(4)]), None);
     }
 
     #[test]
