@@ -40,6 +40,8 @@ impl Consensus {
     /// can take twice as long, because a busy disk finishes an earlier write first. A new election
     /// before that would void them.
     pub(super) fn await_votes(&mut self, since: Tick) {
+        // A candidate's requests have waited for the disk until now.
+        self.votes_asked_at = self.now;
         self.postpone_election();
         let longest_ms = DISK_TIMEOUTS_MAX * self.config.election_timeout_ms;
         let disks_ms = (2 * self.now.millis_since(since)).min(longest_ms);
@@ -73,7 +75,7 @@ impl Consensus {
             self.become_follower(self.term, None);
             self.role = RoleState::PreCandidate(vec![me]);
         }
-        self.ask_for_votes(self.term.next(), true, false);
+        self.ask_for_votes(true, false, &[]);
     }
 
     /// Starts an election. `transfer` is set if the leader requested it.
@@ -87,14 +89,43 @@ impl Consensus {
         self.role = RoleState::Candidate {
             votes: Vec::new(),
             next_term: Vec::new(),
+            transfer,
         };
         self.persist_hard_state();
-        self.ask_for_votes(self.term, false, transfer);
+        self.ask_for_votes(false, transfer, &[]);
     }
 
-    fn ask_for_votes(&mut self, term: Term, pre: bool, transfer: bool) {
+    /// Returns when to repeat the requests of an election. A connection that is being opened loses
+    /// messages, and a server that writes its term does not answer a pre-vote.
+    pub(super) fn vote_requests_due(&self) -> Option<Tick> {
+        let asks = match self.role {
+            RoleState::PreCandidate(_) => true,
+            RoleState::Candidate { .. } => self.out.hard_state_is_durable(),
+            RoleState::Follower | RoleState::Leader(_) => false,
+        };
+        asks.then(|| self.votes_asked_at.plus_millis(self.config.heartbeat_ms))
+    }
+
+    /// Asks the voters again that have not granted the request. A candidate does not repeat its
+    /// pre-votes for the next term, which would void the votes that slow disks are still writing.
+    pub(super) fn repeat_vote_requests(&mut self) {
+        if self.vote_requests_due().is_none_or(|due| due > self.now) {
+            return;
+        }
+        match &self.role {
+            RoleState::PreCandidate(votes) => self.ask_for_votes(true, false, &votes.clone()),
+            RoleState::Candidate {
+                votes, transfer, ..
+            } => self.ask_for_votes(false, *transfer, &votes.clone()),
+            RoleState::Follower | RoleState::Leader(_) => {}
+        }
+    }
+
+    fn ask_for_votes(&mut self, pre: bool, transfer: bool, granted: &[ServerId]) {
+        self.votes_asked_at = self.now;
+        let term = if pre { self.term.next() } else { self.term };
         for to in self.peers() {
-            if !self.configurations.latest().is_voter(to) {
+            if !self.configurations.latest().is_voter(to) || granted.contains(&to) {
                 continue;
             }
             self.out.send(
@@ -141,8 +172,10 @@ impl Consensus {
         let free = self.vote.is_none_or(|vote| vote == from);
         let in_time = term > self.term || (term == self.term && free);
         let granted = in_time && has_our_log && self.may_vote() && !self.has_live_leader();
-        // The sender cannot win this server's vote, but is ready to give its own.
-        if in_time && !has_our_log && self.has_lost_leader() {
+        // The sender cannot win this server's vote, but is ready to give its own. A pre-candidate
+        // asks it again in any case.
+        let is_follower = matches!(self.role, RoleState::Follower);
+        if in_time && !has_our_log && is_follower && self.has_lost_leader() {
             self.hasten_election();
         }
         let term = if granted { term } else { self.term };
@@ -179,11 +212,11 @@ impl Consensus {
         let free = self.vote.is_none_or(|vote| vote == from);
         let granted =
             term == self.term && self.leader().is_none() && free && has_our_log && self.may_vote();
-        if granted {
-            if self.vote.is_none() {
-                self.vote = Some(from);
-                self.persist_hard_state();
-            }
+        // A candidate that receives no answers repeats its request for ever. That must not keep this
+        // server from starting an election.
+        if granted && self.vote.is_none() {
+            self.vote = Some(from);
+            self.persist_hard_state();
             self.role = RoleState::Follower;
             self.postpone_election();
         }

@@ -106,6 +106,8 @@ pub struct Consensus {
     following: FollowerState,
     leader_checks: LeaderChecks,
     election_deadline: Tick,
+    /// The time of the last request for votes or pre-votes.
+    votes_asked_at: Tick,
     log: LogView,
     commit: LogIndex,
     out: Outbox,
@@ -142,6 +144,8 @@ enum RoleState {
         /// The servers that granted a pre-vote for the next term, requested when this election
         /// takes too long.
         next_term: Vec<ServerId>,
+        /// Set if the leader has requested this election.
+        transfer: bool,
     },
     Leader(Box<Leader>),
 }
@@ -228,6 +232,7 @@ impl Consensus {
             following: FollowerState::default(),
             leader_checks: LeaderChecks::default(),
             election_deadline: now,
+            votes_asked_at: now,
             log: view,
             commit: log.applied,
             out: Outbox::new(log.last_index),
@@ -411,6 +416,7 @@ impl Consensus {
             if self.now >= self.election_deadline {
                 self.end_election_timeout();
             }
+            self.repeat_vote_requests();
             self.check_leader();
         }
     }
@@ -424,6 +430,7 @@ impl Consensus {
         let others = [
             self.identity_request_due(),
             self.next_read_retry(),
+            self.vote_requests_due(),
             self.leader_check_due(),
         ];
         let due = others.into_iter().flatten().min();
