@@ -72,7 +72,6 @@ use self::follower::{Damage, FollowerState};
 use self::log_view::LogView;
 use self::outbox::{DurableEvent, Outbox};
 use self::replication::Leader;
-use self::silence::LeaderChecks;
 use crate::log::LogRecord;
 use crate::mutation::{self, Mutation};
 
@@ -104,7 +103,8 @@ pub struct Consensus {
     /// The leader of `term`, once this server has received a message from it, and that term.
     leader_in_term: Option<(Term, ServerId)>,
     following: FollowerState,
-    leader_checks: LeaderChecks,
+    /// The time of the last [`Action::CheckLeader`].
+    leader_checked_at: Tick,
     election_deadline: Tick,
     /// The time of the last request for votes or pre-votes.
     votes_asked_at: Tick,
@@ -230,7 +230,7 @@ impl Consensus {
             role: RoleState::Follower,
             leader_in_term: None,
             following: FollowerState::default(),
-            leader_checks: LeaderChecks::default(),
+            leader_checked_at: Tick::ZERO,
             election_deadline: now,
             votes_asked_at: now,
             log: view,

@@ -83,3 +83,50 @@ fn a_repeated_vote_does_not_postpone_the_next_election() {
     }
     assert_eq!(machine.status().role, Role::PreCandidate);
 }
+
+/// Any packet to the leader can be refused, even directly after its last message.
+#[test]
+fn the_end_of_a_leader_needs_no_check() {
+    let mut machine = follower(4, &[4]);
+    machine.handle_message(at(100), server(2), heartbeat(4, 0, 1));
+    machine.handle_leader_ended(at(101), term(4));
+    assert_eq!(machine.status().leader, None);
+    machine.handle_timeout(at(151));
+    assert_eq!(machine.status().role, Role::PreCandidate);
+}
+
+#[test]
+fn false_reports_of_a_leaders_end_depose_nobody() {
+    let mut cluster = Cluster::new(3, 1, |_| {});
+    run(&mut cluster, "elect 1");
+    for _ in 0..20 {
+        for id in [1, 2].map(server) {
+            cluster.input(id, |machine, now| machine.handle_leader_ended(now, term(1)));
+        }
+        run(&mut cluster, "pass 70\n leads 1 1\n propose 1 a\n settle");
+    }
+    run(&mut cluster, "all 22");
+    // The follower still detects a real end early.
+    run(&mut cluster, "crash 1\n pass 200");
+    assert!(cluster.leader().is_some());
+}
+
+/// If all followers get a false report, they can elect another leader, which has every entry.
+#[test]
+fn false_reports_to_all_followers_lose_no_entry() {
+    let mut cluster = Cluster::new(3, 1, |_| {});
+    run(&mut cluster, "elect 1");
+    for _ in 0..20 {
+        let leader = cluster.leader().unwrap();
+        cluster.propose(leader, "a").unwrap().unwrap();
+        cluster.settle();
+        for id in cluster.ids() {
+            cluster.input(id, |machine, now| {
+                machine.handle_leader_ended(now, machine.status().term);
+            });
+        }
+        cluster.pass(1500);
+    }
+    let entries = cluster.committed.values();
+    assert_eq!(entries.filter(|entry| entry.payload == "a").count(), 20);
+}

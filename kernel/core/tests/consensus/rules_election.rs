@@ -425,33 +425,6 @@ fn a_pre_vote_for_a_shorter_log_hastens_the_election() {
     assert!(!asks_soon(&mut machine, 601));
 }
 
-/// A firewall can refuse the checks, but not the connection. Only the first short pause of a leader
-/// then leads to an election.
-#[test]
-fn a_leader_that_runs_is_not_replaced_again_and_again() {
-    let mut machine = follower(4, &[4]);
-    let check = Action::CheckLeader {
-        leader: server(2),
-        term: term(4),
-    };
-    machine.handle_message(at(100), server(2), heartbeat(4, 0, 1));
-    machine.handle_timeout(at(175));
-    assert!(drain(&mut machine).contains(&check));
-    machine.handle_message(at(176), server(2), heartbeat(4, 0, 2));
-    machine.handle_leader_ended(at(177), term(4));
-    assert_eq!(machine.status().leader, Some(server(2)), "it has continued");
-
-    machine.handle_timeout(at(260));
-    assert!(drain(&mut machine).contains(&check));
-    machine.handle_leader_ended(at(261), term(4));
-    assert_eq!(machine.status().leader, None);
-    machine.handle_message(at(262), server(2), heartbeat(4, 0, 3));
-    assert_eq!(machine.status().leader, Some(server(2)));
-    drain(&mut machine);
-    machine.handle_timeout(at(400));
-    assert_eq!(drain(&mut machine), [], "it no longer checks");
-}
-
 /// Lets peer 2 answer a heartbeat every 50 ms. The second round of a settled leader is due at 1050
 /// ms.
 fn lead_through(machine: &mut Consensus, rounds: core::ops::Range<u64>, matched: u64) {
