@@ -7,6 +7,7 @@ use rand_core::Rng as _;
 
 use super::follower::FollowerState;
 use super::replication::Leader;
+use super::role_change::{Cause, Change};
 use super::{Consensus, ConsensusEvent, RoleState};
 use crate::mutation::{self, Mutation};
 
@@ -51,6 +52,7 @@ impl Consensus {
     /// Handles the end of the election timer: no message of a leader has arrived in time, or an
     /// election has had no result.
     pub(super) fn end_election_timeout(&mut self) {
+        self.note_end_of_leader(Cause::Timeout);
         if self.is_electable() && self.out.hard_state_is_durable() {
             return self.become_pre_candidate();
         }
@@ -66,8 +68,10 @@ impl Consensus {
     fn become_pre_candidate(&mut self) {
         let me = self.config.server;
         if self.configurations.latest().is_single_voter(me) {
+            self.note(Change::SeeksElection(Cause::OnlyVoter));
             return self.become_candidate(false);
         }
+        self.note_election();
         if let RoleState::Candidate { next_term, .. } = &mut self.role {
             *next_term = vec![me];
             self.postpone_election();
@@ -207,7 +211,7 @@ impl Consensus {
     ) {
         let ignores_candidates = self.has_live_leader() && !transfer;
         if term > self.term && !ignores_candidates {
-            self.become_follower(term, None);
+            self.adopt_term(term, Some(from));
         }
         let free = self.vote.is_none_or(|vote| vote == from);
         let granted =
@@ -239,7 +243,7 @@ impl Consensus {
     ) {
         let asked_for = if pre { self.term.next() } else { self.term };
         if term > self.term && !(pre && granted) {
-            return self.become_follower(term, None);
+            return self.adopt_term(term, Some(from));
         }
         if !granted || term != asked_for {
             return;
@@ -298,6 +302,7 @@ impl Consensus {
         let first_index = self.log.last_index().next();
         let leader = Leader::new(&self.config, first_index, &self.peers(), self.now);
         self.role = RoleState::Leader(Box::new(leader));
+        self.note(Change::Elected);
         self.out.push(ConsensusEvent::Elected {
             term: self.term,
             first_index,
@@ -312,6 +317,12 @@ impl Consensus {
         });
         self.broadcast_heartbeat();
         self.send_appends_to_all();
+    }
+
+    /// Waits for a leader in the higher term that `from` has sent.
+    pub(super) fn adopt_term(&mut self, term: Term, from: Option<ServerId>) {
+        self.note_end_of_leader(Cause::HigherTerm(term, from));
+        self.become_follower(term, None);
     }
 
     /// Becomes a follower of `leader`, or waits for a leader, in `term`. A leader steps down first.
@@ -386,6 +397,7 @@ impl Consensus {
         if let RoleState::Leader(leader) = &self.role
             && !leader.has_contact(&self.config, self.configurations.latest(), self.now)
         {
+            self.note_end_of_leader(Cause::NoQuorum);
             self.become_follower(self.term, None);
         }
     }

@@ -5,6 +5,7 @@ use folkmoot_proto::peer::{AppendConflict, ConsensusMessage};
 use folkmoot_proto::{LogIndex, ServerId, Term, Tick};
 
 use super::configuration::Configuration;
+use super::role_change::{Cause, Change};
 use super::{Action, Consensus, ConsensusConfig, RoleState};
 use crate::log::LogRecord;
 use crate::mutation::{self, Mutation};
@@ -74,7 +75,9 @@ impl Consensus {
                 other.is_none(),
                 "two leaders in term {term}: {other:?} and {from}"
             );
+            self.note_end_of_leader(Cause::HigherTerm(term, Some(from)));
             self.become_follower(term, Some(from));
+            self.note(Change::Follows(from));
         }
         self.following.last_contact = Some(self.now);
         self.following.round = self.following.round.max(round);

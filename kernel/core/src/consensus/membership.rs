@@ -13,6 +13,7 @@ use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Tick};
 use super::configuration::Configuration;
 use super::progress::Progress;
 use super::replication::Leader;
+use super::role_change::Cause;
 use super::{Action, Consensus, RoleState};
 use crate::log::LogRecord;
 use crate::mutation::{self, Mutation};
@@ -240,7 +241,7 @@ impl Consensus {
             return match stays {
                 true => self.append_members(settled),
                 // The next leader ends the change. This one could not commit its last entry.
-                false => self.begin_transfer(None),
+                false => self.begin_transfer(None, Cause::Leaves),
             };
         }
         let started_anew = self.started_anew();

@@ -20,7 +20,7 @@
 //!
 //! - `admission`: proof that a server with an empty log has never voted.
 //! - `membership`: changes of the servers.
-//! - `election`: timeouts, votes, becoming leader and stepping down.
+//! - `election`: timeouts, votes, becoming leader and stepping down; `role_change`: their reasons.
 //! - `replication`: sending entries and committing them; `progress`: the leader's record of one
 //!   peer.
 //! - `follower`: appending and acknowledging entries, and repairing a damaged log.
@@ -44,6 +44,7 @@ mod outbox;
 mod progress;
 mod reads;
 mod replication;
+mod role_change;
 mod silence;
 mod snapshot;
 mod space;
@@ -64,6 +65,7 @@ pub use action::{
     PeerProgress, PersistId, ProposeRefused, ProposedBatch, RecoverError, RecoveredLog, Role,
 };
 pub use reads::READS_PENDING_MAX;
+pub use role_change::RoleChange;
 
 use self::admission::Admission;
 use self::backlog::Backlog;
@@ -72,6 +74,7 @@ use self::follower::{Damage, FollowerState};
 use self::log_view::LogView;
 use self::outbox::{DurableEvent, Outbox};
 use self::replication::Leader;
+use self::role_change::RoleChanges;
 use crate::log::LogRecord;
 use crate::mutation::{self, Mutation};
 
@@ -100,6 +103,7 @@ pub struct Consensus {
     term: Term,
     vote: Option<ServerId>,
     role: RoleState,
+    role_changes: RoleChanges,
     /// The leader of `term`, once this server has received a message from it, and that term.
     leader_in_term: Option<(Term, ServerId)>,
     following: FollowerState,
@@ -228,6 +232,7 @@ impl Consensus {
             term: log.term,
             vote: log.vote,
             role: RoleState::Follower,
+            role_changes: RoleChanges::default(),
             leader_in_term: None,
             following: FollowerState::default(),
             leader_checked_at: Tick::ZERO,
@@ -339,7 +344,7 @@ impl Consensus {
                 term,
                 context,
                 index,
-            } => self.handle_read_reply(term, context, index),
+            } => self.handle_read_reply(from, term, context, index),
             ConsensusMessage::IdentityRequest { incarnation } => {
                 self.handle_identity_request(from, incarnation)
             }

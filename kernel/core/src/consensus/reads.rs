@@ -102,7 +102,7 @@ impl Consensus {
         is_voting: bool,
     ) {
         if term > self.term {
-            self.become_follower(term, None);
+            self.adopt_term(term, Some(from));
         }
         let RoleState::Leader(leader) = &self.role else {
             return self.answer_read(from, context, None);
@@ -138,12 +138,13 @@ impl Consensus {
 
     pub(super) fn handle_read_reply(
         &mut self,
+        from: ServerId,
         term: Term,
         context: ReadContext,
         index: Option<LogIndex>,
     ) {
         if term > self.term {
-            self.become_follower(term, None);
+            self.adopt_term(term, Some(from));
         }
         if self.forwarded_reads.remove(&context).is_some() {
             self.out.push(match index {

@@ -297,7 +297,7 @@ impl Consensus {
         is_voting: bool,
     ) -> bool {
         if term > self.term {
-            self.become_follower(term, None);
+            self.adopt_term(term, Some(from));
             return false;
         }
         let RoleState::Leader(leader) = &mut self.role else {

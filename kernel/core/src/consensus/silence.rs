@@ -3,6 +3,7 @@
 
 use folkmoot_proto::{Term, Tick};
 
+use super::role_change::Cause;
 use super::{Action, Consensus};
 
 impl Consensus {
@@ -36,6 +37,7 @@ impl Consensus {
         if term != self.term || self.leads() || self.leader().is_none() {
             return;
         }
+        self.note_end_of_leader(Cause::LeaderEnded);
         self.following.last_contact = None;
         self.set_leader(None);
         self.hasten_election();

@@ -42,7 +42,7 @@ impl Consensus {
         };
         let term = offered_in.max(meta.term);
         if term > self.term {
-            self.become_follower(term, None);
+            self.adopt_term(term, None);
         }
         assert!(
             !self.leads(),

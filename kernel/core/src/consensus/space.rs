@@ -6,6 +6,7 @@ use folkmoot_proto::peer::ConsensusMessage;
 use folkmoot_proto::{ServerId, Tick};
 
 use super::progress::Progress;
+use super::role_change::Cause;
 use super::transfer::LEADERSHIP_TIMEOUTS_MIN;
 use super::{Consensus, ConsensusEvent, RoleState};
 
@@ -69,7 +70,7 @@ impl Consensus {
             let most_advanced = with_room.max_by_key(|(_, of)| of.counted_index);
             let target = most_advanced.map(|(peer, _)| *peer);
             if target.is_some() {
-                self.begin_transfer(target);
+                self.begin_transfer(target, Cause::FullDisk);
             }
         }
     }

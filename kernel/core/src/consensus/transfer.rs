@@ -4,6 +4,7 @@
 use folkmoot_proto::peer::ConsensusMessage;
 use folkmoot_proto::{ServerId, Term, Tick};
 
+use super::role_change::{Cause, Change};
 use super::{Consensus, RoleState};
 
 /// Election timeouts for which a server must have led before a stall makes it transfer its
@@ -31,7 +32,7 @@ impl Consensus {
     /// server does not lead, or is already transferring its leadership.
     pub fn transfer_leadership(&mut self, now: Tick, target: Option<ServerId>) {
         self.begin(now);
-        self.begin_transfer(target);
+        self.begin_transfer(target, Cause::Requested);
     }
 
     /// Reports that execution has stalled. A leader then transfers its leadership (rule R19), if it
@@ -39,7 +40,7 @@ impl Consensus {
     /// its own writes.
     pub fn report_stall(&mut self, now: Tick) {
         self.begin(now);
-        self.transfer_on_stall();
+        self.transfer_on_stall(Cause::Stall);
     }
 
     /// Transfers leadership if this leader's writes take longer than an election timeout, and those
@@ -48,21 +49,21 @@ impl Consensus {
     pub(super) fn watch_own_disk(&mut self) {
         let timeout_ms = self.config.election_timeout_ms;
         if self.out.is_outpaced(self.now, timeout_ms, DISK_FACTOR_MIN) {
-            self.transfer_on_stall();
+            self.transfer_on_stall(Cause::SlowDisk);
         }
     }
 
-    fn transfer_on_stall(&mut self) {
+    fn transfer_on_stall(&mut self, cause: Cause) {
         let patience_ms = LEADERSHIP_TIMEOUTS_MIN * self.config.election_timeout_ms;
         let is_settled = |since| self.now.millis_since(since) >= patience_ms;
         if let RoleState::Leader(leader) = &self.role
             && is_settled(leader.since)
         {
-            self.begin_transfer(None);
+            self.begin_transfer(None, cause);
         }
     }
 
-    pub(super) fn begin_transfer(&mut self, target: Option<ServerId>) {
+    pub(super) fn begin_transfer(&mut self, target: Option<ServerId>, cause: Cause) {
         let Some(target) = target.or_else(|| self.most_up_to_date_peer()) else {
             return;
         };
@@ -77,6 +78,7 @@ impl Consensus {
                 deadline,
                 is_requested: false,
             });
+            self.note(Change::Transfers(target, cause));
             self.send_appends(target);
             self.finish_transfer();
         }
@@ -136,6 +138,7 @@ impl Consensus {
     pub(super) fn handle_timeout_now(&mut self, from: ServerId, term: Term) {
         let is_from_leader = term == self.term && self.leader() == Some(from);
         if is_from_leader && !self.leads() && self.is_electable() {
+            self.note(Change::SeeksElection(Cause::Transfer));
             self.become_candidate(true);
         }
     }
