@@ -148,7 +148,7 @@ pub enum MembersRefused {
     NoMajority { server: ServerId },
     #[error(
         "the cluster survives the failure of {before} more servers now, and would survive that of \
-         {after}"
+         {after}: add a server first, or pass --accept-fewer-failures"
     )]
     FewerFailures { before: u32, after: u32 },
     #[error("server {server} runs an older version: upgrade it first")]

@@ -30,8 +30,8 @@ pub enum RestoreError {
     OtherCluster,
     /// A later version wrote the state.
     #[error(
-        "the state has feature level {has}, but this version supports levels up to {knows}: start a \
-         later version"
+        "the state has feature level {has}, but this version supports levels up to {knows}: start \
+         the later release"
     )]
     FeatureLevel { has: u32, knows: u32 },
     #[error(transparent)]

@@ -28,7 +28,7 @@ pub enum ApplyError {
     BadMembers,
     /// An older version was started after all servers had been upgraded (rule R5).
     #[error(
-        "the cluster uses features of a later version (level {level}): start that version again"
+        "the cluster uses features of a later version (level {level}): start the later release"
     )]
     FeatureLevel { level: u32 },
     #[error("the bootstrap entry belongs to another cluster, or is not the first entry")]
