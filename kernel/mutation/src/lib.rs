@@ -108,6 +108,16 @@ mutations! {
     SendUnconfirmed = "R44",
     /// While the voters change, decisions need only a majority of the new ones.
     OneMajority = "R45",
+    /// While the voters change, one of the two majorities elects a leader.
+    ElectedByOneMajority = "R45",
+    /// While the voters change, a follower's read request confirms the leader with one majority.
+    ReadByOneMajority = "R45",
+    /// While the voters change, a leader announces its durable entries to one majority.
+    AnnounceToOneMajority = "R45",
+    /// Recovery keeps an entry with servers that was truncated.
+    RecoverTruncatedServers = "R45",
+    /// A server keeps its former list of servers when it installs a snapshot.
+    SnapshotKeepsServers = "R45",
     /// The leader raises the feature level before all servers support it.
     RaiseLevelAlone = "R5",
     /// The servers change again before the last change is committed.
@@ -116,6 +126,8 @@ mutations! {
     ChangeBeforeOwnEntry = "R45",
     /// A server with a new data directory votes before the entry that names it is committed.
     JoinUncommitted = "R46",
+    /// A voter that has lost its data gets its new directory without becoming a learner.
+    JoinWithoutDemotion = "R46",
     /// The votes of a data directory count after another one has taken its place.
     ReplacedVotes = "R46",
     /// A learner becomes a voter before it has the entries.
@@ -124,6 +136,10 @@ mutations! {
     RestoredSecrets = "R47",
     /// A leader announces entries as durable while it still writes them.
     AnnounceUndurable = "R48",
+    /// A follower keeps the leader's announcement into the next term.
+    AnnouncementOutlastsTerm = "R48",
+    /// A follower commits announced entries before they are durable on it.
+    CommitBeforeOwnSync = "R48",
     /// A leader announces its durable entries to a follower although the two are not a quorum.
     AnnounceWithoutQuorum = "R48",
     /// A follower that may not vote commits entries that it shares only with the leader.
@@ -234,10 +250,14 @@ mutations! {
     ReadBeforeOwnEntry = "R20",
     /// A follower's read request confirms the leader although the two are not a quorum.
     ReadWithoutQuorum = "R20",
+    /// A server without a vote marks its read requests as voting.
+    ReadRequestAlwaysVotes = "R20",
     /// A server that has lost its data votes and acknowledges as before.
     WipedVotes = "R21",
     /// A new server votes after the confirmation of one peer fewer than required.
     AdmittedByFewer = "R21",
+    /// Servers that have never started can stand in for all confirmations but one.
+    NeverStartedSuffices = "R21",
     /// Recovery trusts the page cache: it does not rewrite the valid part of the last segment.
     TrustPageCache = "R22",
     /// Recovery accepts the next segment by its number, without comparing the hash.

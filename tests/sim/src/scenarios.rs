@@ -320,6 +320,51 @@ pub const ALL: &[Scenario] = &[
     ),
     scenario(
         "R45",
+        "a_read_needs_both_majorities",
+        members::a_read_needs_both_majorities,
+    ),
+    scenario(
+        "R45",
+        "an_announcement_needs_both_majorities",
+        members::an_announcement_needs_both_majorities,
+    ),
+    scenario(
+        "R45",
+        "a_snapshot_brings_its_servers",
+        members::a_snapshot_brings_its_servers,
+    ),
+    scenario(
+        "R45",
+        "truncated_servers_are_not_recovered",
+        log::truncated_servers_are_not_recovered,
+    ),
+    scenario(
+        "R46",
+        "a_wiped_voter_is_demoted",
+        members::a_wiped_voter_is_demoted,
+    ),
+    scenario(
+        "R48",
+        "an_announced_entry_waits_for_the_disk",
+        followers::an_announced_entry_waits_for_the_disk,
+    ),
+    scenario(
+        "R48",
+        "an_announcement_ends_with_its_term",
+        followers::an_announcement_ends_with_its_term,
+    ),
+    scenario(
+        "R20",
+        "a_read_without_a_vote_confirms_no_leader",
+        followers::a_read_without_a_vote_confirms_no_leader,
+    ),
+    scenario(
+        "R21",
+        "absent_servers_do_not_replace_all_records",
+        followers::absent_servers_do_not_replace_all_records,
+    ),
+    scenario(
+        "R45",
         "changes_wait_for_each_other",
         members::changes_wait_for_each_other,
     ),

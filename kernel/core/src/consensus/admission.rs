@@ -159,8 +159,9 @@ impl Consensus {
         let recorded = self.admission.confirmed_by.len();
         let never_started = self.admission.never_started.iter();
         let absent = never_started.filter(|id| !self.admission.confirmed_by.contains(id));
-        let is_enough =
-            recorded + absent.count() >= majority - fewer && recorded > others.len() - majority;
+        let is_met =
+            recorded > others.len() - majority || mutation::is_on(Mutation::NeverStartedSuffices);
+        let is_enough = recorded + absent.count() >= majority - fewer && is_met;
         if is_new && is_enough && !self.admission.is_recorded {
             self.admission.is_recorded = true;
             self.persist(vec![LogRecord::Admitted]);

@@ -90,6 +90,20 @@ impl Configuration {
             .is_some()
     }
 
+    /// Like [`Configuration::has_quorum`], but either majority suffices while `mutation` is on.
+    pub(super) fn has_quorum_unless(
+        &self,
+        mutation: Mutation,
+        agrees: impl Fn(ServerId) -> bool,
+    ) -> bool {
+        let has_majority =
+            |voters| majority_value(voters, &|server| agrees(server).then_some(())).is_some();
+        match mutation::is_on(mutation) {
+            true => has_majority(&self.voters) || has_majority(&self.former_voters),
+            false => self.has_quorum(&agrees),
+        }
+    }
+
     /// Returns the highest value that a quorum has reached, or none if too few voters have a value.
     pub(super) fn quorum_value<T: Ord>(&self, value: impl Fn(ServerId) -> Option<T>) -> Option<T> {
         let of_voters = majority_value(&self.voters, &value)?;

@@ -5,7 +5,6 @@ use folkmoot_proto::peer::ConsensusMessage;
 use folkmoot_proto::{LogIndex, ServerId, Term, Tick};
 use rand_core::Rng as _;
 
-use super::follower::FollowerState;
 use super::replication::Leader;
 use super::role_change::{Cause, Change};
 use super::{Consensus, ConsensusEvent, RoleState};
@@ -88,7 +87,7 @@ impl Consensus {
         self.term = self.term.next();
         self.vote = Some(self.config.server);
         if !mutation::is_on(Mutation::CandidateKeepsVerified) {
-            self.following = FollowerState::default();
+            self.following.reset();
         }
         self.role = RoleState::Candidate {
             votes: Vec::new(),
@@ -258,7 +257,9 @@ impl Consensus {
                 if self
                     .configurations
                     .latest()
-                    .has_quorum(|voter| votes.contains(&voter))
+                    .has_quorum_unless(Mutation::ElectedByOneMajority, |voter| {
+                        votes.contains(&voter)
+                    })
                 {
                     self.become_candidate(false);
                 }
@@ -290,7 +291,9 @@ impl Consensus {
         if self
             .configurations
             .latest()
-            .has_quorum(|voter| votes.contains(&voter))
+            .has_quorum_unless(Mutation::ElectedByOneMajority, |voter| {
+                votes.contains(&voter)
+            })
         {
             self.become_leader();
         }
@@ -339,7 +342,7 @@ impl Consensus {
         if term > self.term {
             self.term = term;
             self.vote = leader;
-            self.following = FollowerState::default();
+            self.following.reset();
             self.persist_hard_state();
         }
         self.set_leader(leader);

@@ -44,6 +44,14 @@ impl Damage {
 }
 
 impl FollowerState {
+    /// Forgets the leader, because a new term begins.
+    pub(super) fn reset(&mut self) {
+        let former = core::mem::take(self);
+        if mutation::is_on(Mutation::AnnouncementOutlastsTerm) {
+            self.leader_durable = former.leader_durable;
+        }
+    }
+
     pub(super) fn has_contact_within(&self, config: &ConsensusConfig, now: Tick) -> bool {
         self.last_contact
             .is_some_and(|at| now.millis_since(at) < config.election_timeout_ms)
@@ -245,7 +253,11 @@ impl Consensus {
     /// receives this server's acknowledgement (rule R48). This saves the clients of this server a
     /// round trip.
     pub(super) fn commit_with_leader(&mut self) {
-        let on_both = self.following.leader_durable.min(self.acknowledgeable());
+        let own = match mutation::is_on(Mutation::CommitBeforeOwnSync) {
+            true => self.following.verified,
+            false => self.acknowledgeable(),
+        };
+        let on_both = self.following.leader_durable.min(own);
         if on_both > self.commit
             && self.log.term_at(on_both) == Some(self.term)
             && (self.may_vote() || mutation::is_on(Mutation::CommitWithoutVote))

@@ -247,6 +247,7 @@ impl Consensus {
         let started_anew = self.started_anew();
         let next = started_anew
             .and_then(|(server, incarnation)| members.started_anew(server, incarnation))
+            .map(without_demotion_if_mutated)
             .or_else(|| members.promoted(&caught_up))
             .or_else(|| self.without_absent());
         if let Some(next) = next {
@@ -368,4 +369,13 @@ impl Consensus {
             self.out.push(Action::Replaced);
         }
     }
+}
+
+fn without_demotion_if_mutated(mut members: Members) -> Members {
+    for member in &mut members.servers {
+        if member.role == MemberRole::Demoted && mutation::is_on(Mutation::JoinWithoutDemotion) {
+            member.role = MemberRole::Voter;
+        }
+    }
+    members
 }

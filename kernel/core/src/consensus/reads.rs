@@ -54,12 +54,13 @@ impl Consensus {
     }
 
     fn ask_leader(&mut self, leader: ServerId, context: ReadContext) {
+        let is_voting = self.may_vote() || mutation::is_on(Mutation::ReadRequestAlwaysVotes);
         self.out.send(
             leader,
             ConsensusMessage::ReadRequest {
                 term: self.term,
                 context,
-                is_voting: Some(self.may_vote()),
+                is_voting: Some(is_voting),
             },
         );
     }
@@ -112,7 +113,8 @@ impl Consensus {
         let confirms = |server| {
             server == self.config.server || (server == from && is_voting && term == self.term)
         };
-        let is_confirmed = self.configurations.latest().has_quorum(confirms)
+        let latest = self.configurations.latest();
+        let is_confirmed = latest.has_quorum_unless(Mutation::ReadByOneMajority, confirms)
             || (mutation::is_on(Mutation::ReadWithoutQuorum) && confirms(from));
         let is_confirmed = is_confirmed && self.commit >= leader.first_index;
         match is_confirmed && self.commit >= self.read_index() {

@@ -444,7 +444,8 @@ impl Consensus {
         };
         let is_quorum = |peer: ServerId| {
             let both = |server| server == peer || server == self.config.server;
-            self.configurations.latest().has_quorum(both)
+            let latest = self.configurations.latest();
+            latest.has_quorum_unless(Mutation::AnnounceToOneMajority, both)
                 || mutation::is_on(Mutation::AnnounceWithoutQuorum)
         };
         for (peer, progress) in &mut leader.peers {

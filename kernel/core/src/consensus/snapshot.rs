@@ -11,6 +11,7 @@ use super::log_view::LogView;
 use super::progress::{Progress, ProgressState};
 use super::{Action, Consensus, ConsensusEvent, RoleState};
 use crate::log::LogRecord;
+use crate::mutation::{self, Mutation};
 
 /// Election timeouts for which the log is kept for a peer that is catching up and has stopped
 /// answering.
@@ -56,7 +57,9 @@ impl Consensus {
         self.delivery_read = None;
         self.following.verified = self.following.verified.max(meta.index);
         self.founders = bootstrap.voters();
-        self.configurations.restart(meta.index, configuration);
+        if !mutation::is_on(Mutation::SnapshotKeepsServers) {
+            self.configurations.restart(meta.index, configuration);
+        }
         self.out.push(Action::MembersChanged);
         self.persist(vec![LogRecord::SnapshotInstalled { meta }]);
         self.members_committed();

@@ -7,6 +7,7 @@ use folkmoot_proto::{LogIndex, Term};
 
 use super::LogRecord;
 use super::format::StoredRecord;
+use crate::mutation::{self, Mutation};
 
 #[derive(Default)]
 pub(crate) struct History {
@@ -33,7 +34,9 @@ impl History {
                 self.last = entry.index;
             }
             StoredRecord::Consensus(LogRecord::Truncate { last }) => {
-                self.members.retain(|entry| entry.index <= *last);
+                if !mutation::is_on(Mutation::RecoverTruncatedServers) {
+                    self.members.retain(|entry| entry.index <= *last);
+                }
                 while self.runs.pop_if(|(first, _)| *first > *last).is_some() {}
                 self.last = *last;
             }

@@ -80,3 +80,14 @@ fn r21_an_admitted_server_asks_until_all_have_answered() {
     assert!(machine.status().may_vote);
     assert!(asked(&mut machine, 5000).is_empty());
 }
+
+/// One record is too few: three other servers could confirm another incarnation without it.
+#[test]
+fn r21_two_servers_of_five_do_not_admit_each_other() {
+    run(
+        &mut begun_by(2),
+        "pass 5000
+         votes 1 false
+         votes 2 false",
+    );
+}

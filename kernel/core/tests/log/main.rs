@@ -11,6 +11,7 @@ mod damage;
 mod disk;
 mod golden;
 mod kept;
+mod servers;
 mod world;
 
 use crash::{Seen, crash_everywhere};

@@ -85,7 +85,7 @@ impl Machine {
         self.grant_from(2, pre);
     }
 
-    fn grant_from(&mut self, from: u64, pre: bool) {
+    pub(super) fn grant_from(&mut self, from: u64, pre: bool) {
         let term = self.consensus.status().term;
         let term = if pre { term.next() } else { term };
         self.receive(
@@ -96,6 +96,13 @@ impl Machine {
                 granted: true,
             },
         );
+    }
+
+    /// Returns whether it has sent a message of this kind.
+    pub(super) fn has_sent(&self, is_it: impl Fn(&ConsensusMessage) -> bool) -> bool {
+        let sends =
+            |action: &Action| matches!(action, Action::Send { message, .. } if is_it(message));
+        self.done.iter().any(sends)
     }
 
     fn term(&self) -> Term {
@@ -124,7 +131,7 @@ impl Machine {
         self.acknowledge_from(2, index);
     }
 
-    fn acknowledge_from(&mut self, from: u64, index: LogIndex) {
+    pub(super) fn acknowledge_from(&mut self, from: u64, index: LogIndex) {
         let (term, round) = (self.term(), self.round);
         let reply = ConsensusMessage::AppendReply {
             term,

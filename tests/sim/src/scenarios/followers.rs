@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use folkmoot_core::consensus::{Action, Consensus, ConsensusConfig, ConsensusEvent, RecoveredLog};
 use folkmoot_proto::entry::{Entry, EntryKind};
-use folkmoot_proto::peer::ConsensusMessage;
+use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
 use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::{Incarnation, LogIndex, LogTime, ServerId, Term, Zxid};
 
@@ -47,6 +47,31 @@ const fn heartbeat(term: u64, commit: u64, round: u64) -> ConsensusMessage {
     }
 }
 
+/// Returns a snapshot of entry 4, from term 5.
+pub(super) fn snapshot() -> StateMeta {
+    StateMeta {
+        cluster: CLUSTER,
+        index: LogIndex(4),
+        term: Term(5),
+        zxid: Zxid::ZERO,
+        log_time: LogTime::ZERO,
+        state_hash: 0,
+        feature_level: 1,
+        bootstrap: bootstrap(3),
+        members: Bytes::new(),
+    }
+}
+
+/// Returns the announcement of the leader of term 2 that an entry is on its disk.
+const fn announcement(durable: u64) -> ConsensusMessage {
+    ConsensusMessage::Heartbeat {
+        term: Term(2),
+        commit: LogIndex::ZERO,
+        round: 1,
+        durable: Some(LogIndex(durable)),
+    }
+}
+
 /// A write that began before a snapshot becomes durable. This does not make the entries after the
 /// snapshot durable, although they have the same positions in the log (rule R17).
 pub(super) fn a_snapshot_ends_the_durability_of_writes() -> Result<(), String> {
@@ -57,21 +82,10 @@ pub(super) fn a_snapshot_ends_the_durability_of_writes() -> Result<(), String> {
     follower.receive(3, heartbeat(5, 0, 1));
     let before = follower.unwritten.as_ref().and_then(|all| all.last());
     let before = *before.ok_or("the new term is not written")?;
-    let snapshot = StateMeta {
-        cluster: CLUSTER,
-        index: LogIndex(4),
-        term: Term(5),
-        zxid: Zxid::ZERO,
-        log_time: LogTime::ZERO,
-        state_hash: 0,
-        feature_level: 1,
-        bootstrap: bootstrap(3),
-        members: Bytes::new(),
-    };
     let now = follower.now;
     follower
         .consensus
-        .snapshot_installed(now, Term(5), snapshot);
+        .snapshot_installed(now, Term(5), snapshot());
     follower.receive(3, append(5, (4, 5), 0, vec![entry(5, 5)]));
     follower.consensus.handle_durable(now, before);
     follower.settle();
@@ -200,17 +214,80 @@ pub(super) fn a_follower_without_a_vote_waits_for_the_commit_index() -> Result<(
         let consensus = Consensus::recover(config, log, 7, START);
         let mut follower = Machine::new(consensus.map_err(|error| error.to_string())?);
         follower.receive(2, append(2, (2, 2), 0, vec![entry(3, 2)]));
-        let announcement = ConsensusMessage::Heartbeat {
-            term: Term(2),
-            commit: LogIndex::ZERO,
-            round: 1,
-            durable: Some(LogIndex(3)),
-        };
-        follower.receive(2, announcement);
+        follower.receive(2, announcement(3));
         let commit = follower.commit();
         if (commit == LogIndex(3)) != is_admitted {
             return Err(format!(
                 "with a vote: {is_admitted}; commit index: {commit}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// A follower commits an announced entry only once its own disk has it (rule R48).
+pub(super) fn an_announced_entry_waits_for_the_disk() -> Result<(), String> {
+    let mut follower = restarted(false)?;
+    follower.unwritten = Some(Vec::new());
+    follower.receive(2, append(2, (2, 2), 0, vec![entry(3, 2)]));
+    follower.receive(2, announcement(3));
+    match follower.commit() {
+        LogIndex(3) => Err("entry 3 is committed, but on one disk only".to_owned()),
+        _ => Ok(()),
+    }
+}
+
+/// An announcement says nothing about the disk of the next leader (rule R48).
+pub(super) fn an_announcement_ends_with_its_term() -> Result<(), String> {
+    let mut follower = restarted(false)?;
+    follower.receive(2, announcement(3));
+    follower.receive(3, append(3, (2, 2), 0, vec![entry(3, 3)]));
+    match follower.commit() {
+        LogIndex(3) => Err("entry 3 is committed, but on one disk only".to_owned()),
+        _ => Ok(()),
+    }
+}
+
+/// A server that may have forgotten a later term cannot confirm the leader (rule R20).
+pub(super) fn a_read_without_a_vote_confirms_no_leader() -> Result<(), String> {
+    let mut follower = restarted(true)?;
+    follower.receive(2, heartbeat(2, 0, 1));
+    let context = ReadContext {
+        server: ServerId(1),
+        run: 2,
+        sequence: 1,
+    };
+    follower.consensus.read_barrier(follower.now, context);
+    follower.settle();
+    let has_no_vote = |message: &ConsensusMessage| {
+        matches!(
+            message,
+            ConsensusMessage::ReadRequest {
+                is_voting: Some(false),
+                ..
+            }
+        )
+    };
+    match follower.has_sent(has_no_vote) {
+        true => Ok(()),
+        false => Err(format!("a damaged server has sent {:?}", follower.done)),
+    }
+}
+
+/// Servers that have never started keep no record. So two of the four others must confirm a new
+/// server themselves, or three could confirm another incarnation (rule R21).
+pub(super) fn absent_servers_do_not_replace_all_records() -> Result<(), String> {
+    let config = ConsensusConfig::new(ServerId(1), Incarnation(1), 1);
+    let consensus = Consensus::start(config, RecoveredLog::empty(), bootstrap(5), 7, START);
+    let mut new = Machine::new(consensus.map_err(|error| error.to_string())?);
+    new.consensus.count_never_started(&[4, 5].map(ServerId));
+    for (peer, may_vote) in [(2, false), (3, true)] {
+        let known = Incarnation(1);
+        new.receive(peer, ConsensusMessage::IdentityReply { known });
+        if new.consensus.status().may_vote != may_vote {
+            return Err(format!(
+                "after the answer of server {peer}, it may vote: {}",
+                !may_vote
             ));
         }
     }

@@ -139,6 +139,29 @@ pub(super) fn a_loss_raises_the_term_once() -> Result<(), String> {
     Ok(())
 }
 
+/// The servers of a truncated entry do not return with a restart (rule R45).
+pub(super) fn truncated_servers_are_not_recovered() -> Result<(), String> {
+    let mut written = Written::new(2)?;
+    let recovered = written.recover(None).map_err(|error| error.to_string())?;
+    let mut log = recovered.log;
+    let servers = LogRecord::Entry(Entry {
+        index: LogIndex(3),
+        term: Term(1),
+        last_zxid: Zxid::ZERO,
+        kind: EntryKind::Members,
+        payload: Bytes::new(),
+    });
+    let truncation = LogRecord::Truncate { last: LogIndex(2) };
+    written.settle(&mut log)?;
+    log.append(PersistId(1), vec![servers, truncation]);
+    written.settle(&mut log)?;
+    let recovered = written.recover(None).map_err(|error| error.to_string())?;
+    match recovered.state.members.as_slice() {
+        [] => Ok(()),
+        entries => Err(format!("the log still has {entries:?}")),
+    }
+}
+
 /// The files of two logs, as a crash can leave them that undoes a rename: the first segment belongs
 /// to one log, the others belong to another.
 struct Mixed {

@@ -1,14 +1,16 @@
 //! Scenarios of changes of the servers, with server 1 of a cluster that had three.
 
-use folkmoot_core::consensus::{Consensus, ConsensusConfig, RecoveredLog, Role};
+use bytes::Bytes;
+use folkmoot_core::consensus::{Consensus, ConsensusConfig, ProposedBatch, RecoveredLog, Role};
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::members::{FIRST_FEATURE_LEVEL, Member, MemberChange, MemberRole, Members};
-use folkmoot_proto::peer::ConsensusMessage;
-use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term};
+use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
+use folkmoot_proto::record::StateMeta;
+use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Zxid};
 
-use super::consensus::{Machine, START, leader, recovered};
-use super::followers::append;
+use super::consensus::{Machine, START, leader, recovered, restarted};
+use super::followers::{append, snapshot};
 use crate::world::bootstrap;
 
 /// The data directory of the state machine.
@@ -26,7 +28,7 @@ fn entry(members: &Members) -> Entry {
     Entry {
         index: LogIndex(3),
         term: Term(2),
-        last_zxid: folkmoot_proto::Zxid::ZERO,
+        last_zxid: Zxid::ZERO,
         kind: EntryKind::Members,
         payload: members.to_bytes().into(),
     }
@@ -51,9 +53,8 @@ const fn pre_vote(term: Term) -> ConsensusMessage {
     }
 }
 
-/// Servers 2 and 3 are replaced by 4 and 5. A majority of the new voters alone elects nobody (rule
-/// R45).
-pub(super) fn a_change_needs_both_majorities() -> Result<(), String> {
+/// Returns the servers while 4 and 5 replace 2 and 3.
+fn joint() -> Result<Members, String> {
     let mut members = first_members()?;
     for member in members.servers.iter_mut().skip(1) {
         member.role = MemberRole::Leaving;
@@ -69,13 +70,117 @@ pub(super) fn a_change_needs_both_majorities() -> Result<(), String> {
             replaces: None,
         });
     }
-    let mut candidate = started(&members)?;
+    Ok(members)
+}
+
+/// Servers 2 and 3 are replaced by 4 and 5. A majority of the new voters alone elects nobody (rule
+/// R45).
+pub(super) fn a_change_needs_both_majorities() -> Result<(), String> {
+    let mut candidate = started(&joint()?)?;
     candidate.pass(2_000);
     let term = candidate.consensus.status().term.next();
     candidate.receive(4, pre_vote(term));
     match candidate.consensus.status().role {
         Role::PreCandidate => Ok(()),
         role => Err(format!("without the former voters, it is a {role:?}")),
+    }
+}
+
+/// Returns a leader of [`joint`] servers, whose first entry servers 2 and 4 have acknowledged.
+fn joint_leader() -> Result<Machine, String> {
+    let mut leader = started(&joint()?)?;
+    leader.pass(2_000);
+    for pre in [true, false] {
+        leader.grant_from(2, pre);
+        leader.grant_from(4, pre);
+    }
+    for voter in [2, 4] {
+        leader.acknowledge_from(voter, LogIndex(4));
+    }
+    match leader.commit() {
+        LogIndex(4) => Ok(leader),
+        _ => Err("both majorities do not commit an entry".to_owned()),
+    }
+}
+
+/// While the voters change, a follower that is one majority with the leader confirms no read (rules
+/// R20, R45).
+pub(super) fn a_read_needs_both_majorities() -> Result<(), String> {
+    for from in [2, 4] {
+        let mut leader = joint_leader()?;
+        let request = ConsensusMessage::ReadRequest {
+            term: leader.consensus.status().term,
+            context: ReadContext {
+                server: ServerId(from),
+                run: 1,
+                sequence: 1,
+            },
+            is_voting: Some(true),
+        };
+        leader.receive(from, request);
+        if leader.has_sent(|message| matches!(message, ConsensusMessage::ReadReply { .. })) {
+            return Err(format!("server {from} alone confirms the leader"));
+        }
+    }
+    Ok(())
+}
+
+/// Nor does such a follower commit with the leader (rules R45, R48).
+pub(super) fn an_announcement_needs_both_majorities() -> Result<(), String> {
+    let mut leader = joint_leader()?;
+    let batch = ProposedBatch {
+        term: leader.consensus.status().term,
+        base_zxid: Zxid::ZERO,
+        last_zxid: Zxid(1),
+        payload: Bytes::new(),
+    };
+    let proposed = leader.consensus.propose(leader.now, batch);
+    proposed.map_err(|refused| format!("{refused:?}"))?;
+    leader.settle();
+    let announces = |message: &ConsensusMessage| {
+        matches!(
+            message,
+            ConsensusMessage::Heartbeat {
+                durable: Some(_),
+                ..
+            }
+        )
+    };
+    match leader.has_sent(announces) {
+        true => Err("an entry is announced to one majority".to_owned()),
+        false => Ok(()),
+    }
+}
+
+/// A snapshot replaces the entries with servers, too (rule R45).
+pub(super) fn a_snapshot_brings_its_servers() -> Result<(), String> {
+    let mut follower = restarted(false)?;
+    let members = joint()?;
+    let meta = StateMeta {
+        members: members.to_bytes().into(),
+        ..snapshot()
+    };
+    follower
+        .consensus
+        .snapshot_installed(START, meta.term, meta);
+    match follower.consensus.members() {
+        found if *found == members => Ok(()),
+        found => Err(format!("after the snapshot, the servers are {found:?}")),
+    }
+}
+
+/// A voter with a new data directory first loses the vote of its former one (rule R46).
+pub(super) fn a_wiped_voter_is_demoted() -> Result<(), String> {
+    let mut leader = leader()?;
+    let (term, incarnation) = (leader.consensus.status().term, Incarnation(9));
+    for _ in 0..30 {
+        leader.acknowledge(LogIndex(2));
+        leader.receive(3, ConsensusMessage::Join { term, incarnation });
+        leader.pass(50);
+    }
+    match leader.consensus.members().get(ServerId(3)) {
+        Some(member) if member.role == MemberRole::Demoted => Ok(()),
+        member => Err(format!("the server is {member:?}")),
     }
 }
 
