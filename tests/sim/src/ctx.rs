@@ -8,6 +8,7 @@ use folkmoot_proto::handshake::Version;
 use folkmoot_proto::peer::PeerMessage;
 use folkmoot_proto::{ServerId, SessionSecret, Term};
 
+use crate::ambushes::{Ambushes, Opening};
 use crate::carriage::round_trip;
 use crate::dice::Dice;
 use crate::faults::Fault;
@@ -106,6 +107,7 @@ pub(crate) struct Ctx {
     /// When a ZooKeeper client last got the lock.
     pub(crate) visitor_locked_at: Moment,
     pub(crate) dice: Dice,
+    pub(crate) ambushes: Ambushes,
     pub(crate) seen: Seen,
     pub(crate) trace: Trace,
     pub(crate) checks: Checks,
@@ -133,6 +135,14 @@ impl Ctx {
         };
         for (at, parcel) in self.network.send(self.now, stream, pair, message) {
             self.queue.push(at, Happening::Parcel(parcel));
+        }
+    }
+
+    /// Schedules the faults, if any, that this world has for such a moment.
+    pub(crate) fn ambush(&mut self, opening: Opening) {
+        for (after, fault) in self.ambushes.draw(self.now, opening) {
+            let at = self.now.plus_micros(after);
+            self.queue.push(at, Happening::Fault(fault));
         }
     }
 

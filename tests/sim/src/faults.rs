@@ -25,6 +25,11 @@ pub(crate) enum Fault {
     BreakLink(ServerId, ServerId),
     /// A blocked connection has been silent for so long that it is given up.
     GiveUp(ServerId, ServerId),
+    /// The ordered streams of a server deliver nothing for this many microseconds, as behind a large
+    /// append. Its heartbeats still arrive.
+    StallAppends(ServerId, u64),
+    /// Every server requests a read barrier.
+    ReadEverywhere,
     Storm,
     StormEnds,
     SlowDisk(ServerId),

@@ -13,6 +13,7 @@
 )]
 #![allow(dead_code, reason = "some accessors and counters have no reader")]
 
+mod ambushes;
 mod carriage;
 mod client;
 mod clock;

@@ -32,6 +32,10 @@ enum Command {
         /// Continue after a failure.
         #[arg(long)]
         keep_going: bool,
+        /// Switch on this mutation of `docs/mutants.md`, to see which seeds find it.
+        #[cfg(feature = "mutants")]
+        #[arg(long, value_parser = mutants::parse)]
+        mutation: Option<folkmoot_core::mutation::Mutation>,
         #[command(flatten)]
         world: WorldArguments,
     },
@@ -78,8 +82,8 @@ enum Command {
     #[cfg(feature = "mutants")]
     Mutants {
         /// Search for this mutation only, in this process.
-        #[arg(long)]
-        mutation: Option<String>,
+        #[arg(long, value_parser = mutants::parse)]
+        mutation: Option<folkmoot_core::mutation::Mutation>,
         /// Search for these mutations only, and do not write the page.
         names: Vec<String>,
     },
@@ -126,8 +130,16 @@ fn main() -> ExitCode {
             seeds,
             threads,
             keep_going,
+            #[cfg(feature = "mutants")]
+            mutation,
             world,
-        } => run(seeds, threads, keep_going, &world.options(false)),
+        } => {
+            #[cfg(feature = "mutants")]
+            if let Some(mutation) = mutation {
+                folkmoot_core::mutation::switch_on(mutation);
+            }
+            run(seeds, threads, keep_going, &world.options(false))
+        }
         Command::Scale {
             members,
             partitions,
@@ -154,7 +166,7 @@ fn main() -> ExitCode {
         Command::Meta { seeds, world } => meta(seeds, &world.options(false)),
         #[cfg(feature = "mutants")]
         Command::Mutants { mutation, names } => match mutation {
-            Some(name) => mutants::one(&name),
+            Some(mutation) => mutants::one(mutation),
             None => mutants::all(&names),
         },
     }

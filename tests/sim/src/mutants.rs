@@ -94,25 +94,23 @@ fn look_for(mutations: &[Mutation]) -> Vec<(Mutation, Option<Found>)> {
     rows
 }
 
+pub(crate) fn parse(name: &str) -> Result<Mutation, String> {
+    let found = Mutation::ALL.iter().find(|of| of.name() == name).copied();
+    found.ok_or_else(|| "docs/mutants.md lists the names of the mutations".to_owned())
+}
+
 /// Searches for one mutation in this process, and prints the first check that fails.
-pub(crate) fn one(name: &str) -> ExitCode {
-    let Some(mutation) = Mutation::ALL
-        .iter()
-        .find(|mutation| mutation.name() == name)
-    else {
-        eprintln!("unknown mutation {name}");
-        return ExitCode::FAILURE;
-    };
-    switch_on(*mutation);
+pub(crate) fn one(mutation: Mutation) -> ExitCode {
+    switch_on(mutation);
     let (of_rule, others): (Vec<_>, Vec<_>) = scenarios::ALL
         .iter()
         .partition(|scenario| scenario.rule == mutation.rule());
     if by_scenario(&of_rule) {
         return ExitCode::SUCCESS;
     }
-    for (layers, seeds) in plan(rule_number(*mutation)) {
+    for (layers, seeds) in plan(rule_number(mutation)) {
         for seed in 0..*seeds {
-            if let Some(Violation { invariant, facts }) = violation(*mutation, *layers, seed) {
+            if let Some(Violation { invariant, facts }) = violation(mutation, *layers, seed) {
                 let worlds = match layers {
                     Layers::Consensus => "consensus alone",
                     Layers::Log => "consensus and log",

@@ -183,6 +183,13 @@ impl Network {
         self.direction(from, to).blocked = true;
     }
 
+    /// Delays all further messages on the ordered streams from a server until this time.
+    pub(crate) fn stall_ordered(&mut self, from: ServerId, until: Moment) {
+        for to in (1..=self.servers).map(ServerId) {
+            self.direction(from, to).ordered.arrival(until);
+        }
+    }
+
     /// Returns whether at least one direction between two servers is blocked.
     pub(crate) fn is_cut(&mut self, a: ServerId, b: ServerId) -> bool {
         self.direction(a, b).blocked || self.direction(b, a).blocked

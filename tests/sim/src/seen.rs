@@ -69,6 +69,15 @@ events! {
     WipeDetected => "wiped servers recognised by peers",
     /// An operator added, replaced or removed a server.
     ServersChanged => "changes of the servers",
+    /// A follower committed an entry before its leader (rule R48).
+    EarlyCommit => "early commits of followers",
+    /// A leader appended an entry from which on decisions need two majorities (rule R45).
+    JointPhase => "joint phases",
+    EarlyCommitWhileJoint => "early commits in joint phases",
+    ElectedWhileJoint => "elections in joint phases",
+    ReadWhileJoint => "reads confirmed in joint phases",
+    /// A server truncated an entry with servers.
+    ChangeUndone => "changes of the servers undone",
     /// All servers supported the features of a later release, and began to use them.
     LevelRaised => "feature levels raised",
     /// A backup was restored to a new cluster, without the transactions after it.

@@ -16,6 +16,7 @@ use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::peer::PeerMessage;
 use folkmoot_proto::{LogIndex, ServerId, WallTime, Zxid};
 
+use crate::ambushes::Ambushes;
 use crate::client::{Client, REGISTERS};
 use crate::ctx::{Ctx, Happening};
 use crate::dice::Dice;
@@ -102,6 +103,7 @@ impl World {
                 roads: Roads::new(seed),
                 visitor_locked_at: Moment::START,
                 dice,
+                ambushes: Ambushes::new(seed),
                 seen: Seen::default(),
                 trace: Trace::new(options.verbose),
                 checks: Checks::new(members(&bootstrap), whole),

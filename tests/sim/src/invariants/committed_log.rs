@@ -112,8 +112,11 @@ impl CommittedLog {
     }
 
     /// Checks that an entry is on a majority of disks when it is first committed (rule R17).
-    pub(crate) fn on_majority(&self, logs: &Logs, index: LogIndex, servers: &Servers) -> Checked {
-        let (committed, _) = self.entries[index.0 as usize - 1];
+    pub(crate) fn on_majority(
+        logs: &Logs,
+        (index, committed): (LogIndex, Print),
+        servers: &Servers,
+    ) -> Checked {
         let holders = logs.disks_with(index, committed);
         if servers.can_commit(&holders) {
             return Ok(());

@@ -147,6 +147,11 @@ impl Logs {
         self.wiped.insert(server);
     }
 
+    /// Returns whether a server's data directory was emptied, and it has not joined again.
+    pub(crate) fn is_wiped(&self, server: ServerId) -> bool {
+        self.wiped.contains(&server)
+    }
+
     /// Returns the servers whose disks have the entry `print` at `index`, or had it before they
     /// lost data.
     pub(crate) fn disks_with(&self, index: LogIndex, print: Print) -> Vec<ServerId> {

@@ -17,6 +17,7 @@ mod maps;
 mod one_leader;
 pub(crate) mod plugins;
 mod queues;
+mod quorums;
 pub(crate) mod rate_limits;
 mod read_barrier;
 mod reads;
@@ -40,7 +41,7 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::members::Members;
 use folkmoot_proto::partition::PartitionId;
-use folkmoot_proto::peer::ReadContext;
+use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
 use folkmoot_proto::reply::Reply;
 use folkmoot_proto::session::REVOCATIONS;
 use folkmoot_proto::{LogIndex, RequestId, ServerId, SessionId, Term, Ticket, WatchId, Zxid};
@@ -51,8 +52,10 @@ use crate::oracle::{Oracle, Place};
 use crate::seen::Event;
 use crate::server::engine::Applied;
 use crate::violation::{Checked, Violation};
+use committed_log::CommittedLog;
 pub(crate) use committed_log::First;
 use logs::Print;
+use read_barrier::Asked;
 
 /// The invariants of one world.
 #[derive(Clone, Debug)]
@@ -61,7 +64,10 @@ pub(crate) struct Checks {
     pub(crate) logs: logs::Logs,
     one_leader: one_leader::OneLeader,
     log_matching: log_matching::LogMatching,
-    committed: committed_log::CommittedLog,
+    committed: CommittedLog,
+    /// The highest commit index of any server. It can be ahead of the applied entries.
+    decided: LogIndex,
+    pub(crate) quorums: quorums::Quorums,
     read_barrier: read_barrier::ReadBarrier,
     state_hash: state_hash::StateHash,
     pub(crate) real_time: real_time::RealTime,
@@ -87,7 +93,9 @@ impl Checks {
             logs: logs::Logs::default(),
             one_leader: one_leader::OneLeader::default(),
             log_matching: log_matching::LogMatching::default(),
-            committed: committed_log::CommittedLog::default(),
+            committed: CommittedLog::default(),
+            decided: LogIndex::ZERO,
+            quorums: quorums::Quorums::default(),
             read_barrier: read_barrier::ReadBarrier::default(),
             state_hash: state_hash::StateHash::default(),
             real_time: real_time::RealTime::default(),
@@ -133,32 +141,92 @@ impl Checks {
         self.committed.starts_at(server, applied)
     }
 
-    /// Checks the records that a server writes to its log.
+    /// Checks the records that a server writes to its log. Returns the servers of a new entry.
     pub(crate) fn persisted(
         &mut self,
         server: ServerId,
         id: PersistId,
         records: &[LogRecord],
-    ) -> Checked {
+    ) -> Result<Option<Members>, Violation> {
+        let mut changed = None;
         for record in records {
             self.logs.write(server, record);
             let (LogRecord::Entry(entry), Some(log)) = (record, self.logs.of(server)) else {
                 continue;
             };
             self.log_matching.appended(server, log, entry)?;
-            self.servers.appended(entry);
+            changed = self.servers.appended(server, entry)?.or(changed);
         }
         self.logs.written(server, id);
-        Ok(())
+        Ok(changed)
+    }
+
+    /// Returns the servers as of the end of a server's log, or none if it is empty.
+    pub(crate) fn members_of(&self, server: ServerId) -> Option<&Members> {
+        let log = self.logs.of(server)?;
+        (log.last() > LogIndex::ZERO).then(|| self.servers.of_log(log))
+    }
+
+    /// Checks that a server counts by the last servers in its log (rule R45).
+    pub(crate) fn counts_by(&self, server: ServerId, members: &Members) -> Checked {
+        match self.members_of(server) {
+            Some(logged) if logged != members => Err(Violation::new(
+                "servers_of_log",
+                format!("server {server} counts by {members:?}, but its log has {logged:?}"),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks a message that a server sends.
+    pub(crate) fn sent(&self, server: ServerId, message: &ConsensusMessage) -> Checked {
+        match message {
+            ConsensusMessage::ReadReply {
+                context,
+                index: Some(_),
+                ..
+            } => self.confirmed(server, *context),
+            _ if self.logs.is_wiped(server) => quorums::sent_without_vote(server, message),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that a leader confirms a follower's read barrier with a quorum (rule R20).
+    fn confirmed(&self, leader: ServerId, context: ReadContext) -> Checked {
+        let Some(asked) = self.read_barrier.pending(context) else {
+            return Ok(());
+        };
+        let servers = self.quorums.in_contact(leader, asked.messages);
+        if self.servers.was_quorum_since(asked.committed, &servers) {
+            return Ok(());
+        }
+        let members = self.members_of(leader);
+        let facts = format!("{context:?} is confirmed by {servers:?} of {members:?}");
+        Err(Violation::new("read_quorum", facts))
     }
 
     /// Checks a newly elected leader.
     pub(crate) fn elected(&mut self, server: ServerId, term: Term) -> Checked {
         self.one_leader.elected(server, term)?;
-        match self.logs.of(server) {
-            Some(log) => self.committed.elected(server, term, log),
-            None => Ok(()),
+        let Some(log) = self.logs.of(server) else {
+            return Ok(());
+        };
+        self.committed.elected(server, term, log)?;
+        self.quorums.elected(server, term, self.servers.of_log(log))
+    }
+
+    /// Checks the commit index of a server, which can be ahead of its disk. Returns whether it is
+    /// higher than that of any server before.
+    pub(crate) fn commits(&mut self, server: ServerId, index: LogIndex) -> Result<bool, Violation> {
+        let print = self.logs.of(server).and_then(|log| log.at(index));
+        let Some(print) = print.filter(|_| index > self.decided) else {
+            return Ok(false);
+        };
+        self.decided = index;
+        if index > self.committed.last() {
+            CommittedLog::on_majority(&self.logs, (index, print), &self.servers)?;
         }
+        Ok(true)
     }
 
     /// Checks an entry that a server reports as committed.
@@ -170,8 +238,7 @@ impl Checks {
     ) -> Result<First, Violation> {
         let first = self.committed.committed(server, term, entry)?;
         if first == First::Yes {
-            self.committed
-                .on_majority(&self.logs, entry.index, &self.servers)?;
+            CommittedLog::on_majority(&self.logs, (entry.index, Print::of(entry)), &self.servers)?;
             let level = self.servers.committed().feature_level();
             self.servers.committed_entry(entry)?;
             if self.servers.committed().feature_level() > level {
@@ -407,12 +474,23 @@ impl Checks {
     }
 
     pub(crate) fn read_asked(&mut self, context: ReadContext) {
-        self.read_barrier.asked(context, self.committed.last());
+        self.barrier_asked(context, self.committed.last());
     }
 
     /// A confirmation of the leader promises no entries.
     pub(crate) fn confirmation_asked(&mut self, context: ReadContext) {
-        self.read_barrier.asked(context, LogIndex::ZERO);
+        self.barrier_asked(context, LogIndex::ZERO);
+    }
+
+    fn barrier_asked(&mut self, context: ReadContext, committed: LogIndex) {
+        let messages = self.quorums.now();
+        self.read_barrier.asked(
+            context,
+            Asked {
+                committed,
+                messages,
+            },
+        );
     }
 
     pub(crate) fn read_ready(&mut self, context: ReadContext, index: LogIndex) -> Checked {

@@ -10,7 +10,16 @@ use crate::violation::{Checked, Violation};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReadBarrier {
-    asked: BTreeMap<(u64, u64, u64), LogIndex>,
+    asked: BTreeMap<(u64, u64, u64), Asked>,
+}
+
+/// The moment at which a barrier was requested.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Asked {
+    /// The last committed entry.
+    pub(crate) committed: LogIndex,
+    /// The number of messages that all servers had received.
+    pub(crate) messages: u64,
 }
 
 fn key(context: ReadContext) -> (u64, u64, u64) {
@@ -18,14 +27,19 @@ fn key(context: ReadContext) -> (u64, u64, u64) {
 }
 
 impl ReadBarrier {
-    /// Records a barrier that is requested when entries up to `committed` are committed.
-    pub(crate) fn asked(&mut self, context: ReadContext, committed: LogIndex) {
-        self.asked.insert(key(context), committed);
+    pub(crate) fn asked(&mut self, context: ReadContext, asked: Asked) {
+        self.asked.insert(key(context), asked);
+    }
+
+    /// Returns when a barrier was requested, unless it has been answered.
+    pub(crate) fn pending(&self, context: ReadContext) -> Option<Asked> {
+        self.asked.get(&key(context)).copied()
     }
 
     /// Checks a barrier that is confirmed at `index`.
     pub(crate) fn ready(&mut self, context: ReadContext, index: LogIndex) -> Checked {
-        match self.asked.remove(&key(context)) {
+        let asked = self.asked.remove(&key(context));
+        match asked.map(|asked| asked.committed) {
             Some(committed) if index >= committed => Ok(()),
             Some(committed) => Err(Violation::new(
                 "read_barrier",

@@ -3,15 +3,21 @@
 use std::collections::BTreeMap;
 
 use folkmoot_proto::entry::{Entry, EntryKind};
-use folkmoot_proto::members::{FIRST_FEATURE_LEVEL, Members};
-use folkmoot_proto::{LogIndex, ServerId};
+use folkmoot_proto::members::{FIRST_FEATURE_LEVEL, Member, Members};
+use folkmoot_proto::{LogIndex, ServerId, Term};
 
+use super::logs::ServerLog;
+use super::quorums::is_quorum;
 use crate::violation::{Checked, Violation};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Servers {
     committed_at: LogIndex,
     committed: Members,
+    /// The servers of the committed entries before that one.
+    former: BTreeMap<LogIndex, Members>,
+    /// The servers of all entries that were ever appended.
+    written: BTreeMap<(LogIndex, Term), Members>,
     /// The servers of entries that may still be committed.
     appended: Vec<(LogIndex, Members)>,
     /// The highest feature level that each server has ever supported.
@@ -23,6 +29,8 @@ impl Servers {
         Self {
             committed_at: LogIndex(1),
             committed: members,
+            former: BTreeMap::new(),
+            written: BTreeMap::new(),
             appended: Vec::new(),
             supported: BTreeMap::new(),
         }
@@ -33,17 +41,65 @@ impl Servers {
         &self.committed
     }
 
-    /// Records an entry that a server appends to its log.
-    pub(crate) fn appended(&mut self, entry: &Entry) {
-        if entry.kind == EntryKind::Members
-            && entry.index > self.committed_at
-            && let Ok(members) = Members::from_bytes(&entry.payload)
-        {
-            let appended = (entry.index, members);
-            if !self.appended.contains(&appended) {
-                self.appended.push(appended);
-            }
+    /// Records an entry that a server appends to its log. Returns its servers, if it lists them and
+    /// no log has had it before.
+    pub(crate) fn appended(
+        &mut self,
+        server: ServerId,
+        entry: &Entry,
+    ) -> Result<Option<Members>, Violation> {
+        let place = (entry.index, entry.term);
+        if entry.kind != EntryKind::Members || self.written.contains_key(&place) {
+            return Ok(None);
         }
+        let members = Members::from_bytes(&entry.payload).expect("a leader lists the servers");
+        self.check_directories(server, &members)?;
+        self.written.insert(place, members.clone());
+        if entry.index > self.committed_at {
+            self.appended.push((entry.index, members.clone()));
+        }
+        Ok(Some(members))
+    }
+
+    /// Checks that the first entry that names a data directory gives it no vote, unless it is the
+    /// leader's own (rule R46).
+    fn check_directories(&self, leader: ServerId, members: &Members) -> Checked {
+        let is_known = |member: &Member| {
+            let mut earlier = self.written.values().filter_map(|of| of.get(member.id));
+            earlier.any(|of| of.incarnation == member.incarnation)
+        };
+        let is_new = |member: &&Member| {
+            member.id != leader && member.incarnation.is_some() && !is_known(member)
+        };
+        let mut new = members.servers.iter().filter(is_new);
+        match new.find(|member| member.role.is_voter()) {
+            None => Ok(()),
+            Some(member) => Err(Violation::new(
+                "new_directory",
+                format!("a new data directory votes at once: {member:?}"),
+            )),
+        }
+    }
+
+    /// Returns the servers of all committed entries from the last one up to `index` on.
+    fn committed_since(&self, index: LogIndex) -> impl Iterator<Item = &Members> {
+        let first = self.former.range(..=index).next_back();
+        let first = match first {
+            _ if self.committed_at <= index => self.committed_at,
+            Some((at, _)) => *at,
+            None => LogIndex::ZERO,
+        };
+        let former = self.former.range(first..).map(|(_, members)| members);
+        former.chain([&self.committed])
+    }
+
+    /// Returns the servers as of the end of a log.
+    pub(crate) fn of_log(&self, log: &ServerLog) -> &Members {
+        let mut written = self.written.iter().rev();
+        let last = written.find(|((at, term), _)| log.at(*at).is_some_and(|of| of.term == *term));
+        let of_base = self.committed_since(log.base()).next();
+        let members = last.map(|(_, members)| members).or(of_base);
+        members.unwrap_or(&self.committed)
     }
 
     /// Returns the feature level that every server must support from now on.
@@ -86,7 +142,8 @@ impl Servers {
             && let Ok(members) = Members::from_bytes(&entry.payload)
         {
             self.check_level(&members)?;
-            self.committed = members;
+            let former = std::mem::replace(&mut self.committed, members);
+            self.former.insert(self.committed_at, former);
             self.committed_at = entry.index;
             self.appended.retain(|(at, _)| *at > entry.index);
         }
@@ -96,12 +153,14 @@ impl Servers {
     /// Returns whether the holders of an entry can have committed it. The leader counts by the last
     /// servers in its log, which need not be committed.
     pub(crate) fn can_commit(&self, holders: &[ServerId]) -> bool {
+        self.was_quorum_since(self.committed_at, holders)
+    }
+
+    /// Returns whether `servers` may have been a quorum at some time after `index` was committed.
+    pub(crate) fn was_quorum_since(&self, index: LogIndex, servers: &[ServerId]) -> bool {
         let appended = self.appended.iter().map(|(_, members)| members);
-        let mut possible = appended.chain([&self.committed]);
-        possible.any(|members| {
-            let has_it = |server| holders.contains(&server);
-            members.failures_survived(has_it).is_some()
-        })
+        let mut possible = appended.chain(self.committed_since(index));
+        possible.any(|members| is_quorum(members, servers))
     }
 
     /// Returns whether the other voters have a majority without `server`, whichever entries are

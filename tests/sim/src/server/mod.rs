@@ -157,6 +157,8 @@ pub(crate) struct Server {
     /// The highest feature level that its release supports (rule R5).
     feature_level: u32,
     process: Option<Process>,
+    /// The number of read barriers that it has requested for the checks alone.
+    probes: u64,
     paused: bool,
     /// Until then, only the execution thread stands still, as during a slow plugin call.
     stalled_until: Moment,
@@ -241,6 +243,7 @@ impl Server {
                 false => FIRST_FEATURE_LEVEL,
             },
             process: None,
+            probes: 0,
             paused: false,
             stalled_until: Moment::START,
             wakes: [None; Thread::COUNT],

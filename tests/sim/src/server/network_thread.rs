@@ -1,19 +1,23 @@
 //! The network thread: it runs the turns of consensus, carries out the actions, and checks them.
 
 use folkmoot_core::checkpoint::CheckpointStore as _;
-use folkmoot_core::consensus::{Action, ConsensusEvent, ProposeRefused, Role};
+use folkmoot_core::consensus::{Action, ConsensusEvent, PersistId, ProposeRefused, Role};
 use folkmoot_core::driver::{ConsensusInput, ExecutionInput, consensus_turn};
 use folkmoot_core::log::LogRecord;
 use folkmoot_proto::Term;
 use folkmoot_proto::entry::EntryKind;
-use folkmoot_proto::peer::PeerMessage;
+use folkmoot_proto::peer::{PeerMessage, ReadContext};
 
 use super::{Server, Thread, ToExecution, ToLog};
+use crate::ambushes::Opening;
 use crate::ctx::{Ctx, Happening};
 use crate::faults::Fault;
 use crate::invariants::First;
 use crate::seen::Event;
 use crate::violation::Checked;
+
+/// The run in the contexts of [`Server::probe_read`]. Those of execution begin at 1.
+const PROBES: u64 = 0;
 
 impl Server {
     /// Runs one turn of consensus, and carries out its actions.
@@ -28,15 +32,21 @@ impl Server {
         let taken = waiting.min(self.personality.network_inputs);
         let inputs: Vec<_> = process.to_network.drain(..taken).collect();
         for input in &inputs {
-            if let ConsensusInput::Durable(id) = input {
-                ctx.checks.logs.durable(self.id, *id);
+            match input {
+                ConsensusInput::Durable(id) => ctx.checks.logs.durable(self.id, *id),
+                ConsensusInput::Message(from, _, message) => {
+                    ctx.checks.quorums.received(self.id, *from, message);
+                }
+                _ => {}
             }
         }
         let actions = consensus_turn(consensus, self.clock.tick(ctx.now), inputs);
         let due = consensus.poll_timeout();
+        let servers_changed = actions.contains(&Action::MembersChanged);
         for action in actions {
             self.consensus_action(ctx, action)?;
         }
+        self.check_turn(ctx, servers_changed)?;
         if taken < waiting {
             self.wake(ctx, Thread::Network);
         } else if let Some(due) = due {
@@ -45,22 +55,81 @@ impl Server {
         Ok(())
     }
 
+    /// Checks the state of consensus after a turn.
+    fn check_turn(&self, ctx: &mut Ctx, servers_changed: bool) -> Checked {
+        let Some(consensus) = self.consensus() else {
+            return Ok(());
+        };
+        if servers_changed {
+            ctx.checks.counts_by(self.id, consensus.members())?;
+        }
+        let is_first = ctx
+            .checks
+            .commits(self.id, consensus.status().commit_index)?;
+        if let Some(leader) = consensus.leader().filter(|of| is_first && *of != self.id) {
+            ctx.seen.count(Event::EarlyCommit);
+            self.count_if_joint(ctx, Event::EarlyCommitWhileJoint);
+            ctx.ambush(Opening::EarlyCommit { leader });
+        }
+        Ok(())
+    }
+
+    fn count_if_joint(&self, ctx: &mut Ctx, event: Event) {
+        if self.consensus().is_some_and(|of| of.members().is_joint()) {
+            ctx.seen.count(event);
+        }
+    }
+
+    /// Requests a read barrier for the checks alone.
+    pub(crate) fn probe_read(&mut self, ctx: &mut Ctx) {
+        if self.consensus().is_some() {
+            self.probes += 1;
+            let context = ReadContext {
+                server: self.id,
+                run: PROBES,
+                sequence: self.probes,
+            };
+            ctx.checks.read_asked(context);
+            self.give_network(ctx, ConsensusInput::ReadBarrier(context));
+        }
+    }
+
+    fn persist(&mut self, ctx: &mut Ctx, id: PersistId, records: Vec<LogRecord>) -> Checked {
+        let truncates = |record: &LogRecord| matches!(record, LogRecord::Truncate { .. });
+        let before = records
+            .iter()
+            .any(truncates)
+            .then(|| ctx.checks.members_of(self.id).cloned());
+        if let Some(members) = ctx.checks.persisted(self.id, id, &records)? {
+            if members.is_joint() {
+                ctx.seen.count(Event::JointPhase);
+            }
+            ctx.ambush(Opening::ServersAppended { leader: self.id });
+        }
+        if let Some(before) = before {
+            ctx.seen.count(Event::ConflictRepaired);
+            if before.as_ref() != ctx.checks.members_of(self.id) {
+                ctx.seen.count(Event::ChangeUndone);
+                ctx.ambush(Opening::ServersTruncated(self.id));
+            }
+        }
+        for record in &records {
+            if let (LogRecord::HardState { term, .. }, Some(process)) = (record, &mut self.process)
+            {
+                process.term = *term;
+            }
+        }
+        self.give_log(ctx, ToLog::Append(id, records));
+        Ok(())
+    }
+
     fn consensus_action(&mut self, ctx: &mut Ctx, action: Action) -> Checked {
         match action {
             Action::Send { to, message } => {
+                ctx.checks.sent(self.id, &message)?;
                 ctx.send((self.id, to), PeerMessage::Consensus(message));
             }
-            Action::Persist { id, records } => {
-                ctx.checks.persisted(self.id, id, &records)?;
-                for record in &records {
-                    match (record, &mut self.process) {
-                        (LogRecord::Truncate { .. }, _) => ctx.seen.count(Event::ConflictRepaired),
-                        (LogRecord::HardState { term, .. }, Some(process)) => process.term = *term,
-                        _ => {}
-                    }
-                }
-                self.give_log(ctx, ToLog::Append(id, records));
-            }
+            Action::Persist { id, records } => self.persist(ctx, id, records)?,
             Action::ReadLog(read) => self.give_log(ctx, ToLog::Read(read)),
             Action::MembersChanged | Action::Replaced => {}
             Action::NotAdmitted { .. } => ctx.seen.count(Event::WipeDetected),
@@ -78,8 +147,10 @@ impl Server {
             }
             Action::ToExecution(event) => {
                 self.check_event(ctx, &event)?;
-                let input = ExecutionInput::Consensus(event);
-                self.give_execution(ctx, ToExecution::Input(input));
+                if !answers_probe(&event) {
+                    let input = ExecutionInput::Consensus(event);
+                    self.give_execution(ctx, ToExecution::Input(input));
+                }
             }
             // `kernel/core/tests/consensus` checks that this is reported only after a loss.
             Action::AcknowledgedLost { .. } => {}
@@ -107,6 +178,7 @@ impl Server {
             }
             ConsensusEvent::Elected { term, first_index } => {
                 ctx.seen.count(Event::Elected);
+                self.count_if_joint(ctx, Event::ElectedWhileJoint);
                 ctx.trace.note(
                     ctx.now,
                     "elected",
@@ -122,6 +194,7 @@ impl Server {
                 });
             }
             ConsensusEvent::ReadReady { context, index } => {
+                self.count_if_joint(ctx, Event::ReadWhileJoint);
                 ctx.checks.read_ready(*context, *index)?;
             }
             ConsensusEvent::ReadLost { context } => {
@@ -153,5 +226,14 @@ impl Server {
     pub(crate) fn leads(&self) -> bool {
         self.consensus()
             .is_some_and(|consensus| consensus.status().role == Role::Leader)
+    }
+}
+
+fn answers_probe(event: &ConsensusEvent) -> bool {
+    match event {
+        ConsensusEvent::ReadReady { context, .. } | ConsensusEvent::ReadLost { context } => {
+            context.run == PROBES
+        }
+        _ => false,
     }
 }

@@ -54,6 +54,15 @@ impl World {
                     self.ctx.break_connection(a, b);
                 }
             }
+            Fault::StallAppends(id, micros) => {
+                let until = self.ctx.now.plus_micros(micros);
+                self.ctx.network.stall_ordered(id, until);
+            }
+            Fault::ReadEverywhere => {
+                for server in &mut self.servers {
+                    server.probe_read(&mut self.ctx);
+                }
+            }
             Fault::Storm => self.ctx.network.set_storm(true),
             Fault::StormEnds => self.ctx.network.set_storm(false),
             Fault::SlowDisk(id) => self.servers[place(id)].disk.set_slow(true),

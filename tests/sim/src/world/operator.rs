@@ -7,7 +7,7 @@ use super::*;
 /// The number of servers that can be added to a world.
 const SPARES: u64 = 3;
 /// How many of a thousand worlds have an operator.
-const OPERATED_WORLDS: u64 = 350;
+const OPERATED_WORLDS: u64 = 500;
 /// How many of a thousand worlds lose their cluster, and restore it from a backup.
 const LOST_WORLDS: u64 = 120;
 
