@@ -398,7 +398,7 @@ fn an_ended_leader_is_replaced_at_once() {
     assert_eq!(machine.status().role, Role::PreCandidate);
 }
 
-/// Only the follower with the longer log can win, and its own request may have come too early.
+/// Only the follower with the longer log can win, and its own timer may end much later.
 #[test]
 fn a_pre_vote_for_a_shorter_log_hastens_the_election() {
     let asks_soon = |machine: &mut Consensus, ms| {
@@ -411,11 +411,9 @@ fn a_pre_vote_for_a_shorter_log_hastens_the_election() {
     let mut machine = follower(4, &[4]);
     machine.handle_message(at(100), server(2), heartbeat(4, 0, 1));
     assert!(!asks_soon(&mut machine, 125), "the leader is alive");
-    machine.handle_leader_ended(at(180), term(4));
-    machine.handle_timeout(at(230));
-    assert_eq!(machine.status().role, Role::PreCandidate);
-    drain(&mut machine);
-    assert!(asks_soon(&mut machine, 240));
+    machine.handle_timeout(at(650));
+    assert_eq!(machine.status().role, Role::Follower, "its own timer runs");
+    assert!(asks_soon(&mut machine, 650));
 
     // This server has voted for a candidate that may still win.
     let mut machine = follower(3, &[3]);
