@@ -192,9 +192,28 @@ impl Disk for FileDisk {
 
 impl LogReader for FileDisk {
     fn segments(&self) -> Result<Vec<(SegmentNumber, u64)>, DiskError> {
+        LogFiles(&self.directory).segments()
+    }
+
+    fn read(
+        &self,
+        segment: SegmentNumber,
+        offset: u64,
+        bytes: usize,
+    ) -> Result<Vec<u8>, DiskError> {
+        LogFiles(&self.directory).read(segment, offset, bytes)
+    }
+}
+
+/// The files of the log in a directory, for reading only.
+#[derive(Debug)]
+pub struct LogFiles<'a>(pub &'a Path);
+
+impl LogReader for LogFiles<'_> {
+    fn segments(&self) -> Result<Vec<(SegmentNumber, u64)>, DiskError> {
         let failed = |error: io::Error| io_error(LogFile::Copy, &error);
         let mut segments = Vec::new();
-        for entry in fs::read_dir(&self.directory).map_err(failed)? {
+        for entry in fs::read_dir(self.0).map_err(failed)? {
             let entry = entry.map_err(failed)?;
             if let Some(number) = entry.file_name().to_str().and_then(segment_number) {
                 segments.push((number, entry.metadata().map_err(failed)?.len()));
@@ -218,7 +237,7 @@ impl LogReader for FileDisk {
             _ if Errno::from_io_error(&error) == Some(Errno::IO) => DiskError::Unreadable { file },
             _ => io_error(file, &error),
         };
-        let opened = File::open(path_of(&self.directory, file)).map_err(failed)?;
+        let opened = File::open(path_of(self.0, file)).map_err(failed)?;
         let mut data = vec![0; bytes];
         opened.read_exact_at(&mut data, offset).map_err(failed)?;
         Ok(data)

@@ -16,7 +16,7 @@ mod service;
 mod space;
 
 pub use checkpoint::FjallStore;
-pub use disk::{FileDisk, create_private_dir};
+pub use disk::{FileDisk, LogFiles, create_private_dir};
 pub use growth::LogGrowth;
 pub use reserve::Reserve;
 pub use service::{LogCommand, LogDone, LogOpenError, LogPace, LogService, LogStopped};
