@@ -1,132 +1,131 @@
-//! `folkmoot backup` and `folkmoot restore`.
+//! `folkmoot backup`.
 
-use std::fs::{self, File};
-use std::io::{BufWriter, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::cell::Cell;
+use std::fs;
+use std::io::Write;
 use std::path::Path;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
-use chrono::SecondsFormat;
-use folkmoot_client::{Zxid, back_up};
+use folkmoot_client::back_up;
 use folkmoot_core::state::{State, View as _};
 use folkmoot_server::{
-    BACKUP_HEADER, BackupError, Place, Restored, ServerConfig, Target, create_data, load_archive,
-    load_backup, load_backup_from, publish_backup, read_data, write_backup,
+    Archives, BackupError, BackupFile, BackupWriter, Place, Progress, Rescued, ServerConfig,
+    load_backup, load_backup_from,
 };
-use rustix::fs::OFlags;
 use serde_json::json;
-use tokio::io::AsyncWriteExt as _;
 
-use crate::args::{Backup, Global, Restore};
+use crate::args::{Backup, Global};
 use crate::connect;
 use crate::failure::{Failure, REFUSED};
-use crate::init::{self, Plan, ServerSpec};
 use crate::output::{Output, note};
 
 /// The time between two notes on the progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
-
-/// The size of each write of a backup to its file.
-const WRITE_BYTES: usize = 1024 * 1024;
 /// The lowest priority of a thread.
 const NICE: i32 = 19;
 
-/// The binary logarithm of the zxids that a restored cluster skips for each second since 1970. No
-/// cluster executes a million transactions per second, so that each restore begins beyond all
-/// earlier clusters. The result stays below 2⁵³ until 2242, and is thus exact in JSON.
-const ZXIDS_PER_SECOND_LOG: u32 = 20;
-
 pub(crate) async fn run(global: &Global, command: Backup, out: Output) -> Result<(), Failure> {
     match command {
-        Backup::Create { file } => create(global, &file, out).await,
-        Backup::Verify { file } => {
-            let restored = load(&file, Target::Latest).await?;
-            report("Verified", &file, &restored.state, out)
-        }
-        Backup::Rescue { config, file } => {
-            let config = ServerConfig::from_file(&config).map_err(Failure::configuration)?;
-            let mut state = read_data(&config)?;
-            write_backup(&mut state, &file)?;
-            note(format!(
-                "The copy contains everything in the log of server {}. If other servers had later \
-                 writes, these are missing. The last writes may never have been acknowledged.",
-                config.id
-            ));
-            report("Wrote", &file, &state, out)
+        Backup::Create { file } => report("Wrote", &file, &create(global, &file).await?, out),
+        Backup::Verify { file } => report("Verified", &file, &verify(&file).await?, out),
+        Backup::Rescue { config, file } => rescue(&config, &file, out),
+    }
+}
+
+/// Returns a function that adds up bytes, and prints the sum from time to time.
+pub(crate) fn progress(verb: &'static str) -> impl Fn(usize) {
+    let (sum, noted) = (Cell::new(0), Cell::new(Instant::now()));
+    move |bytes| {
+        sum.set(sum.get() + bytes);
+        if noted.get().elapsed() >= PROGRESS_EVERY {
+            noted.set(Instant::now());
+            note(format!("{verb} {} MiB", sum.get() >> 20));
         }
     }
 }
 
-/// Loads a backup from a file or URL, or the state as of `target` from a directory with regular
-/// backups.
-async fn load(from: &Path, target: Target) -> Result<Restored, Failure> {
-    let text = from.to_string_lossy();
-    let is_file = match Place::is_url(&text) {
-        true => from.extension().is_some_and(|of| of == "backup"),
-        false => !from.is_dir(),
-    };
-    if !is_file {
-        return Ok(load_archive(&Place::open(&text).map_err(BackupError::from)?, target).await?);
+/// Returns whether a path or URL names a single backup, and not a directory with regular ones.
+pub(crate) fn is_single(location: &Path) -> bool {
+    match Place::local_path(location) {
+        Some(path) => !path.is_dir(),
+        None => location.extension().is_some_and(|of| of == "backup"),
     }
-    if target != Target::Latest {
-        let text = "a single backup contains one moment: give the directory with regular backups";
+}
+
+/// Loads a single backup from a file or URL.
+pub(crate) async fn load(file: &Path, progress: Progress<'_>) -> Result<State, BackupError> {
+    match Place::local_path(file) {
+        Some(path) => load_backup(&path, progress),
+        None => {
+            Place::of_file(file)?
+                .load_backup(name(file), progress)
+                .await
+        }
+    }
+}
+
+/// Returns the last part of a URL.
+fn name(url: &Path) -> &str {
+    let url = url.to_str().unwrap_or_default();
+    url.rsplit('/').next().unwrap_or(url)
+}
+
+async fn verify(location: &Path) -> Result<State, BackupError> {
+    let progress = progress("read");
+    if is_single(location) {
+        return load(location, &progress).await;
+    }
+    let mut archives = Archives::open(&Place::open(location)?, &progress).await?;
+    Ok(archives.verify().await?.state)
+}
+
+fn rescue(config: &Path, file: &Path, out: Output) -> Result<(), Failure> {
+    let config = ServerConfig::from_file(config).map_err(Failure::configuration)?;
+    let Some(path) = Place::local_path(file) else {
+        let text = format!("{} is a URL: rescue to a local file", file.display());
         return Err(Failure::configuration(text));
+    };
+    let mut backup = BackupFile::create(&path)?;
+    let Rescued { mut state, damage } = folkmoot_server::rescue(&config, &path)?;
+    backup.write_state(&mut state, &progress("wrote"))?;
+    backup.publish()?;
+    for text in &damage {
+        note(format!("warning: {text}"));
     }
-    let state = match remote(&text)? {
-        None => load_backup(from)?,
-        Some((place, name)) => {
-            let bytes = place.read(name).await.map_err(BackupError::from)?;
-            load_backup_from(&*bytes, from)?
-        }
-    };
-    Ok(Restored {
-        state,
-        time: None,
-        before_gap: false,
-    })
-}
-
-/// Splits the URL of a file into its directory and its name. Returns none for a local path.
-fn remote(file: &str) -> Result<Option<(Place, &str)>, Failure> {
-    let Some((directory, name)) = file.rsplit_once('/').filter(|_| Place::is_url(file)) else {
-        return Ok(None);
-    };
-    let place = Place::open(directory).map_err(BackupError::from)?;
-    Ok(Some((place, name)))
+    let position = state.position();
+    note(format!(
+        "The log of server {} ends with term {}, index {}. Use the copy of the server with the \
+         highest term, and among those the highest index. Later writes that only other servers had \
+         are missing. The last writes may never have been acknowledged.",
+        config.id, position.term, position.index
+    ));
+    let (text, mut document) = describe("Wrote", file, &state);
+    if let Some(document) = document.as_object_mut() {
+        document.insert("last_term".to_owned(), json!(position.term));
+        document.insert("last_index".to_owned(), json!(position.index));
+        document.insert("damage".to_owned(), json!(damage));
+    }
+    out.print(&text, &document)
 }
 
 /// Copies the state of the cluster to a file, which appears once it is complete and verified.
-async fn create(global: &Global, file: &Path, out: Output) -> Result<(), Failure> {
-    if let Some((place, name)) = remote(&file.to_string_lossy())? {
-        let mut bytes = BACKUP_HEADER.to_vec();
-        copy(global, &mut bytes).await?;
+async fn create(global: &Global, file: &Path) -> Result<State, Failure> {
+    let Some(path) = Place::local_path(file) else {
+        let place = Place::of_file(file).map_err(BackupError::from)?;
+        let mut bytes = Vec::new();
+        copy(global, file, &mut bytes).await?;
         yield_processor();
-        let state = load_backup_from(&*bytes, file)?;
-        let mut writer = place.writer(name);
-        let written = async {
-            writer.write_all(&bytes).await?;
-            writer.shutdown().await
-        };
-        written.await.map_err(|error| Failure::file(file, &error))?;
-        return report("Wrote", file, &state, out);
-    }
-    let partial = file.with_added_extension("partial");
-    let written = write(global, &partial).await;
-    yield_processor();
-    let loaded = match written {
-        Ok(()) => load_backup(&partial).map_err(Failure::from),
-        Err(error) => Err(error),
+        let state = load_backup_from(&*bytes, file, &progress("verified"))?;
+        let written = place.write(name(file), &bytes, &progress("uploaded")).await;
+        written.map_err(BackupError::from)?;
+        return Ok(state);
     };
-    match loaded {
-        Ok(state) => {
-            publish_backup(&partial, file)?;
-            report("Wrote", file, &state, out)
-        }
-        Err(error) => {
-            let _ = fs::remove_file(&partial);
-            Err(error)
-        }
-    }
+    let mut backup = BackupFile::create(&path).map_err(Failure::configuration)?;
+    copy(global, file, backup.content()).await?;
+    yield_processor();
+    let state = backup.load(&progress("verified"))?;
+    backup.publish()?;
+    Ok(state)
 }
 
 /// Lowers the priority of this thread. Verifying a backup takes seconds of a processor, and a server
@@ -136,42 +135,31 @@ fn yield_processor() {
     let _ = rustix::process::nice(NICE);
 }
 
-async fn write(global: &Global, file: &Path) -> Result<(), Failure> {
-    let failed = |error: std::io::Error| Failure::file(file, &error);
-    // One sync of the whole file would stall the log of a server on the same disk.
-    let mut options = File::options();
-    options.write(true).create(true).truncate(true);
-    options.custom_flags(OFlags::DSYNC.bits().cast_signed());
-    let opened = options.open(file).map_err(failed)?;
-    let mut backup = BufWriter::with_capacity(WRITE_BYTES, opened);
-    backup.write_all(BACKUP_HEADER).map_err(failed)?;
-    copy(global, &mut backup).await?;
-    let file = backup
-        .into_inner()
-        .map_err(|error| failed(error.into_error()))?;
-    file.sync_all().map_err(failed)
-}
-
-/// Copies the state of the cluster, and shows the progress.
-async fn copy(global: &Global, to: &mut impl Write) -> Result<(), Failure> {
-    let (mut bytes, mut noted) = (0, Instant::now());
+/// Copies the state of the cluster, and shows the progress. `file` is for errors.
+async fn copy(global: &Global, file: &Path, to: &mut impl Write) -> Result<(), Failure> {
+    let failed = |error| Failure::file(file, &error);
+    let progress = progress("received");
+    let mut backup = BackupWriter::begin(to).map_err(failed)?;
     back_up(connect::config(global)?, |chunk| {
-        bytes += chunk.len();
-        if noted.elapsed() >= PROGRESS_EVERY {
-            noted = Instant::now();
-            note(format!("{} MiB", bytes >> 20));
-        }
-        to.write_all(chunk)
+        progress(chunk.len());
+        backup.write(chunk)
     })
     .await?;
-    Ok(())
+    backup.end().map_err(failed)
 }
 
 fn report(what: &str, file: &Path, state: &State, out: Output) -> Result<(), Failure> {
+    let (text, document) = describe(what, file, state);
+    out.print(&text, &document)
+}
+
+fn describe(what: &str, file: &Path, state: &State) -> (String, serde_json::Value) {
     let (position, nodes) = (state.position(), state.counters().nodes);
-    // Only a file has a size.
-    let bytes = fs::metadata(file).ok().filter(fs::Metadata::is_file);
-    let bytes = bytes.map(|file| file.len());
+    // Only a local file has a size.
+    let metadata = Place::local_path(file).and_then(|path| fs::metadata(path).ok());
+    let bytes = metadata
+        .filter(fs::Metadata::is_file)
+        .map(|file| file.len());
     let size = bytes.map_or(String::new(), |bytes| {
         format!(", {} MiB", bytes.div_ceil(1 << 20))
     });
@@ -181,83 +169,13 @@ fn report(what: &str, file: &Path, state: &State, out: Output) -> Result<(), Fai
         position.zxid,
     );
     let document = json!({
-        "file": file,
+        "file": file.to_string_lossy(),
         "zxid": position.zxid,
         "nodes": nodes,
         "bytes": bytes,
         "state_hash": format!("{:016x}", state.state_hash()),
     });
-    out.print(&text, &document)
-}
-
-/// Creates the files of a new cluster with the state of a backup.
-pub(crate) async fn restore(options: &Restore, out: Output) -> Result<(), Failure> {
-    let target = match (options.to_zxid, options.to_time) {
-        (Some(zxid), _) => Target::Zxid(Zxid(zxid)),
-        (None, Some(time)) => Target::Time(time.to_utc()),
-        (None, None) => Target::Latest,
-    };
-    let Restored {
-        state,
-        time,
-        before_gap,
-    } = load(&options.file, target).await?;
-    if before_gap {
-        note("the regular backups lack some later transactions, which are lost");
-    }
-    let last = state.position().zxid;
-    let zxid = next_zxid(&state)?;
-    let nodes = state.counters().nodes;
-    let plan = Plan {
-        servers: &options.new.servers,
-        segment_bytes: init::SEGMENT_BYTES,
-        limits: state.limits().clone(),
-        authority: options.authority.clone(),
-    };
-    let cluster = init::create(&plan, &options.new.out, |directory| {
-        let bootstrap = directory.join("bootstrap.json");
-        let bytes = fs::read(&bootstrap).map_err(|error| Failure::file(&bootstrap, &error))?;
-        let renewed = state.renewed(bytes.into(), zxid);
-        let mut state = renewed.map_err(Failure::configuration)?;
-        let config = |server: &ServerSpec| {
-            let file = format!("server-{}/server.toml", server.id);
-            ServerConfig::from_file(&directory.join(file)).map_err(Failure::configuration)
-        };
-        let configs: Result<Vec<_>, _> = options.new.servers.iter().map(config).collect();
-        note("writing the data of the servers");
-        Ok(create_data(&configs?, &mut state)?)
-    })?;
-    let shown = options.new.out.display();
-    let time = time.map(|time| time.to_rfc3339_opts(SecondsFormat::Millis, true));
-    let moment = time
-        .as_ref()
-        .map_or(String::new(), |time| format!(", of {time}"));
-    let text = format!(
-        "Restored {nodes} nodes as of zxid {last}{moment} to cluster {cluster} in {shown}. Copy each server's directory to its \
-         machine, add [backups] to its server.toml again, and start the servers. The sessions of the \
-         former cluster expire after their timeouts."
-    );
-    let document = json!({
-        "cluster": cluster,
-        "directory": options.new.out,
-        "nodes": nodes,
-        "restored_zxid": last,
-        "restored_time": time,
-        "zxid": zxid,
-    });
-    out.print(&text, &document)
-}
-
-/// Returns the zxid at which a cluster with this state begins, beyond those of all earlier
-/// clusters: fencing tokens must not repeat.
-fn next_zxid(state: &State) -> Result<Zxid, Failure> {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    let next = Zxid(since.unwrap_or_default().as_secs() << ZXIDS_PER_SECOND_LOG);
-    if next <= state.position().zxid {
-        let text = "the clock of this machine is wrong: the backup is from a later time";
-        return Err(Failure::configuration(text));
-    }
-    Ok(next)
+    (text, document)
 }
 
 impl From<BackupError> for Failure {

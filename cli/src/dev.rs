@@ -125,6 +125,7 @@ fn prepare(arguments: &Dev) -> Result<PathBuf, Failure> {
             segment_bytes: SEGMENT_BYTES_MIN,
             limits: Limits::default(),
             authority: None,
+            restored: None,
         };
         init::create(&plan, &directory, |_| Ok(()))?;
         note(format!("created a new cluster in {}", directory.display()));

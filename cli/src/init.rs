@@ -9,7 +9,7 @@ use std::str::FromStr;
 
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::limits::Limits;
-use folkmoot_proto::{ClusterId, Digest, ServerId, WallTime};
+use folkmoot_proto::{ClusterId, Digest, ServerId, WallTime, Zxid};
 use folkmoot_server::ServerConfig;
 use folkmoot_server::config::{Endpoint, Log, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Tls};
 use serde_json::json;
@@ -97,6 +97,8 @@ pub(crate) struct Plan<'a> {
     pub(crate) limits: Limits,
     /// The directory of another cluster whose authority and client certificate to use.
     pub(crate) authority: Option<PathBuf>,
+    /// The first zxid, if the cluster begins with the state of a backup.
+    pub(crate) restored: Option<Zxid>,
 }
 
 pub(crate) fn run(init: &args::Init, output: Output) -> Result<(), Failure> {
@@ -109,6 +111,7 @@ pub(crate) fn run(init: &args::Init, output: Output) -> Result<(), Failure> {
         segment_bytes: init.segment_bytes,
         limits: Limits::default(),
         authority: None,
+        restored: None,
     };
     let cluster = create(&plan, &init.new.out, |directory| {
         crate::renamed::use_former_files(directory, &init.members)
@@ -257,6 +260,7 @@ fn bootstrap(plan: &Plan<'_>, ca: &str) -> Bootstrap {
         created: WallTime(created),
         servers: servers.collect(),
         limits: plan.limits.clone(),
+        restored: plan.restored,
     }
 }
 
@@ -404,6 +408,7 @@ mod tests {
             segment_bytes: SEGMENT_BYTES_MIN,
             limits: Limits::default(),
             authority: None,
+            restored: None,
         };
         let cluster = create(&plan, &directory, |_| Ok(())).unwrap();
 
@@ -440,6 +445,7 @@ mod tests {
             segment_bytes: SEGMENT_BYTES_MIN,
             limits: Limits::default(),
             authority: None,
+            restored: None,
         };
         let error = create(&plan, Path::new("/nonexistent/never"), |_| Ok(())).unwrap_err();
         assert!(error.message.contains("1, 3 or 5"), "{error:?}");

@@ -23,6 +23,7 @@ mod progress;
 mod project;
 mod record;
 mod renamed;
+mod restore;
 mod revoke;
 mod server;
 mod servers;
@@ -171,7 +172,7 @@ async fn run(cli: Cli) -> Result<u8, Failure> {
         }
         Command::Bench(arguments) => bench::run(&global, &arguments, out).await?,
         Command::Backup(command) => backup::run(&global, command, out).await?,
-        Command::Restore(options) => backup::restore(&options, out).await?,
+        Command::Restore(options) => restore::run(&options, out).await?,
         Command::Certificate(options) => certificate::issue(&global, &options, out)?,
         Command::Cluster(command) => match command {
             Cluster::Status => cluster::status(&global, out).await?,

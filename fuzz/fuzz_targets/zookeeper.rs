@@ -248,6 +248,7 @@ impl Server {
                 client_address: String::new(),
             }],
             limits: Limits::default(),
+            restored: None,
         };
         let bootstrap = Bytes::from(bootstrap.to_bytes());
         let state = State::new(bootstrap.clone()).expect("a valid bootstrap entry");

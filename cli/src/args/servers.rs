@@ -42,14 +42,14 @@ pub(crate) enum Backup {
         /// File to write, or a URL such as s3://BUCKET/FILE.
         file: PathBuf,
     },
-    /// Load a backup, and compare it with its hash.
+    /// Check a backup, or every file of the regular backups. Fails on any damage or gap.
     Verify {
         /// File or URL that `backup create` has written, or the directory with the regular backups
-        /// of a server.
+        /// of the servers.
         file: PathBuf,
     },
-    /// Copy the state from the data of a stopped server. Only for clusters that have lost their
-    /// majority: the latest writes can be missing.
+    /// Copy the state from the data of a stopped server, which is only read. Only for clusters that
+    /// have lost their majority: the latest writes can be missing.
     Rescue {
         /// Configuration of the server.
         #[arg(long, value_name = "FILE")]
@@ -76,6 +76,16 @@ pub(crate) struct Restore {
     /// certificates. [default: new certificates]
     #[arg(long, value_name = "DIR")]
     pub(crate) authority: Option<PathBuf>,
+    /// Restore an earlier state if the regular backups are damaged, or end before the requested
+    /// moment.
+    #[arg(long)]
+    pub(crate) accept_loss: bool,
+    /// Begin beyond this zxid or fencing token of an earlier cluster.
+    #[arg(long, value_name = "ZXID")]
+    pub(crate) after_zxid: Option<u64>,
+    /// Size of a log segment in bytes.
+    #[arg(long, value_name = "BYTES", default_value_t = crate::init::SEGMENT_BYTES)]
+    pub(crate) segment_bytes: u64,
 }
 
 #[derive(Debug, Args)]

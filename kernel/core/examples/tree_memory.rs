@@ -67,6 +67,7 @@ fn empty_state() -> State {
             client_address: "localhost:2".into(),
         }],
         limits: Limits::default(),
+        restored: None,
     };
     match State::new(bootstrap.to_bytes().into()) {
         Ok(state) => state,

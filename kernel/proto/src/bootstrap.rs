@@ -4,7 +4,7 @@
 //! server is started with a copy. The bytes of the file are the payload of entry 1.
 
 use crate::limits::{Limits, TXN_BYTES_MIN};
-use crate::{ClusterId, ServerId, WallTime};
+use crate::{ClusterId, ServerId, WallTime, Zxid};
 
 /// The definition of a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -17,6 +17,9 @@ pub struct Bootstrap {
     pub servers: Vec<BootstrapServer>,
     #[serde(default)]
     pub limits: Limits,
+    /// The first zxid, if the cluster begins with the state of a backup instead of an empty one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<Zxid>,
 }
 
 /// A voter of a new cluster.

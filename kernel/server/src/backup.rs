@@ -1,37 +1,35 @@
 //! Backups: the whole state of a cluster as of one entry, in one file. The file begins with a line
 //! that names the format. Then it contains the frames with which servers send each other snapshots.
+//! It ends with a checksum of all this in 8 bytes, which backups of the release 6c3d24b lack.
 //!
 //! A backup is loaded completely before it is used, and verified by its hash (rule R27).
 
-use std::fs::{self, File};
-use std::io::{self, BufReader, Read, Write};
-use std::panic::resume_unwind;
+use std::fs::File;
+use std::io::{self, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
-use std::thread::ScopedJoinHandle;
 
 use bytes::{Bytes, BytesMut};
-use crossbeam_channel::Receiver;
-use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore as _};
-use folkmoot_core::consensus::PersistId;
-use folkmoot_core::log::LogRecord;
 use folkmoot_core::state::{Span, State, ViewId};
+use folkmoot_proto::LogIndex;
 use folkmoot_proto::frame::{self, FrameError};
 use folkmoot_proto::limits::CHUNK_BYTES_MAX;
 use folkmoot_proto::peer::SnapshotFrame;
 use folkmoot_proto::record::{RecordChange, StateMeta};
-use folkmoot_proto::{LogIndex, Zxid};
-use folkmoot_storage::{LogCommand, LogStopped};
+use xxhash_rust::xxh3::Xxh3;
 
+use crate::StartError;
 use crate::archive::PlaceError;
-use crate::config::ServerConfig;
+use crate::private_file::PrivateFile;
 use crate::state_access::records;
-use crate::{StartError, data, server};
 
 /// The first line of a backup.
-pub const BACKUP_HEADER: &[u8] = b"folkmoot backup 1\n";
+const BACKUP_HEADER: &[u8] = b"folkmoot backup 1\n";
 
-/// Maximum number of chunks that wait for a writer.
-const CHUNKS_MAX: usize = 16;
+/// The size of each write of a backup to its file.
+const WRITE_BYTES: usize = 1024 * 1024;
+
+/// A function that receives the number of bytes of each read or write.
+pub type Progress<'a> = &'a dyn Fn(usize);
 
 /// The reason a backup cannot be read or used.
 #[derive(Debug, thiserror::Error)]
@@ -46,16 +44,15 @@ pub enum BackupError {
     /// An archived entry cannot be applied.
     #[error("the archived entry {index} is not valid: {reason}")]
     Entry { index: LogIndex, reason: String },
-    #[error("{place} contains no regular backup{target}")]
+    #[error("{place} contains no regular backup{target} that loads")]
     NoBackup { place: String, target: String },
-    #[error(
-        "{place} lacks some of the transactions after zxid {zxid}: restore that one with --to-zxid, \
-         or the latest one"
-    )]
-    Gap { place: String, zxid: Zxid },
-    /// The target is after the last archived transaction.
-    #[error("{place} ends with zxid {zxid}")]
-    NotYet { place: String, zxid: Zxid },
+    /// Archives have damaged or unreadable files, or gaps.
+    #[error("{place} has damage or gaps: {}. {outcome}", flaws.join("; "))]
+    Flawed {
+        place: String,
+        flaws: Vec<String>,
+        outcome: String,
+    },
     #[error(
         "{place} contains the backups of several clusters: choose the directory of one of them: {}",
         clusters.join(", ")
@@ -70,10 +67,15 @@ pub enum BackupError {
     NoData { path: PathBuf },
     #[error("{0}")]
     Start(#[from] StartError),
-    #[error("cannot write the data directory: {0}")]
-    Checkpoint(#[from] CheckpointError),
-    #[error("cannot write the data directory: {0}")]
-    Log(#[from] LogStopped),
+}
+
+impl BackupError {
+    pub(crate) fn file(path: &Path) -> impl Fn(io::Error) -> Self {
+        |source| Self::File {
+            path: path.to_owned(),
+            source,
+        }
+    }
 }
 
 /// Loads a backup from a file, and verifies it.
@@ -81,12 +83,9 @@ pub enum BackupError {
 /// # Errors
 ///
 /// The file cannot be read, or is not a complete backup.
-pub fn load_backup(path: &Path) -> Result<State, BackupError> {
-    let file = File::open(path).map_err(|source| BackupError::File {
-        path: path.to_owned(),
-        source,
-    })?;
-    load_backup_from(BufReader::with_capacity(1 << 20, file), path)
+pub fn load_backup(path: &Path, progress: Progress<'_>) -> Result<State, BackupError> {
+    let file = File::open(path).map_err(BackupError::file(path))?;
+    load_backup_from(file, path, progress)
 }
 
 /// Loads the backup that `file` reads, and verifies it. `path` is for errors.
@@ -94,20 +93,31 @@ pub fn load_backup(path: &Path) -> Result<State, BackupError> {
 /// # Errors
 ///
 /// The file is not a complete backup.
-pub fn load_backup_from(mut file: impl Read, path: &Path) -> Result<State, BackupError> {
+pub fn load_backup_from(
+    mut file: impl Read,
+    path: &Path,
+    progress: Progress<'_>,
+) -> Result<State, BackupError> {
     let damaged = |reason: String| BackupError::Damaged {
         path: path.to_owned(),
         reason,
     };
-    let mut header = vec![0; BACKUP_HEADER.len()];
-    if file.read_exact(&mut header).is_err() || header != BACKUP_HEADER {
+    let mut header = Vec::new();
+    let mut start = file.by_ref().take(BACKUP_HEADER.len() as u64);
+    start
+        .read_to_end(&mut header)
+        .map_err(BackupError::file(path))?;
+    if header != BACKUP_HEADER {
         let path = path.to_owned();
         return Err(BackupError::NotABackup { path });
     }
     let mut frames = Frames {
         file,
         buffer: BytesMut::new(),
+        checksum: Xxh3::new(),
+        progress,
     };
+    frames.checksum.update(BACKUP_HEADER);
     let meta = match frames.next().map_err(damaged)? {
         Some(SnapshotFrame::Offer { meta, .. }) => meta,
         _ => return Err(damaged("it does not begin with a position".to_owned())),
@@ -129,39 +139,61 @@ pub fn load_backup_from(mut file: impl Read, path: &Path) -> Result<State, Backu
     }
 }
 
-struct Frames<R> {
+struct Frames<'a, R> {
     file: R,
     buffer: BytesMut,
+    /// Of everything before the buffer.
+    checksum: Xxh3,
+    progress: Progress<'a>,
 }
 
-impl<R: Read> Frames<R> {
+impl<R: Read> Frames<'_, R> {
     fn next(&mut self) -> Result<Option<SnapshotFrame>, String> {
         loop {
             let payload = frame::split(&mut self.buffer).map_err(|error| error.to_string())?;
             if let Some(payload) = payload {
+                let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
+                self.checksum.update(&length.to_le_bytes());
+                self.checksum.update(&payload);
                 let decoded: Result<SnapshotFrame, FrameError> = frame::from_bytes(&payload);
                 return decoded.map(Some).map_err(|error| error.to_string());
             }
-            let mut chunk = vec![0; 1 << 16];
-            match self.file.read(&mut chunk) {
-                Ok(0) if self.buffer.is_empty() => return Ok(None),
-                Ok(0) => return Err("it ends within a frame".to_owned()),
-                Ok(read) => self.buffer.extend(chunk.drain(..read)),
-                Err(error) => return Err(error.to_string()),
+            match self.fill()? {
+                true => {}
+                false if self.buffer.is_empty() => return Ok(None),
+                false => return Err("it ends within a frame".to_owned()),
             }
         }
+    }
+
+    /// Reads further bytes. Returns false at the end of the file.
+    fn fill(&mut self) -> Result<bool, String> {
+        let mut chunk = Vec::new();
+        let read = self.file.by_ref().take(1 << 16).read_to_end(&mut chunk);
+        (self.progress)(read.map_err(|error| error.to_string())?);
+        self.buffer.extend_from_slice(&chunk);
+        Ok(!chunk.is_empty())
+    }
+
+    /// Checks what follows the last frame. The hash of a state does not cover all bytes.
+    fn end(&mut self) -> Result<(), String> {
+        self.fill()?;
+        if self.buffer.is_empty() || *self.buffer == self.checksum.digest().to_le_bytes() {
+            return Ok(());
+        }
+        Err("its checksum is wrong".to_owned())
     }
 }
 
 /// The records of a backup. `end` is set once there are no further ones.
-struct Records<R> {
-    frames: Frames<R>,
+struct Records<'a, R> {
+    frames: Frames<'a, R>,
     chunk: std::vec::IntoIter<RecordChange>,
     count: u64,
     end: Option<Result<(), String>>,
 }
 
-impl<R: Read> Iterator for Records<R> {
+impl<R: Read> Iterator for Records<'_, R> {
     type Item = (Bytes, Bytes);
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -176,7 +208,7 @@ impl<R: Read> Iterator for Records<R> {
             match self.frames.next() {
                 Ok(Some(SnapshotFrame::Chunk { records })) => self.chunk = records.into_iter(),
                 Ok(Some(SnapshotFrame::End { records })) if records == self.count => {
-                    self.end = Some(Ok(()));
+                    self.end = Some(self.frames.end());
                 }
                 Ok(Some(_)) => self.end = Some(Err("its frames are out of order".to_owned())),
                 Ok(None) => self.end = Some(Err("its end is missing".to_owned())),
@@ -186,67 +218,168 @@ impl<R: Read> Iterator for Records<R> {
     }
 }
 
-/// Writes a state as a backup.
-///
-/// # Errors
-///
-/// The file cannot be written.
-pub fn write_backup(state: &mut State, path: &Path) -> Result<(), BackupError> {
-    let unwritable = |source| BackupError::File {
-        path: path.to_owned(),
-        source,
-    };
-    let partial = path.with_added_extension("partial");
-    let mut file = File::create(&partial).map_err(unwritable)?;
-    let mut frames = BACKUP_HEADER.to_vec();
-    let mut sent = 0;
-    let meta = state.meta();
-    let term = meta.term;
-    let encode = |frame: &SnapshotFrame, frames: &mut Vec<u8>| {
-        let encoded = frame::encode_for_all(frame, frames);
-        encoded.map_err(|error| unwritable(io::Error::other(error)))
-    };
-    encode(&SnapshotFrame::Offer { term, meta }, &mut frames)?;
-    for records in Chunks::of(state) {
-        sent += records.len() as u64;
-        encode(&SnapshotFrame::Chunk { records }, &mut frames)?;
-        file.write_all(&frames).map_err(unwritable)?;
-        frames.clear();
-    }
-    encode(&SnapshotFrame::End { records: sent }, &mut frames)?;
-    file.write_all(&frames)
-        .and_then(|()| file.sync_all())
-        .map_err(unwritable)?;
-    publish_backup(&partial, path)
+/// Encodes a backup, piece by piece.
+#[derive(Default)]
+pub(crate) struct Encoder {
+    checksum: Xxh3,
+    records: u64,
 }
 
-/// Gives a complete backup its name.
-///
-/// # Errors
-///
-/// The directory cannot be changed.
-pub fn publish_backup(partial: &Path, path: &Path) -> Result<(), BackupError> {
-    let directory = match path.parent() {
-        Some(parent) if parent != Path::new("") => parent,
-        _ => Path::new("."),
-    };
-    fs::rename(partial, path)
-        .and_then(|()| File::open(directory)?.sync_all())
-        .map_err(|source| BackupError::File {
+impl Encoder {
+    pub(crate) fn begin(&mut self, meta: StateMeta) -> Result<Vec<u8>, FrameError> {
+        let term = meta.term;
+        self.frame(BACKUP_HEADER.to_vec(), &SnapshotFrame::Offer { term, meta })
+    }
+
+    pub(crate) fn chunk(&mut self, records: Vec<RecordChange>) -> Result<Vec<u8>, FrameError> {
+        self.records += records.len() as u64;
+        self.frame(Vec::new(), &SnapshotFrame::Chunk { records })
+    }
+
+    pub(crate) fn end(mut self) -> Result<Vec<u8>, FrameError> {
+        let records = self.records;
+        let mut bytes = self.frame(Vec::new(), &SnapshotFrame::End { records })?;
+        bytes.extend(self.checksum.digest().to_le_bytes());
+        Ok(bytes)
+    }
+
+    fn frame(&mut self, mut bytes: Vec<u8>, frame: &SnapshotFrame) -> Result<Vec<u8>, FrameError> {
+        frame::encode_for_all(frame, &mut bytes)?;
+        self.checksum.update(&bytes);
+        Ok(bytes)
+    }
+}
+
+/// Makes a backup of the frames of a snapshot that are written to it.
+pub struct BackupWriter<W> {
+    out: W,
+    checksum: Xxh3,
+}
+
+impl<W: Write> BackupWriter<W> {
+    /// Writes the beginning.
+    ///
+    /// # Errors
+    ///
+    /// `out` fails.
+    pub fn begin(out: W) -> io::Result<Self> {
+        let checksum = Xxh3::new();
+        let mut writer = Self { out, checksum };
+        writer.write(BACKUP_HEADER)?;
+        Ok(writer)
+    }
+
+    /// Writes frames.
+    ///
+    /// # Errors
+    ///
+    /// `out` fails.
+    pub fn write(&mut self, frames: &[u8]) -> io::Result<()> {
+        self.checksum.update(frames);
+        self.out.write_all(frames)
+    }
+
+    /// Writes the end.
+    ///
+    /// # Errors
+    ///
+    /// `out` fails.
+    pub fn end(mut self) -> io::Result<()> {
+        self.out.write_all(&self.checksum.digest().to_le_bytes())?;
+        self.out.flush()
+    }
+}
+
+/// A local file for a backup, which only its owner can read. Without [`BackupFile::publish`], it is
+/// removed when this value is dropped.
+#[derive(Debug)]
+pub struct BackupFile {
+    file: BufWriter<PrivateFile>,
+    path: PathBuf,
+}
+
+impl BackupFile {
+    /// Begins a file under another name.
+    ///
+    /// # Errors
+    ///
+    /// The directory cannot be written, or `path` exists and is not a regular file.
+    pub fn create(path: &Path) -> Result<Self, BackupError> {
+        let file = PrivateFile::create(path).map_err(BackupError::file(path))?;
+        Ok(Self {
+            file: BufWriter::with_capacity(WRITE_BYTES, file),
             path: path.to_owned(),
-            source,
         })
+    }
+
+    /// Returns the writer for the content.
+    pub fn content(&mut self) -> &mut impl Write {
+        &mut self.file
+    }
+
+    /// Writes a state as the content.
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be written.
+    pub fn write_state(
+        &mut self,
+        state: &mut State,
+        progress: Progress<'_>,
+    ) -> Result<(), BackupError> {
+        let mut write = |piece: Result<Vec<u8>, FrameError>| {
+            let piece = piece.map_err(io::Error::other);
+            let written = piece.and_then(|piece| {
+                progress(piece.len());
+                self.file.write_all(&piece)
+            });
+            written.map_err(BackupError::file(&self.path))
+        };
+        let mut encoder = Encoder::default();
+        write(encoder.begin(state.meta()))?;
+        for records in Chunks::of(state) {
+            write(encoder.chunk(records))?;
+        }
+        write(encoder.end())
+    }
+
+    /// Loads what was written, and verifies it.
+    ///
+    /// # Errors
+    ///
+    /// The content is not a complete backup.
+    pub fn load(&mut self, progress: Progress<'_>) -> Result<State, BackupError> {
+        self.file.flush().map_err(BackupError::file(&self.path))?;
+        load_backup(self.file.get_ref().partial(), progress)
+    }
+
+    /// Gives the complete file its name.
+    ///
+    /// # Errors
+    ///
+    /// The file or its directory cannot be written.
+    pub fn publish(mut self) -> Result<(), BackupError> {
+        let flushed = self.file.flush();
+        let published = flushed.and_then(|()| self.file.get_ref().publish());
+        published.map_err(BackupError::file(&self.path))
+    }
+}
+
+impl Drop for BackupFile {
+    fn drop(&mut self) {
+        self.file.get_ref().discard();
+    }
 }
 
 /// The records of a state that nobody else uses, in chunks.
-struct Chunks<'a> {
+pub(crate) struct Chunks<'a> {
     state: &'a mut State,
     view: ViewId,
     is_over: bool,
 }
 
 impl<'a> Chunks<'a> {
-    fn of(state: &'a mut State) -> Self {
+    pub(crate) fn of(state: &'a mut State) -> Self {
         let Ok(view) = state.open_view(Span::Everything) else {
             panic!("a state that nobody else uses has no open views");
         };
@@ -272,107 +405,4 @@ impl Iterator for Chunks<'_> {
         }
         Some(records(read))
     }
-}
-
-/// Creates the data directories of servers that begin with this state. Their configurations name
-/// the bootstrap file that the state contains.
-///
-/// # Errors
-///
-/// A directory exists already, or cannot be written.
-pub fn create_data(configs: &[ServerConfig], state: &mut State) -> Result<(), BackupError> {
-    let meta = state.meta();
-    let bootstrap = state.bootstrap_bytes().clone();
-    std::thread::scope(|scope| {
-        let mut writers = Vec::new();
-        for config in configs {
-            let (chunks, received) = crossbeam_channel::bounded(CHUNKS_MAX);
-            let (meta, bootstrap) = (meta.clone(), &bootstrap);
-            let writer = scope.spawn(move || create_one(config, bootstrap, meta, &received));
-            writers.push((chunks, writer));
-        }
-        for records in Chunks::of(state) {
-            for (chunks, _) in &writers {
-                // A writer that has failed reports the reason when it is joined.
-                let _ = chunks.send(records.clone());
-            }
-        }
-        let join = |(chunks, writer): (_, ScopedJoinHandle<'_, _>)| {
-            drop(chunks);
-            writer.join().unwrap_or_else(|panic| resume_unwind(panic))
-        };
-        writers.into_iter().try_for_each(join)
-    })
-}
-
-fn create_one(
-    config: &ServerConfig,
-    expected: &Bytes,
-    meta: StateMeta,
-    chunks: &Receiver<Vec<RecordChange>>,
-) -> Result<(), BackupError> {
-    let (bytes, bootstrap) = server::read_bootstrap(config)?;
-    assert!(
-        bytes == *expected,
-        "the state belongs to another bootstrap file"
-    );
-    let (mut directory, mut store, log) = data::create(config, &bootstrap)?;
-    let mut full = store.begin_full(meta.clone())?;
-    for records in chunks {
-        full.write(records)?;
-    }
-    full.finish()?;
-    // The record makes the state valid (rule R25). The first start installs it.
-    let (commands, inbox) = crossbeam_channel::unbounded();
-    let hard_state = LogRecord::HardState {
-        term: meta.term,
-        vote: None,
-    };
-    let records = vec![hard_state, LogRecord::SnapshotInstalled { meta }];
-    let id = PersistId(1);
-    // The log takes the command, writes it and ends, because there is no sender any more.
-    let _ = commands.send(LogCommand::Append { id, records });
-    drop(commands);
-    log.run(&inbox, |_| {})?;
-    directory.log_created()?;
-    Ok(())
-}
-
-/// Reads the state from the data directory of a server that does not run, with everything in its
-/// log. The last entries may not have been committed.
-///
-/// # Errors
-///
-/// There is no data, or it cannot be loaded.
-pub fn read_data(config: &ServerConfig) -> Result<State, BackupError> {
-    let empty = || BackupError::NoData {
-        path: config.data.clone(),
-    };
-    if !config.data.exists() {
-        return Err(empty());
-    }
-    let (bytes, bootstrap) = server::read_bootstrap(config)?;
-    let data = data::open(config, &bootstrap, &bytes)?;
-    let (mut state, log) = (data.state, data.log);
-    let last = data.recovered.last_index;
-    if last == LogIndex::ZERO {
-        return Err(empty());
-    }
-    while state.position().index < last {
-        let from = state.position().index.next();
-        let entries = log.read_recovered(from, last)?;
-        if entries.is_empty() {
-            let reason = format!("its log lacks entry {from}");
-            let path = config.data.clone();
-            return Err(BackupError::Damaged { path, reason });
-        }
-        for entry in entries {
-            if let Err(error) = state.apply_entry(&entry) {
-                let reason = format!("entry {} cannot be applied: {error}", entry.index);
-                let path = config.data.clone();
-                return Err(BackupError::Damaged { path, reason });
-            }
-        }
-    }
-    Ok(state)
 }

@@ -390,6 +390,7 @@ mod tests {
                 client_address: "localhost:2".to_owned(),
             }],
             limits: Limits::default(),
+            restored: None,
         };
         State::new(Bytes::from(bootstrap.to_bytes())).expect("a state")
     }

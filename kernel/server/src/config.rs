@@ -31,6 +31,7 @@
 //! directory = "backups"        # or "s3://BUCKET/DIRECTORY"
 //! every_minutes = 60
 //! keep = 24
+//! log_every_ms = 500
 //! ```
 //!
 //! Paths are relative to the file. An unknown key is an error, so that a misspelt key is not
@@ -110,6 +111,17 @@ pub struct Backups {
     /// The number of backups to keep.
     #[serde(default = "default_keep")]
     pub keep: NonZeroUsize,
+    /// The time between two writes of new entries. Each is one request to an object store.
+    #[serde(default = "default_log_every_ms")]
+    pub log_every_ms: NonZeroU32,
+}
+
+/// At most a second of writes is then lost with the cluster.
+const fn default_log_every_ms() -> NonZeroU32 {
+    let Some(millis) = NonZeroU32::new(500) else {
+        unreachable!()
+    };
+    millis
 }
 
 /// An hour.

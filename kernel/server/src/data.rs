@@ -12,7 +12,7 @@ use folkmoot_storage::{FjallStore, LogOpenError, LogService, Reserve};
 use crate::config::ServerConfig;
 use crate::data_dir::{DataDir, Origin};
 use crate::error::StartError;
-use crate::servers_file;
+use crate::{restored, servers_file};
 
 /// Maximum bytes of recent entries to load: as many as consensus keeps in memory.
 const RECENT_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -51,6 +51,13 @@ pub(crate) fn open(
         path: config.data.clone(),
         reason,
     };
+    let is_first_start = directory.is_fresh() && directory.origin() == Origin::Bootstrap;
+    if is_first_start && bootstrap.restored.is_some() {
+        restored::import(config, bootstrap_bytes, &mut directory, |directory| {
+            let (store, log, _) = open_stores(config, bootstrap, directory, &servers)?;
+            Ok((store, log))
+        })?;
+    }
     // A start writes two segments: a copy of the last one, and the next one.
     let mut reserve = Reserve::released(&directory.reserve(), 2 * config.log.segment_bytes)
         .map_err(|error| StartError::DataDir {
@@ -103,24 +110,6 @@ pub(crate) fn open(
         bootstrap_bytes,
         servers,
     })
-}
-
-/// Creates a data directory with an empty log. The caller records that the log is complete.
-pub(crate) fn create(
-    config: &ServerConfig,
-    bootstrap: &Bootstrap,
-) -> Result<(DataDir, FjallStore, LogService), StartError> {
-    if config.data.exists() {
-        return Err(StartError::DataDir {
-            path: config.data.clone(),
-            reason: "it exists already".to_owned(),
-        });
-    }
-    let (cluster, server) = (bootstrap.cluster, config.id);
-    let directory = DataDir::open(&config.data, cluster, server, (&config.bootstrap, false))?;
-    let servers = Members::of_bootstrap(bootstrap);
-    let (store, log, _) = open_stores(config, bootstrap, &directory, &servers)?;
-    Ok((directory, store, log))
 }
 
 /// Opens the checkpoint and the log.
@@ -190,7 +179,7 @@ fn log_error(config: &ServerConfig, error: LogOpenError) -> StartError {
 }
 
 /// Loads the state of the checkpoint, verified by its hash (rule R26).
-fn load(store: &FjallStore, bootstrap: &Bytes) -> Result<State, String> {
+pub(crate) fn load(store: &FjallStore, bootstrap: &Bytes) -> Result<State, String> {
     let Some((meta, records)) = store.load().map_err(|error| error.to_string())? else {
         return State::new(bootstrap.clone()).map_err(|error| error.to_string());
     };

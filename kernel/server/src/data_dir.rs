@@ -237,6 +237,27 @@ fn parse_identity(
     Ok(identity)
 }
 
+/// Returns the incarnation of a data directory, without changing it; none if it has no log yet.
+pub(crate) fn used_incarnation(
+    path: &Path,
+    cluster: ClusterId,
+    server: ServerId,
+) -> Result<Option<Incarnation>, StartError> {
+    match fs::read(path.join(IDENTITY)) {
+        Ok(bytes) => {
+            let identity = parse_identity(path, &bytes, cluster, server)?;
+            Ok(identity.begun.then_some(identity.incarnation))
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !path.join("log").exists() => {
+            Ok(None)
+        }
+        Err(error) => Err(StartError::DataDir {
+            path: path.to_owned(),
+            reason: format!("{IDENTITY}: {error}"),
+        }),
+    }
+}
+
 /// Creates the identity of a new data directory.
 fn create_identity(
     path: &Path,

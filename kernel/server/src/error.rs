@@ -118,6 +118,13 @@ pub enum StartError {
         path.display()
     )]
     Mark { path: PathBuf, source: io::Error },
+    /// The first start of a server of a restored cluster needs its state (rule R47).
+    #[error(
+        "this cluster begins with the restored state in {}, which cannot be loaded ({reason}): \
+         copy that file from the output of `folkmoot restore`",
+        path.display()
+    )]
+    Restored { path: PathBuf, reason: String },
     #[error("cannot start the {what} thread: {source}")]
     Thread {
         what: &'static str,

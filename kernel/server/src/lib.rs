@@ -22,7 +22,10 @@ mod log;
 mod network;
 mod plugins;
 mod policies;
+mod private_file;
 mod problems;
+mod rescue;
+mod restored;
 mod server;
 mod servers_file;
 mod snapshots;
@@ -32,16 +35,17 @@ pub mod tls;
 mod transport;
 mod zookeeper;
 
-pub use archive::{Place, PlaceError, Restored, Target, load_archive};
-pub use backup::{
-    BACKUP_HEADER, BackupError, create_data, load_backup, load_backup_from, publish_backup,
-    read_data, write_backup,
+pub use archive::{
+    Archives, Place, PlaceError, Restored, Target, first_zxid, last_restore, record_restore,
 };
+pub use backup::{BackupError, BackupFile, BackupWriter, Progress, load_backup, load_backup_from};
 pub use config::{ConfigError, ServerConfig};
 pub use data_dir::set_data_aside;
 pub use error::{RunError, StartError};
 pub use folkmoot_host::Compiler;
 pub use problems::{ProblemKind, Problems};
+pub use rescue::{Rescued, rescue};
+pub use restored::restored_path;
 pub use server::{CheckpointPolicy, Server, ServerOptions};
 pub use servers_file::servers_path;
 pub use transport::EndpointError;

@@ -145,6 +145,7 @@ pub(crate) fn start(parts: Parts) -> Result<Threads, StartError> {
                 state.clone(),
                 view.clone(),
                 last_backup.clone(),
+                parts.problems.clone(),
             );
             (Some(keeper), Some(feed))
         }

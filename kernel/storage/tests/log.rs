@@ -41,6 +41,7 @@ fn bootstrap(servers: u64) -> Bytes {
         created: WallTime(0),
         servers: servers.collect(),
         limits: folkmoot_proto::limits::Limits::default(),
+        restored: None,
     };
     bootstrap.to_bytes().into()
 }

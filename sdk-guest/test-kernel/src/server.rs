@@ -170,6 +170,7 @@ impl Server {
                 client_address: String::new(),
             }],
             limits: Limits::default(),
+            restored: None,
         };
         let members = Members {
             feature_level: Some(FEATURE_LEVEL),

@@ -44,7 +44,11 @@ impl Cli {
     pub fn command_of(&self, name: &str, arguments: &[&str]) -> Command {
         let mut command = Command::new(program(name));
         for (name, _) in std::env::vars_os() {
-            let ours = |name: &OsStr| name.to_string_lossy().starts_with("FOLKMOOT_");
+            // The settings of a real object store must not replace those of a test.
+            let ours = |name: &OsStr| {
+                let name = name.to_string_lossy();
+                name.starts_with("FOLKMOOT_") || name.starts_with("AWS_")
+            };
             if ours(&name) {
                 command.env_remove(name);
             }

@@ -2,7 +2,9 @@
 
 #![cfg(test)]
 
+use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use chrono::DateTime;
@@ -70,6 +72,29 @@ fn only_entry(directory: &Path) -> PathBuf {
     entries.remove(0)
 }
 
+/// Returns everything below a directory, with its inode, its time of change and its mode.
+fn files_in(directory: &Path) -> BTreeMap<PathBuf, (u64, i64, u32)> {
+    let mut files = BTreeMap::new();
+    for entry in fs::read_dir(directory).expect("a directory") {
+        let path = entry.expect("an entry").path();
+        // A running server renames its files.
+        let Ok(file) = fs::metadata(&path) else {
+            continue;
+        };
+        if file.is_dir() {
+            files.append(&mut files_in(&path));
+        }
+        files.insert(path, (file.ino(), file.ctime_nsec(), file.mode() & 0o777));
+    }
+    files
+}
+
+fn assert_private(directory: &Path) {
+    for (path, (.., mode)) in files_in(directory) {
+        assert_eq!(mode & 0o077, 0, "{}", path.display());
+    }
+}
+
 /// Makes a server write regular backups to `backups` in its folder. Returns that folder.
 fn keep_backups(cluster: &Cluster, server: u64) -> String {
     cluster.configure(server, |config| {
@@ -129,45 +154,42 @@ fn any_moment_can_be_restored() {
     let time = time.to_rfc3339();
     assert_eq!(restored_nodes(&backups, &["--to-time", &time]), 15);
 
-    let restore = |option: &str, value: &str| {
-        let servers = "1=127.0.0.1:1/2";
-        let command = [
-            "restore",
-            &backups,
-            "--servers",
-            servers,
-            "--out",
-            "refused",
-        ];
-        cli.run(&[&command[..], &[option, value]].concat())
+    let restore = |options: &[&str]| {
+        let new = ["--servers", "1=127.0.0.1:1/2", "--out", "other"];
+        cli.run(&[&["restore", &backups], &new[..], options].concat())
     };
-    restore("--to-zxid", "999999999").failed(1, "backup-failed", "ends with zxid");
-    // Everything before the damage to a part of the log is left.
-    let server = only_entry(Path::new(&backups)).join("server-2");
-    let files = fs::read_dir(server).expect("a directory");
-    let logs = files.map(|file| file.expect("a file").path());
-    let mut logs: Vec<_> = logs
+    for beyond in [
+        ["--to-zxid", "999999999"],
+        ["--to-time", "2100-01-01T00:00:00Z"],
+    ] {
+        restore(&beyond).failed(1, "backup-failed", "ends with zxid");
+    }
+    let files = files_in(Path::new(&backups)).into_keys();
+    let logs: Vec<_> = files
         .filter(|file| file.extension().is_some_and(|of| of == "log"))
         .collect();
-    logs.sort();
     let newest = logs.last().expect("a log");
     let mut damaged = fs::read(newest).expect("a log");
     *damaged.last_mut().expect("entries") ^= 1;
     fs::write(newest, damaged).expect("a file");
-    let verified = cli.run(&["backup", "verify", &backups]).succeeded().json();
-    let zxids = number(0, "czxid")..last;
-    assert!(zxids.contains(&verified["zxid"].as_u64().expect("a zxid")));
+    let verify = || cli.run(&["backup", "verify", &backups]);
+    verify().failed(1, "backup-failed", &newest.to_string_lossy());
+    restore(&[]).failed(1, "backup-failed", "--accept-loss");
 
-    // Without the first part, only the backup before it is left.
-    fs::remove_file(&logs[0]).expect("a file");
-    restore("--to-zxid", &zxid).failed(1, "backup-failed", "lacks some of the transactions");
-    let verified = cli.run(&["backup", "verify", &backups]).succeeded().json();
-    assert!(verified["zxid"].as_u64() < Some(number(0, "czxid")));
-    restore("--to-time", "2020-01-01T00:00:00Z").failed(
+    // Without the log, only the backup before it is left.
+    for log in &logs[..logs.len() - 1] {
+        fs::remove_file(log).expect("a file");
+    }
+    verify().failed(1, "backup-failed", "lacks the entries");
+    restore(&["--to-zxid", &zxid]).failed(1, "backup-failed", "lacks some of the transactions");
+    restore(&["--to-time", "2020-01-01T00:00:00Z"]).failed(
         1,
         "backup-failed",
         "no regular backup as old as 2020",
     );
+    let accepted = restore(&["--accept-loss"]).succeeded();
+    assert!(accepted.stderr.contains("lacks some"), "{accepted}");
+    assert!(accepted.json()["restored_zxid"].as_u64() < Some(last));
 }
 
 #[test]
@@ -190,6 +212,25 @@ fn a_server_makes_regular_backups() {
         .cli()
         .run(&["backup", "verify", &file.to_string_lossy()]);
     assert_ne!(verified.succeeded().json()["nodes"], 0);
+    let backups = cluster.server_folder(1).join("backups");
+    let url = format!("file://{}/today.backup", backups.display());
+    cluster.cli().run_ok(&["backup", "create", &url]);
+    assert!(backups.join("today.backup").exists());
+    assert_private(&backups);
+
+    // A place that has lost its files gets another backup.
+    fs::rename(&backups, backups.with_extension("lost")).expect("a directory");
+    let zxid = next_zxid(&cluster.cli());
+    let verify = || {
+        cluster
+            .cli()
+            .run(&["backup", "verify", &backups.to_string_lossy()])
+    };
+    let archived = || {
+        let verified: serde_json::Value = serde_json::from_str(&verify().stdout).ok()?;
+        (verified["zxid"].as_u64()? >= zxid).then_some(())
+    };
+    wait_until("another backup", archived, || verify().to_string());
 }
 
 /// A cluster that has lost its majority continues as a new one, with the data of one server.
@@ -207,57 +248,148 @@ fn the_data_of_one_server_is_rescued() {
     let config = former.server_folder(2).join("server.toml");
     let config = config.to_string_lossy();
     let cli = former.cli();
+    let before = files_in(&former.server_folder(2));
     let rescued = cli.run(&["backup", "rescue", "--config", &config, &path]);
     let rescued = rescued.succeeded();
     assert!(rescued.stderr.contains("may never have been"), "{rescued}");
+    assert!(rescued.json()["last_term"].as_u64() > Some(0), "{rescued}");
+    assert_eq!(files_in(&former.server_folder(2)), before);
+    assert_eq!(only_entry(folder.path()), Path::new(&path));
+    assert_private(folder.path());
     let restored = Cluster::restore_in(folder, 1, &path).start_all();
     assert_eq!(restored.cli().value("/kept"), "value");
 }
 
-/// Object stores contain backups and the log between them, like directories.
-#[test]
-fn backups_are_stored_in_s3() {
-    let store = tempfile::tempdir().expect("a temporary directory");
-    let settings = folkmoot_test_s3::serve(store.path());
-    let cluster = Cluster::init(1);
-    cluster.configure(1, |config| {
-        let backups = toml::toml! { directory = "s3://backups/regular" };
-        config.insert("backups".to_owned(), backups.into());
-    });
-    let cli = settings
-        .into_iter()
-        .fold(cluster.cli(), |cli, (name, value)| cli.with(name, value));
+fn rescue(cluster: &Cluster) -> folkmoot_e2e::Ran {
     let config = cluster.server_folder(1).join("server.toml");
-    let server = cli.start(&["server", "--config", &config.to_string_lossy()]);
-    server.note("a server that serves clients", |line| {
-        line.contains("serves clients")
+    let config = config.to_string_lossy();
+    let rescue = ["backup", "rescue", "--config", &config, "rescued.backup"];
+    cluster.cli().run(&rescue)
+}
+
+#[test]
+fn the_only_server_is_rescued_up_to_the_damage_in_its_log() {
+    let mut cluster = Cluster::start(1);
+    let create = |path, value| cluster.cli().ask(&["create", path, value])["zxid"].as_u64();
+    let kept = create("/kept", "value");
+    let lost = create("/lost", "the damaged value");
+    create("/later", "value");
+    rescue(&cluster).failed(2, "configuration", "in use");
+    cluster.kill(1);
+    for segment in files_in(&cluster.data(1).join("log")).into_keys() {
+        let mut content = fs::read(&segment).expect("a segment");
+        let mut places = content.windows(17).take(1 << 20);
+        if let Some(place) = places.position(|of| of == b"the damaged value") {
+            content[place] ^= 1;
+            fs::write(segment, content).expect("a segment");
+        }
+    }
+    let rescued = rescue(&cluster).succeeded();
+    assert!(rescued.stderr.contains("the log is damaged"), "{rescued}");
+    assert!((kept..lost).contains(&rescued.json()["zxid"].as_u64()));
+}
+
+/// Returns a directory with a backup that has the node `/kept`, and the path of that backup.
+fn small_backup() -> (tempfile::TempDir, String) {
+    let cluster = Cluster::start(1);
+    cluster.cli().run_ok(&["create", "/kept", "value"]);
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let path = folder.path().join("small.backup");
+    let path = path.to_string_lossy().into_owned();
+    cluster.cli().run_ok(&["backup", "create", &path]);
+    (folder, path)
+}
+
+/// Rule R21: each start from the files of a restore is a new incarnation.
+#[test]
+fn r21_the_files_of_a_restore_contain_no_incarnation() {
+    let (folder, path) = small_backup();
+    let cluster = Cluster::restore_in(folder, 3, &path);
+    let own = cluster.server_folder(1);
+    let handed_out = files_in(&own).into_keys().map(|path| {
+        let content = path.is_file().then(|| fs::read(&path).expect("a file"));
+        (path, content)
     });
-
-    let archived = || {
-        let verified = cli.run(&["backup", "verify", "s3://backups/regular"]);
-        let verified: serde_json::Value = serde_json::from_str(&verified.stdout).ok()?;
-        verified["zxid"].as_u64()
+    let handed_out: Vec<_> = handed_out.collect();
+    let mut cluster = cluster.start_all();
+    cluster.wait_for_agreement();
+    cluster.kill(1);
+    let incarnation = || {
+        let identity = fs::read(own.join("data/identity.json")).ok()?;
+        let identity: serde_json::Value = serde_json::from_slice(&identity).ok()?;
+        identity.get("incarnation").cloned()
     };
-    // Only the log contains what follows.
-    wait_until("the first backup", archived, String::new);
-    let zxids: Vec<_> = (0..5)
-        .map(|number| {
-            let path = format!("/n-{number}");
-            cli.run_ok(&["create", &path, "value"]);
-            cli.ask(&["stat", &path])["czxid"].as_u64().expect("a zxid")
-        })
-        .collect();
-    let complete = || archived().filter(|zxid| *zxid >= zxids[4]);
-    wait_until("the last entry", complete, String::new);
+    let first = incarnation().expect("an incarnation");
+    fs::remove_dir_all(&own).expect("a directory");
+    fs::create_dir(&own).expect("a directory");
+    for (path, content) in handed_out {
+        match content {
+            Some(content) => fs::write(path, content).expect("a file"),
+            None => fs::create_dir(path).expect("a directory"),
+        }
+    }
+    let _server = cluster.run_server(1);
+    assert_ne!(
+        wait_until("an incarnation", incarnation, String::new),
+        first
+    );
+}
 
-    let file = "s3://backups/today.backup";
-    let created = cli.run(&["backup", "create", file]).succeeded().json();
-    let verified = cli.run(&["backup", "verify", file]).succeeded().json();
-    assert_eq!(verified["state_hash"], created["state_hash"]);
+#[test]
+fn a_restored_server_never_begins_without_its_state() {
+    let (folder, path) = small_backup();
+    let cluster = Cluster::restore_with(folder, 1, &path, &["--segment-bytes", "8388608"]);
+    let state = cluster.server_folder(1).join("restored.backup");
+    let content = fs::read(&state).expect("the state");
+    assert!(rescue(&cluster).succeeded().json()["zxid"].as_u64() > Some(1 << 36));
+    let refused = |reason: &str| {
+        let ended = cluster.run_server(1).end();
+        let is_named = ended.stderr.contains("restored.backup") && ended.stderr.contains(reason);
+        assert!(ended.code != Some(0) && is_named, "{ended}");
+    };
+    fs::remove_file(&state).expect("the state");
+    refused("No such file");
+    fs::copy(&path, &state).expect("a file");
+    refused("another bootstrap file");
+    fs::write(&state, &content[..content.len() / 2]).expect("a file");
+    refused("is damaged");
 
-    let target = zxids[2].to_string();
-    let restore = ["restore", "s3://backups/regular", "--to-zxid", &target];
-    let new = ["--servers", "1=127.0.0.1:1/2", "--out", "restored"];
-    let restored = cli.run(&[restore, new].concat()).succeeded().json();
-    assert_eq!(restored["restored_zxid"], zxids[2]);
+    // A first start that was interrupted has left files.
+    fs::write(&state, content).expect("a file");
+    fs::create_dir_all(cluster.data(1).join("checkpoint")).expect("a directory");
+    fs::write(cluster.data(1).join("checkpoint/current"), "torn").expect("a file");
+    let mut cluster = cluster.start_all();
+    cluster.cli().run_ok(&["set", "/kept", "changed"]);
+    cluster.kill(1);
+    fs::remove_file(&state).expect("the state");
+    cluster.start_server(1);
+    cluster.leader();
+    assert_eq!(cluster.cli().value("/kept"), "changed");
+}
+
+/// Rule R47. A first zxid from the future has the effect of a clock that was ahead.
+#[test]
+fn r47_each_restore_begins_beyond_the_earlier_ones() {
+    let (folder, path) = small_backup();
+    let cli = Cli::at_home(folder.path());
+    let restore = |file: &str, out: &str, options: &[&str]| {
+        let command = [
+            "restore",
+            file,
+            "--servers",
+            "1=127.0.0.1:1/2",
+            "--out",
+            out,
+        ];
+        let restored = cli.ask(&[&command[..], options].concat());
+        restored["zxid"].as_u64().expect("a zxid")
+    };
+    let future = 1_u64 << 52;
+    let first = restore(&path, "first", &["--after-zxid", &future.to_string()]);
+    assert!(first > future);
+    let second = restore(&path, "second", &[]);
+    assert!(second >= first + (1 << 36));
+    let third = restore("second/server-1/restored.backup", "third", &[]);
+    assert!(third >= second + (1 << 36));
+    assert!(restore(&path, "fourth", &["--authority", "third"]) >= third + (1 << 36));
 }

@@ -5,8 +5,11 @@
 
 #![allow(clippy::expect_used, reason = "failures panic")]
 
+mod link;
+
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
@@ -16,8 +19,11 @@ use s3s_fs::FileSystem;
 use tokio::net::TcpListener;
 use tokio::runtime;
 
-/// Starts a server whose only bucket, `backups`, is a directory. Returns the environment for clients.
-pub fn serve(directory: &Path) -> [(&'static str, String); 4] {
+pub use link::Link;
+
+/// Starts a server whose only bucket, `backups`, is a directory. Returns the environment for clients,
+/// and the network through which they reach it.
+pub fn serve(directory: &Path) -> ([(&'static str, String); 3], Arc<Link>) {
     fs::create_dir(directory.join("backups")).expect("a directory");
     let mut service = S3ServiceBuilder::new(FileSystem::new(directory).expect("a directory"));
     service.set_auth(SimpleAuth::from_single("user", "secret"));
@@ -41,10 +47,12 @@ pub fn serve(directory: &Path) -> [(&'static str, String); 4] {
             }
         });
     });
-    [
+    let link = Arc::<Link>::default();
+    let address = Arc::clone(&link).start(address);
+    let variables = [
         ("AWS_ENDPOINT", format!("http://{address}")),
-        ("AWS_ALLOW_HTTP", "true".to_owned()),
         ("AWS_ACCESS_KEY_ID", "user".to_owned()),
         ("AWS_SECRET_ACCESS_KEY", "secret".to_owned()),
-    ]
+    ];
+    (variables, link)
 }

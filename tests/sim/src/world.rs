@@ -661,6 +661,7 @@ pub(crate) fn bootstrap_with(voters: u64, limits: Limits) -> Bytes {
         created: WallTime(1_767_225_600_000),
         servers: servers.collect(),
         limits,
+        restored: None,
     };
     bootstrap.to_bytes().into()
 }

@@ -50,6 +50,7 @@ pub(crate) fn bootstrap(voters: u64) -> Bytes {
         created: WallTime(0),
         servers: servers.collect(),
         limits: Limits::default(),
+        restored: None,
     };
     bootstrap.to_bytes().into()
 }

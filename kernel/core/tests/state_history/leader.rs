@@ -31,6 +31,7 @@ pub(crate) fn bootstrap() -> Bytes {
             views_max: 7,
             ..Limits::default()
         },
+        restored: None,
     };
     bootstrap.to_bytes().into()
 }

@@ -5,22 +5,47 @@ use std::time::{Duration, SystemTime};
 
 use chrono::{DateTime, SubsecRound as _, TimeDelta, Utc};
 use folkmoot_proto::LogIndex;
-use tokio::io::AsyncWriteExt as _;
-use tokio::sync::watch;
+use folkmoot_proto::frame::FrameError;
 
 use super::files::{BackupName, LogName};
-use super::keeper::{RETRY, retry};
-use super::place::{Place, PlaceError};
-use crate::BACKUP_HEADER;
+use super::keeper::Shared;
+use super::log::Waiting;
+use super::place::PlaceError;
+use super::transfer::Upload;
+use crate::backup::Encoder;
 use crate::config::Backups;
-use crate::network::snapshot::{BACKUP_PAUSE, SnapshotError, send_view};
-use crate::state_access::StateAccess;
+use crate::network::snapshot::BACKUP_PAUSE;
+use crate::state_access::{OpenView, StateAccess, ViewLost};
 
 /// The pause between two backups if the first one is too early, because the server has not yet
 /// applied the entries before the archived ones.
 const NOT_APPLIED: Duration = Duration::from_millis(500);
-/// The maximum time for a backup: an open view of the state takes more and more memory.
+/// The maximum time for a backup, unless the interval is longer: an open view of the state takes
+/// more and more memory.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(1800);
+/// The maximum time for which a backup waits for the log before it.
+const LOG_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest pause after a failure. Each attempt reads the state.
+const RETRY_MAX: Duration = Duration::from_secs(60);
+/// The time between two checks that the last backup still exists.
+const CHECK_EVERY: Duration = Duration::from_secs(600);
+
+const WRITE: &str = "write a backup";
+const LIST: &str = "list the backups";
+const DELETE: &str = "delete old backups";
+
+/// The reason a regular backup was not written.
+#[derive(Debug, thiserror::Error)]
+enum WriteError {
+    #[error(transparent)]
+    View(#[from] ViewLost),
+    #[error(transparent)]
+    Frame(#[from] FrameError),
+    #[error(transparent)]
+    Place(#[from] PlaceError),
+    #[error("it took more than {} minutes: raise every_minutes", .0.as_secs() / 60)]
+    TooSlow(Duration),
+}
 
 /// The time of the last regular backup.
 #[derive(Clone, Debug, Default)]
@@ -34,61 +59,93 @@ impl LastBackup {
         Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
     }
 
-    fn set(&self, at: DateTime<Utc>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(at.into());
+    fn set(&self, at: Option<DateTime<Utc>>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = at.map(Into::into);
     }
 }
 
 /// The regular backups.
-pub(super) struct KeptBackups {
-    pub(super) place: Place,
-    pub(super) config: Backups,
-    pub(super) state: StateAccess,
-    pub(super) last: LastBackup,
-    /// The first entry after the last gap in the archived log.
-    pub(super) log_begins: watch::Receiver<LogIndex>,
+pub(super) struct KeptBackups<'a> {
+    pub(super) shared: &'a Shared,
+    pub(super) config: &'a Backups,
+    pub(super) state: &'a StateAccess,
+    pub(super) last: &'a LastBackup,
+    pub(super) waiting: Arc<Waiting>,
 }
 
-impl KeptBackups {
-    pub(super) async fn keep(mut self) {
-        let interval = Duration::from_secs(60 * u64::from(self.config.every_minutes.get()));
-        let mut newest = retry("list the backups", async || self.written().await)
-            .await
-            .pop();
+impl KeptBackups<'_> {
+    pub(super) async fn keep(self) {
+        let reporter = &self.shared.reporter;
+        let list = async || self.written().await;
+        let mut newest = reporter.insist(LIST, 0, list).await.pop();
+        let mut retry = reporter.retry;
         loop {
-            if let Some(newest) = &newest {
-                self.last.set(newest.at);
-                let age = Utc::now().signed_duration_since(newest.at);
-                let due = interval.saturating_sub(age.to_std().unwrap_or_default());
-                let is_followed = |begins: &LogIndex| newest.index.next() >= *begins;
-                // Without a backup after the gap, the log after it is worthless.
-                let gap = self.log_begins.wait_for(|begins| !is_followed(begins));
-                // The log ends only with the server.
-                let _ = tokio::time::timeout(due, gap).await;
+            self.last.set(newest.map(|backup| backup.at));
+            if let Some(backup) = newest {
+                tokio::select! {
+                    () = self.until_due(backup) => {}
+                    () = self.until_lost(backup) => {
+                        newest = None;
+                        continue;
+                    }
+                }
             }
-            let pause = match self.write(newest.as_ref()).await {
-                Ok(written) => {
+            match reporter.result(WRITE, self.write(newest).await) {
+                Some(written) => {
                     newest = written.or(newest);
-                    NOT_APPLIED
+                    self.last.set(newest.map(|backup| backup.at));
+                    retry = reporter.retry;
+                    tokio::time::sleep(NOT_APPLIED).await;
                 }
-                Err(error) => {
-                    tracing::warn!(%error, place = %self.place, "could not write a backup");
-                    RETRY
+                None => {
+                    tokio::time::sleep(retry).await;
+                    retry = RETRY_MAX.min(2 * retry);
                 }
+            }
+        }
+    }
+
+    fn interval(&self) -> Duration {
+        Duration::from_secs(60 * u64::from(self.config.every_minutes.get()))
+    }
+
+    /// Waits until the backup after this one is due.
+    async fn until_due(&self, newest: BackupName) {
+        let age = Utc::now().signed_duration_since(newest.at).to_std();
+        let due = self.interval().saturating_sub(age.unwrap_or_default());
+        // Without a backup after the gap, the log after it is worthless.
+        let mut log = self.shared.log.subscribe();
+        let gap = log.wait_for(|log| newest.index.next() < log.begins);
+        let _ = tokio::time::timeout(due, gap).await;
+    }
+
+    /// Waits until the place no longer has a backup, because its disk was replaced for example.
+    async fn until_lost(&self, newest: BackupName) {
+        loop {
+            let _ = tokio::time::timeout(CHECK_EVERY, self.shared.recovered.notified()).await;
+            let list = async || {
+                self.shared.place.create().await?;
+                self.written().await
             };
-            tokio::time::sleep(pause).await;
+            let written = self.shared.reporter.insist(LIST, 0, list).await;
+            if !written.iter().any(|backup| backup.index == newest.index) {
+                return;
+            }
         }
     }
 
     /// Writes a backup, and deletes the oldest ones. Returns none if this server has no data yet.
-    async fn write(
-        &self,
-        newest: Option<&BackupName>,
-    ) -> Result<Option<BackupName>, SnapshotError> {
+    async fn write(&self, newest: Option<BackupName>) -> Result<Option<BackupName>, WriteError> {
+        let Shared {
+            place, reporter, ..
+        } = self.shared;
+        // The check that was waiting for the place has ended, and this write takes over.
+        reporter.succeeded(LIST);
+        reporter.watch(WRITE, 0, place.create()).await?;
         let view = self.state.open_view().await?;
         // The next whole second, so that no transaction in the backup is later.
         let at = Utc::now().trunc_subsecs(0) + TimeDelta::seconds(1);
-        let (index, zxid, term) = (view.meta().index, view.meta().zxid, view.meta().term);
+        let (index, zxid) = (view.meta().index, view.meta().zxid);
         if index == LogIndex::ZERO {
             return Ok(None);
         }
@@ -97,59 +154,74 @@ impl KeptBackups {
         if newest.is_some_and(|newest| newest.index == index) {
             return Ok(Some(name));
         }
-        let mut file = self.place.writer(&name.to_string());
-        let written = async {
-            send_view(
-                &mut file,
-                term,
-                view,
-                BACKUP_HEADER.to_vec(),
-                Some(BACKUP_PAUSE),
-            )
-            .await?;
-            Ok(file.shutdown().await?)
-        };
-        let written = tokio::time::timeout(BACKUP_TIMEOUT, written).await;
-        if let Err(error) = written.unwrap_or(Err(SnapshotError::Stalled(BACKUP_TIMEOUT))) {
-            // Otherwise, an object store would keep the parts.
-            let _ = file.abort().await;
+        let file = name.to_string();
+        let mut upload = Upload::new(place, &file);
+        let limit = BACKUP_TIMEOUT.max(self.interval());
+        let written = tokio::time::timeout(limit, self.send(view, &mut upload)).await;
+        if let Err(error) = written.unwrap_or(Err(WriteError::TooSlow(limit))) {
+            reporter.watch(WRITE, 0, upload.abort()).await;
             return Err(error);
         }
-        tracing::info!(%zxid, place = %self.place, "wrote a backup");
-        if let Err(error) = self.delete_old().await {
-            tracing::warn!(%error, "could not delete old backups");
-        }
+        tracing::info!(%zxid, %place, "wrote a backup");
+        reporter.result(DELETE, self.delete_old().await);
         Ok(Some(name))
+    }
+
+    async fn send(&self, mut view: OpenView, upload: &mut Upload<'_>) -> Result<(), WriteError> {
+        let (reporter, bytes) = (&self.shared.reporter, upload.piece_bytes());
+        let index = view.meta().index;
+        let mut encoder = Encoder::default();
+        upload.write(&encoder.begin(view.meta().clone())?).await?;
+        loop {
+            let records = view.read().await?;
+            if records.is_empty() {
+                break;
+            }
+            let chunk = encoder.chunk(records)?;
+            reporter.watch(WRITE, bytes, upload.write(&chunk)).await?;
+            tokio::time::sleep(BACKUP_PAUSE).await;
+        }
+        drop(view);
+        let end = encoder.end()?;
+        reporter.watch(WRITE, bytes, upload.write(&end)).await?;
+        // A reader takes a backup that is ahead of the log for the sign of a gap.
+        self.waiting.urgent.notify_one();
+        let mut log = self.shared.log.subscribe();
+        let _ = tokio::time::timeout(LOG_TIMEOUT, log.wait_for(|log| log.next > index)).await;
+        Ok(reporter.watch(WRITE, bytes, upload.finish()).await?)
     }
 
     /// Returns the backups in the order of the log.
     async fn written(&self) -> Result<Vec<BackupName>, PlaceError> {
-        let names = self.place.list().await?.files;
+        let names = self.shared.place.list().await?.files;
         let names = names.iter().filter_map(|name| BackupName::parse(name));
         Ok(names.collect())
     }
 
     /// Deletes the backups that are not kept any longer, and the log before the others.
     async fn delete_old(&self) -> Result<(), PlaceError> {
-        let backups = self.written().await?;
+        let Shared {
+            place, reporter, ..
+        } = self.shared;
+        let _deleting = self.shared.deleting.lock().await;
+        let names = reporter.watch(DELETE, 0, place.list()).await?.files;
+        let backups = names.iter().filter_map(|name| BackupName::parse(name));
+        let backups: Vec<_> = backups.collect();
         let intervals = i32::try_from(self.config.keep.get()).unwrap_or(i32::MAX);
-        let period = TimeDelta::minutes(self.config.every_minutes.get().into()) * intervals;
-        let (old, kept) = backups.split_at(outdated(&backups, Utc::now() - period));
-        for backup in old {
-            self.place.delete(&backup.to_string()).await?;
-        }
+        let interval = TimeDelta::minutes(self.config.every_minutes.get().into());
+        let period = interval.checked_mul(intervals);
+        let begin = period.and_then(|period| Utc::now().checked_sub_signed(period));
+        let (old, kept) = backups.split_at(begin.map_or(0, |begin| outdated(&backups, begin)));
         let Some(oldest) = kept.first() else {
             return Ok(());
         };
-        let names = self.place.list().await?.files;
         let logs = names.iter().filter_map(|name| LogName::parse(name));
-        let logs: Vec<_> = logs.collect();
-        for pair in logs.windows(2) {
-            if let [log, next] = pair
-                && next.first <= oldest.index.next()
-            {
-                self.place.delete(&log.to_string()).await?;
-            }
+        let before = logs.take_while(|log| log.first <= oldest.index.next());
+        let mut old_logs: Vec<_> = before.map(|log| log.to_string()).collect();
+        // The last one can contain the entry after the backup.
+        old_logs.pop();
+        for name in old.iter().map(ToString::to_string).chain(old_logs) {
+            reporter.watch(DELETE, 0, place.delete(&name)).await?;
         }
         Ok(())
     }

@@ -12,6 +12,15 @@ const LOG_HEADER: &[u8] = b"folkmoot log 1\n";
 /// As in `20261224T180000Z`.
 const TIME: &str = "%Y%m%dT%H%M%SZ";
 
+/// The size of an encoded entry without its payload.
+const ENTRY_BYTES_MIN: usize = size_of::<rkyv::Archived<Entry>>();
+
+/// Parses the index in a name. Files of other programs, such as `2026.log`, have none.
+fn parse_index(digits: &str) -> Option<LogIndex> {
+    let index: i64 = digits.parse().ok().filter(|_| digits.len() == 20)?;
+    u64::try_from(index).ok().map(LogIndex)
+}
+
 /// The name of a regular backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BackupName {
@@ -28,7 +37,7 @@ impl BackupName {
         let (index, rest) = name.split_once("-zxid-")?;
         let (zxid, at) = rest.split_once('-')?;
         Some(Self {
-            index: LogIndex(index.parse().ok()?),
+            index: parse_index(index)?,
             zxid: Zxid(zxid.parse().ok()?),
             at: NaiveDateTime::parse_from_str(at, TIME).ok()?.and_utc(),
         })
@@ -57,7 +66,7 @@ impl LogName {
         let name = name.strip_suffix(".log")?;
         let contiguous = name.strip_suffix(AFTER_GAP);
         Some(Self {
-            first: LogIndex(contiguous.unwrap_or(name).parse().ok()?),
+            first: parse_index(contiguous.unwrap_or(name))?,
             after_gap: contiguous.is_some(),
         })
     }
@@ -70,9 +79,11 @@ impl std::fmt::Display for LogName {
     }
 }
 
-/// The start of each part of the log.
-pub(crate) fn log_header() -> Bytes {
-    Bytes::from_static(LOG_HEADER)
+/// Returns the content of a file of the log with these encoded writes.
+pub(crate) fn log_file<'a>(writes: impl IntoIterator<Item = &'a Bytes>) -> Bytes {
+    let mut file = BytesMut::from(LOG_HEADER);
+    writes.into_iter().for_each(|write| file.put_slice(write));
+    file.freeze()
 }
 
 /// Encodes entries for a part of the log: a hash and the length of what follows, both in 8 bytes,
@@ -88,31 +99,66 @@ pub(crate) fn encode_entries(entries: &Vec<Entry>) -> Bytes {
     out.freeze()
 }
 
-/// Reads the entries of a part of the log. Returns those before any damage, and whether the file is
-/// intact.
-pub(crate) fn decode_log(file: &[u8]) -> (Vec<Entry>, bool) {
-    let mut entries = Vec::new();
-    let mut rest = file.strip_prefix(LOG_HEADER);
-    while let Some(content) = rest.filter(|rest| !rest.is_empty()) {
-        rest = decode_write(content).map(|(written, after)| {
-            entries.extend(written);
-            after
-        });
-    }
-    (entries, rest.is_some())
+/// The content of a file of the log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct DecodedLog {
+    /// The entries of all intact writes, in order.
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) is_intact: bool,
+    /// No entry in the file is later, damaged ones included. None if its end is missing.
+    pub(crate) last_max: Option<LogIndex>,
 }
 
-/// Reads the entries of one write, and returns them with what follows. Returns none if they are
-/// damaged.
-fn decode_write(bytes: &[u8]) -> Option<(Vec<Entry>, &[u8])> {
+impl DecodedLog {
+    /// Returns the successive entries from `first` on.
+    pub(crate) fn run_from(&self, first: LogIndex) -> impl Iterator<Item = &Entry> {
+        let before = self.entries.partition_point(|entry| entry.index < first);
+        let numbered = self.entries.iter().skip(before).zip(first.0..);
+        numbered.map_while(|(entry, index)| (entry.index.0 == index).then_some(entry))
+    }
+}
+
+/// Reads a file of the log whose name has the index `first`.
+pub(crate) fn decode_log(first: LogIndex, file: &[u8]) -> DecodedLog {
+    let mut log = DecodedLog {
+        is_intact: file.starts_with(LOG_HEADER),
+        ..DecodedLog::default()
+    };
+    let mut rest = file.get(LOG_HEADER.len()..).unwrap_or_default();
+    let mut next_max = first.0;
+    while let Some((hash, content, after)) = split_write(rest) {
+        let next = log.entries.last().map_or(first, |last| last.index.next());
+        let content_if_intact = Some(content).filter(|content| xxh3_64(content) == hash);
+        let written = content_if_intact.and_then(|of| frame::from_bytes::<Vec<Entry>>(of).ok());
+        match written.filter(|written| written.first().is_some_and(|of| of.index >= next)) {
+            Some(written) => {
+                log.entries.extend(written);
+                next_max = log.entries.last().map_or(0, |last| last.index.next().0);
+            }
+            None => {
+                log.is_intact = false;
+                next_max += (content.len() / ENTRY_BYTES_MIN) as u64;
+            }
+        }
+        rest = after;
+        if rest.is_empty() {
+            log.is_intact &= log.run_from(first).count() == log.entries.len();
+            log.last_max = Some(LogIndex(next_max.saturating_sub(1)));
+            return log;
+        }
+    }
+    log.is_intact = false;
+    log
+}
+
+/// Returns the hash and the content of a write, and what follows; none if it is incomplete.
+fn split_write(bytes: &[u8]) -> Option<(u64, &[u8], &[u8])> {
     let (hash, after) = bytes.split_first_chunk()?;
     let (length, after) = after.split_first_chunk()?;
     let length = usize::try_from(u64::from_le_bytes(*length)).ok()?;
-    let (content, after) = after.split_at_checked(length)?;
-    if xxh3_64(content) != u64::from_le_bytes(*hash) {
-        return None;
-    }
-    Some((frame::from_bytes(content).ok()?, after))
+    // A block of zeros is not a series of empty writes.
+    let (content, after) = after.split_at_checked(length).filter(|_| length > 0)?;
+    Some((u64::from_le_bytes(*hash), content, after))
 }
 
 #[cfg(test)]
@@ -147,22 +193,41 @@ mod tests {
         for log in [log(9, false), log(10, true)] {
             assert_eq!(LogName::parse(&log.to_string()), Some(log));
         }
+        assert_eq!(LogName::parse("2026.log"), None);
         assert!(log(9, true).to_string() < log(10, false).to_string());
     }
 
     #[test]
     fn damage_to_a_log_is_found() {
         let writes = [vec![entry(1), entry(2)], vec![entry(3)]];
-        let mut file = log_header().to_vec();
-        file.extend(writes.iter().flat_map(encode_entries));
-        assert_eq!(decode_log(&file), (writes.concat(), true));
-        let cut = &file[..file.len() - 1];
-        assert_eq!(decode_log(cut), (writes[0].clone(), false));
-        for (place, intact) in [(0, 0), (LOG_HEADER.len() + 20, 0), (file.len() - 1, 2)] {
+        let encoded = writes.each_ref().map(encode_entries);
+        let file = log_file(&encoded).to_vec();
+        let decode = |file: &[u8]| {
+            let log = decode_log(LogIndex(1), file);
+            let indexes = log.entries.iter().map(|entry| entry.index.0).collect();
+            (indexes, log.is_intact, log.last_max.map(|last| last.0))
+        };
+        assert_eq!(decode(&file), (vec![1, 2, 3], true, Some(3)));
+        assert_eq!(decode(&file[..file.len() - 1]), (vec![1, 2], false, None));
+        assert_eq!(decode(LOG_HEADER), (vec![], false, None));
+        assert!(!decode_log(LogIndex(2), &file).is_intact);
+        for (place, intact) in [
+            (0, vec![1, 2, 3]),
+            (LOG_HEADER.len() + 20, vec![3]),
+            (file.len() - 1, vec![1, 2]),
+        ] {
             let mut damaged = file.clone();
             damaged[place] ^= 1;
-            let expected = writes.concat()[..intact].to_vec();
-            assert_eq!(decode_log(&damaged), (expected, false), "{place}");
+            assert_eq!(decode(&damaged), (intact, false, Some(3)), "{place}");
+        }
+        for place in 0..file.len() {
+            let mut damaged = file.clone();
+            damaged[place] ^= 4;
+            let (_, is_intact, last_max) = decode(&damaged);
+            assert!(
+                !is_intact && last_max.is_none_or(|last| last >= 3),
+                "{place}"
+            );
         }
     }
 }

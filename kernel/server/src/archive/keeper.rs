@@ -1,27 +1,27 @@
 //! Writes the archive of a server, as `server.toml` configures it. It has a thread of its own, for
-//! which no other thread waits.
+//! which no other thread waits, and none of its failures stops the server.
 
-use std::panic::resume_unwind;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use folkmoot_proto::LogIndex;
-use folkmoot_proto::entry::Entry;
 use tokio::runtime::Runtime;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Mutex, Notify, watch};
 
 use super::backups::{KeptBackups, LastBackup};
-use super::log::{Log, LogFeed};
-use super::place::{Place, PlaceError};
+use super::log::{Log, LogFeed, LogProgress, Queue};
+use super::place::{Place, blocking};
+use super::reporter::Reporter;
 use crate::config::Backups;
 use crate::execution::ExecutionView;
+use crate::problems::Problems;
 use crate::state_access::StateAccess;
 
-/// The time until the next attempt after a failure.
-pub(super) const RETRY: Duration = Duration::from_secs(5);
 /// The time in which a server that is stopping writes the last entries.
 const LAST_WRITE: Duration = Duration::from_secs(2);
+/// The action that fails if the thread panics.
+const RUN: &str = "keep the archive";
 
 /// Keeps the archive of one server.
 #[derive(Debug)]
@@ -32,9 +32,32 @@ pub(crate) struct Keeper {
     state: StateAccess,
     view: Arc<ExecutionView>,
     last: LastBackup,
-    entries: mpsc::UnboundedReceiver<Vec<Entry>>,
-    waiting_bytes: Arc<AtomicUsize>,
-    running: watch::Receiver<()>,
+    reporter: Reporter,
+    queue: Queue,
+}
+
+/// The things that the writers of the backups and of the log share.
+pub(super) struct Shared {
+    pub(super) place: Place,
+    pub(super) reporter: Reporter,
+    pub(super) log: watch::Sender<LogProgress>,
+    /// Signals that the place works again after a failure, in which it may have lost its files.
+    pub(super) recovered: Notify,
+    /// Held for deletions in the log. During a merge, a file has more entries than the name of the
+    /// next one shows.
+    pub(super) deleting: Mutex<()>,
+}
+
+impl Shared {
+    pub(super) fn new(place: Place, reporter: Reporter) -> Self {
+        Self {
+            place,
+            reporter,
+            log: watch::Sender::default(),
+            recovered: Notify::new(),
+            deleting: Mutex::new(()),
+        }
+    }
 }
 
 impl Keeper {
@@ -44,87 +67,103 @@ impl Keeper {
         state: StateAccess,
         view: Arc<ExecutionView>,
         last: LastBackup,
+        problems: Problems,
     ) -> (Self, LogFeed) {
-        let (sender, entries) = mpsc::unbounded_channel();
-        let waiting_bytes = Arc::default();
-        let (keep_running, running) = watch::channel(());
-        let feed = LogFeed {
-            entries: sender,
-            waiting_bytes: Arc::clone(&waiting_bytes),
-            _running: keep_running,
-        };
+        let (feed, queue) = LogFeed::new();
         let keeper = Self {
             config,
             directories,
             state,
             view,
             last,
-            entries,
-            waiting_bytes,
-            running,
+            reporter: Reporter::new(problems),
+            queue,
         };
         (keeper, feed)
     }
 
     /// Runs until the server stops.
-    pub(crate) fn run(self, runtime: Runtime) {
-        let mut running = self.running.clone();
-        runtime.block_on(async {
-            let stopped = async {
-                stop(&mut running).await;
-                tokio::time::sleep(LAST_WRITE).await;
-            };
-            tokio::select! {
-                () = self.keep() => {}
-                () = stopped => {}
-            }
-        });
+    pub(crate) fn run(mut self, runtime: Runtime) {
+        let (reporter, running) = (self.reporter.clone(), self.queue.running.clone());
+        supervise(&runtime, &reporter, &running, async || self.keep().await);
         // Does not wait for a directory that does not answer.
         runtime.shutdown_background();
     }
 
     /// Writes backups and the log, until the last entry is written.
-    async fn keep(self) {
-        let place = retry("open the place for backups", async || {
-            let directory = self.config.directory.clone();
-            let opened = tokio::task::spawn_blocking(move || Place::open(&directory)).await;
-            let place = opened.unwrap_or_else(|panic| resume_unwind(panic.into_panic()))?;
-            let [cluster, server] = &self.directories;
-            Ok::<_, PlaceError>(place.directory(cluster).directory(server))
-        })
-        .await;
-        let (begins, begun) = watch::channel(LogIndex::ZERO);
-        let view = self.view;
-        let log = Log::new(place.clone(), begins, move || view.status().applied_index);
+    async fn keep(&mut self) {
+        let [cluster, server] = &self.directories;
+        let open = async || {
+            let directory = PathBuf::from(&self.config.directory);
+            let place = blocking(move || Ok(Place::open(&directory))).await??;
+            let place = place.directory(cluster).directory(server);
+            place.create().await?;
+            place.delete_partial().await?;
+            Ok::<_, Box<dyn std::error::Error>>(place)
+        };
+        let place = self.reporter.insist("open the archive", 0, open).await;
+        let shared = Shared::new(place, self.reporter.clone());
+        let every = Duration::from_millis(self.config.log_every_ms.get().into());
+        let log = Log::new(&shared, every, || self.view.status().applied_index);
         let backups = KeptBackups {
-            place,
-            config: self.config,
-            state: self.state,
-            last: self.last,
-            log_begins: begun,
+            shared: &shared,
+            config: &self.config,
+            state: &self.state,
+            last: &self.last,
+            waiting: self.queue.waiting.clone(),
         };
         tokio::select! {
-            () = log.keep(self.entries, &self.waiting_bytes, self.running) => {}
+            () = log.keep(&mut self.queue) => {}
             () = backups.keep() => {}
         }
+    }
+}
+
+/// Runs `keep` until it returns or the server stops, and again after each panic.
+pub(super) fn supervise(
+    runtime: &Runtime,
+    reporter: &Reporter,
+    running: &watch::Receiver<()>,
+    mut keep: impl AsyncFnMut(),
+) {
+    let mut pause = Duration::ZERO;
+    loop {
+        let mut running = running.clone();
+        let stopped = async {
+            stop(&mut running).await;
+            tokio::time::sleep(LAST_WRITE).await;
+        };
+        let kept = async {
+            tokio::time::sleep(pause).await;
+            keep().await;
+        };
+        let healthy = async {
+            tokio::time::sleep(pause + 2 * reporter.patience).await;
+            reporter.succeeded(RUN);
+            std::future::pending().await
+        };
+        let run = async {
+            tokio::select! {
+                () = kept => {}
+                () = stopped => {}
+                () = healthy => {}
+            }
+        };
+        // Each run reads its position from the archive, and notices the entries that were lost.
+        let Err(panic) = catch_unwind(AssertUnwindSafe(|| runtime.block_on(run))) else {
+            return;
+        };
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+        reporter.failed(RUN, &format!("panic: {}", text.unwrap_or_default()));
+        if running.has_changed().is_err() {
+            return;
+        }
+        pause = reporter.retry;
     }
 }
 
 /// Waits until the server stops.
 pub(super) async fn stop(running: &mut watch::Receiver<()>) {
     while running.changed().await.is_ok() {}
-}
-
-/// Repeats an action until it succeeds.
-pub(super) async fn retry<T, E: std::fmt::Display>(
-    what: &str,
-    mut action: impl AsyncFnMut() -> Result<T, E>,
-) -> T {
-    loop {
-        match action().await {
-            Ok(done) => return done,
-            Err(error) => tracing::warn!(%error, "could not {what}"),
-        }
-        tokio::time::sleep(RETRY).await;
-    }
 }

@@ -1,4 +1,5 @@
-//! The archived log, in files of some MiB.
+//! The archived log. Objects cannot grow, so each write is a small file of its own. These are
+//! merged into parts of some MiB, so that each entry is uploaded twice at most.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,17 +9,18 @@ use bytes::Bytes;
 use folkmoot_core::consensus::ConsensusEvent;
 use folkmoot_proto::LogIndex;
 use folkmoot_proto::entry::Entry;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
-use super::files::{LogName, decode_log, encode_entries, log_header};
-use super::keeper::{retry, stop};
-use super::place::{Place, PlaceError};
+use super::files::{LogName, decode_log, encode_entries, log_file};
+use super::keeper::{Shared, stop};
+use super::place::PlaceError;
 
-/// The time between two writes of new entries, so that at most a second is lost.
-const WRITE_EVERY: Duration = Duration::from_millis(500);
-/// The size from which a part of the log is complete. Until then, it is replaced by a longer one
-/// each time, because objects cannot be appended to.
+/// The size from which a part of the log is complete.
 const PART_BYTES: usize = 4 * 1024 * 1024;
+/// The number of files from which a part is complete. A restore needs a request for each.
+pub(super) const PART_FILES: usize = 256;
+/// Maximum number of parts that wait for their merge. The files of further ones stay small.
+const MERGES_MAX: usize = 4;
 /// The time without new entries after which the archive is compared with the state.
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
 /// Maximum bytes of entries that wait for the archive. Beyond it, entries are left out, and another
@@ -28,23 +30,60 @@ const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Passes committed entries to the archive, without waiting for it.
 #[derive(Debug)]
 pub(crate) struct LogFeed {
-    pub(super) entries: mpsc::UnboundedSender<Vec<Entry>>,
-    pub(super) waiting_bytes: Arc<AtomicUsize>,
+    entries: mpsc::UnboundedSender<Vec<Entry>>,
+    waiting: Arc<Waiting>,
     /// The server stops when this is dropped.
-    pub(super) _running: watch::Sender<()>,
+    _running: watch::Sender<()>,
+}
+
+/// The other end of a [`LogFeed`].
+#[derive(Debug)]
+pub(super) struct Queue {
+    entries: mpsc::UnboundedReceiver<Vec<Entry>>,
+    pub(super) waiting: Arc<Waiting>,
+    pub(super) running: watch::Receiver<()>,
+}
+
+/// The entries in the queue.
+#[derive(Debug, Default)]
+pub(super) struct Waiting {
+    bytes: AtomicUsize,
+    /// Ends the pause between two writes.
+    pub(super) urgent: Notify,
 }
 
 impl LogFeed {
+    pub(super) fn new() -> (Self, Queue) {
+        let (sender, entries) = mpsc::unbounded_channel();
+        let (keep_running, running) = watch::channel(());
+        let waiting = Arc::default();
+        let feed = Self {
+            entries: sender,
+            waiting: Arc::clone(&waiting),
+            _running: keep_running,
+        };
+        let queue = Queue {
+            entries,
+            waiting,
+            running,
+        };
+        (feed, queue)
+    }
+
     /// Passes the entries of an event on, if it has any.
     pub(crate) fn observe(&self, event: &ConsensusEvent) {
         let ConsensusEvent::Committed { entries } = event else {
             return;
         };
-        if self.waiting_bytes.load(Ordering::Relaxed) < WAITING_BYTES_MAX {
-            self.waiting_bytes
-                .fetch_add(bytes(entries), Ordering::Relaxed);
-            // This fails only while the server stops.
-            let _ = self.entries.send(entries.clone());
+        if self.waiting.bytes.load(Ordering::Relaxed) >= WAITING_BYTES_MAX {
+            return;
+        }
+        let added = bytes(entries);
+        let waiting = self.waiting.bytes.fetch_add(added, Ordering::Relaxed) + added;
+        // This fails only while the server stops.
+        let _ = self.entries.send(entries.clone());
+        if waiting >= WAITING_BYTES_MAX / 4 {
+            self.waiting.urgent.notify_one();
         }
     }
 }
@@ -54,205 +93,212 @@ fn bytes(entries: &[Entry]) -> usize {
     each.map(|payload| payload + size_of::<Entry>()).sum()
 }
 
-/// The archived log.
-pub(super) struct Log<A> {
-    place: Place,
+/// The extent of the archived log.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct LogProgress {
     /// The first entry after the last gap.
-    begins: watch::Sender<LogIndex>,
+    pub(super) begins: LogIndex,
+    /// The entry that follows the archived ones.
+    pub(super) next: LogIndex,
+}
+
+/// Successive small files, with their encoded entries.
+type Part = Vec<(LogName, Bytes)>;
+
+/// The archived log.
+pub(super) struct Log<'a, A> {
+    shared: &'a Shared,
+    /// The time between two writes of new entries.
+    every: Duration,
     /// Returns the last entry that the server has applied.
     applied: A,
     /// The time without new entries after which this is compared with the archive.
-    compare_every: Duration,
-    /// The entry that follows the archived ones.
-    next: LogIndex,
-    /// The current file, and what it contains.
-    name: LogName,
-    part: Vec<Bytes>,
+    pub(super) compare_every: Duration,
+    /// Whether the entry before the next one is not archived.
+    after_gap: bool,
+    part: Part,
 }
 
-impl<A: Fn() -> LogIndex> Log<A> {
-    pub(super) fn new(place: Place, begins: watch::Sender<LogIndex>, applied: A) -> Self {
+impl<'a, A: Fn() -> LogIndex> Log<'a, A> {
+    pub(super) fn new(shared: &'a Shared, every: Duration, applied: A) -> Self {
         Self {
-            place,
-            begins,
+            shared,
+            every,
             applied,
             compare_every: COMPARE_EVERY,
-            next: LogIndex::ZERO,
-            name: LogName {
-                first: LogIndex::ZERO,
-                after_gap: true,
-            },
+            after_gap: true,
             part: Vec::new(),
         }
     }
 
     /// Writes entries until the server stops.
-    pub(super) async fn keep(
-        mut self,
-        mut received: mpsc::UnboundedReceiver<Vec<Entry>>,
-        waiting_bytes: &AtomicUsize,
-        mut running: watch::Receiver<()>,
-    ) {
-        retry("read the archived log", async || {
-            self.continue_archived().await
-        })
-        .await;
+    pub(super) async fn keep(mut self, queue: &mut Queue) {
+        let shared = self.shared;
+        let read = async || self.continue_archived().await;
+        let reporter = &shared.reporter;
+        reporter.insist("read the archived log", 0, read).await;
+        let (complete, mut parts) = mpsc::channel(MERGES_MAX);
+        let merging = async {
+            while let Some(part) = parts.recv().await {
+                merge(shared, part).await;
+            }
+        };
+        tokio::join!(self.write_all(queue, complete), merging);
+    }
+
+    async fn write_all(&mut self, queue: &mut Queue, complete: mpsc::Sender<Part>) {
         loop {
             // Read before the queue is: the entries up to this one were queued before.
             let applied = (self.applied)();
-            let mut entries = match tokio::time::timeout(self.compare_every, received.recv()).await
-            {
+            let received = tokio::time::timeout(self.compare_every, queue.entries.recv()).await;
+            let mut entries = match received {
                 Ok(None) => return,
                 Ok(Some(entries)) => entries,
                 Err(_) => {
-                    if applied >= self.next && received.is_empty() {
-                        self.skip_to(applied.next());
+                    if applied >= self.next() && queue.entries.is_empty() {
+                        self.skip_to(applied.next(), &complete);
                     }
                     continue;
                 }
             };
-            while let Ok(more) = received.try_recv() {
+            while let Ok(more) = queue.entries.try_recv() {
                 entries.extend(more);
             }
-            waiting_bytes.fetch_sub(bytes(&entries), Ordering::Relaxed);
+            let waiting = &queue.waiting;
+            waiting.bytes.fetch_sub(bytes(&entries), Ordering::Relaxed);
             // After a restart, the server receives some entries again.
-            entries.retain(|entry| entry.index >= self.next);
+            entries.retain(|entry| entry.index >= self.next());
             for run in entries.chunk_by(|entry, after| after.index == entry.index.next()) {
-                self.write(run).await;
+                self.write(run, &complete).await;
             }
-            let _ = tokio::time::timeout(WRITE_EVERY, stop(&mut running)).await;
+            tokio::select! {
+                () = tokio::time::sleep(self.every) => {}
+                () = waiting.urgent.notified() => {}
+                () = stop(&mut queue.running) => {}
+            }
         }
+    }
+
+    fn next(&self) -> LogIndex {
+        self.shared.log.borrow().next
     }
 
     /// Continues after the entries that an earlier process has archived.
     async fn continue_archived(&mut self) -> Result<(), PlaceError> {
-        let names = self.place.list().await?.files;
+        let place = &self.shared.place;
+        let names = place.list().await?.files;
         let mut logs = names.iter().filter_map(|name| LogName::parse(name)).rev();
         let Some(last) = logs.clone().next() else {
             return Ok(());
         };
-        let (entries, is_intact) = decode_log(&self.place.read(&last.to_string()).await?);
-        if let Some(entry) = entries.last().filter(|_| is_intact) {
-            self.next = entry.index.next();
-            self.name.after_gap = false;
-        }
-        if let Some(begin) = logs.find(|log| log.after_gap) {
-            self.begins.send_replace(begin.first);
-        }
+        let file = decode_log(last.first, &place.read(&last.to_string()).await?);
+        // Damaged entries are written again if the server still receives them.
+        let intact = file.run_from(last.first).last();
+        self.after_gap = intact.is_none() && last.after_gap;
+        let begin = logs.find(|log| log.after_gap);
+        self.shared.log.send_replace(LogProgress {
+            begins: begin.map_or(LogIndex::ZERO, |log| log.first),
+            next: intact.map_or(last.first, |entry| entry.index.next()),
+        });
         Ok(())
     }
 
     /// Leaves out the entries before `next`, which this process never received.
-    fn skip_to(&mut self, next: LogIndex) {
-        self.next = next;
-        self.part.clear();
-        self.name.after_gap = true;
-        self.begins.send_replace(next);
+    fn skip_to(&mut self, next: LogIndex, complete: &mpsc::Sender<Part>) {
+        self.end_part(complete);
+        self.after_gap = true;
+        let begins = next;
+        self.shared.log.send_replace(LogProgress { begins, next });
+    }
+
+    fn end_part(&mut self, complete: &mpsc::Sender<Part>) {
+        let part = std::mem::take(&mut self.part);
+        if part.len() > 1 {
+            // A log in small files is just as complete.
+            let _ = complete.try_send(part);
+        }
     }
 
     /// Writes successive entries.
-    async fn write(&mut self, mut entries: &[Entry]) {
+    async fn write(&mut self, mut entries: &[Entry], complete: &mpsc::Sender<Part>) {
         if let Some(first) = entries.first()
-            && first.index != self.next
+            && first.index != self.next()
         {
-            self.skip_to(first.index);
+            self.skip_to(first.index, complete);
         }
         while let Some(first) = entries.first() {
-            if self.part.is_empty() {
-                self.name.first = first.index;
-                self.part.push(log_header());
-            }
-            // A large write could time out each time.
             let mut size = 0;
             let fits = |entry: &&Entry| {
                 let is_first = size == 0;
-                size += entry.payload.len();
+                size += entry.payload.len() + size_of::<Entry>();
                 is_first || size <= PART_BYTES
             };
             let count = entries.iter().take_while(fits).count();
             let (now, later) = entries.split_at(count);
-            self.part.push(encode_entries(&now.to_vec()));
-            let name = self.name.to_string();
-            retry("write the log", async || {
-                self.place.replace(&name, &self.part).await
-            })
-            .await;
-            self.next = now.last().map_or(self.next, |last| last.index.next());
-            entries = later;
-            if self.part.iter().map(Bytes::len).sum::<usize>() >= PART_BYTES {
-                self.part.clear();
-                self.name.after_gap = false;
+            let name = LogName {
+                first: first.index,
+                after_gap: std::mem::take(&mut self.after_gap),
+            };
+            let write = encode_entries(&now.to_vec());
+            self.store(name, log_file([&write])).await;
+            let next = LogIndex(first.index.0 + count as u64);
+            self.shared.log.send_modify(|log| log.next = next);
+            // A large file needs no merge.
+            if write.len() >= PART_BYTES / 2 {
+                self.end_part(complete);
+            } else {
+                self.part.push((name, write));
             }
+            let bytes: usize = self.part.iter().map(|(_, write)| write.len()).sum();
+            if bytes >= PART_BYTES || self.part.len() >= PART_FILES {
+                self.end_part(complete);
+            }
+            entries = later;
+        }
+    }
+
+    /// Writes a file, however long the place fails.
+    async fn store(&self, name: LogName, content: Bytes) {
+        let Shared {
+            place, reporter, ..
+        } = self.shared;
+        let (name, mut attempts) = (name.to_string(), 0_u64);
+        let write = async || {
+            attempts += 1;
+            if attempts > 1 {
+                place.create().await?;
+            }
+            place.replace(&name, content.clone()).await
+        };
+        reporter.insist("write the log", content.len(), write).await;
+        if attempts > 1 {
+            self.shared.recovered.notify_one();
         }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use folkmoot_proto::entry::EntryKind;
-    use folkmoot_proto::{Term, Zxid};
-
-    use super::*;
-
-    fn entry(index: u64) -> Entry {
-        Entry {
-            index: LogIndex(index),
-            term: Term(1),
-            last_zxid: Zxid(0),
-            kind: EntryKind::NoOp,
-            payload: Bytes::new(),
+/// Replaces the first file of a part by one with all its entries, and deletes the others. This
+/// order keeps the log complete at each step: the last file that begins at or before an entry
+/// contains it. After a failure, the rest of the small files stay until they are outdated.
+async fn merge(shared: &Shared, part: Part) {
+    const WHAT: &str = "merge the files of the log";
+    let Shared {
+        place, reporter, ..
+    } = shared;
+    let content = log_file(part.iter().map(|(_, write)| write));
+    let names: Vec<_> = part.into_iter().map(|(name, _)| name.to_string()).collect();
+    let Some((first, others)) = names.split_first() else {
+        return;
+    };
+    let _deleting = shared.deleting.lock().await;
+    let merged = async {
+        let bytes = content.len();
+        let replace = place.replace(first, content);
+        reporter.watch(WHAT, bytes, replace).await?;
+        for name in others {
+            reporter.watch(WHAT, 0, place.delete(name)).await?;
         }
-    }
-
-    /// Archives the entries that a server receives in one run. Returns where the log begins: a
-    /// backup from before that is worthless.
-    async fn archive(place: &Place, indexes: &[u64]) -> u64 {
-        let (begins, begun) = watch::channel(LogIndex::ZERO);
-        let log = Log::new(place.clone(), begins, || LogIndex::ZERO);
-        let (sender, received) = mpsc::unbounded_channel();
-        for index in indexes {
-            sender.send(vec![entry(*index)]).unwrap();
-        }
-        drop(sender);
-        let (_, stopped) = watch::channel(());
-        log.keep(received, &AtomicUsize::default(), stopped).await;
-        begun.borrow().0
-    }
-
-    #[tokio::test]
-    async fn only_a_gap_in_the_log_needs_another_backup() {
-        let folder = tempfile::tempdir().unwrap();
-        let place = Place::open(&folder.path().to_string_lossy()).unwrap();
-        assert_eq!(archive(&place, &[1, 2, 3]).await, 1);
-        // After a restart, some entries come again.
-        assert_eq!(archive(&place, &[2, 3, 4, 5]).await, 1);
-        assert_eq!(archive(&place, &[6, 9, 10]).await, 9);
-        // The gap is still there, whether or not a backup has followed.
-        assert_eq!(archive(&place, &[]).await, 9);
-        let mut archived = Vec::new();
-        for name in place.list().await.unwrap().files {
-            let (entries, _) = decode_log(&place.read(&name).await.unwrap());
-            archived.push(entries.iter().map(|of| of.index.0).collect::<Vec<_>>());
-        }
-        let expected: [&[u64]; 4] = [&[1, 2, 3], &[4, 5], &[6], &[9, 10]];
-        assert_eq!(archived, expected);
-    }
-
-    /// Entries can be missing although no later one arrives, for example after a snapshot.
-    #[tokio::test]
-    async fn a_gap_at_the_end_of_the_log_is_found() {
-        let folder = tempfile::tempdir().unwrap();
-        let place = Place::open(&folder.path().to_string_lossy()).unwrap();
-        let (begins, mut begun) = watch::channel(LogIndex::ZERO);
-        let mut log = Log::new(place, begins, || LogIndex(7));
-        log.compare_every = Duration::from_millis(1);
-        let (sender, received) = mpsc::unbounded_channel();
-        sender.send(vec![entry(1)]).unwrap();
-        let (_running, stopped) = watch::channel(());
-        let bytes = AtomicUsize::default();
-        tokio::select! {
-            () = log.keep(received, &bytes, stopped) => panic!("the server has not stopped"),
-            found = begun.wait_for(|begins| *begins == LogIndex(8)) => assert!(found.is_ok()),
-        }
-    }
+        Ok::<_, PlaceError>(())
+    };
+    reporter.result(WHAT, merged.await);
 }

@@ -8,10 +8,20 @@ mod files;
 mod keeper;
 mod log;
 mod place;
+mod reader;
+mod reporter;
 mod restore;
+mod restores;
+mod s3;
+#[cfg(test)]
+mod tests;
+mod transfer;
+mod verify;
 
 pub(crate) use backups::LastBackup;
 pub(crate) use keeper::Keeper;
 pub(crate) use log::LogFeed;
 pub use place::{Place, PlaceError};
-pub use restore::{Restored, Target, load_archive};
+pub use reader::Archives;
+pub use restore::{Restored, Target};
+pub use restores::{first_zxid, last_restore, record_restore};

@@ -1,21 +1,17 @@
-//! Loading the state as of any transaction from an archive.
+//! Loading the state as of any transaction from the archives of a cluster.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use chrono::{DateTime, TimeDelta, Utc};
+use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
 use folkmoot_core::state::State;
 use folkmoot_proto::batch::Batch;
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::{LogIndex, WallTime, Zxid};
 
-use super::files::{BackupName, LogName, decode_log};
-use super::place::Place;
-use crate::backup::{BackupError, load_backup_from};
-
-/// The directories below a place that are searched: those of clusters, and of their servers.
-const DEPTH: usize = 2;
+use super::files::BackupName;
+use super::reader::{Archive, Archives};
+use crate::backup::BackupError;
 
 /// The last transaction to restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,18 +29,10 @@ pub struct Restored {
     pub state: State,
     /// The time of its last transaction; none if no transaction followed the backup.
     pub time: Option<DateTime<Utc>>,
-    /// Whether the archive lacks the entries that followed, although it has later ones.
-    pub before_gap: bool,
-}
-
-/// The archive of one server.
-struct Archive {
-    place: Place,
-    cluster: String,
-    /// In the order of the log.
-    backups: Vec<BackupName>,
-    /// The files with the log, by their first entries.
-    logs: Vec<(LogIndex, String)>,
+    /// The reason the state is, or can be, older than the target.
+    pub loss: Option<String>,
+    /// The highest zxid that was seen in the archives, also after the target.
+    pub known_zxid: Zxid,
 }
 
 /// A backup that is this much older than the chosen time is preferred, and the log then contains the
@@ -61,17 +49,20 @@ impl Target {
         }
     }
 
-    /// Returns the last backup that contains nothing after the target.
-    fn choose(self, backups: &[BackupName]) -> Option<BackupName> {
-        let last = |is_before: &dyn Fn(&BackupName) -> bool| {
-            let mut newest_first = backups.iter().rev().copied();
-            newest_first.find(is_before)
-        };
+    /// Returns whether a backup contains nothing after the target.
+    fn accepts(self, backup: &BackupName) -> bool {
         match self {
-            Self::Latest => backups.last().copied(),
-            Self::Zxid(zxid) => last(&|backup| backup.zxid <= zxid),
-            Self::Time(time) => last(&|backup| backup.at + CLOCKS_DIFFER_MAX <= time)
-                .or_else(|| last(&|backup| backup.at <= time)),
+            Self::Latest => true,
+            Self::Zxid(zxid) => backup.zxid <= zxid,
+            Self::Time(time) => backup.at <= time,
+        }
+    }
+
+    /// Returns whether this holds even if the clocks of the servers differ.
+    fn prefers(self, backup: &BackupName) -> bool {
+        match self {
+            Self::Time(time) => time - backup.at >= CLOCKS_DIFFER_MAX,
+            _ => true,
         }
     }
 
@@ -109,159 +100,190 @@ fn time(at: WallTime) -> DateTime<Utc> {
         .unwrap_or(DateTime::<Utc>::MAX_UTC)
 }
 
-/// Loads the state as of `target`. `place` is the directory of one server, or one that contains
-/// those of several servers of the same cluster.
-///
-/// # Errors
-///
-/// The archive does not reach back to the target, or does not contain it yet, or is damaged.
-pub async fn load_archive(place: &Place, target: Target) -> Result<Restored, BackupError> {
-    let mut archives = Vec::new();
-    find(place, String::new(), DEPTH, &mut archives).await?;
-    let clusters: BTreeSet<_> = archives.iter().map(|of| of.cluster.clone()).collect();
-    if clusters.len() > 1 {
-        return Err(BackupError::SeveralClusters {
-            place: place.to_string(),
-            clusters: clusters.into_iter().collect(),
-        });
-    }
-    // A server can have stopped early, so begin with the archive that reaches furthest.
-    let mut suitable = Vec::new();
-    for archive in archives {
-        if let Some(backup) = target.choose(&archive.backups) {
-            suitable.push((archive.last().await, archive, backup));
+impl Archives<'_> {
+    /// Loads the state as of `target`, or the latest one before it that the archives permit. It
+    /// begins with the newest backup that loads, and continues with the log of any archive.
+    ///
+    /// # Errors
+    ///
+    /// No backup from before the target can be loaded, or the log contradicts it.
+    pub async fn restore(&mut self, target: Target) -> Result<Restored, BackupError> {
+        let mut backups = Vec::new();
+        for (number, archive) in self.archives.iter().enumerate() {
+            let suitable = archive.backups.iter().filter(|of| target.accepts(of));
+            backups.extend(suitable.map(|backup| (*backup, number)));
         }
-    }
-    suitable.sort_by_key(|(last, ..)| Reverse(*last));
-    let mut best: Option<Restored> = None;
-    let mut failure = BackupError::NoBackup {
-        place: place.to_string(),
-        target: target.describe(),
-    };
-    for (_, archive, backup) in suitable {
-        match archive.load(&backup, target).await {
-            Ok(restored) => {
-                let is_complete = !restored.before_gap;
-                let zxid = restored.state.position().zxid;
-                let is_better = |best: &Restored| zxid > best.state.position().zxid;
-                if is_complete || best.as_ref().is_none_or(is_better) {
-                    best = Some(restored);
+        backups.sort_by_key(|(backup, _)| Reverse((target.prefers(backup), backup.index)));
+        let all = self.archives.iter().flat_map(|archive| &archive.backups);
+        let known_zxid = all.map(|backup| backup.zxid).max().unwrap_or_default();
+        let mut best: Option<Restored> = None;
+        for (backup, number) in backups {
+            // Only a backup after the gap at which the log has ended can lead further.
+            let reached = best.as_ref().map(|best| best.state.position().index);
+            let archive = self.archives.get_mut(number);
+            let Some(archive) = archive.filter(|_| Some(backup.index) > reached) else {
+                continue;
+            };
+            let Some(state) = archive.load(backup).await else {
+                continue;
+            };
+            let mut restored = Restored {
+                state,
+                time: None,
+                loss: None,
+                known_zxid,
+            };
+            if self.follow(&mut restored, target).await? {
+                if let Target::Time(last) = target {
+                    restored.loss = self.set_back(restored.state.position().index, last).await;
                 }
-                if is_complete {
-                    break;
+                return Ok(restored);
+            }
+            best = Some(restored);
+        }
+        let Some(mut restored) = best else {
+            return Err(BackupError::NoBackup {
+                place: self.place.to_string(),
+                target: target.describe(),
+            });
+        };
+        restored.loss = self.loss(&restored, target).await;
+        Ok(restored)
+    }
+
+    /// Applies the log as far as any archive has it. Returns whether it has reached the target.
+    async fn follow(
+        &mut self,
+        restored: &mut Restored,
+        target: Target,
+    ) -> Result<bool, BackupError> {
+        if target == Target::Zxid(restored.state.position().zxid) {
+            return Ok(true);
+        }
+        loop {
+            let before = restored.state.position().index;
+            for archive in &mut self.archives {
+                if archive.follow(restored, target).await? {
+                    return Ok(true);
                 }
             }
-            Err(error) => failure = error,
+            if restored.state.position().index == before {
+                // The time of the last transaction is a moment that the archive contains.
+                return Ok(restored.time.map(Target::Time) == Some(target));
+            }
         }
     }
-    let restored = best.ok_or(failure)?;
-    let zxid = restored.state.position().zxid;
-    let place = place.to_string();
-    match target {
-        Target::Latest => Ok(restored),
-        _ if restored.before_gap => Err(BackupError::Gap { place, zxid }),
-        Target::Zxid(wanted) if zxid < wanted => Err(BackupError::NotYet { place, zxid }),
-        _ => Ok(restored),
-    }
-}
 
-/// Finds the archives in a directory and in those below it.
-async fn find(
-    place: &Place,
-    cluster: String,
-    depth: usize,
-    archives: &mut Vec<Archive>,
-) -> Result<(), BackupError> {
-    let listing = place.list().await?;
-    let backups: Vec<_> = listing
-        .files
-        .iter()
-        .filter_map(|name| BackupName::parse(name))
-        .collect();
-    if !backups.is_empty() {
-        let logs = listing.files.into_iter();
-        archives.push(Archive {
-            place: place.clone(),
-            cluster,
-            backups,
-            logs: logs
-                .filter_map(|name| Some((LogName::parse(&name)?.first, name)))
-                .collect(),
-        });
-    } else if depth > 0 {
-        for name in listing.directories {
-            // The directories of servers are in that of their cluster.
-            let cluster = match name.starts_with("server-") {
-                true => cluster.clone(),
-                false => name.clone(),
-            };
-            Box::pin(find(&place.directory(&name), cluster, depth - 1, archives)).await?;
-        }
-    }
-    Ok(())
-}
-
-impl Archive {
-    /// Returns the last entry in the archive, as far as it is readable.
-    async fn last(&self) -> LogIndex {
-        let backup = self.backups.last().map(|backup| backup.index);
-        let log = match self.logs.last() {
-            Some((_, name)) => self.place.read(name).await.unwrap_or_default(),
-            None => Bytes::new(),
-        };
-        let (log, _) = decode_log(&log);
-        let log = log.last().map(|entry| entry.index);
-        backup.max(log).unwrap_or_default()
-    }
-
-    async fn load(&self, backup: &BackupName, target: Target) -> Result<Restored, BackupError> {
-        let name = backup.to_string();
-        let file = self.place.read(&name).await?;
-        let path = format!("{}/{name}", self.place);
-        let mut restored = Restored {
-            state: load_backup_from(&*file, path.as_ref())?,
-            time: None,
-            before_gap: false,
-        };
-        if target == Target::Zxid(backup.zxid) {
-            return Ok(restored);
-        }
-        let next = restored.state.position().index.next();
-        let first = self.logs.partition_point(|(first, _)| *first <= next);
-        for (_, name) in self.logs.iter().skip(first.saturating_sub(1)) {
-            let (entries, is_intact) = decode_log(&self.place.read(name).await?);
-            for entry in entries {
-                let next = restored.state.position().index.next();
-                if entry.index < next {
-                    continue;
-                }
-                if entry.index > next {
-                    restored.before_gap = true;
-                    return Ok(restored);
-                }
-                let Some(entry) = target.limit(entry)? else {
-                    return Ok(restored);
+    /// Looks for a transaction after the entry `reached` that is not later than `last`. A leader's
+    /// clock was then ahead for a while. The search ends at the first backup of a later time.
+    async fn set_back(&mut self, reached: LogIndex, last: DateTime<Utc>) -> Option<String> {
+        let backups = self.archives.iter().flat_map(|archive| &archive.backups);
+        let earlier = backups.clone().filter(|backup| backup.at <= last);
+        let earlier = earlier.map(|backup| backup.index).fold(reached, Ord::max);
+        let indexes = backups.map(|backup| backup.index);
+        let end = indexes.filter(|index| *index > earlier).min();
+        let mut next = reached.next();
+        for archive in &mut self.archives {
+            while end.is_none_or(|end| next <= end) {
+                let entries = archive.entries_from(next).await;
+                let Some(newest) = entries.last() else {
+                    break;
                 };
-                let index = entry.index;
+                next = newest.index.next();
+                let batches = entries.iter().filter(|of| of.kind == EntryKind::Batch);
+                let mut batches = batches.filter_map(|of| Batch::decode(&of.payload).ok());
+                if let Some(batch) = batches.find(|batch| time(batch.wall_time) <= last) {
+                    return Some(format!(
+                        "a leader's clock was ahead, so zxid {} is before the requested time \
+                         although an earlier one is after it (--to-zxid needs no clock)",
+                        batch.first_zxid
+                    ));
+                }
+            }
+        }
+        None
+    }
+
+    /// Returns the reason a state at the end of the log is, or can be, older than the target.
+    async fn loss(&mut self, restored: &Restored, target: Target) -> Option<String> {
+        let (place, position) = (&self.place, restored.state.position());
+        let at = restored.time.map_or(String::new(), |time| {
+            format!(", of {}", time.to_rfc3339_opts(SecondsFormat::Millis, true))
+        });
+        let end = format!("zxid {}{at}", position.zxid);
+        for archive in &mut self.archives {
+            if let Some(later) = archive.later_file(position.index, position.zxid).await {
+                return Some(format!(
+                    "{place} lacks some of the transactions after {end}, because {later}"
+                ));
+            }
+        }
+        match (self.unlisted.first(), target) {
+            (Some(error), _) => Some(format!(
+                "a directory that cannot be read can have transactions after {end} ({error})"
+            )),
+            (None, Target::Latest) => None,
+            (None, Target::Zxid(_)) => Some(format!("{place} ends with {end}")),
+            (None, Target::Time(_)) => Some(format!(
+                "{place} ends with {end}, before the requested time, so either the cluster was \
+                 idle or later transactions were not archived"
+            )),
+        }
+    }
+}
+
+impl Archive<'_> {
+    /// Applies the log as far as this archive has it. Returns whether it has reached the target.
+    async fn follow(
+        &mut self,
+        restored: &mut Restored,
+        target: Target,
+    ) -> Result<bool, BackupError> {
+        loop {
+            let next = restored.state.position().index.next();
+            let entries = self.entries_from(next).await;
+            let Some(last) = entries.last() else {
+                return Ok(false);
+            };
+            restored.known_zxid = restored.known_zxid.max(last.last_zxid);
+            for entry in entries {
+                let Some(entry) = target.limit(entry)? else {
+                    return Ok(true);
+                };
                 let applied = restored.state.apply_entry(&entry);
                 let applied = applied.map_err(|error| BackupError::Entry {
-                    index,
+                    index: entry.index,
                     reason: error.to_string(),
                 })?;
                 if let Some(last) = applied.last() {
                     restored.time = Some(time(last.wall_time));
                 }
                 if target == Target::Zxid(restored.state.position().zxid) {
-                    return Ok(restored);
+                    return Ok(true);
                 }
             }
-            if !is_intact {
-                restored.before_gap = true;
-                return Ok(restored);
-            }
         }
-        let last = restored.state.position().index;
-        restored.before_gap = self.backups.iter().any(|backup| backup.index > last);
-        Ok(restored)
+    }
+
+    /// Describes a file that has, or can have, entries after `last`, whose zxid is `zxid`.
+    async fn later_file(&mut self, last: LogIndex, zxid: Zxid) -> Option<String> {
+        if let Some(backup) = self.backups.last().filter(|backup| backup.zxid > zxid) {
+            let file = self.place.name_of(&backup.to_string());
+            return Some(format!("{file} is later"));
+        }
+        // Each file but the last ends where another one begins.
+        loop {
+            let log = *self.logs.last()?;
+            let name = self.place.name_of(&log.to_string());
+            let Some(file) = self.read(log).await else {
+                continue;
+            };
+            if log.first > last.next() {
+                return Some(format!("{name} is later"));
+            }
+            // An intact file with the next entry was written after the log was followed.
+            let can_be_later = !file.is_intact && file.last_max.is_none_or(|max| max > last);
+            return can_be_later.then(|| format!("{name} cannot be read to its end"));
+        }
     }
 }

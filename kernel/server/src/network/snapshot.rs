@@ -14,7 +14,6 @@ use tokio::sync::{OwnedMutexGuard, mpsc};
 use super::NetworkEvent;
 use super::peers::{LocalServer, peer_version};
 use super::stream::{FrameReader, ReadError, Unfinished};
-use crate::archive::PlaceError;
 use crate::checkpoint::CheckpointQueue;
 use crate::incoming::SnapshotRefused;
 use crate::state_access::{OpenView, StateAccess, ViewLost};
@@ -53,8 +52,6 @@ pub(crate) enum SnapshotError {
     Frame(#[from] frame::FrameError),
     #[error("{0}")]
     View(#[from] ViewLost),
-    #[error("{0}")]
-    Place(#[from] PlaceError),
     #[error("the receiver made no progress for {} s", .0.as_secs())]
     Stalled(Duration),
     #[error("the stream ended early")]
@@ -130,7 +127,7 @@ pub(super) async fn back_up(
 }
 
 /// Writes the records of a view after the bytes `first`, with a `pause` after each chunk.
-pub(crate) async fn send_view(
+async fn send_view(
     stream: &mut (impl AsyncWrite + Unpin),
     term: Term,
     mut view: OpenView,

@@ -18,6 +18,7 @@ fn gateway() -> (ZooKeeperThread, GatewayLink) {
             client_address: String::new(),
         }],
         limits: Limits::default(),
+        restored: None,
     };
     let state = State::new(bootstrap.to_bytes().into()).expect("a bootstrap entry");
     let execution = Execution::new(ExecutionConfig::new(server, 1), state, clock::now());

@@ -73,6 +73,7 @@ impl Cluster {
             created: WallTime(1),
             servers,
             limits: Limits::default(),
+            restored: None,
         };
         std::fs::write(directory.path().join("ca.pem"), authority.pem()).expect("writable");
         let configs = addresses

@@ -188,6 +188,7 @@ impl Recorder {
             created: WallTime::ZERO,
             servers: vec![server],
             limits: view.limits().clone(),
+            restored: None,
         };
         let root = Key::Node(PathKey::new(&mount.path));
         let mut recorder = Self {

@@ -86,6 +86,7 @@ impl Cluster {
                 })
                 .collect(),
             limits,
+            restored: None,
         };
         let bootstrap = Bytes::from(bootstrap.to_bytes());
         let now = Tick(1_000_000_000);

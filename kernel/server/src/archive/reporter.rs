@@ -1,0 +1,103 @@
+//! Reports the failures of an archive in the server's status and in its log.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::problems::{ProblemKind, Problems};
+
+/// The time until the next attempt after a failure.
+pub(super) const RETRY: Duration = Duration::from_secs(5);
+/// The time without an answer after which a store counts as failing.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The speed of a write below which a store counts as failing, although the write continues.
+const BYTES_PER_SECOND_MIN: usize = 128 * 1024;
+
+/// Reports on actions. Each is named by a verb and its object, such as "write a backup".
+#[derive(Clone, Debug)]
+pub(super) struct Reporter {
+    problems: Problems,
+    pub(super) patience: Duration,
+    pub(super) retry: Duration,
+}
+
+impl Reporter {
+    pub(super) fn new(problems: Problems) -> Self {
+        Self {
+            problems,
+            patience: PATIENCE,
+            retry: RETRY,
+        }
+    }
+
+    /// Counts a failure. The first of a series is logged.
+    pub(super) fn failed(&self, what: &str, error: &dyn Display) {
+        let message = format!(
+            "could not {what} ({error}): check the space, the permissions and the connection of \
+             the directory in [backups]"
+        );
+        if self.problems.begin(ProblemKind::BackupStore, what, message) {
+            tracing::warn!(%error, "could not {what}");
+        }
+    }
+
+    pub(super) fn succeeded(&self, what: &str) {
+        if self.problems.end(ProblemKind::BackupStore, what) {
+            tracing::info!("this server can {what} again");
+        }
+    }
+
+    /// Reports the result of an action.
+    pub(super) fn result<T>(&self, what: &str, result: Result<T, impl Display>) -> Option<T> {
+        match &result {
+            Ok(_) => self.succeeded(what),
+            Err(error) => self.failed(what, error),
+        }
+        result.ok()
+    }
+
+    /// Waits for a step that transfers this many bytes, and reports it while it hangs.
+    pub(super) async fn watch<T>(
+        &self,
+        what: &str,
+        bytes: usize,
+        step: impl Future<Output = T>,
+    ) -> T {
+        let patience = self.patience + Duration::from_secs((bytes / BYTES_PER_SECOND_MIN) as u64);
+        let begun = Instant::now();
+        tokio::pin!(step);
+        loop {
+            if let Ok(result) = tokio::time::timeout(patience, &mut step).await {
+                return result;
+            }
+            let seconds = begun.elapsed().as_secs();
+            self.failed(what, &format!("no answer for {seconds} s"));
+        }
+    }
+
+    /// Watches an action, and reports its result.
+    pub(super) async fn attempt<T, E: Display>(
+        &self,
+        what: &str,
+        bytes: usize,
+        action: impl Future<Output = Result<T, E>>,
+    ) -> Option<T> {
+        self.result(what, self.watch(what, bytes, action).await)
+    }
+
+    /// Repeats an action until it succeeds.
+    pub(super) async fn insist<T, E: Display>(
+        &self,
+        what: &str,
+        bytes: usize,
+        mut action: impl AsyncFnMut() -> Result<T, E>,
+    ) -> T {
+        loop {
+            if let Some(done) = self.attempt(what, bytes, action()).await {
+                return done;
+            }
+            tokio::time::sleep(self.retry).await;
+        }
+    }
+}
