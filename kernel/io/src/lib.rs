@@ -2,3 +2,4 @@
 //! the same way.
 
 pub mod escape;
+pub mod units;
