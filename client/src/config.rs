@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use folkmoot_io::text;
+
 use crate::error::ConfigError;
 
 /// The default time limit for replies. It is longer than a leader change, a server's restart and
@@ -94,8 +96,8 @@ impl ClientConfig {
     /// Creates the configuration that the `folkmoot` command line would use.
     ///
     /// It reads `FOLKMOOT_ENDPOINTS`, `FOLKMOOT_CA`, `FOLKMOOT_CERTIFICATE` and `FOLKMOOT_KEY`.
-    /// Variables that are not set are taken from the context file that `FOLKMOOT_CONTEXT` names, or
-    /// else from [`default_context`], which `folkmoot dev` writes.
+    /// Variables that are empty or not set are taken from the context file that `FOLKMOOT_CONTEXT`
+    /// names, or else from [`default_context`], which `folkmoot dev` writes.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -108,15 +110,14 @@ impl ClientConfig {
     ///
     /// No cluster is configured, or a file cannot be read.
     pub fn from_environment() -> Result<Self, ConfigError> {
-        let path = |name| std::env::var_os(name).map(PathBuf::from);
         ContextChoice {
             endpoints: std::env::var("FOLKMOOT_ENDPOINTS")
                 .map(|list| split_endpoints(&list))
                 .unwrap_or_default(),
-            context: path("FOLKMOOT_CONTEXT"),
-            ca: path("FOLKMOOT_CA"),
-            certificate: path("FOLKMOOT_CERTIFICATE"),
-            key: path("FOLKMOOT_KEY"),
+            context: variable("FOLKMOOT_CONTEXT"),
+            ca: variable("FOLKMOOT_CA"),
+            certificate: variable("FOLKMOOT_CERTIFICATE"),
+            key: variable("FOLKMOOT_KEY"),
         }
         .resolve()
     }
@@ -235,12 +236,19 @@ impl Context {
             path: file.display().to_string(),
             reason,
         };
-        let text = std::str::from_utf8(&bytes).map_err(|error| refuse(error.to_string()))?;
-        let context: Self =
-            toml::from_str(text).map_err(|error| refuse(error.message().to_owned()))?;
+        let text = text::decode(&bytes).map_err(|error| refuse(error.to_string()))?;
+        let context: Self = toml::from_str(&text).map_err(|error| {
+            // A missing key has no place in the file.
+            let span = error.span().filter(|span| span.end > 0);
+            refuse(text::error_at(
+                &text,
+                span.map(|span| span.start),
+                error.message(),
+            ))
+        })?;
         let directory = file.parent().unwrap_or(Path::new("."));
         Ok(Self {
-            endpoints: context.endpoints,
+            endpoints: split_endpoints(&context.endpoints.join(",")),
             ca: directory.join(context.ca),
             certificate: directory.join(context.certificate),
             key: directory.join(context.key),
@@ -252,13 +260,15 @@ impl Context {
 /// `$HOME/.config/folkmoot/context.toml`. Returns `None` if neither variable is set.
 #[must_use]
 pub fn default_context() -> Option<PathBuf> {
-    let set = |name| {
-        std::env::var_os(name)
-            .filter(|value| !value.is_empty())
-            .map(PathBuf::from)
-    };
-    let directory = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config")))?;
+    let directory =
+        variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")))?;
     Some(directory.join("folkmoot").join("context.toml"))
+}
+
+/// Returns the path in an environment variable. An empty variable counts as not set.
+fn variable(name: &str) -> Option<PathBuf> {
+    let value = std::env::var_os(name).filter(|value| !value.is_empty());
+    value.map(PathBuf::from)
 }
 
 /// Splits a comma-separated list of endpoints, such as the value of `FOLKMOOT_ENDPOINTS`.
@@ -295,7 +305,7 @@ mod tests {
         std::fs::write(&file, format!("{good}colour = 1\n")).unwrap();
         let error = Context::load(Some(&file)).unwrap_err();
         assert!(
-            matches!(&error, ConfigError::Context { reason, .. } if reason.contains("colour")),
+            matches!(&error, ConfigError::Context { reason, .. } if reason.contains("line 5 (colour)")),
             "{error}"
         );
         std::fs::remove_dir_all(&directory).unwrap();

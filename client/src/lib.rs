@@ -79,7 +79,6 @@ mod sessions;
 mod state;
 mod stream;
 mod tls;
-mod verifier;
 mod watch;
 mod zookeeper;
 

@@ -3,15 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use folkmoot_io::pem;
+use folkmoot_io::verifier::ServerVerifier;
 use folkmoot_proto::handshake::{Protocol, Version};
 use quinn::crypto::rustls::{HandshakeData, QuicClientConfig};
-use rustls::client::WebPkiServerVerifier;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::ClientConfig;
 use crate::error::ConfigError;
-use crate::verifier::ServerVerifier;
 
 /// The minimum idle timeout. A shorter one would close connections while a busy machine pauses.
 const IDLE_MIN: Duration = Duration::from_millis(1500);
@@ -30,23 +28,23 @@ pub(crate) fn client_config(config: &ClientConfig) -> Result<quinn::ClientConfig
         }
     };
     let mut roots = rustls::RootCertStore::empty();
-    for certificate in certificates(&config.ca).map_err(refuse("CA"))? {
+    let authorities = pem::certificates(&config.ca);
+    for certificate in authorities.map_err(|error| refuse("CA")(error.to_string()))? {
         roots
             .add(certificate)
             .map_err(|error| refuse("CA")(error.to_string()))?;
     }
-    let chain = certificates(&config.certificate).map_err(refuse("certificate"))?;
-    let key = PrivateKeyDer::from_pem_slice(&config.key)
-        .map_err(|error| refuse("key")(error.to_string()))?;
+    let chain = pem::certificates(&config.certificate)
+        .map_err(|error| refuse("certificate")(error.to_string()))?;
+    let key = pem::key(&config.key).map_err(|error| refuse("key")(error.to_string()))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone())
-        .build()
+    let verifier = ServerVerifier::new(Arc::new(roots), provider.clone())
         .map_err(|error| refuse("CA")(error.to_string()))?;
     let mut tls = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|error| refuse("CA")(error.to_string()))?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(ServerVerifier(verifier)))
+        .with_custom_certificate_verifier(Arc::new(verifier))
         .with_client_auth_cert(chain, key)
         .map_err(|error| refuse("certificate")(error.to_string()))?;
     tls.alpn_protocols = Protocol::Client.names(Version::NEWEST);
@@ -62,15 +60,6 @@ pub(crate) fn client_config(config: &ClientConfig) -> Result<quinn::ClientConfig
 pub(crate) fn version(connection: &quinn::Connection) -> Option<Version> {
     let data = connection.handshake_data()?.downcast::<HandshakeData>();
     Protocol::Client.selected(data.ok()?.protocol.as_deref()?)
-}
-
-fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    match parsed {
-        Ok(list) if list.is_empty() => Err("it contains no certificate".to_owned()),
-        Ok(list) => Ok(list),
-        Err(error) => Err(error.to_string()),
-    }
 }
 
 /// Returns the transport settings. Only the idle timeout detects a server that was killed. It is

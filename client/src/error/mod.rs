@@ -160,7 +160,8 @@ pub enum AttemptError {
     /// The server's certificate was not issued by the configured CA, or not for a server. Check
     /// that the CA and the endpoint belong to the same cluster.
     #[error(
-        "the server's certificate is not trusted ({reason}): check that the CA and the endpoint belong to the same cluster"
+        "the server's certificate is not trusted ({reason}): {}",
+        validity_advice(reason).unwrap_or("check that the CA and the endpoint belong to the same cluster")
     )]
     NotTrusted {
         /// The error of the TLS library.
@@ -169,7 +170,8 @@ pub enum AttemptError {
     /// The server rejected this client's certificate. Use a client certificate that the cluster's
     /// CA has issued.
     #[error(
-        "the server rejected this client's certificate ({reason}): use a client certificate that the cluster's CA has issued"
+        "the server rejected this client's certificate ({reason}): {}",
+        validity_advice(reason).unwrap_or("use a client certificate that the cluster's CA has issued")
     )]
     CertificateRefused {
         /// The error that the server sent.
@@ -189,6 +191,16 @@ pub enum AttemptError {
         /// The error of the transport, or the reason that the server sent.
         reason: String,
     },
+}
+
+/// Returns the advice for a certificate that is not valid at this time. A server sends only the text
+/// of its TLS library's error.
+fn validity_advice(reason: &str) -> Option<&'static str> {
+    if reason.contains("certificate expired") {
+        return Some("it has expired, so replace it, or correct the clock that checks it");
+    }
+    let is_early = reason.contains("certificate not valid yet");
+    is_early.then_some("it is not valid yet, so compare the clocks of the machines")
 }
 
 impl AttemptError {
@@ -217,7 +229,8 @@ pub struct Attempt {
 fn list(attempts: &[Attempt]) -> String {
     let lines: Vec<_> = attempts
         .iter()
-        .map(|attempt| format!("\n  {}: {}", attempt.endpoint, attempt.error))
+        .map(|attempt| format!("{}: {}", attempt.endpoint, attempt.error))
+        .map(|line| format!("\n  {}", folkmoot_io::escape::line(&line)))
         .collect();
     lines.concat()
 }

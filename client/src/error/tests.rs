@@ -139,6 +139,22 @@ fn unanswered() -> [(NoResponse, bool, bool); 6] {
 }
 
 #[test]
+fn an_expired_certificate_is_named_as_such() {
+    let at = rustls::pki_types::UnixTime::since_unix_epoch;
+    let expired = rustls::CertificateError::ExpiredContext {
+        time: at(Duration::from_secs(2)),
+        not_after: at(Duration::from_secs(1)),
+    };
+    let reason = || rustls::Error::from(expired.clone()).to_string();
+    for error in [
+        AttemptError::NotTrusted { reason: reason() },
+        AttemptError::CertificateRefused { reason: reason() },
+    ] {
+        assert!(error.to_string().contains("it has expired"), "{error}");
+    }
+}
+
+#[test]
 fn errors_of_writes_calls_and_locks_report_retries_and_unknown_outcomes() {
     let mut codes: Vec<_> = refusals().iter().map(|(of, _)| of.code()).collect();
     codes.sort_unstable();

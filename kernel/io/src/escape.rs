@@ -18,6 +18,37 @@ pub fn line(text: &str) -> Cow<'_, str> {
     escaped.into()
 }
 
+/// Returns compact JSON with the same value, which [`line`] does not change.
+#[must_use]
+pub fn json(document: &str) -> String {
+    let mut escaped = String::with_capacity(document.len());
+    for character in document.chars() {
+        match is_unsafe(character) {
+            true => escaped += &format!("\\u{:04x}", u32::from(character)),
+            false => escaped.push(character),
+        }
+    }
+    escaped
+}
+
+/// Returns the text as [`line`] does, for an element or an attribute of SVG.
+#[must_use]
+pub fn xml(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in line(text).chars() {
+        match character {
+            '&' => escaped += "&amp;",
+            '<' => escaped += "&lt;",
+            '>' => escaped += "&gt;",
+            '"' => escaped += "&quot;",
+            // XML 1.0 §2.2 forbids them, even as references.
+            '\u{fffe}' | '\u{ffff}' => escaped.extend(character.escape_default()),
+            character => escaped.push(character),
+        }
+    }
+    escaped
+}
+
 /// Returns whether a character controls a terminal, ends a line, or changes the direction of text.
 fn is_unsafe(character: char) -> bool {
     character.is_control()
@@ -30,6 +61,12 @@ fn is_unsafe(character: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn json_and_xml_stay_valid() {
+        assert_eq!(json("\"\u{9b}\u{202e}ü\""), r#""\u009b\u202eü""#);
+        assert_eq!(xml("<a&\u{1b}\u{ffff}"), r"&lt;a&amp;\u{1b}\u{ffff}");
+    }
 
     #[test]
     fn only_characters_that_control_the_output_are_escaped() {

@@ -2,4 +2,7 @@
 //! the same way.
 
 pub mod escape;
+pub mod pem;
+pub mod text;
 pub mod units;
+pub mod verifier;

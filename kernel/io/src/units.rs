@@ -30,23 +30,23 @@ pub enum UnitError {
 /// The unit of a duration that is written as a bare number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unit {
-    /// Microseconds.
-    Micros,
     /// Milliseconds.
     Millis,
     /// Seconds.
     Seconds,
     /// Minutes.
     Minutes,
+    /// Hours.
+    Hours,
 }
 
 impl Unit {
     fn length(self) -> Duration {
         match self {
-            Self::Micros => Duration::from_micros(1),
             Self::Millis => Duration::from_millis(1),
             Self::Seconds => Duration::from_secs(1),
             Self::Minutes => Duration::from_secs(60),
+            Self::Hours => Duration::from_secs(3600),
         }
     }
 }
@@ -54,10 +54,10 @@ impl Unit {
 impl fmt::Display for Unit {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
-            Self::Micros => "microseconds",
             Self::Millis => "milliseconds",
             Self::Seconds => "seconds",
             Self::Minutes => "minutes",
+            Self::Hours => "hours",
         })
     }
 }

@@ -36,13 +36,15 @@
 //!
 //! Paths are relative to the file. An unknown key is an error, so that a misspelt key is not
 //! silently ignored. The servers of the cluster are not configured here, because they are in the
-//! log (rule R21).
+//! log (rule R21). Sizes and durations are numbers in the unit of their key, or texts such as
+//! `"64MiB"` and `"1h"`.
 
 use std::net::SocketAddr;
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::{Path, PathBuf};
 
 use folkmoot_core::log::BLOCK_BYTES;
+use folkmoot_io::{text, units};
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::Version;
 
@@ -106,7 +108,7 @@ pub struct Backups {
     /// store. Each server creates directories of its own there.
     pub directory: String,
     /// The time between two backups.
-    #[serde(default = "default_every_minutes")]
+    #[serde(default = "default_every_minutes", deserialize_with = "some_minutes")]
     pub every_minutes: NonZeroU32,
     /// The number of backups to keep.
     #[serde(default = "default_keep")]
@@ -122,6 +124,11 @@ const fn default_log_every_ms() -> NonZeroU32 {
         unreachable!()
     };
     millis
+}
+
+fn some_minutes<'de, D: serde::Deserializer<'de>>(from: D) -> Result<NonZeroU32, D::Error> {
+    NonZeroU32::new(units::minutes(from)?)
+        .ok_or_else(|| serde::de::Error::custom("the time must be at least a minute"))
 }
 
 /// An hour.
@@ -152,10 +159,10 @@ pub struct ZooKeeper {
     #[serde(default)]
     pub insecure: bool,
     /// The shortest session timeout. Shorter ones are extended to it.
-    #[serde(default = "default_timeout_min_ms")]
+    #[serde(default = "default_timeout_min_ms", deserialize_with = "units::millis")]
     pub timeout_min_ms: u32,
     /// The longest session timeout. Longer ones are cut to it.
-    #[serde(default = "default_timeout_max_ms")]
+    #[serde(default = "default_timeout_max_ms", deserialize_with = "units::millis")]
     pub timeout_max_ms: u32,
     /// The name and the hash of the password of a user who may do everything, as in ZooKeeper's
     /// `superDigest`.
@@ -174,7 +181,7 @@ pub struct ZooKeeper {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connections_per_address_max: Option<NonZeroUsize>,
     /// The memory for watches. Beyond it, the client that uses the most is disconnected.
-    #[serde(default = "default_watch_bytes_max")]
+    #[serde(default = "default_watch_bytes_max", deserialize_with = "units::bytes")]
     pub watch_bytes_max: usize,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ZooKeeperTls>,
@@ -248,7 +255,7 @@ pub struct Tls {
 pub struct Log {
     /// Bytes of a log segment, a multiple of [`BLOCK_BYTES`] between [`SEGMENT_BYTES_MIN`] and
     /// [`SEGMENT_BYTES_MAX`].
-    #[serde(default = "default_segment_bytes")]
+    #[serde(default = "default_segment_bytes", deserialize_with = "units::bytes")]
     pub segment_bytes: u64,
 }
 
@@ -276,11 +283,8 @@ pub enum ConfigError {
     },
     /// The file is not valid TOML, or contains an unknown key or an invalid value. The message
     /// names the line.
-    #[error("the configuration {} is invalid: {source}", path.display())]
-    Malformed {
-        path: PathBuf,
-        source: Box<toml::de::Error>,
-    },
+    #[error("the configuration {} is invalid: {reason}", path.display())]
+    Malformed { path: PathBuf, reason: String },
     #[error("`id` is 0 in the configuration {}: server ids begin with 1", path.display())]
     ServerZero { path: PathBuf },
     #[error(
@@ -315,7 +319,7 @@ impl ServerConfig {
     ///
     /// Fails if the file cannot be read or is invalid.
     pub fn from_file(path: &Path) -> Result<Self, ConfigError> {
-        let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Unreadable {
+        let text = text::read(path).map_err(|source| ConfigError::Unreadable {
             path: path.to_owned(),
             source,
         })?;
@@ -328,9 +332,13 @@ impl ServerConfig {
     ///
     /// Fails if the text is invalid.
     pub fn from_toml(text: &str, path: &Path) -> Result<Self, ConfigError> {
-        let mut config: Self = toml::from_str(text).map_err(|source| ConfigError::Malformed {
-            path: path.to_owned(),
-            source: Box::new(source),
+        let mut config: Self = toml::from_str(text).map_err(|error| {
+            // A missing key has no place in the file.
+            let span = error.span().filter(|span| span.end > 0);
+            ConfigError::Malformed {
+                path: path.to_owned(),
+                reason: text::error_at(text, span.map(|span| span.start), error.message()),
+            }
         })?;
         if config.id == ServerId::ZERO {
             return Err(ConfigError::ServerZero {
@@ -372,6 +380,15 @@ impl ServerConfig {
         }
         config.resolve(path.parent().unwrap_or(Path::new("")));
         Ok(config)
+    }
+
+    /// Reads the bootstrap file, and returns the payload of the bootstrap entry.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be read, or is not text.
+    pub fn read_bootstrap(&self) -> std::io::Result<Vec<u8>> {
+        Ok(text::exact_json(std::fs::read(&self.bootstrap)?)?)
     }
 
     /// Returns the newest version of the protocols to offer.
@@ -499,6 +516,26 @@ key = "server.key"
         let config = with("listen = \"127.0.0.1:2181\"").expect("valid");
         let address = "127.0.0.1:2181".parse().expect("an address");
         assert_eq!(config.zookeeper, Some(ZooKeeper::at(address)));
+    }
+
+    #[test]
+    fn sizes_and_durations_can_have_units() {
+        let with = |[segment, every, min, max, watches]: [&str; 5]| {
+            parse(&format!(
+                "{TEXT}[log]\nsegment_bytes = {segment}\n\
+                 [backups]\ndirectory = 'b'\nevery_minutes = {every}\n\
+                 [zookeeper]\ntimeout_min_ms = {min}\ntimeout_max_ms = {max}\n\
+                 watch_bytes_max = {watches}"
+            ))
+        };
+        let bare = with(["8388608", "120", "5000", "60000", "1000"]).expect("valid");
+        let typed = with(["'8MiB'", "'2h'", "'5s'", "'1m'", "'1kB'"]).expect("valid");
+        assert_eq!(bare, typed);
+        let error = with(["'8MiB'", "'90s'", "'5s'", "'1m'", "1"]).expect_err("a fraction");
+        assert!(
+            error.to_string().contains("line 19 (every_minutes)"),
+            "{error}"
+        );
     }
 
     #[test]

@@ -206,10 +206,12 @@ impl Server {
 /// and its content.
 pub(crate) fn read_bootstrap(config: &ServerConfig) -> Result<(Bytes, Bootstrap), StartError> {
     let path = &config.bootstrap;
-    let bytes = std::fs::read(path).map_err(|source| StartError::BootstrapUnreadable {
-        path: path.clone(),
-        source,
-    })?;
+    let bytes = config
+        .read_bootstrap()
+        .map_err(|source| StartError::BootstrapUnreadable {
+            path: path.clone(),
+            source,
+        })?;
     let bootstrap = Bootstrap::from_bytes(&bytes).map_err(|source| StartError::Bootstrap {
         path: path.clone(),
         source,

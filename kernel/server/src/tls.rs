@@ -13,16 +13,17 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
+use folkmoot_io::pem::{self, PemError};
+use folkmoot_io::verifier::ServerVerifier;
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::{CLIENT_NAME, Protocol, SERVER_NAME, Version, server_name};
 use folkmoot_proto::renamed::former_server_name;
 use ring::hmac;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::client::verify_server_name;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
@@ -65,12 +66,13 @@ pub enum CertificateError {
 
 /// The server's certificate and key and the cluster's authority, all verified.
 #[derive(Debug)]
-pub(crate) struct Identity {
+pub struct Identity {
     provider: Arc<CryptoProvider>,
     roots: Arc<RootCertStore>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     key_path: PathBuf,
+    expiry: Option<(PathBuf, SystemTime)>,
     /// The newest version of the protocols to offer.
     pub(crate) protocol: Version,
     /// The times at which the files had changed before they were read.
@@ -102,9 +104,14 @@ pub(crate) fn replace(
         let options = options.write(true).create(true).truncate(true).mode(0o600);
         let mut file = options.open(path)?;
         file.write_all(content)?;
-        file.sync_all()
+        file.sync_all()?;
+        sync_parent(path)
     };
-    let written = write(&new.certificate, certificate).and_then(|()| write(&new.key, key));
+    // The key first: a certificate without one counts as a replacement that must be completed.
+    let written = match new.certificate == new.key {
+        true => write(&new.key, &[certificate, key].concat()),
+        false => write(&new.key, key).and_then(|()| write(&new.certificate, certificate)),
+    };
     written.map_err(|error| CertificateError::Unwritable {
         path: new.certificate.clone(),
         reason: error.to_string(),
@@ -115,11 +122,7 @@ pub(crate) fn replace(
         let _ = fs::remove_file(&new.key);
         return Err(error);
     }
-    let renamed = fs::rename(&new.key, &tls.key);
-    renamed.map_err(|error| CertificateError::Unwritable {
-        path: tls.key.clone(),
-        reason: error.to_string(),
-    })?;
+    rename(&new.key, &tls.key)?;
     finish_replacing(tls)
 }
 
@@ -129,10 +132,21 @@ pub(crate) fn finish_replacing(tls: &config::Tls) -> Result<(), CertificateError
     if !new.exists() || new_name(&tls.key).exists() {
         return Ok(());
     }
-    fs::rename(new, &tls.certificate).map_err(|error| CertificateError::Unwritable {
-        path: tls.certificate.clone(),
+    rename(&new, &tls.certificate)
+}
+
+/// Renames a file durably. After a power failure, a new certificate must not be beside the former
+/// key.
+fn rename(from: &Path, to: &Path) -> Result<(), CertificateError> {
+    let renamed = fs::rename(from, to).and_then(|()| sync_parent(to));
+    renamed.map_err(|error| CertificateError::Unwritable {
+        path: to.to_owned(),
         reason: error.to_string(),
     })
+}
+
+fn sync_parent(file: &Path) -> std::io::Result<()> {
+    fs::File::open(file.with_file_name("."))?.sync_all()
 }
 
 fn new_name(file: &Path) -> PathBuf {
@@ -148,10 +162,15 @@ impl Identity {
     ) -> Result<Self, CertificateError> {
         let modified = modified(tls);
         let provider = Arc::new(provider());
+        let (authorities, chain) = (
+            read_certificates(&tls.ca)?,
+            read_certificates(&tls.certificate)?,
+        );
         let identity = Self {
+            expiry: earliest_expiry(tls, &authorities, &chain, &provider),
             provider,
-            roots: read_roots(&tls.ca)?,
-            chain: read_certificates(&tls.certificate)?,
+            roots: roots(&tls.ca, &authorities)?,
+            chain,
             key: read_key(&tls.key)?,
             key_path: tls.key.clone(),
             protocol,
@@ -159,6 +178,13 @@ impl Identity {
         };
         identity.check(tls, server)?;
         Ok(identity)
+    }
+
+    /// Returns the file that expires first, and when: this server's certificates, or that of the
+    /// authority which has issued them.
+    #[must_use]
+    pub fn expiry(&self) -> Option<(PathBuf, SystemTime)> {
+        self.expiry.clone()
     }
 
     fn check(&self, tls: &config::Tls, server: ServerId) -> Result<(), CertificateError> {
@@ -171,6 +197,10 @@ impl Identity {
         };
         self.verifier(SERVER_NAME)
             .and_then(|verifier| verifier.verify_client_cert(own, intermediates, UnixTime::now()))
+            .map_err(|error| not_trusted(error.to_string()))?;
+        // A server is on both sides of connections, and its certificate can be limited to one.
+        ServerVerifier::new(self.roots.clone(), self.provider.clone())
+            .and_then(|verifier| verifier.check(&self.chain, UnixTime::now()))
             .map_err(|error| not_trusted(error.to_string()))?;
         if !has_name(own, &server_name(server)) {
             return Err(CertificateError::NotThisServer {
@@ -194,15 +224,13 @@ impl Identity {
 
     /// Returns the configuration for connections to other servers.
     pub(crate) fn peer_client(&self) -> Result<rustls::ClientConfig, CertificateError> {
-        let verifier =
-            WebPkiServerVerifier::builder_with_provider(self.roots.clone(), self.provider.clone())
-                .build()
-                .map_err(|error| self.key_error(&rustls::Error::General(error.to_string())))?;
+        let verifier = ServerVerifier::new(self.roots.clone(), self.provider.clone())
+            .map_err(|error| self.key_error(&error))?;
         let mut config = rustls::ClientConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|error| self.key_error(&error))?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(ServerVerifier(verifier)))
+            .with_custom_certificate_verifier(Arc::new(verifier))
             .with_client_auth_cert(self.chain.clone(), self.key.clone_key())
             .map_err(|error| self.key_error(&error))?;
         config.alpn_protocols = Protocol::Peer.names(self.protocol);
@@ -278,7 +306,8 @@ pub(crate) fn zookeeper_server(
     let builder = match &tls.ca {
         None => builder.with_no_client_auth(),
         Some(ca) => {
-            let clients = WebPkiClientVerifier::builder_with_provider(read_roots(ca)?, provider);
+            let roots = roots(ca, &read_certificates(ca)?)?;
+            let clients = WebPkiClientVerifier::builder_with_provider(roots, provider);
             let clients = clients
                 .build()
                 .map_err(|error| CertificateError::Authority {
@@ -355,11 +384,43 @@ fn provider() -> CryptoProvider {
     provider
 }
 
-fn read_roots(path: &Path) -> Result<Arc<RootCertStore>, CertificateError> {
+fn earliest_expiry(
+    tls: &config::Tls,
+    authorities: &[CertificateDer<'static>],
+    chain: &[CertificateDer<'static>],
+    provider: &Arc<CryptoProvider>,
+) -> Option<(PathBuf, SystemTime)> {
+    let not_after = |certificate: &CertificateDer<'_>| {
+        let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+        let seconds = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0);
+        SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds))
+    };
+    // Names do not suffice, because all authorities of `folkmoot init` have the same one.
+    let has_issued = |authority: &&CertificateDer<'static>| {
+        let alone = roots(&tls.ca, std::slice::from_ref(authority)).ok();
+        let verifier = alone.and_then(|roots| ServerVerifier::new(roots, provider.clone()).ok());
+        verifier.is_some_and(|verifier| verifier.check(chain, UnixTime::now()).is_ok())
+    };
+    let own = chain.iter().filter_map(not_after).min();
+    let authority = authorities
+        .iter()
+        .filter(has_issued)
+        .filter_map(not_after)
+        .max();
+    let files = [(&tls.certificate, own), (&tls.ca, authority)].into_iter();
+    files
+        .filter_map(|(file, time)| Some((file.clone(), time?)))
+        .min_by_key(|(_, time)| *time)
+}
+
+fn roots(
+    path: &Path,
+    authorities: &[CertificateDer<'static>],
+) -> Result<Arc<RootCertStore>, CertificateError> {
     let mut roots = RootCertStore::empty();
-    for authority in read_certificates(path)? {
+    for authority in authorities {
         roots
-            .add(authority)
+            .add(authority.clone())
             .map_err(|error| CertificateError::Authority {
                 path: path.to_owned(),
                 reason: error.to_string(),
@@ -369,26 +430,25 @@ fn read_roots(path: &Path) -> Result<Arc<RootCertStore>, CertificateError> {
 }
 
 fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, CertificateError> {
-    PrivateKeyDer::from_pem_file(path).map_err(|error| CertificateError::Unreadable {
-        what: "a private key",
-        path: path.to_owned(),
-        reason: error.to_string(),
-    })
+    read(path, "a private key", pem::key)
 }
 
 fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
+    read(path, "a certificate", pem::certificates)
+}
+
+fn read<T>(
+    path: &Path,
+    what: &'static str,
+    parse: fn(&[u8]) -> Result<T, PemError>,
+) -> Result<T, CertificateError> {
     let unreadable = |reason: String| CertificateError::Unreadable {
-        what: "a certificate",
+        what,
         path: path.to_owned(),
         reason,
     };
-    let certificates = CertificateDer::pem_file_iter(path)
-        .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-        .map_err(|error| unreadable(error.to_string()))?;
-    if certificates.is_empty() {
-        return Err(unreadable("the file does not contain one".to_owned()));
-    }
-    Ok(certificates)
+    let file = fs::read(path).map_err(|error| unreadable(error.to_string()))?;
+    parse(&file).map_err(|error| unreadable(error.to_string()))
 }
 
 /// Requires a chain to the cluster's authority, and the name of the role.
@@ -441,51 +501,5 @@ impl ClientCertVerifier for RoleVerifier {
     }
 }
 
-/// Verifies a server's certificate, which can also have the names of the first release.
-#[derive(Debug)]
-struct ServerVerifier(Arc<WebPkiServerVerifier>);
-
-impl ServerCertVerifier for ServerVerifier {
-    fn verify_server_cert(
-        &self,
-        own: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let verify = |name| {
-            self.0
-                .verify_server_cert(own, intermediates, name, ocsp, now)
-        };
-        let former = former_server_name(&name.to_str());
-        match former.and_then(|former| ServerName::try_from(former).ok()) {
-            Some(former) => verify(name).or_else(|error| verify(&former).or(Err(error))),
-            None => verify(name),
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0
-            .verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0
-            .verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
-    }
-}
+#[cfg(test)]
+mod tests;

@@ -2,15 +2,41 @@
 
 use std::sync::Arc;
 
+use folkmoot_proto::handshake::SERVER_NAME;
 use folkmoot_proto::renamed::former_server_name;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{DigitallySignedStruct, SignatureScheme};
+use rustls::{DigitallySignedStruct, RootCertStore, SignatureScheme};
 
 /// Verifies a server's certificate, which can also have the names of the first release.
 #[derive(Debug)]
-pub(crate) struct ServerVerifier(pub(crate) Arc<WebPkiServerVerifier>);
+pub struct ServerVerifier(Arc<WebPkiServerVerifier>);
+
+impl ServerVerifier {
+    /// Creates a verifier that trusts these authorities. Fails if there are none.
+    pub fn new(
+        roots: Arc<RootCertStore>,
+        provider: Arc<CryptoProvider>,
+    ) -> Result<Self, rustls::Error> {
+        let inner = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
+        inner
+            .map(Self)
+            .map_err(|error| rustls::Error::General(error.to_string()))
+    }
+
+    /// Checks that clients accept a certificate, and the intermediates after it, for a server.
+    pub fn check(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), rustls::Error> {
+        let (own, intermediates) = chain
+            .split_first()
+            .ok_or(rustls::Error::NoCertificatesPresented)?;
+        let name = ServerName::try_from(SERVER_NAME)
+            .map_err(|error| rustls::Error::General(error.to_string()))?;
+        self.verify_server_cert(own, intermediates, &name, &[], now)
+            .map(drop)
+    }
+}
 
 impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(

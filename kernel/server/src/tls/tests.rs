@@ -1,0 +1,83 @@
+use rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
+
+use super::*;
+
+const SERVER: ServerId = ServerId(1);
+
+fn authority(until: i32) -> CertifiedIssuer<'static, KeyPair> {
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.not_after = date_time_ymd(until, 1, 1);
+    CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("valid")
+}
+
+/// Returns a certificate and its key.
+fn issue(
+    by: &CertifiedIssuer<'static, KeyPair>,
+    until: i32,
+    usages: &[ExtendedKeyUsagePurpose],
+) -> [String; 2] {
+    let names = [SERVER_NAME.to_owned(), server_name(SERVER)];
+    let mut params = CertificateParams::new(names).expect("valid");
+    params.not_after = date_time_ymd(until, 1, 1);
+    params.extended_key_usages = usages.to_vec();
+    let key = KeyPair::generate().expect("a key");
+    let certificate = params.signed_by(&key, by).expect("valid");
+    [certificate.pem(), key.serialize_pem()]
+}
+
+/// Writes the files, with the certificate and the key in one.
+fn write(directory: &Path, ca: &str, own: &[String; 2]) -> config::Tls {
+    let tls = config::Tls {
+        ca: directory.join("ca.pem"),
+        certificate: directory.join("server.pem"),
+        key: directory.join("server.pem"),
+    };
+    fs::write(&tls.ca, ca).expect("writable");
+    fs::write(&tls.certificate, own.concat()).expect("writable");
+    tls
+}
+
+#[test]
+fn a_certificate_for_one_side_of_connections_is_refused() {
+    let (directory, ca) = (tempfile::tempdir().expect("a directory"), authority(2200));
+    for usage in [ClientAuth, ServerAuth] {
+        let tls = write(directory.path(), &ca.pem(), &issue(&ca, 2200, &[usage]));
+        let error = Identity::load(&tls, SERVER, Version::NEWEST).expect_err("one side");
+        assert!(error.to_string().contains("extended key usage"), "{error}");
+    }
+}
+
+#[test]
+fn the_expiry_is_that_of_the_certificate_or_of_its_own_authority() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (unused, ca) = (authority(2100), authority(2200));
+    for (until, file, year) in [(2150, "server.pem", 2150), (2250, "ca.pem", 2200)] {
+        let both = unused.pem() + &ca.pem();
+        let tls = write(directory.path(), &both, &issue(&ca, until, &[]));
+        let identity = Identity::load(&tls, SERVER, Version::NEWEST).expect("valid");
+        let expected = (
+            directory.path().join(file),
+            date_time_ymd(year, 1, 1).into(),
+        );
+        assert_eq!(identity.expiry(), Some(expected));
+    }
+}
+
+#[test]
+fn a_certificate_and_a_key_in_one_file_are_replaced() {
+    let (directory, ca) = (tempfile::tempdir().expect("a directory"), authority(2200));
+    let tls = write(directory.path(), &ca.pem(), &issue(&ca, 2200, &[]));
+    let new = issue(&ca, 2200, &[]);
+    replace(
+        &tls,
+        (SERVER, Version::NEWEST),
+        new.each_ref().map(String::as_bytes),
+    )
+    .expect("valid");
+    assert_eq!(
+        fs::read_to_string(&tls.key).expect("readable"),
+        new.concat()
+    );
+}
