@@ -3,10 +3,13 @@
 mod jobs;
 mod plugins;
 mod servers;
+mod values;
 
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::error::ContextValue;
+use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
+use folkmoot_io::escape;
 
 use crate::partition::args::Partition;
 
@@ -14,6 +17,7 @@ use jobs::{GRANT_HELP, JOB_HELP};
 pub(crate) use jobs::{Hold, Join, Lock, WhileHeld};
 pub(crate) use plugins::{Dev, Mount, Plugin, Upgrade};
 pub(crate) use servers::{AddServer, Backup, Certificate, Cluster, Init, JoinCluster, Restore};
+pub(crate) use values::{Moment, for_plugin, json_error, plugin_text, seconds, size, whole_hours};
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -34,6 +38,7 @@ Exit codes:
   126  COMMAND cannot be executed
   127  COMMAND was not found
 
+SECONDS can also be a duration such as 500ms or 2m, and BYTES a size such as 64MiB.
 Results go to stdout, errors and notes to stderr.
 With --output json, an error is one line of JSON.";
 
@@ -45,6 +50,39 @@ pub(crate) struct Cli {
     pub(crate) global: Global,
     #[command(subcommand)]
     pub(crate) command: Command,
+}
+
+impl Cli {
+    /// Parses the arguments and the environment of this process, or exits. An empty variable counts
+    /// as not set.
+    pub(crate) fn from_process() -> Self {
+        let is_empty = |name| std::env::var_os(name).is_some_and(|value| value.is_empty());
+        let command = Self::command().mut_args(|option| match option.get_env() {
+            Some(name) if is_empty(name.to_owned()) => option.env(None),
+            _ => option,
+        });
+        let matches = command.try_get_matches();
+        let parsed = matches.and_then(|matches| Self::from_arg_matches(&matches));
+        let mut cli = parsed.unwrap_or_else(|error| escaped(error).exit());
+        cli.global.endpoints = folkmoot_client::split_endpoints(&cli.global.endpoints.join(","));
+        cli
+    }
+}
+
+/// Escapes the arguments that an error repeats.
+fn escaped(mut error: clap::Error) -> clap::Error {
+    let texts = error.context().filter_map(|(kind, value)| match value {
+        ContextValue::String(text) => Some((kind, escape::line(text).into_owned())),
+        _ => None,
+    });
+    for (kind, text) in texts.collect::<Vec<_>>() {
+        if error.get(kind) != Some(&ContextValue::String(text.clone())) {
+            error.insert(kind, ContextValue::String(text));
+            // Its suggestion repeats the argument.
+            error.remove(clap::error::ContextKind::Suggested);
+        }
+    }
+    error
 }
 
 #[derive(Clone, Debug, Args)]
@@ -86,17 +124,6 @@ pub(crate) enum Format {
     Text,
     /// JSON; a stream has one document per line.
     Json,
-}
-
-pub(crate) fn seconds(text: &str) -> Result<f64, String> {
-    let value: f64 = text
-        .parse()
-        .map_err(|_| format!("{text:?} is not a number of seconds"))?;
-    if (0.0..=1e6).contains(&value) {
-        Ok(value)
-    } else {
-        Err("expected 0 to 1000000 seconds".to_owned())
-    }
 }
 
 #[derive(Debug, Subcommand)]

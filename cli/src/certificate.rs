@@ -12,7 +12,7 @@ use crate::args::{Certificate, Global};
 use crate::cluster::without_former;
 use crate::connect;
 use crate::failure::{Failure, REFUSED};
-use crate::init::{self, PRIVATE, PUBLIC, certificate_failure};
+use crate::init::{self, PRIVATE, PUBLIC};
 use crate::output::{Output, note};
 use crate::pki::Authority;
 use crate::servers::authority_directory;
@@ -44,18 +44,22 @@ pub(crate) fn issue(global: &Global, options: &Certificate, out: Output) -> Resu
         Owner::Client => ("client", authority.client()),
         Owner::Server(server) => ("server", authority.server(server)),
     };
-    let credentials = credentials.map_err(certificate_failure)?;
+    let credentials = credentials?;
     let certificate = options.out.join(format!("{name}.pem"));
     let key = options.out.join(format!("{name}.key"));
     fs::create_dir_all(&options.out).map_err(|error| Failure::file(&options.out, &error))?;
     // Both files are complete before either replaces a former one.
     let new_key = key.with_added_extension("new");
     let new_certificate = certificate.with_added_extension("new");
+    for interrupted in [&new_certificate, &new_key] {
+        let _ = fs::remove_file(interrupted);
+    }
     init::write(&new_key, credentials.key.as_bytes(), PRIVATE)?;
     init::write(&new_certificate, credentials.certificate.as_bytes(), PUBLIC)?;
     for (new, file) in [(new_key, &key), (new_certificate, &certificate)] {
         fs::rename(new, file).map_err(|error| Failure::file(file, &error))?;
     }
+    crate::directory::sync(&options.out).map_err(|error| Failure::file(&options.out, &error))?;
     let text = format!("Wrote {} and {}", certificate.display(), key.display());
     out.print(&text, &json!({ "certificate": certificate, "key": key }))
 }
@@ -76,8 +80,7 @@ pub(crate) async fn rotate(
         let result = match server.status {
             Err(error) => Err(error.to_string()),
             Ok(status) => {
-                let new = authority.server(status.server);
-                let new = new.map_err(certificate_failure)?;
+                let new = authority.server(status.server)?;
                 let (certificate, key) = (new.certificate.as_bytes(), new.key.as_bytes());
                 let result = renew_certificate(config.clone(), endpoint, certificate, key).await;
                 result

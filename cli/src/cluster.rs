@@ -71,8 +71,7 @@ pub(crate) async fn check_upgrade(global: &Global, out: Output) -> Result<(), Fa
                 if obstacles.is_empty() {
                     break endpoints;
                 }
-                let text = format!("do not stop a server now:\n{}", obstacles.join("\n"));
-                Failure::new(REFUSED, "not-ready", text)
+                Failure::new(REFUSED, "not-ready", "do not stop a server now:").and_all(obstacles)
             }
             Err(failure) => connect::add_endpoint_hint(global, failure),
         };

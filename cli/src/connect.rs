@@ -1,6 +1,7 @@
 //! Opens a session for the duration of a command.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use folkmoot_client::{Client, ClientConfig, ContextChoice, Session, default_context};
@@ -32,6 +33,11 @@ pub(crate) fn config(global: &Global) -> Result<ClientConfig, Failure> {
         key: global.key.clone(),
     };
     Ok(with_timeouts(global, choice.resolve()?))
+}
+
+/// Returns the path of the context file, which need not exist.
+pub(crate) fn context_file(global: &Global) -> Option<PathBuf> {
+    global.context.clone().or_else(default_context)
 }
 
 /// Returns the variables with which a child process gets the configuration of [`config`], in any
@@ -129,7 +135,7 @@ async fn force_exit_after_interrupt() {
 
 /// If no server can be reached, adds the file that the addresses come from, unless they were given
 /// as endpoints.
-pub(crate) fn add_endpoint_hint(global: &Global, mut failure: Failure) -> Failure {
+pub(crate) fn add_endpoint_hint(global: &Global, failure: Failure) -> Failure {
     if failure.code == NO_SERVER_REACHABLE && global.endpoints.is_empty() {
         let (file, advice) = match (&global.context, default_context()) {
             (Some(file), _) => (file.clone(), ""),
@@ -139,7 +145,10 @@ pub(crate) fn add_endpoint_hint(global: &Global, mut failure: Failure) -> Failur
             ),
             (None, None) => return failure,
         };
-        failure.message += &format!("\nThe addresses come from {}{advice}", file.display());
+        return failure.and(format!(
+            "The addresses come from {}{advice}",
+            file.display()
+        ));
     }
     failure
 }

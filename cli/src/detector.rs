@@ -7,15 +7,16 @@ use clap::{Args, Subcommand, ValueEnum};
 use folkmoot_client::{
     DetectorInfo, DetectorStatus, Digest, PolicyConfig, Session, cluster_status,
 };
+use folkmoot_io::text;
 use folkmoot_trials::detection::report::{Detectors, Outcome};
 use folkmoot_trials::detection::suspicion::Point;
 use folkmoot_trials::detection::worlds::Set;
 use folkmoot_trials::detection::{Quality, plot, recorded, report};
 use serde_json::{Value, json};
 
-use crate::args::Global;
+use crate::args::{Global, json_error, plugin_text, whole_hours};
 use crate::failure::Failure;
-use crate::output::Output;
+use crate::output::{Output, note};
 use crate::plugin;
 use crate::{cluster, connect};
 
@@ -64,16 +65,16 @@ pub(crate) struct Simulate {
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Simulated hours of each generated trace, which has 96 clients.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=100))]
+    #[arg(long, default_value_t = 3, value_parser = whole_hours::<100>)]
     hours: u64,
     /// File with a recorded trace to compare on as well. Can be repeated.
     #[arg(long, value_name = "FILE")]
     recording: Vec<PathBuf>,
     /// Configuration of phi-accrual.
-    #[arg(long, value_name = "JSON", default_value = "")]
+    #[arg(long, value_name = "JSON", value_parser = plugin_text, default_value = "")]
     phi: String,
     /// Configuration of fixed-timeout.
-    #[arg(long, value_name = "JSON", default_value = "")]
+    #[arg(long, value_name = "JSON", value_parser = plugin_text, default_value = "")]
     fixed: String,
     /// Directory for the plots `detection.svg` and `expiries.svg`.
     #[arg(long, value_name = "DIR")]
@@ -104,12 +105,8 @@ pub(crate) async fn operate(
             default: _,
             configure,
         } => {
-            let configuration = match configure {
-                Some(file) => {
-                    fs::read_to_string(&file).map_err(|error| Failure::file(&file, &error))?
-                }
-                None => String::new(),
-            };
+            let configuration = configure.as_deref().map(read_configuration);
+            let configuration = configuration.transpose()?.unwrap_or_default();
             let digest = plugin::find_or_install(session, &component).await?;
             let choice = PolicyConfig {
                 digest,
@@ -167,6 +164,21 @@ pub(crate) async fn operate(
     }
 }
 
+fn read_configuration(file: &Path) -> Result<String, Failure> {
+    let text = text::read(file).map_err(|error| Failure::file(file, &error))?;
+    let file = file.display();
+    // An editor ends even an empty file with a line break.
+    if text.trim().is_empty() {
+        note(format!("{file} is empty: the detector uses its defaults"));
+        return Ok(String::new());
+    }
+    // Your own detector can have another format.
+    if let Some(reason) = json_error(text.as_bytes()) {
+        note(format!("{file} is not JSON: {reason}"));
+    }
+    Ok(text)
+}
+
 /// Returns the status of the detectors, as reported by the leader; empty if no leader is reachable.
 async fn statuses(global: &Global) -> Result<Vec<DetectorStatus>, Failure> {
     let endpoints = cluster_status(connect::config(global)?).await?;
@@ -199,11 +211,19 @@ pub(crate) fn simulate(simulate: &Simulate, output: Output) -> Result<(), Failur
         Traces::None => Vec::new(),
     };
     for file in &simulate.recording {
-        let text = fs::read_to_string(file).map_err(|error| Failure::file(file, &error))?;
+        let text = text::read(file).map_err(|error| Failure::file(file, &error))?;
         let name = file.file_stem().unwrap_or_default().to_string_lossy();
         let trace = recorded::read(&name, &text)
             .map_err(|error| Failure::configuration(format!("{}: {error}", file.display())))?;
-        outcomes.push(detectors.run(&trace));
+        let outcome = detectors.run(&trace);
+        if outcome.fixed.expiry.crashes == 0 || outcome.phi.expiry.crashes == 0 {
+            note(format!(
+                "{}: no session expires after a crash, so times of detection can be missing: \
+                 record crashes, and continue for some timeouts after the last one",
+                file.display()
+            ));
+        }
+        outcomes.push(outcome);
     }
     if let Some(directory) = &simulate.plots {
         fs::create_dir_all(directory).map_err(|error| Failure::file(directory, &error))?;
@@ -211,7 +231,7 @@ pub(crate) fn simulate(simulate: &Simulate, output: Output) -> Result<(), Failur
         write(&directory.join("expiries.svg"), &plot::expiries(&outcomes))?;
     }
     let documents: Vec<Value> = outcomes.iter().map(document).collect();
-    output.print(report::markdown(&outcomes).trim_end(), &json!(documents))
+    output.print_lines(report::markdown(&outcomes).lines(), &json!(documents))
 }
 
 fn write(path: &Path, text: &str) -> Result<(), Failure> {

@@ -13,6 +13,7 @@ use folkmoot_proto::reply::STANDARD_MOUNTS;
 use folkmoot_server::ServerConfig;
 use folkmoot_server::config::{SEGMENT_BYTES_MIN, ZooKeeper};
 
+use crate::addresses::Addresses;
 use crate::args::Dev;
 use crate::connect::{CLOSE_WITHIN, interrupt};
 use crate::failure::Failure;
@@ -74,9 +75,10 @@ pub(crate) async fn serve(
             return Ok(());
         }
         note(format!(
-            "The server is ready on {address}. Its data directory is {}.\n{context}",
+            "The server is ready on {address}. Its data directory is {}.",
             arguments.data.display()
         ));
+        note(&context);
         if let Some(address) = zookeeper {
             note(format!("ZooKeeper's clients can connect to {address}."));
         }
@@ -100,7 +102,7 @@ pub(crate) fn is_running() -> bool {
     let Some(file) = default_context() else {
         return false;
     };
-    let is_ours = fs::read_to_string(&file).is_ok_and(|text| text.starts_with(CONTEXT_MARK));
+    let is_ours = folkmoot_io::text::read(&file).is_ok_and(|text| text.starts_with(CONTEXT_MARK));
     let in_use = |address: &String| {
         let bound = UdpSocket::bind(address.as_str());
         bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
@@ -114,11 +116,10 @@ fn prepare(arguments: &Dev) -> Result<PathBuf, Failure> {
     let directory = std::path::absolute(&arguments.data)
         .map_err(|error| Failure::file(&arguments.data, &error))?;
     if !dev_config(&directory).exists() {
+        let addresses = Addresses::new("127.0.0.1", arguments.peer_port, arguments.client_port);
         let server = ServerSpec {
             id: ServerId(1),
-            host: "127.0.0.1".to_owned(),
-            peer_port: arguments.peer_port,
-            client_port: arguments.client_port,
+            addresses: addresses.map_err(Failure::configuration)?,
         };
         let plan = Plan {
             servers: &[server],
@@ -141,9 +142,7 @@ fn write_context(directory: &Path) -> Result<String, Failure> {
     let Some(user) = default_context() else {
         return Ok(by_name);
     };
-    if let Ok(text) = fs::read_to_string(&user)
-        && !text.starts_with(CONTEXT_MARK)
-    {
+    if fs::read(&user).is_ok_and(|bytes| !bytes.starts_with(CONTEXT_MARK.as_bytes())) {
         return Ok(format!(
             "{} belongs to another cluster and was not changed. {by_name}",
             user.display()

@@ -4,6 +4,11 @@ use folkmoot_client::{
     CallError, ChangeError, ConnectError, InstallError, MapError, NoResponse, ReadError,
     ReadRefusal, RecordingEnd, WatchEnd, WatchError, WriteError,
 };
+use folkmoot_io::escape;
+use serde_json::json;
+
+use crate::args::Format;
+use crate::output::note;
 
 /// The cluster refused the request, or a server failed.
 pub(crate) const REFUSED: u8 = 1;
@@ -31,6 +36,8 @@ pub(crate) struct Failure {
     pub(crate) code: String,
     /// Empty if nothing is to be printed.
     pub(crate) message: String,
+    /// Further lines. A line break inside the message, or inside one of these, is printed escaped.
+    details: Vec<String>,
 }
 
 impl Failure {
@@ -39,6 +46,34 @@ impl Failure {
             exit,
             code: code.to_owned(),
             message: message.to_string(),
+            details: Vec::new(),
+        }
+    }
+
+    /// Adds a line.
+    pub(crate) fn and(self, line: impl Into<String>) -> Self {
+        self.and_all([line.into()])
+    }
+
+    pub(crate) fn and_all(mut self, lines: impl IntoIterator<Item = String>) -> Self {
+        self.details.extend(lines);
+        self
+    }
+
+    /// Prints the error to stderr.
+    pub(crate) fn report(&self, format: Format) {
+        match format {
+            _ if self.message.is_empty() => {}
+            Format::Text => {
+                note(format!("folkmoot: {}", self.message));
+                self.details.iter().for_each(note);
+            }
+            Format::Json => {
+                let lines = [std::slice::from_ref(&self.message), &self.details].concat();
+                let document =
+                    json!({ "error": self.code, "message": lines.join("\n"), "exit": self.exit });
+                note(escape::json(&document.to_string()));
+            }
         }
     }
 
@@ -56,6 +91,16 @@ impl Failure {
     }
 }
 
+/// All lines as one, for a note.
+impl std::fmt::Display for Failure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.message)?;
+        self.details
+            .iter()
+            .try_for_each(|line| write!(f, " {}", line.trim()))
+    }
+}
+
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
         let (exit, code) = match &error {
@@ -64,7 +109,13 @@ impl From<ConnectError> for Failure {
             ConnectError::NoLeader { .. } => (NO_CLUSTER, "no-leader"),
             ConnectError::Refused(_) => (REFUSED, "session-refused"),
         };
-        Self::new(exit, code, error)
+        let (ConnectError::NoServerReachable { .. } | ConnectError::NoLeader { .. }) = error else {
+            return Self::new(exit, code, error);
+        };
+        // Each attempt has a line.
+        let text = error.to_string();
+        let mut lines = text.lines().map(str::to_owned);
+        Self::new(exit, code, lines.next().unwrap_or_default()).and_all(lines)
     }
 }
 

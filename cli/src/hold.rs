@@ -36,7 +36,7 @@ pub(crate) async fn hold(
     let call = Call {
         mount: arguments.mount,
         operation: arguments.operation,
-        payload: arguments.payload.into_bytes(),
+        payload: args::for_plugin(arguments.payload.into_bytes()),
         wait: arguments.run.wait(),
     };
     let held = "nothing was granted by the end of --wait, and the request was cancelled";

@@ -107,7 +107,7 @@ pub(crate) async fn run(session: &Session, options: &Import, out: Output) -> Res
             Ok(Ended::Complete) => break,
             Ok(Ended::Interrupted) => copier.is_last = true,
             Err(failure) if failure.code == DISCONNECTED => {
-                note(format!("{}: connecting again", failure.message));
+                note(format!("{failure}: connecting again"));
                 tokio::select! {
                     source = reconnect(options) => copier.source = source,
                     () = interrupt() => return Err(Failure::interrupted()),

@@ -2,91 +2,21 @@
 
 use std::fs;
 use std::io::Write;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::limits::Limits;
-use folkmoot_proto::{ClusterId, Digest, ServerId, WallTime, Zxid};
+use folkmoot_proto::{ClusterId, Digest, WallTime, Zxid};
 use folkmoot_server::ServerConfig;
 use folkmoot_server::config::{Endpoint, Log, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Tls};
 use serde_json::json;
 
-use crate::args;
+pub(crate) use crate::addresses::ServerSpec;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::pki::{Authority, Credentials};
-
-/// A server on the command line: `ID=HOST:PEERPORT/CLIENTPORT`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ServerSpec {
-    pub(crate) id: ServerId,
-    pub(crate) host: String,
-    pub(crate) peer_port: u16,
-    pub(crate) client_port: u16,
-}
-
-/// The addresses of a server on the command line: `HOST:PEERPORT/CLIENTPORT`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Addresses {
-    host: String,
-    peer_port: u16,
-    client_port: u16,
-}
-
-impl Addresses {
-    pub(crate) fn peer(&self) -> String {
-        format!("{}:{}", self.host, self.peer_port)
-    }
-
-    pub(crate) fn client(&self) -> String {
-        format!("{}:{}", self.host, self.client_port)
-    }
-
-    pub(crate) fn with_id(self, id: ServerId) -> ServerSpec {
-        ServerSpec {
-            id,
-            host: self.host,
-            peer_port: self.peer_port,
-            client_port: self.client_port,
-        }
-    }
-}
-
-impl FromStr for Addresses {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let bad = || format!("{text:?} is not of the form HOST:PEERPORT/CLIENTPORT");
-        let (host, ports) = text.rsplit_once(':').ok_or_else(bad)?;
-        let (peer, client) = ports.split_once('/').ok_or_else(bad)?;
-        if host.is_empty() {
-            return Err(bad());
-        }
-        Ok(Self {
-            host: host.to_owned(),
-            peer_port: peer.parse().map_err(|_| bad())?,
-            client_port: client.parse().map_err(|_| bad())?,
-        })
-    }
-}
-
-impl FromStr for ServerSpec {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let bad = || format!("{text:?} is not of the form ID=HOST:PEERPORT/CLIENTPORT");
-        let (id, addresses) = text.split_once('=').ok_or_else(bad)?;
-        let id: u64 = id.parse().map_err(|_| bad())?;
-        if id == 0 {
-            return Err("server ids start at 1".to_owned());
-        }
-        let addresses: Addresses = addresses.parse().map_err(|_| bad())?;
-        Ok(addresses.with_id(ServerId(id)))
-    }
-}
+use crate::{addresses, args, directory};
 
 /// The default size of a log segment.
 pub(crate) const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
@@ -116,19 +46,24 @@ pub(crate) fn run(init: &args::Init, output: Output) -> Result<(), Failure> {
     let cluster = create(&plan, &init.new.out, |directory| {
         crate::renamed::use_former_files(directory, &init.members)
     })?;
-    let endpoints: Vec<_> = servers.iter().map(client_address).collect();
+    let endpoints: Vec<_> = servers.iter().map(|of| of.addresses.client()).collect();
     let out = init.new.out.display();
-    let mut text = format!("Created cluster {cluster} in {out}. Start its servers with:\n");
-    for server in servers {
-        text += &format!(
-            "  folkmoot server --config {out}/{noun}-{}/server.toml\n",
-            server.id
-        );
+    let mut lines = vec![format!(
+        "Created cluster {cluster} in {out}. Start its servers with:"
+    )];
+    for ServerSpec { id, .. } in servers {
+        lines.push(format!(
+            "  folkmoot server --config {out}/{noun}-{id}/server.toml"
+        ));
     }
-    text += &format!(
+    lines.push(format!(
         "Connect with --context {out}/context.toml. Keep {out}/ca.key secret: it can create \
-         certificates for servers and clients.\nOnce the servers run, `folkmoot plugin install \
-         --standard` adds locks, elections and the other standard plugins."
+         certificates for servers and clients."
+    ));
+    lines.push(
+        "Once the servers run, `folkmoot plugin install --standard` adds locks, elections and the \
+         other standard plugins."
+            .to_owned(),
     );
     let document = json!({
         "cluster": cluster,
@@ -136,7 +71,7 @@ pub(crate) fn run(init: &args::Init, output: Output) -> Result<(), Failure> {
         "folder": init.new.out,
         "endpoints": endpoints,
     });
-    output.print(&text, &document)
+    output.print_lines(lines, &document)
 }
 
 /// Creates the directory with all its files, or nothing. `complete` can add further ones.
@@ -152,37 +87,30 @@ pub(crate) fn create(
             out.display()
         ))
     };
-    match fs::read_dir(out) {
-        Ok(mut entries) => {
-            if entries.next().is_some() {
-                return Err(occupied());
-            }
+    let failed = |error: std::io::Error| Failure::file(out, &error);
+    if directory::entries(out).map_err(failed)? > 0 {
+        return Err(occupied());
+    }
+    let is_new = !out.exists();
+    create_directory(out)?;
+    // Of two commands at the same time, only one creates it while it is the only entry.
+    let partial = out.join("partial");
+    fs::create_dir(&partial).map_err(failed)?;
+    let fill = || {
+        if directory::entries(out).map_err(failed)? > 1 {
+            return Err(occupied());
         }
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-        Err(error) => return Err(Failure::file(out, &error)),
-    }
-    let partial = partial_name(out);
-    let created = write_all(plan, &partial).and_then(|cluster| {
+        let cluster = write_all(plan, &partial)?;
         complete(&partial)?;
-        // This replaces an empty directory, and fails if there are files in it by now.
-        fs::rename(&partial, out).map_err(|error| match error.kind() {
-            std::io::ErrorKind::DirectoryNotEmpty => occupied(),
-            _ => Failure::file(out, &error),
-        })?;
+        directory::move_files(&partial, out).map_err(failed)?;
         Ok(cluster)
-    });
-    if created.is_err() {
+    };
+    fill().inspect_err(|_| {
         let _ = fs::remove_dir_all(&partial);
-    }
-    created
-}
-
-fn partial_name(out: &Path) -> PathBuf {
-    let name = out
-        .file_name()
-        .unwrap_or("cluster".as_ref())
-        .to_string_lossy();
-    out.with_file_name(format!(".{name}.partial-{}", std::process::id()))
+        if is_new {
+            let _ = fs::remove_dir(out);
+        }
+    })
 }
 
 fn check(plan: &Plan<'_>) -> Result<(), Failure> {
@@ -199,11 +127,15 @@ fn check(plan: &Plan<'_>) -> Result<(), Failure> {
             ids.len()
         )));
     }
-    let segments = SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX;
-    if !segments.contains(&plan.segment_bytes) || !plan.segment_bytes.is_multiple_of(4096) {
+    addresses::check_together(plan.servers)?;
+    check_segment(plan.segment_bytes)
+}
+
+pub(crate) fn check_segment(bytes: u64) -> Result<(), Failure> {
+    if !(SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX).contains(&bytes) || !bytes.is_multiple_of(4096) {
         return Err(Failure::configuration(format!(
             "the size of a segment is a multiple of 4096, from {SEGMENT_BYTES_MIN} to \
-             {SEGMENT_BYTES_MAX} bytes"
+             {SEGMENT_BYTES_MAX} bytes, such as 64MiB"
         )));
     }
     Ok(())
@@ -212,21 +144,20 @@ fn check(plan: &Plan<'_>) -> Result<(), Failure> {
 fn write_all(plan: &Plan<'_>, directory: &Path) -> Result<ClusterId, Failure> {
     let authority = match &plan.authority {
         Some(former) => Authority::load(former)?,
-        None => Authority::generate().map_err(certificate_failure)?,
+        None => Authority::generate()?,
     };
     let ca = &authority.credentials.certificate;
     let bootstrap = bootstrap(plan, ca);
     let bytes = bootstrap.to_bytes();
-    create_directory(directory)?;
     write(&directory.join("bootstrap.json"), &bytes, PUBLIC)?;
     write_credentials(directory, "ca", &authority.credentials)?;
-    let client = authority.client().map_err(certificate_failure)?;
+    let client = authority.client()?;
     write_credentials(directory, "client", &client)?;
     write_context(directory, plan)?;
     for server in plan.servers {
         let own = directory.join(format!("server-{}", server.id));
         create_directory(&own)?;
-        let credentials = authority.server(server.id).map_err(certificate_failure)?;
+        let credentials = authority.server(server.id)?;
         write_credentials(&own, "server", &credentials)?;
         write(&own.join("ca.pem"), ca.as_bytes(), PUBLIC)?;
         write(&own.join("bootstrap.json"), &bytes, PUBLIC)?;
@@ -252,8 +183,8 @@ fn bootstrap(plan: &Plan<'_>, ca: &str) -> Bootstrap {
     }
     let servers = plan.servers.iter().map(|server| BootstrapServer {
         id: server.id,
-        peer_address: peer_address(server),
-        client_address: client_address(server),
+        peer_address: server.addresses.peer(),
+        client_address: server.addresses.client(),
     });
     Bootstrap {
         cluster: ClusterId(cluster),
@@ -264,39 +195,20 @@ fn bootstrap(plan: &Plan<'_>, ca: &str) -> Bootstrap {
     }
 }
 
-fn peer_address(server: &ServerSpec) -> String {
-    format!("{}:{}", server.host, server.peer_port)
-}
-
-fn client_address(server: &ServerSpec) -> String {
-    format!("{}:{}", server.host, server.client_port)
-}
-
-/// Returns the address to listen on: the host itself if it is an IP address or `localhost`, and all
-/// addresses if it is another name.
-fn listen_address(host: &str, port: u16) -> SocketAddr {
-    let bare = host.trim_start_matches('[').trim_end_matches(']');
-    let address = match bare.parse::<IpAddr>() {
-        Ok(address) => address,
-        Err(_) if bare == "localhost" => Ipv4Addr::LOCALHOST.into(),
-        Err(_) => Ipv4Addr::UNSPECIFIED.into(),
-    };
-    SocketAddr::new(address, port)
-}
-
 pub(crate) fn server_toml(server: &ServerSpec, segment_bytes: u64) -> Result<String, Failure> {
+    let [peer, client] = server.addresses.listen();
     let config = ServerConfig {
         id: server.id,
         data: PathBuf::from("data"),
         bootstrap: PathBuf::from("bootstrap.json"),
         protocol: None,
         peer: Endpoint {
-            listen: listen_address(&server.host, server.peer_port),
-            advertise: peer_address(server),
+            listen: peer,
+            advertise: server.addresses.peer(),
         },
         client: Endpoint {
-            listen: listen_address(&server.host, server.client_port),
-            advertise: client_address(server),
+            listen: client,
+            advertise: server.addresses.client(),
         },
         tls: Tls {
             ca: PathBuf::from("ca.pem"),
@@ -312,7 +224,11 @@ pub(crate) fn server_toml(server: &ServerSpec, segment_bytes: u64) -> Result<Str
 
 fn write_context(directory: &Path, plan: &Plan<'_>) -> Result<(), Failure> {
     let context = folkmoot_client::Context {
-        endpoints: plan.servers.iter().map(client_address).collect(),
+        endpoints: plan
+            .servers
+            .iter()
+            .map(|of| of.addresses.client())
+            .collect(),
         ca: PathBuf::from("ca.pem"),
         certificate: PathBuf::from("client.pem"),
         key: PathBuf::from("client.key"),
@@ -355,47 +271,11 @@ pub(crate) fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure>
         .map_err(|error| Failure::file(path, &error))
 }
 
-pub(crate) fn certificate_failure(error: rcgen::Error) -> Failure {
-    Failure::configuration(format!("cannot create a certificate: {error}"))
-}
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
-
-    #[test]
-    fn a_server_is_an_id_a_host_and_two_ports() {
-        let spec: ServerSpec = "2=node-2.example:7101/7201".parse().unwrap();
-        assert_eq!(
-            (
-                spec.id,
-                spec.host.as_str(),
-                spec.peer_port,
-                spec.client_port
-            ),
-            (ServerId(2), "node-2.example", 7101, 7201)
-        );
-        for bad in [
-            "",
-            "1",
-            "1=h:1",
-            "0=h:1/2",
-            "1=:1/2",
-            "1=h:x/2",
-            "1=h:1/99999",
-        ] {
-            assert!(bad.parse::<ServerSpec>().is_err(), "{bad}");
-        }
-    }
-
-    #[test]
-    fn a_server_listens_on_its_ip_address_or_on_all() {
-        assert_eq!(listen_address("node-2.example", 1).to_string(), "0.0.0.0:1");
-        assert_eq!(listen_address("10.0.0.2", 1).to_string(), "10.0.0.2:1");
-        assert_eq!(listen_address("[::1]", 1).to_string(), "[::1]:1");
-    }
 
     #[test]
     fn the_files_can_be_read_and_are_never_overwritten() {

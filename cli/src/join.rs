@@ -5,9 +5,9 @@
 //! and deletes that node, and continues only if its own deletion succeeds.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
-use std::{fs, io};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -15,6 +15,7 @@ use folkmoot_client::{
     Client, ClientConfig, NodeKind, ReadError, ReadRefusal, Refusal, ServerStatus, Session,
     WriteError,
 };
+use folkmoot_io::text;
 use folkmoot_proto::ServerId;
 use folkmoot_proto::bootstrap::Bootstrap;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -25,7 +26,7 @@ use crate::failure::{Failure, REFUSED};
 use crate::init::{self, PRIVATE, PUBLIC};
 use crate::output::note;
 use crate::pki::Authority;
-use crate::{connect, server};
+use crate::{connect, directory, server};
 
 /// A secret is a child of the root, named with this prefix and the id of its server. Clients cannot
 /// write below `/folkmoot`, and a parent of their own would outlast the secrets.
@@ -60,12 +61,8 @@ impl Token {
         valid_for: Duration,
     ) -> Result<Self, Failure> {
         let expires = since_epoch() + valid_for;
-        let client = authority
-            .client_until(expires)
-            .map_err(init::certificate_failure)?;
-        let own = authority
-            .server(server)
-            .map_err(init::certificate_failure)?;
+        let client = authority.client_until(expires)?;
+        let own = authority.server(server)?;
         let (secret, sealed_key) = seal(&own.key)
             .ok_or_else(|| Failure::configuration("cannot encrypt the key of the server"))?;
         files.insert("server.pem".to_owned(), own.certificate);
@@ -99,9 +96,10 @@ impl Token {
     }
 
     fn load(file: &Path) -> Result<Self, Failure> {
-        let bytes = fs::read(file).map_err(|error| Failure::file(file, &error))?;
-        let token: Self = serde_json::from_slice(&bytes).map_err(|error| {
-            Failure::configuration(format!("{} is not a join token: {error}", file.display()))
+        let text = text::read(file).map_err(|error| Failure::file(file, &error))?;
+        let token: Self = serde_json::from_str(&text).map_err(|error| {
+            let reason = args::json_error(text.as_bytes()).unwrap_or_else(|| error.to_string());
+            Failure::configuration(format!("{} is not a join token: {reason}", file.display()))
         })?;
         Bootstrap::from_bytes(token.file("bootstrap.json")).map_err(Failure::configuration)?;
         for name in token.files.keys() {
@@ -156,14 +154,12 @@ impl Token {
             init::write(&partial.join(name), content.as_bytes(), PUBLIC)?;
         }
         init::write(&partial.join("server.key"), &key, PRIVATE)?;
-        let synced = fs::File::open(partial).and_then(|directory| directory.sync_all());
-        synced.map_err(|error| Failure::file(partial, &error))?;
+        directory::sync(partial).map_err(|error| Failure::file(partial, &error))?;
         match delete(session, &path).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(self.used()),
-            Err(mut failure) => {
-                failure.message += "\nThe token may still be valid: run `folkmoot join` again";
-                Err(failure)
+            Err(failure) => {
+                Err(failure.and("The token may still be valid: run `folkmoot join` again"))
             }
         }
     }
@@ -215,7 +211,7 @@ pub(crate) async fn run(global: &Global, options: args::JoinCluster) -> Result<(
             }
             return Err(failure);
         }
-        move_files(&partial, &directory).map_err(|error| {
+        directory::move_files(&partial, &directory).map_err(|error| {
             Failure::configuration(format!(
                 "cannot move the files in {} to {} ({error}), and the token is now used: move them \
                  yourself, and start the server with `folkmoot server`",
@@ -233,35 +229,20 @@ pub(crate) async fn run(global: &Global, options: args::JoinCluster) -> Result<(
     }
     let config = directory.join("server.toml");
     note(format!(
-        "Wrote the files of server {server} to {}. From now on, start it with\n  folkmoot server \
-         --config {}",
-        directory.display(),
-        config.display()
+        "Wrote the files of server {server} to {}. From now on, start it with",
+        directory.display()
     ));
+    note(format!("  folkmoot server --config {}", config.display()));
     match options.only_files {
         true => Ok(()),
         false => server::run(&config, Vec::new()).await,
     }
 }
 
-/// Moves all files to `directory`. The configuration comes last, so that no server starts without
-/// the others.
-fn move_files(partial: &Path, directory: &Path) -> io::Result<()> {
-    let names = fs::read_dir(partial)?.map(|entry| Ok(entry?.file_name()));
-    let mut names = names.collect::<io::Result<Vec<_>>>()?;
-    names.sort_by_key(|name| name == "server.toml");
-    for name in names {
-        fs::rename(partial.join(&name), directory.join(&name))?;
-    }
-    fs::remove_dir(partial)?;
-    fs::File::open(directory)?.sync_all()
-}
-
 /// Checks that `directory` is missing or empty. The root of a new file system counts as empty.
 fn check_directory(directory: &Path) -> Result<(), Failure> {
     let (shown, config) = (directory.display(), directory.join("server.toml"));
-    let is_content = |entry: &io::Result<fs::DirEntry>| !matches!(entry, Ok(entry) if entry.file_name() == "lost+found");
-    match fs::read_dir(directory).map(|entries| entries.filter(is_content).count()) {
+    match directory::entries(directory) {
         Ok(0) => Ok(()),
         Ok(_) if config.exists() => Err(Failure::configuration(format!(
             "{shown} exists already: start the server with `folkmoot server --config {}`",
@@ -270,7 +251,6 @@ fn check_directory(directory: &Path) -> Result<(), Failure> {
         Ok(_) => Err(Failure::configuration(format!(
             "{shown} is not empty: choose another directory with --directory"
         ))),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(Failure::file(directory, &error)),
     }
 }

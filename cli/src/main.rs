@@ -1,5 +1,6 @@
 //! The `folkmoot` command: it runs servers, and is the client of operators and plugin authors.
 
+mod addresses;
 mod args;
 mod backup;
 mod bench;
@@ -8,10 +9,12 @@ mod cluster;
 mod connect;
 mod detector;
 mod dev;
+mod directory;
 mod failure;
 mod hold;
 mod import;
 mod init;
+mod invitation;
 mod join;
 mod member;
 mod node;
@@ -39,11 +42,9 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Parser;
 use folkmoot_proto::ServerId;
-use serde_json::json;
 
-use crate::args::{Cli, Cluster, Command, Format};
+use crate::args::{Cli, Cluster, Command};
 use crate::connect::{Interrupts, with_session};
 use crate::failure::{CONFIGURATION, Failure};
 use crate::node::Call;
@@ -66,7 +67,7 @@ fn main() -> ExitCode {
     if supervise::is_helper() {
         return supervise::run_helper();
     }
-    let mut cli = Cli::parse();
+    let mut cli = Cli::from_process();
     if let Command::Lock(lock) = &cli.command
         && let Some(revoke) = lock.as_revoke()
     {
@@ -91,7 +92,7 @@ fn main() -> ExitCode {
     match run_with_background_runtime(run(cli)) {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {
-            report(&failure, format);
+            failure.report(format);
             ExitCode::from(failure.exit)
         }
     }
@@ -172,7 +173,11 @@ async fn run(cli: Cli) -> Result<u8, Failure> {
         }
         Command::Bench(arguments) => bench::run(&global, &arguments, out).await?,
         Command::Backup(command) => backup::run(&global, command, out).await?,
-        Command::Restore(options) => restore::run(&options, out).await?,
+        Command::Restore(options) => {
+            let reading = options.to_time.and_then(args::Moment::reading);
+            reading.into_iter().for_each(note);
+            restore::run(&options, out).await?;
+        }
         Command::Certificate(options) => certificate::issue(&global, &options, out)?,
         Command::Cluster(command) => match command {
             Cluster::Status => cluster::status(&global, out).await?,
@@ -277,20 +282,6 @@ async fn operate(
         | Command::Detector(_)
         | Command::Cluster(_)
         | Command::CompileComponent { .. } => Ok(()),
-    }
-}
-
-fn report(failure: &Failure, format: Format) {
-    if failure.message.is_empty() {
-        return;
-    }
-    match format {
-        Format::Text => note(format!("folkmoot: {}", failure.message)),
-        Format::Json => {
-            note(
-                json!({ "error": failure.code, "message": failure.message, "exit": failure.exit }),
-            );
-        }
     }
 }
 

@@ -150,9 +150,9 @@ async fn safe_to_stop(
             out.print(&text, &document)
         }
         Err(WriteError::Refused(Refusal::NotSafe { reasons })) => {
-            let reasons = reasons.join("\n  ");
-            let text = format!("it is not safe to stop {all}:\n  {reasons}");
-            Err(Failure::new(REFUSED, "not-safe", text))
+            let reasons = reasons.iter().map(|reason| format!("  {reason}"));
+            let text = format!("it is not safe to stop {all}:");
+            Err(Failure::new(REFUSED, "not-safe", text).and_all(reasons))
         }
         Err(error) => Err(error.into()),
     }

@@ -22,12 +22,7 @@ pub(crate) async fn get(
 ) -> Result<(), Failure> {
     let node = reader(session, read).get(path).await?;
     if out.format == args::Format::Text {
-        out.bytes(&node.data)?;
-        // End the line on a terminal, for the prompt. A pipe gets exactly the value.
-        if std::io::IsTerminal::is_terminal(&std::io::stdout()) {
-            out.bytes(b"\n")?;
-        }
-        return Ok(());
+        return out.raw(&node.data, b"");
     }
     let (key, text) = output::value(&node.data);
     let stat = output::stat_document(path, &node.stat);
@@ -115,16 +110,8 @@ pub(crate) async fn list(
     out: Output,
 ) -> Result<(), Failure> {
     let children = reader(session, read).children(path).await?;
-    if out.format == args::Format::Text {
-        let lines: Vec<_> = children
-            .names
-            .iter()
-            .map(|name| format!("{name}\n"))
-            .collect();
-        return out.bytes(lines.concat().as_bytes());
-    }
     let document = json!({ "path": path, "children": children.names, "zxid": children.zxid });
-    out.print("", &document)
+    out.print_lines(&children.names, &document)
 }
 
 pub(crate) async fn stat(
@@ -134,8 +121,8 @@ pub(crate) async fn stat(
     out: Output,
 ) -> Result<(), Failure> {
     match reader(session, read).exists(path).await? {
-        Some(stat) => out.print(
-            &output::stat_text(&stat),
+        Some(stat) => out.print_lines(
+            output::stat_text(&stat).lines(),
             &output::stat_document(path, &stat),
         ),
         None => {
@@ -182,13 +169,19 @@ impl Call {
     /// standard path, this mounts the recipe, which does not count as waiting.
     pub(crate) async fn reply(&self, session: &Session) -> Result<Option<Vec<u8>>, CallError> {
         let reply = self.attempt(session).await;
+        if matches!(&reply, Err(CallError::Rejected { code, .. }) if code == "bad-arguments")
+            && !self.payload.is_empty()
+            && let Some(reason) = args::json_error(&self.payload)
+        {
+            note(format!("the arguments are not JSON: {reason}"));
+        }
         let is_unknown = matches!(reply, Err(CallError::Refused(Refusal::UnknownMount { .. })));
         if !is_unknown || standard::mount_of(&self.mount) != Some(&self.mount) {
             return reply;
         }
         // The error of the command remains that of the call, which is known to have had no effect.
         if let Err(failure) = standard::mount_if_unused(session, &self.mount).await {
-            note(format!("cannot mount {}: {}", self.mount, failure.message));
+            note(format!("cannot mount {}: {failure}", self.mount));
             return reply;
         }
         self.attempt(session).await
@@ -222,10 +215,7 @@ impl Call {
 
 fn print_reply(reply: &[u8], out: Output) -> Result<(), Failure> {
     match out.format {
-        args::Format::Text => {
-            out.bytes(reply)?;
-            out.bytes(b"\n")
-        }
+        args::Format::Text => out.raw(reply, b"\n"),
         args::Format::Json => {
             let document = serde_json::from_slice::<Value>(reply).unwrap_or_else(|_| {
                 let (key, text) = output::value(reply);
@@ -273,5 +263,8 @@ pub(crate) fn input(command: &args::Command) -> Result<Vec<u8>, Failure> {
         }
         text => bytes.extend_from_slice(text.unwrap_or_default().as_bytes()),
     }
-    Ok(bytes)
+    match command {
+        args::Command::Call { .. } => Ok(args::for_plugin(bytes)),
+        _ => Ok(bytes),
+    }
 }

@@ -1,8 +1,12 @@
 //! Writes results to stdout, as text or as JSON.
+//!
+//! Any text can contain that of users and plugins. Each line is therefore escaped here, and only the
+//! caller's division into lines produces line breaks.
 
-use std::io::Write;
+use std::io::{IsTerminal as _, Write};
 
 use folkmoot_client::{Change, ChangeKind, Stat};
+use folkmoot_io::escape;
 use serde_json::{Value, json};
 
 use crate::args::Format;
@@ -14,15 +18,48 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    /// Prints the text or the JSON document, depending on the format.
-    pub(crate) fn print(self, text: &str, document: &Value) -> Result<(), Failure> {
-        match self.format {
-            Format::Text => self.bytes(format!("{text}\n").as_bytes()),
-            Format::Json => self.bytes(format!("{document}\n").as_bytes()),
+    /// Prints one line or the JSON document, depending on the format.
+    pub(crate) fn print(self, line: &str, document: &Value) -> Result<(), Failure> {
+        self.print_lines([line], document)
+    }
+
+    /// Prints the lines or the JSON document, depending on the format.
+    pub(crate) fn print_lines(
+        self,
+        lines: impl IntoIterator<Item = impl AsRef<str>>,
+        document: &Value,
+    ) -> Result<(), Failure> {
+        let text: String = match self.format {
+            Format::Text => {
+                let lines = lines.into_iter();
+                lines
+                    .map(|line| format!("{}\n", escape::line(line.as_ref())))
+                    .collect()
+            }
+            Format::Json => escape::json(&document.to_string()) + "\n",
+        };
+        self.bytes(text.as_bytes())
+    }
+
+    /// Prints a value or a reply, and then `end`. A pipe gets exactly these bytes. A terminal gets
+    /// their lines and tabs, and a line break for the prompt.
+    pub(crate) fn raw(self, data: &[u8], end: &[u8]) -> Result<(), Failure> {
+        match std::io::stdout().is_terminal() {
+            true => self.bytes(for_terminal(data).as_bytes()),
+            false => self.bytes(&[data, end].concat()),
         }
     }
 
-    pub(crate) fn bytes(self, bytes: &[u8]) -> Result<(), Failure> {
+    /// Clears the screen, and returns whether there is one.
+    pub(crate) fn clear(self) -> Result<bool, Failure> {
+        let is_terminal = std::io::stdout().is_terminal();
+        if is_terminal {
+            self.bytes(b"\x1b[H\x1b[2J")?;
+        }
+        Ok(is_terminal)
+    }
+
+    fn bytes(self, bytes: &[u8]) -> Result<(), Failure> {
         let mut stdout = std::io::stdout().lock();
         stdout
             .write_all(bytes)
@@ -46,13 +83,16 @@ impl Output {
         documents: &[Value],
     ) -> Result<(), Failure> {
         if self.format == Format::Json {
-            return self.bytes(format!("{}\n", json!(documents)).as_bytes());
+            return self.print("", &json!(documents));
         }
         let mut table = comfy_table::Table::new();
         table
             .load_preset(comfy_table::presets::NOTHING)
-            .set_header(headings);
-        table.add_rows(rows);
+            .set_header(headings.iter().map(|heading| escape::line(heading)));
+        table.add_rows(
+            rows.iter()
+                .map(|row| row.iter().map(|cell| escape::line(cell))),
+        );
         let lines: Vec<_> = table
             .lines()
             .map(|line| line.trim_end().to_owned())
@@ -61,10 +101,21 @@ impl Output {
     }
 }
 
-/// Prints a note to stderr.
+fn for_terminal(data: &[u8]) -> String {
+    let line = |line: &str| {
+        line.split('\t')
+            .map(escape::line)
+            .collect::<Vec<_>>()
+            .join("\t")
+            + "\n"
+    };
+    String::from_utf8_lossy(data).lines().map(line).collect()
+}
+
+/// Prints a note of one line to stderr.
 pub(crate) fn note(text: impl std::fmt::Display) {
     // The command continues even if stderr is closed.
-    let _ = writeln!(std::io::stderr(), "{text}");
+    let _ = writeln!(std::io::stderr(), "{}", escape::line(&text.to_string()));
 }
 
 /// Returns a value and its JSON key: as text if it is UTF-8, or else in hexadecimal digits.
@@ -133,5 +184,18 @@ pub(crate) fn change_name(kind: ChangeKind) -> &'static str {
         ChangeKind::Created => "created",
         ChangeKind::Set => "set",
         ChangeKind::Deleted => "deleted",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_keeps_only_its_lines_and_tabs_on_a_terminal() {
+        assert_eq!(
+            for_terminal(b"a\tb\r\n\x1b[2J\rc"),
+            "a\tb\n\\u{1b}[2J\\rc\n"
+        );
     }
 }

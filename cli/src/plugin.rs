@@ -295,19 +295,16 @@ fn find(plugins: &[PluginInfo], wanted: &str) -> Result<Digest, Failure> {
     match matching.unwrap_or_default().as_slice() {
         [one] => Ok(one.digest),
         [] => {
-            let text = format!(
-                "no plugin {wanted:?} is installed: see `folkmoot plugin list`\n{}",
-                Standard::listed()
-            );
-            Err(Failure::new(REFUSED, "unknown-component", text))
+            let text = format!("no plugin {wanted:?} is installed: see `folkmoot plugin list`");
+            Err(Failure::new(REFUSED, "unknown-component", text).and(Standard::listed()))
         }
         several => {
             let several = several.iter();
-            let choices = several.map(|plugin| format!("\n  {}  {}", plugin.digest, label(plugin)));
+            let choices = several.map(|plugin| format!("  {}  {}", plugin.digest, label(plugin)));
             Err(Failure::configuration(format!(
-                "several plugins match {wanted:?}: choose one by its version or its digest:{}",
-                choices.collect::<String>()
-            )))
+                "several plugins match {wanted:?}: choose one by its version or its digest:"
+            ))
+            .and_all(choices))
         }
     }
 }
@@ -340,7 +337,7 @@ mod tests {
             assert_eq!(find(&plugins, wanted), Ok(Digest::of(found)), "{wanted}");
         }
         for (wanted, choices) in [("lock", 3), ("lock@2", 2)] {
-            let message = find(&plugins, wanted).unwrap_err().message;
+            let message = find(&plugins, wanted).unwrap_err().to_string();
             assert_eq!(message.matches("  lock@").count(), choices, "{message}");
             assert!(message.contains(&format!("{digits}  lock@2")), "{message}");
         }

@@ -75,7 +75,7 @@ pub(crate) async fn run(session: &Session, arguments: &Revoke, out: Output) -> R
     let pending = format!("{path} is still held, and its revocation continues");
     let wait = arguments.wait.map(Duration::from_secs_f64);
     until_gone(session, &nodes, wait, &pending).await?;
-    out.print(&lines.join("\n"), &json!({ "revoked": documents }))
+    out.print_lines(lines, &json!({ "revoked": documents }))
 }
 
 /// Returns the grants with a name, or else the one whose node is at the path, with their holders.

@@ -1,24 +1,26 @@
 //! `folkmoot cluster add | replace | remove | move | transfer` and `folkmoot rebuild`: changes of
 //! the servers while the cluster runs.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use folkmoot_client::{
-    ClientConfig, Context, MemberChange, MemberStatus, ServerStatus, change_servers,
-    cluster_status, default_context, transfer_leadership,
+    ChangeError, ClientConfig, Context, MemberChange, ServerStatus, change_servers, cluster_status,
+    transfer_leadership,
 };
+use folkmoot_io::text;
 use folkmoot_proto::ServerId;
 use folkmoot_proto::bootstrap::Bootstrap;
-use folkmoot_proto::members::{Member, MemberRole, Members};
+use folkmoot_proto::members::{MemberRole, MembersRefused};
 use folkmoot_server::{ServerConfig, set_data_aside};
 use serde_json::json;
 
+use crate::addresses::{Addresses, ServerSpec};
 use crate::args::{self, Global};
 use crate::failure::{Failure, REFUSED};
-use crate::init::{self, Addresses, PRIVATE, ServerSpec};
+use crate::init::{self, PRIVATE};
+use crate::invitation::{self, Invitation};
 use crate::join::{self, Token};
 use crate::output::{Output, note};
 use crate::pki::Authority;
@@ -38,7 +40,7 @@ pub(crate) async fn add(
     let directory = authority_directory(global, options.authority)?;
     // Everything that can be missing is read first, so that no server is added without a file.
     let authority = Authority::load(&directory)?;
-    let bootstrap = read(&directory.join("bootstrap.json"))?;
+    init::check_segment(options.segment_bytes)?;
     if replaces.is_some() && options.observer {
         let text = "an observer cannot replace a voter: add it, and remove the other server";
         return Err(Failure::configuration(text));
@@ -48,34 +50,37 @@ pub(crate) async fn add(
         let text = format!("{} exists already: choose another file", file.display());
         return Err(Failure::configuration(text));
     }
-    let config = connect::config(global)?;
+    let invitation =
+        Invitation::prepare(global, (&authority, &directory), &options.address).await?;
     let change = MemberChange::Add {
         peer_address: options.address.peer(),
         client_address: options.address.client(),
         votes: !options.observer,
         replaces,
     };
-    let server = change_servers(config.clone(), change).await?;
+    let server = change_servers(connect::config(global)?, change).await?;
     let file = options
         .out
         .unwrap_or_else(|| PathBuf::from(format!("server-{server}.join")));
-    let spec = options.address.with_id(server);
+    let spec = ServerSpec {
+        id: server,
+        addresses: options.address,
+    };
     let seconds = options.valid_for;
     let invited = async {
         let status = committed(global, |members| members.contains(&server)).await?;
-        let files = files(&spec, &authority, bootstrap, &members(&status))?;
+        let files = invitation.files(&spec, options.segment_bytes, &status)?;
         let valid_for = Duration::from_secs(seconds);
         let token = Token::issue(global, &authority, &status, server, files, valid_for).await?;
         let text = serde_json::to_string_pretty(&token).map_err(Failure::configuration)?;
         init::write(&file, text.as_bytes(), PRIVATE)?;
         Ok::<_, Failure>(status)
     };
-    let status = invited.await.map_err(|mut failure| {
-        failure.message += &format!(
-            "\nServer {server} may have been added. Before you try again, run `folkmoot cluster \
+    let status = invited.await.map_err(|failure| {
+        failure.and(format!(
+            "Server {server} may have been added. Before you try again, run `folkmoot cluster \
              remove {server}`"
-        );
-        failure
+        ))
     })?;
     update_contexts(global, &status);
     let shown = file.display();
@@ -83,29 +88,14 @@ pub(crate) async fn add(
         ..120 => format!("{seconds} s"),
         _ => format!("{} minutes", seconds / 60),
     };
-    let text = format!(
-        "Added server {server}. Copy {shown} to its machine, and run there within {time}:\n  \
-         folkmoot join {shown}\n\
-         The token works once, but gives access to the cluster until it expires: keep it secret."
-    );
-    out.print(&text, &json!({ "server": server, "file": file }))
-}
-
-fn files(
-    spec: &ServerSpec,
-    authority: &Authority,
-    bootstrap: String,
-    members: &Members,
-) -> Result<BTreeMap<String, String>, Failure> {
-    let servers = String::from_utf8(members.to_bytes()).map_err(Failure::configuration)?;
-    let files = [
-        ("server.toml", init::server_toml(spec, init::SEGMENT_BYTES)?),
-        ("bootstrap.json", bootstrap),
-        ("bootstrap.json.servers", servers),
-        ("ca.pem", authority.credentials.certificate.clone()),
+    let lines = [
+        &format!(
+            "Added server {server}. Copy {shown} to its machine, and run there within {time}:"
+        ),
+        &format!("  folkmoot join {shown}"),
+        "The token works once, but gives access to the cluster until it expires: keep it secret.",
     ];
-    let files = files.map(|(name, content)| (name.to_owned(), content));
-    Ok(files.into_iter().collect())
+    out.print_lines(lines, &json!({ "server": server, "file": file }))
 }
 
 /// Returns the directory that `folkmoot init` created, in which the authority of the cluster is:
@@ -117,7 +107,7 @@ pub(crate) fn authority_directory(
     if let Some(directory) = named {
         return Ok(directory);
     }
-    let file = global.context.clone().or_else(default_context);
+    let file = connect::context_file(global);
     let context = Context::load(file.as_deref())?;
     let directory = context.ca.parent().unwrap_or(Path::new("."));
     match directory.join("ca.key").exists() {
@@ -136,8 +126,7 @@ pub(crate) fn authority_directory(
 fn update_contexts(global: &Global, leader: &ServerStatus) {
     if let Err(failure) = write_contexts(global, leader) {
         note(format!(
-            "the addresses in the context file are out of date: {}",
-            failure.message
+            "the addresses in the context file are out of date: {failure}"
         ));
     }
 }
@@ -146,17 +135,14 @@ fn write_contexts(global: &Global, leader: &ServerStatus) -> Result<(), Failure>
     if !global.endpoints.is_empty() {
         return Ok(());
     }
-    let Some(used) = global.context.clone().or_else(default_context) else {
+    let Some(used) = connect::context_file(global) else {
         return Ok(());
     };
     let context = Context::load(Some(&used))?;
     let beside = context.ca.with_file_name("context.toml");
-    let members = leader.members.iter().flatten();
-    let endpoints: Vec<_> = members
-        .map(|member| member.client_address.clone())
-        .collect();
+    let endpoints = endpoints(leader);
     for file in [&used, &beside] {
-        let Ok(text) = fs::read_to_string(file) else {
+        let Ok(text) = text::read(file) else {
             continue;
         };
         let comments: String = text
@@ -174,38 +160,29 @@ fn write_contexts(global: &Global, leader: &ServerStatus) -> Result<(), Failure>
     Ok(())
 }
 
-fn read(path: &Path) -> Result<String, Failure> {
-    fs::read_to_string(path).map_err(|error| Failure::file(path, &error))
-}
-
-/// Returns the servers as the new one needs them: their ids and addresses.
-fn members(status: &ServerStatus) -> Members {
-    let member = |member: &MemberStatus| Member {
-        id: member.server,
-        peer_address: member.peer_address.clone(),
-        client_address: member.client_address.clone(),
-        role: MemberRole::Voter,
-        incarnation: None,
-        replaces: None,
-    };
-    let servers: Vec<_> = status.members.iter().flatten().map(member).collect();
-    Members {
-        last_id: servers.last().map_or(ServerId::ZERO, |server| server.id),
-        servers,
-        feature_level: None,
-    }
+/// Returns the addresses for clients. A server that is being replaced is left out, unless no other
+/// voter remains through which clients could find the cluster meanwhile.
+fn endpoints(leader: &ServerStatus) -> Vec<String> {
+    let members = || leader.members.iter().flatten();
+    let stays = |server: &ServerId| members().all(|other| other.replaces != Some(*server));
+    let has_others = leader.voters.iter().any(stays);
+    let listed = members().filter(|member| stays(&member.server) || !has_others);
+    listed.map(|member| member.client_address.clone()).collect()
 }
 
 async fn leader(config: &ClientConfig) -> Result<ServerStatus, Failure> {
     let endpoints = cluster_status(config.clone()).await?;
     let leader = cluster::leader(&endpoints).cloned();
-    leader.ok_or_else(|| folkmoot_client::ChangeError::NoLeader.into())
+    leader.ok_or_else(|| ChangeError::NoLeader.into())
 }
 
 /// Starts a server with an empty data directory, if the cluster works without its data.
 pub(crate) async fn rebuild(global: &Global, file: &Path, only_files: bool) -> Result<(), Failure> {
     let config = ServerConfig::from_file(file).map_err(Failure::configuration)?;
-    let bootstrap = Bootstrap::from_bytes(read(&config.bootstrap)?.as_bytes());
+    let bytes = config
+        .read_bootstrap()
+        .map_err(|error| Failure::file(&config.bootstrap, &error))?;
+    let bootstrap = Bootstrap::from_bytes(&bytes);
     let own = bootstrap.map_err(Failure::configuration)?.cluster;
     let endpoints = cluster_status(connect::config(global)?).await?;
     let answered = endpoints
@@ -266,13 +243,18 @@ pub(crate) async fn remove(
         server,
         accept_fewer_failures,
     };
-    change_servers(connect::config(global)?, change).await?;
+    let changed = change_servers(connect::config(global)?, change).await;
+    changed.map_err(|error| match error {
+        ChangeError::Refused {
+            refused: MembersRefused::FewerFailures { .. },
+        } => Failure::from(error).and("Add a server first, or pass --accept-fewer-failures"),
+        error => error.into(),
+    })?;
     let status = committed(global, |members| !members.contains(&server)).await?;
     update_contexts(global, &status);
     if let Err(failure) = join::clean_up(global, &status).await {
         note(format!(
-            "cannot delete the secrets of unused join tokens: {}",
-            failure.message
+            "cannot delete the secrets of unused join tokens: {failure}"
         ));
     }
     let text = format!("Removed server {server}. Its process ends by itself.");
@@ -325,6 +307,8 @@ pub(crate) async fn move_server(
     to: Addresses,
     out: Output,
 ) -> Result<(), Failure> {
+    let (leader, _) = invitation::survey(&connect::config(global)?).await?;
+    invitation::check_family(&leader, &to, Some(server))?;
     let change = MemberChange::Move {
         server,
         peer_address: to.peer(),

@@ -99,7 +99,7 @@ async fn show(session: &Session, id: SessionId, out: Output) -> Result<(), Failu
     let lines: Vec<_> = facts
         .map(|(name, fact)| format!("{name:<12}{fact}"))
         .collect();
-    out.print(&lines.join("\n"), &json!(info))
+    out.print_lines(lines, &json!(info))
 }
 
 fn facts(info: &SessionInfo) -> [(&'static str, String); 10] {
@@ -155,13 +155,8 @@ pub(crate) fn time(time: WallTime) -> String {
     })
 }
 
-/// Shortens a text of a client or a plugin, and keeps it from controlling the terminal.
-pub(crate) fn printable(text: &str, chars_max: usize) -> String {
-    let visible = |of: char| if of.is_control() { '\u{fffd}' } else { of };
+/// Shortens a text of a client or a plugin.
+pub(crate) fn shortened(text: &str, chars_max: usize) -> String {
     let more = text.chars().nth(chars_max).map(|_| '…');
-    text.chars()
-        .take(chars_max)
-        .map(visible)
-        .chain(more)
-        .collect()
+    text.chars().take(chars_max).chain(more).collect()
 }

@@ -10,7 +10,7 @@ use clap::Args;
 use folkmoot_client::{Digest, Refusal, Session, WriteError};
 use serde_json::Value;
 
-use crate::args::{Format, seconds};
+use crate::args::seconds;
 use crate::connect::interrupt;
 use crate::failure::{Failure, REFUSED};
 use crate::output::Output;
@@ -62,10 +62,7 @@ pub(crate) async fn run(session: &Session, options: &Shadow, out: Output) -> Res
     };
     plugin::remove_unless_in(&installed, session, candidate).await;
     let report = compared?;
-    match out.format {
-        Format::Json => out.print("", &report),
-        Format::Text => out.bytes(text(&report, options).as_bytes()),
-    }
+    out.print_lines(text(&report, options), &report)
 }
 
 /// Returns the report of the leader.
@@ -81,7 +78,7 @@ async fn compare(session: &Session, options: &Shadow, candidate: Digest) -> Resu
     serde_json::from_slice(&report).map_err(Failure::configuration)
 }
 
-fn text(report: &Value, options: &Shadow) -> String {
+fn text(report: &Value, options: &Shadow) -> Vec<String> {
     let count = |name: &str| report.get(name).and_then(Value::as_u64).unwrap_or(0);
     let (compared, different) = (count("compared"), count("different"));
     let policy = policy_call(report);
@@ -106,7 +103,7 @@ fn text(report: &Value, options: &Shadow) -> String {
         lines.push(format!("  {of:<9}  {cost}"));
     }
     lines.extend(differences(report));
-    lines.join("\n") + "\n"
+    lines
 }
 
 /// Returns the name of a policy's calls, or none if the report is about recipes.

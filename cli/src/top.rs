@@ -1,6 +1,5 @@
 //! `folkmoot plugin top`: the calls of plugins, and what they use.
 
-use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use clap::Args;
@@ -56,9 +55,8 @@ pub(crate) async fn run(
         if out.format == Format::Json {
             out.print("", &document(&now, &names))?;
         } else {
-            if before.is_some() && std::io::stdout().is_terminal() {
-                // Clear the screen, so that the new table replaces the previous one.
-                out.bytes(b"\x1b[H\x1b[2J")?;
+            if before.is_some() {
+                out.clear()?;
             }
             let same_term = before.as_ref().filter(|before| before.term == now.term);
             show(&now, same_term, &names, out)?;
@@ -148,7 +146,7 @@ fn show(now: &Sample, before: Option<&Sample>, names: &Names, out: Output) -> Re
             "STATE",
         ],
     };
-    out.bytes(format!("{title}\n").as_bytes())?;
+    out.print(&title, &Value::Null)?;
     out.table(&headings, &rows, &[])
 }
 

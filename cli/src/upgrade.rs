@@ -48,15 +48,15 @@ pub(crate) async fn upgrade(
         remove_unless_in(&installed, session, digest).await;
         let nodes = checked?;
         let (created, changed, deleted) = (nodes.created, nodes.changed, nodes.deleted);
-        let mut text = format!(
-            "would upgrade {path}{change}\n  nodes: {created} created, {changed} changed, {deleted} \
-             deleted"
-        );
+        let mut lines = change.lines(format!("would upgrade {path}"));
+        lines.push(format!(
+            "  nodes: {created} created, {changed} changed, {deleted} deleted"
+        ));
         if !change.has_way_back() {
-            text += &format!("\n  no way back: {}", change.obstacle());
+            lines.push(format!("  no way back: {}", change.obstacle()));
         }
         let nodes = json!({"created": created, "changed": changed, "deleted": deleted});
-        return out.print(&text, &change.document(path, "nodes", &nodes));
+        return out.print_lines(lines, &change.document(path, "nodes", &nodes));
     }
     if !change.has_way_back() && !arguments.no_way_back {
         let text = format!(
@@ -68,10 +68,10 @@ pub(crate) async fn upgrade(
     }
     let zxid = session.mount(path, digest, mount.config).await?;
     let document = change.document(path, "zxid", &json!(zxid));
-    out.print(&format!("upgraded {path}{change}"), &document)
+    out.print_lines(change.lines(format!("upgraded {path}")), &document)
 }
 
-/// The change of a mount from one plugin to another. It is displayed as two lines.
+/// The change of a mount from one plugin to another.
 struct Change<'a> {
     from: &'a PluginInfo,
     to: &'a PluginInfo,
@@ -101,19 +101,15 @@ impl Change<'_> {
         let (to, before) = (label(self.to), self.from.state_version());
         format!("{to} cannot convert its nodes back to state version {before}")
     }
-}
 
-impl std::fmt::Display for Change<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        for (which, plugin) in [("from", self.from), ("to  ", self.to)] {
+    /// Returns the title, and a line for each plugin.
+    fn lines(&self, title: String) -> Vec<String> {
+        let plugins = [("from", self.from), ("to  ", self.to)].map(|(which, plugin)| {
             let (label, digest) = (label(plugin), plugin.digest.to_string());
             let state_version = plugin.state_version();
-            write!(
-                f,
-                "\n  {which} {label}, digest {digest:.12}, state version {state_version}"
-            )?;
-        }
-        Ok(())
+            format!("  {which} {label}, digest {digest:.12}, state version {state_version}")
+        });
+        [title].into_iter().chain(plugins).collect()
     }
 }
 
@@ -162,7 +158,7 @@ mod tests {
             (&two, &one, true),
         ] {
             let change = Change { from, to };
-            assert_eq!(change.has_way_back(), has_way_back, "{change}");
+            assert_eq!(change.has_way_back(), has_way_back, "{from:?} to {to:?}");
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::args::Format;
 use crate::failure::{Failure, REFUSED};
 use crate::output::Output;
 use crate::plugin::{label, standard};
-use crate::session::{host, printable, state_of, time};
+use crate::session::{host, shortened, state_of, time};
 
 /// The directory of a fair queue's waiting requests.
 const QUEUE: &str = "queue";
@@ -308,15 +308,15 @@ impl<'a> Shown<'a> {
             ),
         ];
         let fixed = fixed.into_iter();
-        let fixed = fixed.filter_map(|(heading, cell)| Some((heading, printable(&cell?, 255))));
+        let fixed = fixed.filter_map(|(heading, cell)| Some((heading, shortened(&cell?, 255))));
         let others = self
             .fields
             .iter()
             .filter(|(key, of)| *key != "name" && !of.is_null());
-        let others = others.map(|(key, value)| (key.as_str(), printable(&text(value), 60)));
+        let others = others.map(|(key, value)| (key.as_str(), shortened(&text(value), 60)));
         let mut cells: Vec<(String, String)> = Vec::new();
         for (heading, cell) in fixed.chain(others) {
-            let mut heading = printable(heading, 30).to_uppercase();
+            let mut heading = shortened(heading, 30).to_uppercase();
             // A field of the value must not pass for a fact of the kernel.
             if cells.iter().any(|(other, _)| *other == heading) {
                 heading.insert_str(0, "VALUE.");
@@ -356,7 +356,7 @@ pub(crate) async fn show(
             ""
         };
         out.print(
-            &format!("{path}: {}{empty}", printable(&plugin, 255)),
+            &format!("{path}: {}{empty}", shortened(&plugin, 255)),
             &Value::Null,
         )?;
     }
@@ -376,7 +376,7 @@ pub(crate) async fn show(
             .map(|row| (row, row.owner.and_then(|id| sessions.get(&id))));
         if is_text {
             let cells: Vec<_> = rows.map(|(row, info)| row.cells(info)).collect();
-            print_table(&printable(&title, 255), table.total, &cells, out)?;
+            print_table(&shortened(&title, 255), table.total, &cells, out)?;
         } else {
             let rows: Vec<_> = rows.map(|(row, info)| row.document(info)).collect();
             let (directory, total) = (&table.directory, table.total);
@@ -413,10 +413,10 @@ fn print_table(
     };
     let cells = |row: &Vec<_>| headings.iter().map(|heading| cell(row, heading)).collect();
     let title = match rows.len() as u64 {
-        shown if shown < total => format!("\n{title} ({shown} of {total}; see --limit)"),
-        _ => format!("\n{title}"),
+        shown if shown < total => format!("{title} ({shown} of {total}; see --limit)"),
+        _ => title.to_owned(),
     };
-    out.print(&title, &Value::Null)?;
+    out.print_lines(["", &title], &Value::Null)?;
     out.table(&headings, &rows.iter().map(cells).collect::<Vec<_>>(), &[])
 }
 

@@ -83,7 +83,7 @@ fn print_transaction(
         if with_data {
             line = format!("{line} {}", output::value(&change.data).1);
         }
-        out.bytes(format!("{line}\n").as_bytes())?;
+        out.print(&line, &Value::Null)?;
     }
     Ok(())
 }

@@ -65,7 +65,7 @@ pub(crate) enum Plugin {
         /// Standard or installed policy: NAME, NAME@VERSION, or the first digits of its digest.
         plugin: String,
         /// Configuration to check.
-        #[arg(long, default_value = "", hide_default_value = true)]
+        #[arg(long, default_value = "", hide_default_value = true, value_parser = super::plugin_text)]
         config: String,
     },
     /// Show the calls of each plugin and what they use, as measured by the leader.
@@ -113,7 +113,7 @@ pub(crate) enum Mount {
         /// Standard or installed plugin: NAME, NAME@VERSION, or the first digits of its digest.
         plugin: String,
         /// Configuration of the plugin. [default: that of the existing mount, or empty]
-        #[arg(long)]
+        #[arg(long, value_parser = super::plugin_text)]
         config: Option<String>,
     },
     /// Replace the plugin of a mount, and keep the configuration.

@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
-use chrono::{DateTime, FixedOffset};
 use clap::{Args, Subcommand};
 
-use crate::init::{Addresses, ServerSpec};
+use super::values::{Moment, size, whole_seconds};
+use crate::addresses::{Addresses, ServerSpec};
+use crate::init::SEGMENT_BYTES;
 
 /// The servers of a new cluster, and the directory for their files.
 #[derive(Debug, Args)]
@@ -30,8 +31,8 @@ pub(crate) struct Init {
     /// The first release's name of `--servers`. The files then have its names too.
     #[arg(long, hide = true, value_delimiter = ',', conflicts_with = "servers")]
     pub(crate) members: Vec<ServerSpec>,
-    /// Size of a log segment in bytes.
-    #[arg(long, value_name = "BYTES", default_value_t = 64 * 1024 * 1024)]
+    /// Size of a log segment, in bytes or such as 64MiB.
+    #[arg(long, value_name = "BYTES", default_value_t = SEGMENT_BYTES, value_parser = size::<u64>)]
     pub(crate) segment_bytes: u64,
 }
 
@@ -67,9 +68,10 @@ pub(crate) struct Restore {
     /// Last transaction to restore from regular backups. [default: the latest]
     #[arg(long, value_name = "ZXID", conflicts_with = "to_time")]
     pub(crate) to_zxid: Option<u64>,
-    /// Time up to which to restore from regular backups, such as 2026-12-24T18:00:00Z.
+    /// Time up to which to restore from regular backups, such as 2026-12-24T18:00Z. Without a zone,
+    /// as in "2026-12-24 18:00", it is local time.
     #[arg(long, value_name = "TIME")]
-    pub(crate) to_time: Option<DateTime<FixedOffset>>,
+    pub(crate) to_time: Option<Moment>,
     #[command(flatten)]
     pub(crate) new: NewCluster,
     /// Directory that `folkmoot init` created for the former cluster: its clients keep their
@@ -93,7 +95,7 @@ pub(crate) struct Certificate {
     /// `client`, or the id of a server.
     #[arg(value_name = "OWNER")]
     pub(crate) owner: crate::certificate::Owner,
-    /// Directory that `folkmoot init` created, with ca.key. [default: that of the context]
+    /// Directory with ca.pem and ca.key, such as that of `folkmoot init`. [default: that of the context]
     #[arg(long, value_name = "DIR")]
     pub(crate) authority: Option<PathBuf>,
     /// Directory for the files. Existing ones are replaced.
@@ -140,7 +142,7 @@ pub(crate) enum Cluster {
     },
     /// Give each server a new key and certificate, without a restart.
     RotateCertificates {
-        /// Directory that `folkmoot init` created, with ca.key. [default: that of the context]
+        /// Directory with ca.pem and ca.key, such as that of `folkmoot init`. [default: that of the context]
         #[arg(long, value_name = "DIR")]
         authority: Option<PathBuf>,
     },
@@ -154,7 +156,7 @@ pub(crate) struct AddServer {
     /// Add a server that serves clients and never votes.
     #[arg(long)]
     pub(crate) observer: bool,
-    /// Directory that `folkmoot init` created, with ca.key. [default: that of the context]
+    /// Directory with ca.pem and ca.key, such as that of `folkmoot init`. [default: that of the context]
     #[arg(long, value_name = "DIR")]
     pub(crate) authority: Option<PathBuf>,
     /// File for the new server's join token. [default: server-ID.join]
@@ -162,8 +164,11 @@ pub(crate) struct AddServer {
     pub(crate) out: Option<PathBuf>,
     /// Seconds after which the join token expires; an hour at most.
     #[arg(long, value_name = "SECONDS", default_value_t = 3600)]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..=3600))]
+    #[arg(value_parser = whole_seconds::<3600>)]
     pub(crate) valid_for: u64,
+    /// Size of the new server's log segments, in bytes or such as 64MiB.
+    #[arg(long, value_name = "BYTES", default_value_t = SEGMENT_BYTES, value_parser = size::<u64>)]
+    pub(crate) segment_bytes: u64,
 }
 
 #[derive(Debug, Args)]

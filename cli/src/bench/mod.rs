@@ -63,12 +63,12 @@ pub(crate) struct Bench {
     #[arg(long, default_value_t = 1)]
     pipeline: usize,
     /// Size of a value in bytes.
-    #[arg(long, default_value_t = 128)]
+    #[arg(long, default_value_t = 128, value_parser = crate::args::size::<usize>)]
     value_size: usize,
     /// Duration of the measurement in seconds. Ctrl-C ends it earlier and prints the result, except
     /// for `load` and `disk`.
-    #[arg(long, default_value_t = 5)]
-    seconds: u64,
+    #[arg(long, default_value_t = 5.0, value_parser = crate::args::seconds)]
+    seconds: f64,
     /// Number of nodes that `load` creates.
     #[arg(long, default_value_t = 100_000)]
     nodes: usize,
@@ -194,8 +194,9 @@ impl BenchReport {
         if let Some(error) = &self.first_error {
             let _ = writeln!(
                 text,
-                "{} operations failed; the first: {error}",
-                self.errors
+                "{} operations failed; the first: {}",
+                self.errors,
+                folkmoot_io::escape::line(error)
             );
         }
         text
@@ -223,11 +224,11 @@ pub(crate) async fn run(global: &Global, options: &Bench, out: Output) -> Result
         measure_cluster(options, config).await?
     };
     let document = serde_json::to_value(&report).map_err(Failure::configuration)?;
-    out.print(report.to_text().trim_end(), &document)
+    out.print_lines(report.to_text().trim_end().lines(), &document)
 }
 
 fn measure_disk(options: &Bench) -> Result<BenchReport, Failure> {
-    let duration = Duration::from_secs(options.seconds);
+    let duration = Duration::from_secs_f64(options.seconds);
     let latency = machine::disk(&options.directory, duration)
         .map_err(|error| Failure::file(&options.directory, &error))?;
     let measured = Measured {
@@ -375,7 +376,7 @@ impl Run {
         mut large: Large,
         before: Option<&Latency>,
     ) -> Result<Replanned, Failure> {
-        let duration = Duration::from_secs(options.seconds);
+        let duration = Duration::from_secs_f64(options.seconds);
         let pause = Duration::from_secs_f64(options.loss_every);
         let (measured, lost) = tokio::join!(self.measure(options), large.lose(duration, pause));
         if let Some(error) = measured.first_error {
@@ -387,7 +388,7 @@ impl Run {
     }
 
     async fn measure(&self, options: &Bench) -> Measured {
-        let duration = Duration::from_secs(options.seconds);
+        let duration = Duration::from_secs_f64(options.seconds);
         let nodes: Vec<(Session, String)> = self
             .sessions
             .iter()
@@ -460,7 +461,7 @@ impl Run {
             .into_iter()
             .map(|queue| (queue, Arc::new(Mutex::new(None::<Delivery>))))
             .collect();
-        let duration = Duration::from_secs(options.seconds);
+        let duration = Duration::from_secs_f64(options.seconds);
         let work = |(queue, last): (Queue, Arc<Mutex<Option<Delivery>>>), _| async move {
             let mut last = last.lock().await;
             *last = Some(match last.take() {

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use folkmoot_client::PartitionId;
 use folkmoot_proto::limits::MAP_PARTITIONS_MAX;
 
-use crate::args::seconds;
+use crate::args::{plugin_text, seconds};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Partition {
@@ -181,7 +181,7 @@ pub(crate) struct Policy {
     #[arg(long)]
     pub(crate) policy: Option<String>,
     /// Configuration of the policy.
-    #[arg(long, value_name = "JSON")]
+    #[arg(long, value_name = "JSON", value_parser = plugin_text)]
     pub(crate) policy_config: Option<String>,
 }
 
@@ -282,7 +282,7 @@ pub(crate) struct Simulate {
     #[arg(long, value_name = "POLICY")]
     pub(crate) policy: Vec<String>,
     /// Configuration of your own component.
-    #[arg(long, value_name = "JSON", requires = "policy")]
+    #[arg(long, value_name = "JSON", value_parser = plugin_text, requires = "policy")]
     pub(crate) config: Option<String>,
     /// Seed of the random numbers.
     #[arg(long, default_value_t = 1)]

@@ -36,7 +36,7 @@ pub(crate) async fn operate(
         Partition::Explain { group, partition } => {
             let explained = map(&group).explain(PartitionId(partition)).await?;
             let document = with_former_key(json!(explained), "reasons_against", "not");
-            out.print(&explanation(&group, &explained), &document)
+            out.print_lines(explanation(&group, &explained), &document)
         }
         Partition::Move {
             group,
@@ -260,11 +260,11 @@ async fn plan(session: &Session, group: &str, policy: Policy, out: Output) -> Re
     if let Some(problem) = plan.get("problem").and_then(Value::as_str) {
         return Err(Failure::new(REFUSED, "no-plan", problem));
     }
-    out.print(&plan_text(&plan), &plan)
+    out.print_lines(plan_text(&plan), &plan)
 }
 
 /// Formats a plan: each move with its reason, the scores, and the total cost.
-fn plan_text(plan: &Value) -> String {
+fn plan_text(plan: &Value) -> Vec<String> {
     let text = |of: &Value, field: &str| {
         let value = of.get(field);
         match value {
@@ -309,10 +309,10 @@ fn plan_text(plan: &Value) -> String {
         text(plan, "cost"),
         text(plan, "unplaced"),
     ));
-    lines.join("\n")
+    lines
 }
 
-fn explanation(group: &str, explained: &Explanation) -> String {
+fn explanation(group: &str, explained: &Explanation) -> Vec<String> {
     let Explanation {
         partition, members, ..
     } = explained;
@@ -370,7 +370,7 @@ fn explanation(group: &str, explained: &Explanation) -> String {
             not => format!("  {}{has} cannot own it: {}", member.member, not.join("; ")),
         }
     }));
-    lines.join("\n")
+    lines
 }
 
 fn key(key: &PartitionKey) -> String {
@@ -452,6 +452,6 @@ partition 3 from w1 to w2, w3 (balance: w1 has more)
 partition 4 from none to w2 (recovery)
 spread: 1.25 before, 1.0 after
 2 partitions would change, at a cost of 7; 1 would have too few replicas";
-        assert_eq!(plan_text(&plan), expected);
+        assert_eq!(plan_text(&plan).join("\n"), expected);
     }
 }

@@ -382,7 +382,7 @@ mod tests {
             .map(|row| (row.owns, row.ready))
             .collect();
         assert_eq!(owned, [(0, 0), (0, 1), (2, 0)]);
-        let drawn = terminal::draw(&picture);
+        let drawn = terminal::draw(&picture).join("\n");
         let expected = "\
 g<1>: 3 partitions, p, version 40, 1.5 s old
   frozen: partitions are moved only if they have no owner
@@ -411,7 +411,11 @@ g<1>: 3 partitions, p, version 40, 1.5 s old
             [Cell::Eighths(8), Cell::Eighths(4), Cell::Nothing]
         );
         assert_eq!(w1.owns, 6);
-        assert!(terminal::draw(&picture).contains("PARTITIONS 0 TO 39, ABOUT 4 PER COLUMN"));
+        assert!(
+            terminal::draw(&picture)
+                .join("\n")
+                .contains("PARTITIONS 0 TO 39, ABOUT 4 PER COLUMN")
+        );
     }
 
     #[test]

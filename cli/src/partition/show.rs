@@ -1,6 +1,5 @@
 //! `folkmoot partition list` and `folkmoot partition map`.
 
-use std::io::IsTerminal as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -154,14 +153,12 @@ impl Drawing<'_> {
         if out.format == Format::Json {
             return out.print("", &self.document());
         }
-        let text = terminal::draw(&self.picture(terminal::COLUMNS));
-        if arguments.watch && std::io::stdout().is_terminal() {
-            // Clear the screen, so that the new map replaces the previous one.
-            out.bytes(b"\x1b[H\x1b[2J")?;
-        } else if again {
-            out.bytes(b"\n")?;
+        let mut lines = terminal::draw(&self.picture(terminal::COLUMNS));
+        let is_cleared = arguments.watch && out.clear()?;
+        if again && !is_cleared {
+            lines.insert(0, String::new());
         }
-        out.bytes(format!("{text}\n").as_bytes())
+        out.print_lines(lines, &Value::Null)
     }
 
     fn picture(&self, columns: usize) -> Picture {

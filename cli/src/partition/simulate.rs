@@ -68,9 +68,11 @@ pub(crate) fn simulate(arguments: &Simulate, out: Output) -> Result<(), Failure>
         &all.iter().map(row).collect::<Vec<_>>(),
         &documents,
     )?;
-    let refusals: String = all.iter().filter_map(|(of, _)| refusal(of)).collect();
+    let refusals: Vec<_> = all.iter().filter_map(|(of, _)| refusal(of)).collect();
     match out.format {
-        Format::Text if !refusals.is_empty() => out.bytes(format!("\n{refusals}").as_bytes()),
+        Format::Text if !refusals.is_empty() => {
+            out.print_lines([String::new()].into_iter().chain(refusals), &Value::Null)
+        }
         Format::Text | Format::Json => Ok(()),
     }
 }
@@ -115,7 +117,7 @@ fn document(result: &(Measures, Duration)) -> Value {
 fn refusal(of: &Measures) -> Option<String> {
     let (at_s, reason) = of.refusal.as_ref()?;
     Some(format!(
-        "{} on {}: the kernel would refuse {} of {} plans, the first one after {at_s} s: {reason}\n",
+        "{} on {}: the kernel would refuse {} of {} plans, the first one after {at_s} s: {reason}",
         of.policy, of.trace, of.refused, of.plans
     ))
 }

@@ -2,6 +2,7 @@
 
 use core::fmt::Write;
 
+use folkmoot_io::escape;
 use folkmoot_trials::rebalancing::COLOURS;
 
 use super::picture::{Cell, Moving, Picture, Row};
@@ -44,11 +45,11 @@ fn draw_into(svg: &mut String, picture: &Picture) -> core::fmt::Result {
          font-family=\"sans-serif\" font-size=\"12\">\n\
          <rect width=\"{WIDTH}\" height=\"{height}\" fill=\"white\"/>\n\
          <text x=\"20\" y=\"24\" font-size=\"15\">{}</text>",
-        escaped(&picture.title)
+        escape::xml(&picture.title)
     )?;
     for (index, note) in picture.notes.iter().enumerate() {
         let y = 42.0 + LINE * index as f64;
-        let note = escaped(note);
+        let note = escape::xml(note);
         writeln!(
             svg,
             "<text x=\"20\" y=\"{y}\" fill=\"{HIGHLIGHT}\">{note}</text>"
@@ -58,7 +59,7 @@ fn draw_into(svg: &mut String, picture: &Picture) -> core::fmt::Result {
     for (index, row) in picture.rows.iter().enumerate() {
         if zone != Some(&row.zone) {
             zone = Some(&row.zone);
-            let (y, zone) = (top(index) + 14.0, escaped(&row.zone));
+            let (y, zone) = (top(index) + 14.0, escape::xml(&row.zone));
             writeln!(
                 svg,
                 "<text x=\"20\" y=\"{y}\" font-weight=\"bold\">{zone}</text>"
@@ -80,7 +81,7 @@ fn draw_into(svg: &mut String, picture: &Picture) -> core::fmt::Result {
         writeln!(
             svg,
             "<text x=\"{LEFT}\" y=\"{y}\">{}</text>",
-            escaped(&line)
+            escape::xml(&line)
         )?;
     }
     svg.push_str("</svg>\n");
@@ -122,8 +123,8 @@ fn draw_row(svg: &mut String, row: &Row, top: f64) -> core::fmt::Result {
          <text x=\"290\" y=\"{base}\" fill=\"{colour}\">{}</text>\
          <text x=\"{}\" y=\"{base}\">{}</text>\
          <rect x=\"{LEFT}\" y=\"{top}\" width=\"{}\" height=\"{}\" fill=\"#f4f4f4\"/>",
-        escaped(&row.member),
-        escaped(&row.state),
+        escape::xml(&row.member),
+        escape::xml(&row.state),
         RIGHT + 10.0,
         match row.ready {
             0 => row.owns.to_string(),
@@ -211,20 +212,4 @@ fn legend(svg: &mut String, picture: &Picture, y: f64) -> core::fmt::Result {
         x += 40.0 + 7.0 * text.len() as f64;
     }
     Ok(())
-}
-
-/// Escapes markup, and replaces control characters by spaces.
-fn escaped(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for char in text.chars() {
-        match char {
-            '&' => escaped += "&amp;",
-            '<' => escaped += "&lt;",
-            '>' => escaped += "&gt;",
-            '"' => escaped += "&quot;",
-            char if char.is_control() => escaped.push(' '),
-            char => escaped.push(char),
-        }
-    }
-    escaped
 }

@@ -1,5 +1,7 @@
 //! Draws a partition map in the terminal.
 
+use folkmoot_io::escape;
+
 use super::picture::{Cell, Moving, Picture, Row};
 
 /// Maximum number of columns, so that a line fits a wide terminal.
@@ -7,12 +9,12 @@ pub(super) const COLUMNS: usize = 96;
 /// Maximum number of moves, and of labels, that are listed.
 const LISTED: usize = 24;
 
-pub(super) fn draw(picture: &Picture) -> String {
+pub(super) fn draw(picture: &Picture) -> Vec<String> {
     let mut lines = vec![picture.title.clone()];
     lines.extend(picture.notes.iter().map(|note| format!("  {note}")));
     if picture.rows.is_empty() {
         lines.push("  no member has joined the group".to_owned());
-        return lines.join("\n");
+        return lines;
     }
     let mut cells: Vec<[String; 6]> = vec![[
         "ZONE".to_owned(),
@@ -28,8 +30,9 @@ pub(super) fn draw(picture: &Picture) -> String {
         let heading = (zone != Some(&row.zone)).then(|| row.zone.clone());
         zone = Some(&row.zone);
         cells.push([
-            heading.unwrap_or_default(),
-            row.member.clone(),
+            // Escaped here already, because that changes their widths.
+            escape::line(&heading.unwrap_or_default()).into_owned(),
+            escape::line(&row.member).into_owned(),
             row.state.clone(),
             row.owns.to_string(),
             row.ready.to_string(),
@@ -41,7 +44,7 @@ pub(super) fn draw(picture: &Picture) -> String {
     list(&mut lines, &picture.labels);
     let moves: Vec<String> = picture.moves.iter().map(Moving::line).collect();
     list(&mut lines, &moves);
-    lines.join("\n")
+    lines
 }
 
 fn list(lines: &mut Vec<String>, items: &[String]) {

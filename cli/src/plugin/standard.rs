@@ -162,8 +162,8 @@ impl Standard {
     /// Returns the plugin that `wanted` names, or an error that lists all.
     pub(crate) fn required(wanted: &str) -> Result<Self, Failure> {
         Self::named(wanted).ok_or_else(|| {
-            let text = format!("{wanted:?} is not a standard plugin\n{}", Self::listed());
-            Failure::new(REFUSED, "unknown-component", text)
+            let text = format!("{wanted:?} is not a standard plugin");
+            Failure::new(REFUSED, "unknown-component", text).and(Self::listed())
         })
     }
 

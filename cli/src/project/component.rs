@@ -5,6 +5,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use folkmoot_host::{Components, Manifest, Sandbox, World};
+use folkmoot_io::text;
 use folkmoot_proto::Digest;
 use folkmoot_proto::limits::Limits;
 use serde::Deserialize;
@@ -120,7 +121,10 @@ fn build_rust(directory: &Path) -> Result<(String, PathBuf), Failure> {
 /// Returns the world of a component in Python or JavaScript, which defines the world's export as a
 /// class or a constant.
 fn world_of(source: &Path) -> Result<&'static str, Failure> {
-    let text = std::fs::read_to_string(source).map_err(|e| Failure::file(source, &e))?;
+    // Python can declare other encodings, so that the compiler decides what is valid.
+    let bytes = std::fs::read(source).map_err(|error| Failure::file(source, &error))?;
+    let text =
+        text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
     let defines = |line: &&str| line.starts_with("class ") || line.starts_with("export ");
     let words = text.lines().filter(defines);
     let words = words.flat_map(|line| line.split(|c: char| !c.is_alphanumeric()));
@@ -185,7 +189,7 @@ fn output_file(directory: &Path) -> Result<(String, PathBuf), Failure> {
 
 /// Returns whether the manifest of a workspace defines the profile of components.
 fn defines_profile(manifest: &Path) -> bool {
-    let text = std::fs::read_to_string(manifest).unwrap_or_default();
+    let text = text::read(manifest).unwrap_or_default();
     let manifest = text.parse::<toml::Table>().unwrap_or_default();
     let profiles = manifest.get("profile");
     profiles.is_some_and(|profiles| profiles.get(PROFILE).is_some())
@@ -201,13 +205,11 @@ fn add_target(directory: &Path) -> Result<(), Failure> {
     note(format!("installing the Rust target {TARGET}"));
     let rustup = ["target", "add", TARGET];
     execute(Command::new("rustup").args(rustup).current_dir(directory)).map_err(|failure| {
-        let text = format!(
-            "{}\nPlugins need the Rust target {TARGET}: run `rustup target add {TARGET}` with a \
-             network connection, or install your distribution's package of the Rust standard \
-             library for WebAssembly",
-            failure.message
-        );
-        Failure::new(failure.exit, &failure.code, text)
+        failure.and(format!(
+            "Plugins need the Rust target {TARGET}: run `rustup target add {TARGET}` with a network \
+             connection, or install your distribution's package of the Rust standard library for \
+             WebAssembly"
+        ))
     })
 }
 
@@ -278,18 +280,17 @@ impl Examined {
         let operations = manifest
             .operations
             .iter()
-            .map(|of| format!("\n  {:width$}  {}", of.name, of.summary));
+            .map(|of| format!("  {:width$}  {}", of.name, of.summary));
         let text = format!(
-            "{file}: {world} {} {}, {} kB{}",
+            "{file}: {world} {} {}, {} kB",
             manifest.name,
             manifest.version,
             bytes.div_ceil(1000),
-            operations.collect::<String>()
         );
         let description: serde_json::Value =
             serde_json::from_str(&manifest.json).map_err(Failure::configuration)?;
-        out.print(
-            &text,
+        out.print_lines(
+            [text].into_iter().chain(operations),
             &json!({ "file": self.component.file, "bytes": bytes, "description": description }),
         )
     }

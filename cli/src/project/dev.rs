@@ -40,7 +40,7 @@ pub(crate) struct Dev {
     #[arg(long, value_name = "PATH")]
     at: Option<String>,
     /// Configuration of the plugin. [default: that of the existing mount, or empty]
-    #[arg(long)]
+    #[arg(long, value_parser = args::plugin_text)]
     config: Option<String>,
     #[command(flatten, next_help_heading = "Options of the server, if none runs")]
     server: args::Dev,
@@ -73,7 +73,7 @@ async fn replace_after_changes(global: &Global, arguments: &Dev) -> Result<(), F
     loop {
         let sources = last_change(directory);
         if let Err(failure) = replace(global, arguments).await {
-            note(format!("folkmoot: {}", failure.message));
+            failure.report(args::Format::Text);
         }
         note("Waiting for changes. Press Ctrl-C to stop.");
         while last_change(directory) == sources {

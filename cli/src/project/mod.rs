@@ -117,7 +117,7 @@ pub(crate) async fn run(global: &Global, command: &Project, out: Output) -> Resu
         Project::Replay(options) => replay::run(options, out),
         Project::Wit => {
             let interfaces = packed::interfaces();
-            out.print(interfaces.trim_end(), &json!({ "wit": interfaces }))
+            out.print_lines(interfaces.trim_end().lines(), &json!({ "wit": interfaces }))
         }
     }
 }

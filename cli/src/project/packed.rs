@@ -49,7 +49,7 @@ pub(super) fn unpack_interfaces(project: &Path) -> Result<PathBuf, Failure> {
 /// Puts the crates into a project that uses them, in place of those of another version.
 pub(super) fn unpack_crates(project: &Path) -> Result<(), Failure> {
     let manifest = project.join("Cargo.toml");
-    let text = std::fs::read_to_string(&manifest).map_err(|e| Failure::file(&manifest, &e))?;
+    let text = folkmoot_io::text::read(&manifest).map_err(|e| Failure::file(&manifest, &e))?;
     if !text.contains(DIRECTORY) {
         return Ok(());
     }

@@ -60,7 +60,7 @@ pub(super) fn run(options: &Replay, out: Output) -> Result<(), Failure> {
     }
     match out.format {
         Format::Json => out.print("", &report)?,
-        Format::Text => out.print(&text(&report, options), &Value::Null)?,
+        Format::Text => out.print_lines(text(&report, options), &Value::Null)?,
     }
     match number(&report, "/different") {
         0 => Ok(()),
@@ -74,7 +74,7 @@ fn number(report: &Value, path: &str) -> u64 {
     number.unwrap_or_default()
 }
 
-fn text(report: &Value, options: &Replay) -> String {
+fn text(report: &Value, options: &Replay) -> Vec<String> {
     let compared = number(report, "/compared");
     let mut lines = vec![format!(
         "{} on the calls of {}: {compared} compared, {} different",
@@ -90,5 +90,5 @@ fn text(report: &Value, options: &Replay) -> String {
         lines.push(format!("  {name:<9}  {each} fuel per call"));
     }
     lines.extend(shadow::differences(report));
-    lines.join("\n")
+    lines
 }

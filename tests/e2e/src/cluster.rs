@@ -228,9 +228,10 @@ impl Cluster {
     pub fn join_server(&mut self, command: &[&str], address: Address) -> u64 {
         let file = self.folder().join(format!("{}.join", address.client));
         let file = file.to_string_lossy();
+        let segments = ["--segment-bytes", SEGMENT_BYTES];
         let added = self
             .cli()
-            .run(&[command, &[&address.to_string(), "--out", &file]].concat())
+            .run(&[command, &[&address.to_string(), "--out", &file], &segments].concat())
             .succeeded();
         let id = added.json()["server"].as_u64().expect("the id of a server");
         let folder = self.server_folder(id);
@@ -241,10 +242,6 @@ impl Cluster {
             id,
             address,
             process: None,
-        });
-        self.configure(id, |config| {
-            let bytes: i64 = SEGMENT_BYTES.parse().expect("a number");
-            config["log"]["segment_bytes"] = bytes.into();
         });
         id
     }

@@ -104,13 +104,16 @@ fn r45_a_failed_server_is_replaced() {
     // A server of a new cluster may not vote until the others have admitted it.
     cli.run_ok(&["cluster", "upgrade-check"]);
     cluster.kill(3);
+    let context = cluster.folder().join("context.toml");
+    let former = fs::read(&context).expect("a file");
     let replace = ["cluster", "replace", "3"];
     assert_eq!(cluster.join_server(&replace, Address::free()), 4);
     let again = cli.run(&[&replace[..], &["127.0.0.1:1/2"]].concat());
     again.failed(1, "servers-not-changed", "server 4 is already replacing");
     cluster.start_server(4);
     cluster.wait_for_voters(&[1, 2, 4]);
-    // The context file still has the address of server 3.
+    // The context files of other clients still have the address of server 3.
+    fs::write(context, former).expect("a writable file");
     cli.run_ok(&["cluster", "upgrade-check"]);
     cli.run_ok(&["cluster", "rotate-certificates"]);
 
@@ -134,6 +137,7 @@ fn r45_a_server_is_removed() {
     let leader = id.to_string();
     let refused = cli.run(&["cluster", "remove", &leader]);
     refused.failed(1, "servers-not-changed", "survives the failure of 1");
+    assert!(refused.stderr.contains("--accept-fewer"), "{refused}");
     cli.run_ok(&["cluster", "remove", &leader, "--accept-fewer-failures"]);
     cli.run_ok(&["create", "/after", "1"]);
     // Its process learns of it, and ends.

@@ -11,6 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use folkmoot_host::{Components, World};
+use folkmoot_io::text;
 
 use crate::failure::{Failure, REFUSED};
 use crate::output::note;
@@ -33,9 +34,13 @@ pub(super) fn run(
 ) -> Result<usize, Failure> {
     let failed = |error: std::io::Error| Failure::file(directory, &error);
     let mut count = 0;
-    for entry in fs::read_dir(directory).map_err(failed)? {
-        let file = entry.map_err(failed)?.path();
-        let text = fs::read_to_string(&file).map_err(|error| Failure::file(&file, &error))?;
+    let files = fs::read_dir(directory)
+        .map_err(failed)?
+        .map(|entry| Ok(entry?.path()));
+    let mut files = files.collect::<Result<Vec<_>, _>>().map_err(failed)?;
+    files.sort();
+    for file in files.into_iter().filter(|file| !is_left_by_tools(file)) {
+        let text = text::read(&file).map_err(|error| Failure::file(&file, &error))?;
         let stage: Result<Box<dyn Stage>, String> = match world {
             World::Recipe => {
                 recipe::Calls::start(component, components).map(|it| Box::new(it) as _)
@@ -56,6 +61,21 @@ pub(super) fn run(
     Ok(count)
 }
 
+/// Returns whether a file is one of those that editors and file managers leave in a directory.
+fn is_left_by_tools(file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    let ends = ["~", ".bak", ".orig", ".swp", ":Zone.Identifier"];
+    name.starts_with(['.', '#'])
+        || ends.iter().any(|end| name.ends_with(end))
+        || ["Thumbs.db", "desktop.ini", "__MACOSX"].contains(&&*name)
+}
+
+/// Divides a line into its first word and the rest.
+fn first_word(line: &str) -> (&str, &str) {
+    let (word, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
+    (word, rest.trim())
+}
+
 /// Plays a scenario. Returns the number of the line that failed, and the reason.
 fn play(text: &str, stage: &mut dyn Stage) -> Result<(), (usize, String)> {
     let mut checks = 0;
@@ -64,8 +84,9 @@ fn play(text: &str, stage: &mut dyn Stage) -> Result<(), (usize, String)> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let (session, line) = match line.split_once(": ") {
-            Some((name, line)) if is_name(name) => (name, line.trim()),
+        let (word, rest) = first_word(line);
+        let (session, line) = match word.strip_suffix(':') {
+            Some(name) if is_name(name) && !rest.is_empty() => (name, rest),
             _ => ("", line),
         };
         let played = match line.strip_prefix("=>") {
@@ -75,7 +96,7 @@ fn play(text: &str, stage: &mut dyn Stage) -> Result<(), (usize, String)> {
             }
             None => stage.act(session, line),
         };
-        played.map_err(|reason| (number, reason))?;
+        played.map_err(|reason| (number, reason + &text::hint(line)))?;
     }
     if checks == 0 {
         let reason = "the scenario checks nothing: add a line with => and the expected result";
@@ -86,7 +107,7 @@ fn play(text: &str, stage: &mut dyn Stage) -> Result<(), (usize, String)> {
 
 /// Returns whether the text before a colon is the name of a session, and not a part of JSON.
 fn is_name(text: &str) -> bool {
-    !text.contains(|c: char| c.is_whitespace() || c == '{' || c == '"')
+    !text.starts_with("=>") && !text.contains(['{', '"'])
 }
 
 #[cfg(test)]
@@ -115,6 +136,22 @@ mod tests {
         assert_eq!(play(text, &mut checks), Ok(()));
         let expected = [("bob-2", "too-few"), ("", "{\"a\": 1}")];
         assert_eq!(checks.0, expected.map(|(of, it)| (of.into(), it.into())));
+    }
+
+    #[test]
+    fn tabs_separate_words_like_spaces() {
+        let mut checks = Checks::default();
+        assert_eq!(play("\tbob:\t=>\t5 \n", &mut checks), Ok(()));
+        assert_eq!(checks.0, [("bob".into(), "5".into())]);
+        assert_eq!(first_word("take\t{ }"), ("take", "{ }"));
+    }
+
+    #[test]
+    fn the_files_of_editors_are_no_scenarios() {
+        for name in [".DS_Store", ".a.txt.swp", "a.txt~", "#a.txt#"] {
+            assert!(is_left_by_tools(Path::new(name)), "{name}");
+        }
+        assert!(!is_left_by_tools(Path::new("./scenarios/a.txt")));
     }
 
     #[test]

@@ -13,10 +13,10 @@ use folkmoot_test_kernel::tables::from_sdk;
 use folkmoot_trials::rebalancing::component as planner;
 use serde_json::{Map, Value, json};
 
-use super::Stage;
+use super::{Stage, first_word};
 
 /// The line that sets the configuration of a policy.
-const CONFIGURE: &str = "configure ";
+const CONFIGURE: &str = "configure";
 
 /// A component that is called as a server does.
 struct Policy {
@@ -79,7 +79,7 @@ impl Plans {
 
 impl Stage for Plans {
     fn act(&mut self, _session: &str, line: &str) -> Result<(), String> {
-        if let Some(configuration) = line.strip_prefix(CONFIGURE) {
+        if let (CONFIGURE, configuration) = first_word(line) {
             return self.policy.configure(configuration);
         }
         let mut words = line.split_whitespace();
@@ -180,7 +180,7 @@ impl Verdicts {
 impl Stage for Verdicts {
     /// Describes the session with a JSON object of columns. Others have a neutral value.
     fn act(&mut self, _session: &str, line: &str) -> Result<(), String> {
-        if let Some(configuration) = line.strip_prefix(CONFIGURE) {
+        if let (CONFIGURE, configuration) = first_word(line) {
             return self.policy.configure(configuration);
         }
         let assessment = Assessment {

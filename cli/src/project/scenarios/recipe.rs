@@ -10,7 +10,7 @@ use folkmoot_proto::Digest;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_test_kernel::{Client, PluginHost, Server};
 
-use super::Stage;
+use super::{Stage, first_word};
 
 const MOUNT: &str = "/scenario";
 
@@ -58,13 +58,16 @@ impl Calls {
 
 impl Stage for Calls {
     fn act(&mut self, session: &str, line: &str) -> Result<(), String> {
-        let (operation, arguments) = line.split_once(' ').unwrap_or((line, "{}"));
+        let (operation, arguments) = match first_word(line) {
+            (operation, "") => (operation, "{}"),
+            call => call,
+        };
         if !is_operation(operation) {
             return Err(format!(
                 "{operation} is not the name of an operation: write a call, or => and its result"
             ));
         }
-        let payload = arguments.trim().as_bytes();
+        let payload = arguments.as_bytes();
         self.session(session);
         if let Some(session) = self.sessions.get_mut(session) {
             let client = &mut session.client;

@@ -136,6 +136,7 @@ impl Svg {
     }
 
     fn words(&mut self, x: f64, y: f64, anchor: &str, words: &str, weight: &str) {
+        let words = folkmoot_io::escape::xml(words);
         self.text += &format!(
             "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\" font-weight=\"{weight}\">{words}</text>\n"
         );

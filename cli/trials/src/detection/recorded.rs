@@ -8,12 +8,17 @@
 //! ```
 //!
 //! Times are counted from the beginning of the recording. A single server received all heartbeats,
-//! and was the leader.
+//! and was the leader. Empty lines, and lines that begin with `#`, are ignored.
 
 use core::fmt;
-use core::str::{FromStr, SplitAsciiWhitespace};
+use core::ops::RangeInclusive;
+use core::str::SplitWhitespace;
 
 use crate::detection::trace::{Leaders, Session, Touch, Trace};
+
+/// The longest recording and timeout: a year. A larger number is a time since 1970, by mistake.
+const MS_MAX: u64 = 366 * 24 * 3_600_000;
+const ZONE_MAX: u64 = 9_999;
 
 /// Decodes a recording.
 ///
@@ -21,24 +26,30 @@ use crate::detection::trace::{Leaders, Session, Touch, Trace};
 ///
 /// The first invalid line.
 pub fn read(name: &str, text: &str) -> Result<Trace, RecordingError> {
+    let is_content = |(_, text): &(usize, &str)| !text.is_empty() && !text.starts_with('#');
+    let lines = (1..).zip(text.lines().map(str::trim)).filter(is_content);
+    let mut lines = lines.map(|(line, text)| Words {
+        line,
+        words: text.split_whitespace(),
+    });
+    let mut first = lines.next().ok_or(RecordingError::Empty)?;
+    if first.word("length-ms")? != "length-ms" {
+        return Err(first.error("length-ms"));
+    }
+    let length_ms = first.number("length-ms", 1..=MS_MAX)?;
+    if first.words.next().is_some() {
+        return Err(first.error("length-ms"));
+    }
+    let sessions = lines.map(|words| session(words, length_ms));
     let mut trace = Trace {
         name: name.to_owned(),
-        length_ms: 0,
+        length_ms,
         zones: Vec::new(),
-        sessions: Vec::new(),
+        sessions: sessions.collect::<Result<_, _>>()?,
         leaders: Leaders::default(),
     };
-    for (line, words) in text.lines().enumerate() {
-        let mut words = Words {
-            line: line + 1,
-            words: words.split_ascii_whitespace(),
-        };
-        if line == 0 {
-            words.word("length-ms")?;
-            trace.length_ms = words.number("length-ms")?;
-        } else {
-            trace.sessions.push(session(words)?);
-        }
+    if trace.sessions.is_empty() {
+        return Err(RecordingError::Empty);
     }
     trace.sessions.sort_by_key(Session::opened_ms);
     let zones = trace.sessions.iter().map(|session| session.zone + 1).max();
@@ -48,25 +59,26 @@ pub fn read(name: &str, text: &str) -> Result<Trace, RecordingError> {
     Ok(trace)
 }
 
-fn session(mut words: Words) -> Result<Session, RecordingError> {
+fn session(mut words: Words, length_ms: u64) -> Result<Session, RecordingError> {
     let class = words.word("CLASS")?.to_owned();
-    let zone = words.number("ZONE")?;
-    let timeout_ms = words.number("TIMEOUT-MS")?;
-    let died = words.word("DIED-MS")?;
-    let died_ms = match died {
+    let zone = words.number("ZONE", 0..=ZONE_MAX)? as u32;
+    let timeout_ms = words.number("TIMEOUT-MS", 1..=MS_MAX)?;
+    let died_ms = match words.word("DIED-MS")? {
         "-" => None,
-        died => Some(died.parse().map_err(|_| words.error("DIED-MS"))?),
+        died => Some(words.parse(died, "DIED-MS", 0..=length_ms)?),
     };
-    let mut arrived_ms = 0;
+    let mut arrived_ms = words.number("FIRST-MS", 0..=length_ms)?;
     let mut touches = Vec::new();
-    while let Some(word) = words.words.next() {
-        let interval_ms: u64 = word.parse().map_err(|_| words.error("INTERVAL-MS"))?;
-        arrived_ms += interval_ms;
+    loop {
         touches.push(Touch {
             arrived_ms,
             known_ms: arrived_ms,
             server: 0,
         });
+        let Some(word) = words.words.next() else {
+            break;
+        };
+        arrived_ms += words.parse(word, "INTERVAL-MS", 0..=length_ms)?;
     }
     Ok(Session {
         class,
@@ -79,7 +91,7 @@ fn session(mut words: Words) -> Result<Session, RecordingError> {
 
 struct Words<'a> {
     line: usize,
-    words: SplitAsciiWhitespace<'a>,
+    words: SplitWhitespace<'a>,
 }
 
 impl<'a> Words<'a> {
@@ -87,32 +99,74 @@ impl<'a> Words<'a> {
         self.words.next().ok_or_else(|| self.error(what))
     }
 
-    fn number<N: FromStr>(&mut self, what: &'static str) -> Result<N, RecordingError> {
+    fn number(
+        &mut self,
+        what: &'static str,
+        range: RangeInclusive<u64>,
+    ) -> Result<u64, RecordingError> {
         let word = self.word(what)?;
-        word.parse().map_err(|_| self.error(what))
+        self.parse(word, what, range)
+    }
+
+    fn parse(
+        &self,
+        word: &str,
+        what: &'static str,
+        range: RangeInclusive<u64>,
+    ) -> Result<u64, RecordingError> {
+        let number = word.parse().ok().filter(|number| range.contains(number));
+        number.ok_or_else(|| RecordingError::Number {
+            line: self.line,
+            what,
+            word: word.to_owned(),
+            range,
+        })
     }
 
     fn error(&self, what: &'static str) -> RecordingError {
-        RecordingError {
-            line: self.line,
-            what,
-        }
+        let line = self.line;
+        RecordingError::Field { line, what }
     }
 }
 
-/// The error for an invalid line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RecordingError {
-    /// The number of the line, from 1.
-    pub line: usize,
-    /// The field that is missing or invalid.
-    pub what: &'static str,
+/// The reason why a recording is invalid. Lines count from 1.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RecordingError {
+    /// It has no session.
+    Empty,
+    /// A field is missing or invalid.
+    Field { line: usize, what: &'static str },
+    /// A field is not a number in its range.
+    Number {
+        line: usize,
+        what: &'static str,
+        word: String,
+        range: RangeInclusive<u64>,
+    },
 }
 
 impl fmt::Display for RecordingError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { line, what } = self;
-        write!(f, "line {line} of the recording: missing or invalid {what}")
+        match self {
+            Self::Empty => f.write_str(
+                "the recording has no sessions: write `length-ms N`, and a line for each session",
+            ),
+            Self::Field { line, what } => {
+                write!(f, "line {line} of the recording: missing or invalid {what}")
+            }
+            Self::Number {
+                line,
+                what,
+                word,
+                range,
+            } => write!(
+                f,
+                "line {line} of the recording: {what} is {word:?}, but must be a whole number from \
+                 {} to {}",
+                range.start(),
+                range.end()
+            ),
+        }
     }
 }
 
@@ -124,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_recording_is_decoded() {
-        let text = "length-ms 9000\nweb 1 2000 5000 100 400 410\nbatch 0 2000 - 50\n";
+        let text = "# a\nlength-ms 9000\n\nweb\t1 2000 5000 100 400 410\nbatch 0 2000 - 50 \n\n";
         let trace = read("r", text).unwrap();
         assert_eq!((trace.length_ms, trace.zones.len()), (9_000, 2));
         let [batch, web] = &trace.sessions[..] else {
@@ -137,11 +191,27 @@ mod tests {
 
     #[test]
     fn errors_name_the_line_and_the_field() {
-        let wrong = |line, what| Err(RecordingError { line, what });
-        let read = |text| read("r", text).map(|trace| trace.length_ms);
-        assert_eq!(read("length-ms x"), wrong(1, "length-ms"));
-        assert_eq!(read("length-ms 1\nweb 0 2000 soon"), wrong(2, "DIED-MS"));
-        assert_eq!(read("length-ms 1\nweb 0"), wrong(2, "TIMEOUT-MS"));
-        assert_eq!(read("length-ms 1\nweb 0 1 - 5 x"), wrong(2, "INTERVAL-MS"));
+        for (text, expected) in [
+            ("", "no sessions"),
+            ("length-ms 5\n", "no sessions"),
+            (
+                "web 5",
+                "line 1 of the recording: missing or invalid length-ms",
+            ),
+            ("length-ms x", "line 1 of the recording: length-ms is"),
+            (
+                "length-ms 9\n\nweb 0 2000 soon",
+                "line 3 of the recording: DIED-MS",
+            ),
+            ("length-ms 9\nweb 0", "TIMEOUT-MS"),
+            ("length-ms 9\nweb 0 0 - 1", "TIMEOUT-MS"),
+            ("length-ms 9\nweb 4294967295 1 - 1", "ZONE"),
+            ("length-ms 9\nweb 0 1 -", "FIRST-MS"),
+            ("length-ms 9\nweb 0 1 - 1798000000000", "FIRST-MS"),
+            ("length-ms 9\nweb 0 1 - 5 x", "INTERVAL-MS"),
+        ] {
+            let error = read("r", text).unwrap_err().to_string();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
     }
 }

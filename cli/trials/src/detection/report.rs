@@ -39,12 +39,12 @@ pub struct Outcome {
 impl Outcome {
     /// Returns the ratio of the mean detection times, `phi-accrual` to `fixed-timeout`, at an equal
     /// rate of mistakes. `None` if one of them exceeds this rate at every threshold that is on its
-    /// curve.
+    /// curve, or has detected no crash.
     #[must_use]
     pub fn detection_ratio(&self, mistakes_an_hour: f64) -> Option<f64> {
         let fixed_ms = self.fixed.suspicion.detection_ms(mistakes_an_hour)?;
         let phi_ms = self.phi.suspicion.detection_ms(mistakes_an_hour)?;
-        Some(phi_ms / fixed_ms)
+        (fixed_ms > 0.0 && phi_ms > 0.0).then(|| phi_ms / fixed_ms)
     }
 }
 
@@ -105,8 +105,12 @@ fn equal_mistakes(outcomes: &[Outcome]) -> String {
     ]);
     for outcome in outcomes {
         let ratios = MISTAKES_AN_HOUR.map(|mistakes| number(outcome.detection_ratio(mistakes)));
-        let seconds =
-            |quality: &Quality| number(quality.suspicion.detection_ms(0.3).map(|ms| ms / 1000.0));
+        let seconds = |quality: &Quality| {
+            measured(
+                quality.suspicion.detection_ms(0.3).unwrap_or(0.0) / 1000.0,
+                2,
+            )
+        };
         let [three, one, third, tenth] = ratios;
         let (fixed, phi) = (seconds(&outcome.fixed), seconds(&outcome.phi));
         text += &row(&[outcome.trace.clone(), three, one, third, tenth, fixed, phi]);
@@ -133,8 +137,8 @@ fn as_configured(outcomes: &[Outcome]) -> String {
                 format!("{:.3}", point.mistakes_an_hour),
                 format!("{:.1}", point.mistake_ms / 1000.0),
                 format!("{:.6}", point.accuracy()),
-                format!("{:.1}", point.detection_ms / 1000.0),
-                format!("{:.1}", point.detection_p99_ms / 1000.0),
+                measured(point.detection_ms / 1000.0, 1),
+                measured(point.detection_p99_ms / 1000.0, 1),
             ]);
         }
     }
@@ -162,8 +166,12 @@ fn expiries(outcomes: &[Outcome]) -> String {
             phi.crashes.to_string(),
             fixed.mistaken.to_string(),
             phi.mistaken.to_string(),
-            format!("{:.2} {:.2}", fixed.p50_timeouts, fixed.p99_timeouts),
-            format!("{:.2} {:.2}", phi.p50_timeouts, phi.p99_timeouts),
+            [fixed.p50_timeouts, fixed.p99_timeouts]
+                .map(|time| measured(time, 2))
+                .join(" "),
+            [phi.p50_timeouts, phi.p99_timeouts]
+                .map(|time| measured(time, 2))
+                .join(" "),
             (fixed.before_floor + phi.before_floor).to_string(),
             (fixed.after_ceiling + phi.after_ceiling).to_string(),
             (fixed.by_sick_observer + phi.by_sick_observer).to_string(),
@@ -178,9 +186,19 @@ fn heading(cells: &[&str]) -> String {
 }
 
 fn row(cells: &[String]) -> String {
+    let escaped = |cell: &String| folkmoot_io::escape::line(cell).replace('|', "\\|");
+    let cells: Vec<_> = cells.iter().map(escaped).collect();
     format!("| {} |\n", cells.join(" | "))
 }
 
 fn number(value: Option<f64>) -> String {
     value.map_or_else(|| "–".to_owned(), |value| format!("{value:.2}"))
+}
+
+/// Formats a time of detection, which is 0 if no crash was detected.
+fn measured(time: f64, digits: usize) -> String {
+    match time > 0.0 {
+        true => format!("{time:.digits$}"),
+        false => number(None),
+    }
 }

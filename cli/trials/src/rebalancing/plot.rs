@@ -44,7 +44,7 @@ fn draw_into(svg: &mut String, rows: &[Measures]) -> core::fmt::Result {
              <text x=\"870\" y=\"{y}\">{}</text>",
             y - 6.0,
             colour(index),
-            row.policy
+            folkmoot_io::escape::xml(&row.policy)
         )?;
     }
     svg.push_str("</svg>\n");
