@@ -63,6 +63,7 @@ impl Consensus {
     /// deposed leader receives the current term (rule R19), with round 0, which no real round has.
     /// An answer that repeated the round of an earlier term would count for a round of *this* term.
     pub(super) fn observe_leader(&mut self, from: ServerId, term: Term, round: u64) -> bool {
+        self.leader_checks.observe_leader(term, self.now);
         if term < self.term {
             let answered = mutation::is_on(Mutation::DeposedAnsweredInRound);
             self.out.send(

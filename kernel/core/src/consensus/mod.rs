@@ -75,6 +75,7 @@ use self::log_view::LogView;
 use self::outbox::{DurableEvent, Outbox};
 use self::replication::Leader;
 use self::role_change::RoleChanges;
+use self::silence::LeaderChecks;
 use crate::log::LogRecord;
 use crate::mutation::{self, Mutation};
 
@@ -107,8 +108,7 @@ pub struct Consensus {
     /// The leader of `term`, once this server has received a message from it, and that term.
     leader_in_term: Option<(Term, ServerId)>,
     following: FollowerState,
-    /// The time of the last [`Action::CheckLeader`].
-    leader_checked_at: Tick,
+    leader_checks: LeaderChecks,
     election_deadline: Tick,
     /// The time of the last request for votes or pre-votes.
     votes_asked_at: Tick,
@@ -235,7 +235,7 @@ impl Consensus {
             role_changes: RoleChanges::default(),
             leader_in_term: None,
             following: FollowerState::default(),
-            leader_checked_at: Tick::ZERO,
+            leader_checks: LeaderChecks::default(),
             election_deadline: now,
             votes_asked_at: now,
             log: view,

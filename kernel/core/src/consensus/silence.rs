@@ -6,6 +6,30 @@ use folkmoot_proto::{Term, Tick};
 use super::role_change::Cause;
 use super::{Action, Consensus};
 
+/// The time for which reports are ignored after a false one. A firewall that refuses some packets
+/// would otherwise turn each short pause of a leader into an election.
+const DISTRUST_MS: u64 = 600_000;
+
+/// The checks of leaders by this server.
+#[derive(Debug, Default)]
+pub(super) struct LeaderChecks {
+    /// The time of the last check.
+    last: Tick,
+    /// The last term whose leader was reported as ended.
+    ended: Option<Term>,
+    /// The time until which reports are ignored.
+    distrusted_until: Tick,
+}
+
+impl LeaderChecks {
+    /// Records a message from the leader of `term`.
+    pub(super) fn observe_leader(&mut self, term: Term, now: Tick) {
+        if self.ended.take_if(|ended| *ended == term).is_some() {
+            self.distrusted_until = now.plus_millis(DISTRUST_MS);
+        }
+    }
+}
+
 impl Consensus {
     /// Returns when to check the leader's process: once a heartbeat is clearly late, and then after
     /// each interval.
@@ -14,14 +38,16 @@ impl Consensus {
         self.leader().filter(|_| !self.leads())?;
         let last = self.following.last_contact?;
         let late = last.plus_millis(heartbeat_ms + heartbeat_ms / 2);
-        Some(late.max(self.leader_checked_at.plus_millis(heartbeat_ms)))
+        let checks = &self.leader_checks;
+        let next = checks.last.plus_millis(heartbeat_ms);
+        Some(late.max(next).max(checks.distrusted_until))
     }
 
     pub(super) fn check_leader(&mut self) {
         if self.leader_check_due().is_some_and(|due| due <= self.now)
             && let Some(leader) = self.leader()
         {
-            self.leader_checked_at = self.now;
+            self.leader_checks.last = self.now;
             let term = self.term;
             self.out.push(Action::CheckLeader { leader, term });
         }
@@ -34,9 +60,11 @@ impl Consensus {
     /// contact with the leader refuse their pre-votes, and the next heartbeat ends the attempt.
     pub fn handle_leader_ended(&mut self, now: Tick, term: Term) {
         self.begin(now);
-        if term != self.term || self.leads() || self.leader().is_none() {
+        let is_distrusted = self.now < self.leader_checks.distrusted_until;
+        if term != self.term || self.leads() || self.leader().is_none() || is_distrusted {
             return;
         }
+        self.leader_checks.ended = Some(term);
         self.note_end_of_leader(Cause::LeaderEnded);
         self.following.last_contact = None;
         self.set_leader(None);

@@ -106,9 +106,20 @@ fn false_reports_of_a_leaders_end_depose_nobody() {
         run(&mut cluster, "pass 70\n leads 1 1\n propose 1 a\n settle");
     }
     run(&mut cluster, "all 22");
-    // The follower still detects a real end early.
-    run(&mut cluster, "crash 1\n pass 200");
-    assert!(cluster.leader().is_some());
+}
+
+#[test]
+fn reports_are_ignored_for_a_time_after_a_false_one() {
+    let mut machine = follower(4, &[4]);
+    let mut is_believed = |round, ms| {
+        machine.handle_message(at(ms), server(2), heartbeat(4, 0, round));
+        machine.handle_leader_ended(at(ms + 1), term(4));
+        machine.status().leader.is_none()
+    };
+    assert!(is_believed(1, 100));
+    assert!(!is_believed(2, 150));
+    assert!(!is_believed(3, 600_000));
+    assert!(is_believed(4, 600_150));
 }
 
 /// If all followers get a false report, they can elect another leader, which has every entry.
