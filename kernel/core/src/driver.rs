@@ -154,6 +154,7 @@ pub fn execution_turn(
     while !execution.awaits_state()
         && inputs_left > 0
         && bytes_left > 0
+        && !execution.has_read_enough()
         && let Some(input) = inputs.next()
     {
         inputs_left -= 1;
@@ -170,10 +171,11 @@ pub fn execution_turn(
             ExecutionInput::Policy(id, answer) => execution.handle_policy(now, id, answer),
         }
     }
+    let is_cut_short = inputs_left == 0 || bytes_left == 0 || execution.has_read_enough();
     let mut progress = Progress::Idle;
     if !execution.awaits_state() {
         progress = execution.step(now, plugins);
-        if inputs_left == 0 || bytes_left == 0 {
+        if is_cut_short {
             progress = Progress::More;
         }
     }

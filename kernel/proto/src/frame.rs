@@ -62,6 +62,7 @@ pub trait Unchanged:
 
 impl Unchanged for client::ClientFrame {}
 impl Unchanged for client::ServerFrame {}
+impl Unchanged for peer::PeerProcess {}
 impl Unchanged for peer::SnapshotFrame {}
 
 impl<T: Unchanged> Frame for T {

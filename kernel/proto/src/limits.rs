@@ -37,6 +37,8 @@ pub const TXN_EFFECTS_MAX: usize = 32 * 1024;
 /// another snapshot.
 pub const LOG_KEPT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
+/// Installed components. Every server keeps the machine code of each one in memory.
+pub const COMPONENTS_MAX: usize = 4096;
 /// Uploads of a session that are not installed yet: operators install a few plugins at a time.
 pub const SESSION_UPLOADS_MAX: usize = 8;
 /// Uploads of all sessions that are not installed yet.

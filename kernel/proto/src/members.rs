@@ -9,6 +9,10 @@
 use crate::bootstrap::Bootstrap;
 use crate::{Incarnation, ServerId};
 
+/// The path of the node with the secret of a join token, before the id of its server. Clients cannot
+/// write below `/folkmoot`, and a parent of their own would outlast the secrets.
+pub const JOIN_SECRET_PREFIX: &str = "/folkmoot-join-";
+
 /// Maximum number of voters. Each write waits for a majority of them.
 pub const VOTERS_MAX: usize = 7;
 /// Maximum number of servers, which all receive every write from the leader.

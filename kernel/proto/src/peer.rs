@@ -34,6 +34,16 @@ pub struct PeerHello {
     pub feature_level: Option<u32>,
 }
 
+/// The frame after the hello on the ordered and the priority stream, since version 3. It lets the
+/// receiver recognise a copy of the sender's data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct PeerProcess {
+    /// The number of starts on the data directory, including this one.
+    pub starts: u64,
+    /// A random number that differs for each start.
+    pub run: u64,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum StreamPurpose {
     /// Appends and forwarded work, in order.

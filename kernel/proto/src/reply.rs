@@ -123,8 +123,9 @@ pub enum Refusal {
     EphemeralParent { path: String },
     #[error("the owner of an ephemeral node must be an open session")]
     OwnerSessionClosed,
-    /// The request exceeds a limit.
-    #[error("limit exceeded: {actual} {what}, at most {limit} are allowed")]
+    /// The request exceeds a limit. This includes the limit of the whole state: see
+    /// [`Refusal::is_memory_full`].
+    #[error("{}", too_large(what, *limit, *actual))]
     TooLarge {
         /// The limited items, in the plural, such as `guards of a request`.
         what: String,
@@ -282,7 +283,38 @@ pub(crate) fn nothing_mounted(path: &str) -> String {
     }
 }
 
+/// The `what` of the refusal with the code `memory-full`.
+const STATE_BYTES: &str = "bytes of the cluster's state";
+
+fn too_large(what: &str, limit: u64, actual: u64) -> String {
+    match what {
+        STATE_BYTES => format!(
+            "the memory of the cluster is full, because its state would have {actual} bytes and has \
+             room for {limit}: delete nodes, or give more memory to the servers that `folkmoot \
+             cluster status` names"
+        ),
+        _ => format!("limit exceeded: {actual} {what}, at most {limit} are allowed"),
+    }
+}
+
 impl Refusal {
+    /// Returns the refusal of a write after which the state would have `actual` bytes.
+    #[must_use]
+    pub fn memory_full(limit: u64, actual: u64) -> Self {
+        Self::TooLarge {
+            what: STATE_BYTES.to_owned(),
+            limit,
+            actual,
+        }
+    }
+
+    /// Returns whether the state has no room to grow. The code is then `memory-full`. Deletions,
+    /// releases and sessions continue, and the write succeeds once there is room.
+    #[must_use]
+    pub fn is_memory_full(&self) -> bool {
+        matches!(self, Self::TooLarge { what, .. } if what == STATE_BYTES)
+    }
+
     /// Returns the name of the refusal, which the command line prints in JSON. It is part of the
     /// protocol.
     #[must_use]
@@ -299,6 +331,7 @@ impl Refusal {
             Self::GuardFailed { .. } => "guard-failed",
             Self::EphemeralParent { .. } => "ephemeral-parent",
             Self::OwnerSessionClosed => "owner-session-closed",
+            Self::TooLarge { .. } if self.is_memory_full() => "memory-full",
             Self::TooLarge { .. } => "too-large",
             Self::MultiRefused { .. } => "multi-refused",
             Self::UnknownMount { .. } => "unknown-mount",
@@ -340,7 +373,7 @@ impl Refusal {
         matches!(
             self,
             Self::PluginLoading { .. } | Self::MountThrottled { .. } | Self::DiskFull
-        )
+        ) || self.is_memory_full()
     }
 }
 

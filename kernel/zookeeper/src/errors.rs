@@ -31,8 +31,8 @@ pub(crate) fn of_refusal(refusal: &Refusal) -> (i32, usize) {
         "not-empty" => -111,
         "session-ended" | "owner-session-closed" => -112,
         "bad-acl" => -114,
-        // Clients repeat a request after this error, and the disks may have space by then.
-        "disk-full" => OPERATION_TIMEOUT,
+        // Clients repeat a request after this error, and there may be room by then.
+        "disk-full" | "memory-full" => OPERATION_TIMEOUT,
         _ => BAD_ARGUMENTS,
     };
     (code, usize::try_from(index).unwrap_or(usize::MAX))

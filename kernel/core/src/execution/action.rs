@@ -46,9 +46,13 @@ pub struct ExecutionConfig {
     pub dirty_bytes_max: usize,
     /// Inputs after which a turn ends.
     pub turn_inputs_max: usize,
-    /// Bytes of committed entries after which a turn ends. This keeps turns short, so that a server
-    /// that is catching up does not appear to stall (rule R19).
+    /// Bytes of committed entries, or of values that were read, after which a turn ends. This keeps
+    /// turns short, so that a server that is catching up does not appear to stall (rule R19).
     pub turn_bytes_max: usize,
+    /// Bytes of values in the replies to reads that become due together. Further ones are refused.
+    pub read_bytes_max: usize,
+    /// Bytes of events that wait for all clients together. Beyond it, watches fall behind.
+    pub watch_bytes_max: usize,
     /// Whether changes of nodes below [`ROOT`] are reported as
     /// [`ExecutionAction::Changed`].
     pub reports_changes: bool,
@@ -69,6 +73,8 @@ impl ExecutionConfig {
             dirty_bytes_max: 256 * 1024 * 1024,
             turn_inputs_max: 4096,
             turn_bytes_max: 1024 * 1024,
+            read_bytes_max: 64 * 1024 * 1024,
+            watch_bytes_max: 256 * 1024 * 1024,
             reports_changes: false,
         }
     }
@@ -205,6 +211,8 @@ pub struct ExecutionStatus {
     /// The number of open sessions.
     pub sessions: u64,
     pub nodes: u64,
+    /// The size of the state (rule R51).
+    pub state_bytes: u64,
     /// The watches of this server's clients.
     pub watches: u64,
     /// Transactions that were executed here and not yet applied.

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use folkmoot_proto::client::ServerFrame;
+use folkmoot_proto::client::{ReadOutcome, ServerFrame};
 use folkmoot_proto::peer::{ExecutionMessage, FrontendMessage, LeaderMessage, ReadContext};
+use folkmoot_proto::zookeeper::Found;
 use folkmoot_proto::{Digest, LogIndex, Now, RequestId, ServerId, SessionId, Tick};
 
+use super::room::Room;
 use super::{ExecutionAction, ExecutionConfig, StreamId};
 use crate::mutation::{self, Mutation};
 use crate::plugin::{Discard, PluginRuntime};
@@ -30,6 +32,9 @@ pub(crate) struct Context {
     barriers: u64,
     /// See [`super::Execution::observe_log_write`].
     pub(super) log_write_ms: u64,
+    pub(super) room: Room,
+    /// The bytes of values in the replies to reads among the waiting actions.
+    pub(super) read_bytes: usize,
     /// Set once the state is known to be wrong. Execution then does nothing more.
     stopped: bool,
     /// Messages of this server to itself.
@@ -52,6 +57,8 @@ impl Context {
             discards: Vec::new(),
             barriers: 0,
             log_write_ms: 0,
+            room: Room::default(),
+            read_bytes: 0,
             stopped: false,
             own_messages: VecDeque::new(),
             unlogged: Vec::new(),
@@ -68,6 +75,7 @@ impl Context {
     pub(super) fn continue_after(&mut self, former: &Self) {
         self.discards.push(Discard::All);
         self.barriers = former.barriers;
+        self.room = former.room;
         self.questions.continue_after(&former.questions);
     }
 
@@ -146,15 +154,24 @@ impl Context {
     }
 
     pub(super) fn poll_action(&mut self) -> Option<ExecutionAction> {
+        self.read_bytes = 0;
         self.actions.pop_front()
     }
 
     pub(super) fn drain_actions(&mut self) -> impl ExactSizeIterator<Item = ExecutionAction> {
+        self.read_bytes = 0;
         self.actions.drain(..)
     }
 
     /// Sends a frame to a session's client.
     pub(super) fn send_frame(&mut self, stream: StreamId, frame: ServerFrame) {
+        if let ServerFrame::ReadReply {
+            result: Ok(outcome),
+            ..
+        } = &frame
+        {
+            self.read_bytes += read_bytes(outcome);
+        }
         self.act(ExecutionAction::ToStream { stream, frame });
     }
 
@@ -263,5 +280,22 @@ impl Context {
         for which in self.discards.drain(..) {
             plugins.discard(which);
         }
+    }
+}
+
+/// Returns the bytes of the values and names that a read has copied.
+fn read_bytes(outcome: &ReadOutcome) -> usize {
+    let of_names =
+        |names: &[String]| size_of_val(names) + names.iter().map(String::len).sum::<usize>();
+    match outcome {
+        ReadOutcome::Node { data, .. } => data.len(),
+        ReadOutcome::Children { names, .. } => of_names(names),
+        ReadOutcome::ZooKeeper(found) => match &**found {
+            Found::Data(data, _) => data.as_ref().map_or(0, Vec::len),
+            Found::Children(names, _) | Found::Paths(names) => of_names(names),
+            Found::Stat(_) | Found::Acl { .. } | Found::Count(_) => 0,
+        },
+        ReadOutcome::Sessions(sessions) => size_of_val(&**sessions),
+        ReadOutcome::Exists(_) | ReadOutcome::Recording { .. } => 0,
     }
 }

@@ -15,6 +15,7 @@ mod frontend;
 mod hashes;
 mod leader;
 mod request;
+mod room;
 #[cfg(test)]
 mod tests;
 pub mod view;
@@ -32,7 +33,8 @@ use crate::consensus::ConsensusEvent;
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
 use crate::policy::{PolicyAnswer, PolicyCallId};
-use crate::state::{State, View};
+use crate::state::{ApplyError, State, View};
+use crate::transaction::components;
 
 pub use action::{
     ClientEvent, ConnectionId, DetectorStanding, ExecutionAction, ExecutionConfig, ExecutionStatus,
@@ -58,6 +60,7 @@ pub struct Execution {
     reported: LogIndex,
     /// A snapshot replaces the state. Further inputs follow on the new state.
     awaits_state: bool,
+    is_outdated: bool,
 }
 
 impl Execution {
@@ -67,7 +70,8 @@ impl Execution {
         Self {
             reported: state.position().index,
             awaits_state: false,
-            frontend: Frontend::new(&state, now.tick),
+            is_outdated: false,
+            frontend: Frontend::new(&state, now.tick, config.watch_bytes_max),
             cx: Context::new(config, state, now),
             leader: None,
             hashes: Hashes::default(),
@@ -130,6 +134,18 @@ impl Execution {
     /// the leader's value.
     pub fn observe_log_write(&mut self, millis: u64) {
         self.cx.log_write_ms = millis;
+    }
+
+    /// Sets the size beyond which the state must not grow while this server leads (rule R51).
+    pub fn set_state_limit(&mut self, bytes: u64) {
+        let size = self.state().counters().bytes;
+        self.cx.room.set_limit(bytes, size);
+    }
+
+    /// Returns a mount, partition map or failure detector that needs a component, as text.
+    #[must_use]
+    pub fn user_of(&self, digest: Digest) -> Option<String> {
+        components::user_of(self.state(), digest)
     }
 
     /// Handles an event of this server's consensus machine. Events must arrive in order.
@@ -262,6 +278,11 @@ impl Execution {
         is_new.then_some(applied)
     }
 
+    /// Returns whether the waiting actions contain so many values that the turn must end.
+    pub(crate) fn has_read_enough(&self) -> bool {
+        self.cx.read_bytes >= self.cx.config.turn_bytes_max
+    }
+
     /// Returns whether inputs must wait for [`Execution::replace_state`].
     pub(crate) fn awaits_state(&self) -> bool {
         self.awaits_state
@@ -283,6 +304,7 @@ impl Execution {
             state_hash: state.state_hash(),
             sessions: counters.sessions,
             nodes: counters.nodes,
+            state_bytes: counters.bytes,
             watches: self.frontend.watches(),
             overlay_txns: u64::try_from(self.cx.overlay().overlay_txns()).unwrap_or(u64::MAX),
             next_timeout: self.poll_timeout(),
@@ -339,6 +361,12 @@ impl Execution {
         }
     }
 
+    /// Returns whether execution has stopped at an entry of a later release. The state is right.
+    #[must_use]
+    pub const fn is_outdated(&self) -> bool {
+        self.is_outdated
+    }
+
     /// Applies one entry. If it cannot be applied, the state or the log of this server is wrong,
     /// and the server stops (rules R3, R5, R6).
     fn apply(&mut self, entry: &Entry) {
@@ -349,7 +377,10 @@ impl Execution {
             .and_then(|leader| leader.take_decoded(entry));
         let txns = match cx.state_mut().apply_decoded(entry, decoded) {
             Ok(txns) => txns,
-            Err(error) => return cx.stop(format!("cannot apply entry {}: {error}", entry.index)),
+            Err(error) => {
+                self.is_outdated = matches!(error, ApplyError::FeatureLevel { .. });
+                return cx.stop(format!("cannot apply entry {}: {error}", entry.index));
+            }
         };
         cx.overlay_mut().commit_through(entry.last_zxid);
         cx.components_applied(&txns);

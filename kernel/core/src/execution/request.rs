@@ -1,10 +1,12 @@
-//! The operations that need disk space.
+//! The operations that need disk space or memory.
 
 use folkmoot_proto::client::{Operation, TreeOperation};
 use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::zookeeper::WriteOperation;
+
+use crate::state::PARTITION_BYTES;
 
 /// Returns whether an operation is refused while disks are full. Operations that remove something
 /// are accepted. So are reports of partitions, because moves continue, and a partition whose
@@ -44,5 +46,17 @@ pub(in crate::execution) fn takes_room(operation: &Operation) -> bool {
             MapOperation::Report { .. } | MapOperation::Remove
         ),
         _ => true,
+    }
+}
+
+/// Returns the growth of the state that is known beforehand, for an operation whose mere execution
+/// could exhaust the memory.
+pub(in crate::execution) fn least_growth(operation: &Operation) -> u64 {
+    match operation {
+        Operation::Map {
+            operation: MapOperation::Create { layout, .. },
+            ..
+        } if layout.check().is_ok() => layout.count() as u64 * PARTITION_BYTES,
+        _ => 0,
     }
 }

@@ -256,9 +256,9 @@ impl State {
             return Err(RestoreError::BrokenTree { path });
         }
         if let Some(owner) = record.fixed.owner {
-            self.put(Key::EphemeralOf(owner, path), Some(Value::Present));
+            self.put(Key::EphemeralOf(owner, path.clone()), Some(Value::Present));
         }
-        self.counters.nodes += 1;
+        self.counters.count_node(path.as_str(), None, Some(data));
         // A value has only one encoding, so that these bytes equal those of the restored node.
         self.buffer.clear();
         self.buffer.extend_from_slice(key);
@@ -453,13 +453,15 @@ impl Store for State {
             self.views.keep(&Key::Node(PathKey::new(path)), || None);
         }
         let id = self.tree.insert(path, fixed, data);
-        self.counters.nodes += 1;
+        self.counters.count_node(path, None, Some(data));
         self.after_node(path, id);
     }
 
     fn set_data(&mut self, path: &str, data: &[u8], version: u64, stamp: Stamp) {
         let id = self.node_to_change(path);
         self.before_node(path, id);
+        let before = self.tree.node(id).data;
+        self.counters.count_node(path, Some(before), Some(data));
         self.tree.set_data(id, data, version, stamp);
         self.after_node(path, id);
     }
@@ -478,7 +480,8 @@ impl Store for State {
             self.dirty
                 .insert(Key::Node(PathKey::new(path)), Dirty::Stored);
         }
+        let before = self.tree.node(id).data;
+        self.counters.count_node(path, Some(before), None);
         self.tree.remove(id);
-        self.counters.nodes -= 1;
     }
 }

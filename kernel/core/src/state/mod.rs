@@ -17,6 +17,7 @@ mod map_copy;
 mod record;
 mod recorded;
 mod replies;
+mod size;
 mod slots;
 mod speculative;
 mod store;
@@ -33,6 +34,7 @@ pub use committed::{Position, State};
 pub use key::{BadKey, Due, Key, PathKey, compare_paths, is_within};
 pub use record::RestoreError;
 pub(crate) use recorded::{decode_recorded, encode_recorded};
+pub(crate) use size::{ITEM_BYTES, PARTITION_BYTES};
 pub use speculative::{Savepoint, Speculative};
 pub use value::{
     Component, Counters, Directory, EventQueue, Mount, Node, NodeFixed, NodeLayout, NodeRecord,

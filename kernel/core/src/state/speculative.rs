@@ -241,10 +241,13 @@ impl Speculative {
     /// state must not have the record.
     pub(crate) fn restore(&mut self, key: Key, value: Option<Value>) {
         if let Key::Node(path) = &key {
-            let is_present = self.node(path.as_str()).is_some();
+            let before = self.node(path.as_str()).map(|node| node.data);
+            let after = match &value {
+                Some(Value::Node(node)) => Some(&*node.data),
+                _ => None,
+            };
             let mut counters = self.counters();
-            counters.nodes += u64::from(value.is_some());
-            counters.nodes -= u64::from(is_present);
+            counters.count_node(path.as_str(), before, after);
             self.write_slot(key, value, counters, Listing::Listed);
         } else {
             write(self, key, value);
@@ -419,7 +422,7 @@ impl Store for Speculative {
     fn insert_node(&mut self, path: &str, fixed: NodeFixed, data: &[u8]) {
         let node = Value::Node(Box::new(NodeRecord::new(fixed, data)));
         let mut counters = self.counters();
-        counters.nodes += 1;
+        counters.count_node(path, None, Some(data));
         self.write_slot(
             Key::Node(PathKey::new(path)),
             Some(node),
@@ -438,18 +441,20 @@ impl Store for Speculative {
             mtime: stamp.wall_time,
             ..node.stat
         };
-        self.replace_node(path, Node { data, stat, ..node }.to_record());
+        let mut counters = self.counters();
+        counters.count_node(path, Some(node.data), Some(data));
+        self.replace_node(path, Node { data, stat, ..node }.to_record(), counters);
     }
 
     fn set_directory(&mut self, path: &str, directory: Directory) {
         let mut node = self.node_to_change(path);
         node.directory = directory;
-        self.replace_node(path, node);
+        self.replace_node(path, node, self.counters());
     }
 
     fn remove_node(&mut self, path: &str) {
         let mut counters = self.counters();
-        counters.nodes -= 1;
+        counters.count_node(path, self.node(path).map(|node| node.data), None);
         self.write_slot(
             Key::Node(PathKey::new(path)),
             None,
@@ -461,9 +466,9 @@ impl Store for Speculative {
 
 impl Speculative {
     /// Writes a node that exists. Its parent's children stay the same.
-    fn replace_node(&mut self, path: &str, node: NodeRecord) {
+    fn replace_node(&mut self, path: &str, node: NodeRecord, counters: Counters) {
         let (key, node) = (Key::Node(PathKey::new(path)), Value::Node(Box::new(node)));
-        self.write_slot(key, Some(node), self.counters(), Listing::Unaffected);
+        self.write_slot(key, Some(node), counters, Listing::Unaffected);
     }
 
     fn write_slot(&mut self, key: Key, value: Option<Value>, counters: Counters, listing: Listing) {

@@ -5,6 +5,7 @@ use folkmoot_proto::partition::{MemberIndex, PartitionId, PartitionRecord};
 
 use super::apply::Stamp;
 use super::key::{Due, Key, PathKey};
+use super::size::{node_bytes, record_bytes};
 use super::value::{Counters, Directory, NodeFixed, Value};
 use super::view::View;
 
@@ -107,8 +108,18 @@ fn partition_indexes(
 }
 
 impl Counters {
+    /// Updates the counters for a change of a node, whose value is `None` where it does not exist.
+    pub(crate) fn count_node(&mut self, path: &str, before: Option<&[u8]>, after: Option<&[u8]>) {
+        self.nodes += u64::from(after.is_some());
+        self.nodes -= u64::from(before.is_some());
+        self.bytes += after.map_or(0, |data| node_bytes(path, data));
+        self.bytes -= before.map_or(0, |data| node_bytes(path, data));
+    }
+
     /// Updates the counters for a change of one record.
     pub(crate) fn count(&mut self, key: &Key, before: Option<&Value>, after: Option<&Value>) {
+        self.bytes += after.map_or(0, |value| record_bytes(key, value));
+        self.bytes -= before.map_or(0, |value| record_bytes(key, value));
         let chunk_bytes = |value: Option<&Value>| match value {
             Some(Value::Chunk(bytes)) => bytes.len() as u64,
             _ => 0,

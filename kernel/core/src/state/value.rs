@@ -349,6 +349,8 @@ pub struct Counters {
     pub partitions: u64,
     /// The nodes with attributes.
     pub attributes: u64,
+    /// The size of all nodes and records.
+    pub bytes: u64,
 }
 
 impl Component {

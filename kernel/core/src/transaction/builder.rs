@@ -34,6 +34,8 @@ pub(crate) struct TransactionBuilder {
     completions: Vec<Completion>,
     bytes: usize,
     overflowed: bool,
+    /// The size of the state before the transaction.
+    state_bytes: u64,
 }
 
 /// A point to which a transaction can be rolled back.
@@ -49,6 +51,7 @@ impl TransactionBuilder {
     /// Creates a transaction without effects at `stamp`. `clock` is the current log time.
     pub(crate) fn new(speculative: Box<Speculative>, stamp: Stamp, clock: LogTime) -> Self {
         Self {
+            state_bytes: speculative.counters().bytes,
             speculative,
             stamp,
             clock,
@@ -78,6 +81,11 @@ impl TransactionBuilder {
     /// Adds this many keys to the cost of the request, for work that the state does not count.
     pub(crate) fn charge(&self, keys: usize) {
         self.speculative.touch(keys);
+    }
+
+    /// Returns the size of the state before the transaction, and with its effects.
+    pub(crate) fn state_bytes(&self) -> (u64, u64) {
+        (self.state_bytes, self.speculative.counters().bytes)
     }
 
     pub(crate) fn written(&self) -> (&[Effect], &[Completion]) {

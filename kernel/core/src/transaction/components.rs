@@ -2,7 +2,8 @@
 
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::limits::{
-    CHUNK_BYTES_MAX, NAME_BYTES_MAX, SESSION_UPLOADS_MAX, UPLOAD_CHUNK_BYTES_MIN, UPLOADS_MAX,
+    CHUNK_BYTES_MAX, COMPONENTS_MAX, NAME_BYTES_MAX, SESSION_UPLOADS_MAX, UPLOAD_CHUNK_BYTES_MIN,
+    UPLOADS_MAX,
 };
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{Digest, RequestId, SessionId, Ticket};
@@ -87,6 +88,8 @@ fn check_room(draft: &TransactionBuilder, session: SessionId, size: u32) -> Resu
         SESSION_UPLOADS_MAX,
     )?;
     check_count("uploads of all sessions", uploads.len() + 1, UPLOADS_MAX)?;
+    let components = draft.view().components().len() + uploads.len();
+    check_count("components", components + 1, COMPONENTS_MAX)?;
     let promised = uploads.into_iter();
     let promised: u64 = promised
         .map(|(_, upload)| u64::from(upload.size - upload.received))
@@ -152,7 +155,7 @@ pub(crate) fn remove(draft: &mut TransactionBuilder, digest: Digest) -> Result<O
 }
 
 /// Returns a user of the component, as text for a refusal.
-fn user_of(view: &impl View, digest: Digest) -> Option<String> {
+pub(crate) fn user_of(view: &impl View, digest: Digest) -> Option<String> {
     let mut mounts = view.mounts().into_iter();
     let mount = mounts.find(|mount| mount.digest == digest);
     let mut maps = view.maps().into_iter().filter_map(|map| view.map(map));

@@ -313,10 +313,14 @@ proptest! {
         steps in vec((any::<Step>(), any::<Step>()), 1..120),
         small_history in any::<bool>(),
         small_budget in any::<bool>(),
+        small_total in any::<bool>(),
     ) {
         let history = if small_history { 2_000 } else { 1 << 20 };
         let budget = if small_budget { 600 } else { 1 << 20 };
         let mut server = Server::new(&limits(history, budget));
+        if small_total {
+            server.watches = server.watches.within(300);
+        }
         for (step, act) in steps {
             server.leader.execute(step);
             if act.1 % 3 == 0 {
@@ -518,6 +522,55 @@ fn a_slow_watcher_is_ended_alone() {
     assert_eq!(ended, [(StreamId(1), WatchEnd::TooSlow { limit: 400 })]);
     assert_eq!(received, 40);
     assert_eq!(server.watches.len(), 1);
+}
+
+/// The history holds a change once for all watches that lack room, and none of them ends (rule R51).
+#[test]
+fn r51_the_frames_of_all_watches_share_a_budget() {
+    const TOTAL: usize = 1000;
+    let mut server = busy_server(1 << 20, 1 << 20);
+    server.watches = server.watches.within(TOTAL);
+    let applied = server.state().zxid();
+    for (stream, id) in (0..3).flat_map(|stream| (1..=8).map(move |id| (StreamId(stream), id))) {
+        let watch = watch(id, "/", Some(applied));
+        server
+            .watches
+            .register(server.leader.state.base_mut(), stream, &watch);
+        server
+            .clients
+            .insert((stream, watch.id), Client::new(watch, applied));
+    }
+    for _ in 0..40 {
+        server.leader.execute((2, 0, 6, 0));
+        server.apply();
+        let _ = server.watches.pump(server.leader.state.base_mut(), 1000);
+        server.deliver();
+    }
+    let waiting: usize = server.sent.values().sum();
+    // The last frame can have all 40 changes. Without a budget, each of the watches has them.
+    assert!(waiting < 10 * TOTAL, "{waiting} bytes");
+    server.settle();
+    assert_eq!(server.clients.len(), 24);
+    assert!(
+        server
+            .clients
+            .values()
+            .all(|client| client.received.len() == 40)
+    );
+}
+
+#[test]
+fn r51_the_watches_of_all_streams_share_their_memory() {
+    let mut server = busy_server(1 << 20, 1 << 20);
+    let mut watches = server.watches.with_room_for_watchers(600);
+    let state = server.leader.state.base_mut();
+    for stream in 1..=3 {
+        watches.register(state, StreamId(stream), &watch(1, "/", None));
+    }
+    assert_eq!(watches.len(), 2);
+    watches.close_stream(state, StreamId(1));
+    watches.register(state, StreamId(3), &watch(2, "/", None));
+    assert_eq!(watches.len(), 2);
 }
 
 /// A stream has a limited number of watches, each with its own id.

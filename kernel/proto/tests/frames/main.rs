@@ -21,6 +21,7 @@ use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::frame::Frame;
 use folkmoot_proto::group::{GroupOperation, MemberSpec};
 use folkmoot_proto::handshake::Version;
+use folkmoot_proto::health::{Problem, ServerHealth};
 use folkmoot_proto::members::{MemberChange, MembersRefused};
 use folkmoot_proto::partition::{
     Layout, MapConfig, MapDetail, MapOperation, MapUpdate, PartitionChange, PartitionId,
@@ -28,8 +29,8 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::peer::{
     AppendConflict, AttachAttempt, ConsensusMessage, ExecutionMessage, FrontendMessage,
-    LeaderMessage, PeerHello, PeerMessage, ReadContext, RecordingReader, SnapshotFrame,
-    StreamPurpose,
+    LeaderMessage, PeerHello, PeerMessage, PeerProcess, ReadContext, RecordingReader,
+    SnapshotFrame, StreamPurpose,
 };
 use folkmoot_proto::record::{RecordChange, StateMeta};
 use folkmoot_proto::reply::Refusal;
@@ -64,6 +65,7 @@ fn golden_frames() {
         lines.extend(snapshot_frames());
         if version >= Version::V3 {
             add_frames_of_sessions(&mut lines);
+            add_frames_of_health(&mut lines);
         }
         let text = lines.lines.join("\n") + "\n";
         samples::compare_with_golden(&format!("frames-{version}.txt"), &text);
@@ -103,6 +105,20 @@ fn add_frames_of_sessions(lines: &mut Lines) {
     let attempt = AttachAttempt { run: 1, stream: 2 };
     let open = LeaderMessage::OpenSessionFor(Box::new((HASH, 3, attempt, process)));
     lines.extend([PeerMessage::Execution(ExecutionMessage::ToLeader(open))]);
+}
+
+fn add_frames_of_health(lines: &mut Lines) {
+    let mut problem = Problem::default();
+    (problem.code, problem.message) = (path(), text());
+    (problem.count, problem.age_ms, problem.is_present) = (1, 2, true);
+    let mut health = ServerHealth::default();
+    (health.last_term, health.last_zxid, health.feature_level) = (Term(3), Zxid(4), 5);
+    (health.state_bytes, health.state_bytes_max) = (6, 7);
+    (health.problems, health.bootstrap) = (vec![problem], text().into());
+    lines.extend([ControlRequest::Health]);
+    lines.extend([ControlReply::Health(Box::new(health))]);
+    lines.extend([PeerMessage::Room { state_bytes_max: 8 }]);
+    lines.extend([PeerProcess { starts: 9, run: 10 }]);
 }
 
 struct Lines {

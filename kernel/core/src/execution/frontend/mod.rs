@@ -61,7 +61,7 @@ pub(super) struct Frontend {
 }
 
 impl Frontend {
-    pub(super) fn new(state: &State, now: Tick) -> Self {
+    pub(super) fn new(state: &State, now: Tick, watch_bytes_max: usize) -> Self {
         Self {
             known_leader: None,
             streams: Streams::default(),
@@ -70,7 +70,9 @@ impl Frontend {
             reads: Reads::default(),
             recordings: Recordings::default(),
             listings: Listings::default(),
-            watches: Watches::new(state.limits(), state.zxid()),
+            watches: Watches::new(state.limits(), state.zxid())
+                .within(watch_bytes_max)
+                .with_room_for_watchers(watch_bytes_max.saturating_mul(2)),
             maps: MapWatches::default(),
             next_round: now,
         }

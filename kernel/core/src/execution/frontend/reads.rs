@@ -242,6 +242,7 @@ impl Frontend {
             ..
         } = waiting;
         let result = match read.query {
+            _ if cx.read_bytes >= cx.config.read_bytes_max => Err(ReadRefusal::TooManyReads),
             Query::ZooKeeper(of) => Self::find(cx, session, *of),
             query => self.query(cx, stream, read.id, query),
         };

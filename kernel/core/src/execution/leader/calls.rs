@@ -89,7 +89,13 @@ impl Leader {
             } => {
                 let plugin = (digest, config);
                 let (draft, mounted) = self.mount(cx, draft, session, &path, plugin, plugins);
-                (draft, mounted.map(|()| Outcome::Mounted))
+                let reply = mounted.map(|()| Outcome::Mounted);
+                let fits = cx.room.check_request(&draft, &reply);
+                if fits.is_err() {
+                    // An instance may remember the configuration, or the converted nodes.
+                    plugins.discard(Discard::All);
+                }
+                (draft, fits.and(reply))
             }
             Operation::CheckMount {
                 path,
@@ -170,6 +176,7 @@ impl Leader {
             }
             reply => reply,
         };
+        let reply = cx.room.check_call(&draft, &reply).and(reply);
         let ended = match &reply {
             Ok(_) => Ended::Well,
             Err(Refusal::PluginFault { .. }) => Ended::Faulted,

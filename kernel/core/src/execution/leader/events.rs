@@ -85,7 +85,9 @@ impl Leader {
         let cost = plugins.last_call();
         self.record_call(recorded, None, &draft, (&result, cost));
         self.compare(candidate, || Done::of(&result, &draft, cost));
-        let faulted = dequeued.is_err() || !matches!(result, Ok(Ok(GuestOutcome::Done)));
+        let faulted = dequeued.is_err()
+            || !cx.room.fits_event(&draft)
+            || !matches!(result, Ok(Ok(GuestOutcome::Done)));
         self.health
             .event_handled(mount.id, cx.tick(), cost.nanos, faulted);
         let ended = if faulted { Ended::Faulted } else { Ended::Well };

@@ -11,7 +11,7 @@ use folkmoot_proto::{ConnEpoch, RequestId, SecretHash, ServerId, SessionId};
 use super::queue::{KEYS_PER_STEP, QueuedCommand, calls_guest};
 use super::{Attempt, Leader, examinations};
 use crate::execution::context::Context;
-use crate::execution::request::takes_room;
+use crate::execution::request::{least_growth, takes_room};
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
 use crate::state::{Session, View};
@@ -228,7 +228,7 @@ impl Leader {
         if request.id > next && !mutation::is_on(Mutation::AcceptGap) {
             return RequestCheck::Gap(next);
         }
-        if is_full(session, request, cx.overlay()) {
+        if is_full(session, request, cx) {
             return RequestCheck::Full;
         }
         match self.pauses.holds(session.id, cx.tick()) {
@@ -251,10 +251,14 @@ impl Leader {
         let kept = draft.view().session(session);
         let acked_up_to = kept.map_or(RequestId::ZERO, |of| acknowledged(of, acked_up_to));
         let mark = draft.mark();
-        let admitted = match self.takes_writes || !takes_room(&request.operation) {
+        let takes_room = takes_room(&request.operation);
+        let (size, _) = draft.state_bytes();
+        let admitted = match self.takes_writes || !takes_room {
             true => check_guards(&draft, &request.guards),
             false => Err(Refusal::DiskFull),
         };
+        let least = size + least_growth(&request.operation);
+        let admitted = admitted.and_then(|()| cx.room.check_growth(size, least));
         let calls_guest = admitted.is_ok() && calls_guest(&request.operation);
         let reply = match admitted {
             Err(refusal) => Err(refusal),
@@ -264,7 +268,12 @@ impl Leader {
                 reply
             }
             Ok(()) => {
-                operations::execute(&mut draft, session, id, request.operation, &request.guards)
+                let (operation, guards) = (request.operation, &request.guards);
+                let reply = operations::execute(&mut draft, session, id, operation, guards);
+                match takes_room {
+                    true => cx.room.check_request(&draft, &reply).and(reply),
+                    false => reply,
+                }
             }
         };
         // A call that was refused in this way leaves the step's guest call to another mount.
@@ -360,13 +369,15 @@ fn acknowledged(session: &Session, acked_up_to: RequestId) -> RequestId {
 
 /// Returns whether the session has reached its limit of kept replies, not counting those that the
 /// request acknowledges (rule R10).
-fn is_full(session: &Session, request: &Request, view: &impl View) -> bool {
+fn is_full(session: &Session, request: &Request, cx: &Context) -> bool {
+    let view = cx.overlay();
     let acked = acknowledged(session, request.acked_up_to);
     let limits = view.limits();
-    if session.last_id.0 - acked.0 >= u64::from(limits.session_replies_max) {
+    let (count_max, bytes_max) = cx.room.replies_max(view.counters().bytes);
+    if session.last_id.0 - acked.0 >= count_max.min(limits.session_replies_max.into()) {
         return true;
     }
-    let bytes_max = u64::from(limits.session_reply_bytes_max);
+    let bytes_max = bytes_max.min(limits.session_reply_bytes_max.into());
     if session.reply_bytes < bytes_max {
         return false;
     }

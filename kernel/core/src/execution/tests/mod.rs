@@ -21,6 +21,7 @@ mod r20_r32_reads_components;
 mod r28_streams;
 mod r43_detectors;
 mod r49_r50_revocations;
+mod r51_memory;
 mod random;
 mod recordings;
 mod shadow;

@@ -28,6 +28,11 @@ impl Watches {
             self.behind.remove(&key);
             return;
         }
+        if !self.has_room(key.0) {
+            self.behind.remove(&key);
+            self.without_room.insert(key);
+            return;
+        }
         match watcher.phase {
             Phase::Snapshot => self.open_snapshot(state, key),
             Phase::Reading(view) => self.send_snapshot(state, key, view),
@@ -44,6 +49,7 @@ impl Watches {
         zxid: Zxid,
         changes: &[&NodeChange],
     ) {
+        let has_room = self.has_room(key.0);
         let Some(watcher) = self.watchers.get_mut(&key) else {
             return;
         };
@@ -55,6 +61,14 @@ impl Watches {
         if watcher.queued_bytes > self.budget as usize {
             let limit = self.budget;
             return self.end(state, key, WatchEnd::TooSlow { limit });
+        }
+        if !has_room {
+            // The history has the transaction once for all watches.
+            watcher.phase = Phase::CatchingUp;
+            watcher.position = watcher.position.max(self.applied);
+            self.holds.begin(key);
+            self.without_room.insert(key);
+            return;
         }
         watcher.position = zxid;
         self.push_events(key, zxid, changes, with_data);
@@ -89,12 +103,14 @@ impl Watches {
         let Some(watcher) = self.watchers.remove(&key) else {
             return false;
         };
+        self.watcher_bytes -= super::watcher_bytes(&watcher.path);
         if let Phase::Reading(view) = watcher.phase {
             state.close_view(view);
         }
         self.scopes.remove(&watcher.path, watcher.scope, key);
         self.behind.remove(&key);
         self.without_view.remove(&key);
+        self.without_room.remove(&key);
         true
     }
 
@@ -248,6 +264,7 @@ impl Watches {
             return;
         };
         watcher.queued_bytes += bytes;
+        self.queued_bytes += bytes;
         let queued = Queued {
             watch: key.1,
             serial: watcher.serial,

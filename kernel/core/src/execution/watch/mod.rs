@@ -65,11 +65,24 @@ pub struct Watches {
     without_view: BTreeSet<WatcherKey>,
     /// For each stream, the watch frames that wait to be sent.
     queued: BTreeMap<StreamId, VecDeque<Queued>>,
+    /// The bytes in `queued`, and their limit.
+    queued_bytes: usize,
+    queued_bytes_max: usize,
+    /// The memory of `watchers` and `scopes`, and its limit.
+    watcher_bytes: usize,
+    watcher_bytes_max: usize,
+    /// Watches that are behind and wait until other frames were sent.
+    without_room: BTreeSet<WatcherKey>,
     /// Distinguishes a watch from an earlier one with the same id.
     next_serial: u64,
     frames: VecDeque<(StreamId, ServerFrame)>,
     budget: u32,
     watches_max: usize,
+}
+
+/// Returns the memory that a watch takes, with its place in the index of paths.
+const fn watcher_bytes(path: &str) -> usize {
+    256 + 2 * path.len()
 }
 
 impl Watches {
@@ -93,10 +106,41 @@ impl Watches {
             without_view: BTreeSet::new(),
             next_serial: 0,
             queued: BTreeMap::new(),
+            queued_bytes: 0,
+            queued_bytes_max: usize::MAX,
+            watcher_bytes: 0,
+            watcher_bytes_max: usize::MAX,
+            without_room: BTreeSet::new(),
             frames: VecDeque::new(),
             budget: limits.watcher_bytes_max,
             watches_max: limits.session_watches_max as usize,
         }
+    }
+
+    /// Limits the frames that wait for all clients together. Beyond it, live watches fall behind.
+    #[must_use]
+    pub fn within(self, queued_bytes_max: usize) -> Self {
+        Self {
+            queued_bytes_max,
+            ..self
+        }
+    }
+
+    /// Limits the memory of the watches themselves. Beyond it, new ones are refused.
+    #[must_use]
+    pub fn with_room_for_watchers(self, watcher_bytes_max: usize) -> Self {
+        Self {
+            watcher_bytes_max,
+            ..self
+        }
+    }
+
+    /// Returns whether a stream can get another frame. One without waiting frames has a third more
+    /// room, so that a client that does not read cannot stop the watches of the others.
+    fn has_room(&self, stream: StreamId) -> bool {
+        self.queued_bytes < self.queued_bytes_max
+            || (self.queued_bytes / 4 < self.queued_bytes_max / 3
+                && !self.queued.contains_key(&stream))
     }
 
     #[must_use]
@@ -129,9 +173,14 @@ impl Watches {
         }
         let mut of_stream = self.watchers.range((stream, WatchId::ZERO)..);
         let of_stream = of_stream.by_ref().take_while(|((of, _), _)| *of == stream);
-        if of_stream.count() >= self.watches_max || self.watchers.contains_key(&key) {
+        let bytes = self.watcher_bytes + watcher_bytes(&watch.path);
+        if of_stream.count() >= self.watches_max
+            || self.watchers.contains_key(&key)
+            || bytes > self.watcher_bytes_max
+        {
             return self.end_frame(key, WatchEnd::TooMany);
         }
+        self.watcher_bytes = bytes;
         self.next_serial += 1;
         let watcher = Watcher::new(watch, self.next_serial, self.applied);
         self.scopes.insert(&watcher.path, watcher.scope, key);
@@ -161,7 +210,10 @@ impl Watches {
             self.remove(state, key);
         }
         self.holds.forget(stream);
-        self.queued.remove(&stream);
+        if let Some(queue) = self.queued.remove(&stream) {
+            self.queued_bytes -= queue.iter().map(|queued| queued.bytes).sum::<usize>();
+            self.behind.append(&mut self.without_room);
+        }
         self.frames.retain(|(of, _)| *of != stream);
     }
 
@@ -176,6 +228,7 @@ impl Watches {
             let taken = bytes.min(front.bytes);
             bytes -= taken;
             front.bytes -= taken;
+            self.queued_bytes -= taken;
             let key = (stream, front.watch);
             if let Some(watcher) = self.watchers.get_mut(&key)
                 && watcher.serial == front.serial
@@ -192,6 +245,9 @@ impl Watches {
         }
         if queue.is_empty() {
             self.queued.remove(&stream);
+        }
+        if self.has_room(stream) {
+            self.behind.append(&mut self.without_room);
         }
     }
 

@@ -1,0 +1,144 @@
+//! Rule R51: the state and the replies to reads have limits in bytes.
+
+use folkmoot_proto::client::{
+    ClientFrame, NodeKind, Operation, Query, Read, ReadRefusal, ServerFrame, TreeOperation,
+};
+use folkmoot_proto::reply::Reply;
+use folkmoot_proto::{ReadId, RequestId};
+
+use super::clients::{Client, create, invoke};
+use super::cluster::{Cluster, assert_same_state, server};
+use crate::state::View;
+
+fn value(path: &str, bytes: usize) -> Operation {
+    TreeOperation::create(path, vec![7; bytes], NodeKind::PERSISTENT).into()
+}
+
+fn size(cluster: &Cluster) -> u64 {
+    cluster.state(server(1)).counters().bytes
+}
+
+fn limit(cluster: &mut Cluster, bytes: u64) {
+    cluster.server(server(1)).execution.set_state_limit(bytes);
+}
+
+/// Calls as a client does that acknowledges its replies.
+fn call(cluster: &mut Cluster, client: &mut Client, operation: Operation) -> Reply {
+    client.acked = RequestId(client.next.0 - 1);
+    cluster.call(client, operation)
+}
+
+fn is_full(reply: Reply) -> bool {
+    reply.is_err_and(|refusal| refusal.code() == "memory-full")
+}
+
+#[test]
+fn r51_growth_is_refused_until_nodes_are_deleted() {
+    let mut cluster = Cluster::new(3);
+    let mut client = cluster.open(server(2));
+    let room = size(&cluster) + 25_000;
+    limit(&mut cluster, room);
+    let mut call = |operation| call(&mut cluster, &mut client, operation);
+    let set = |bytes| TreeOperation::set("/a", vec![1; bytes], None);
+    call(value("/a", 10_000)).expect("created");
+    call(value("/b", 10_000)).expect("created");
+    assert!(is_full(call(value("/c", 10_000))));
+    assert!(is_full(call(set(20_000).into())));
+    assert!(is_full(call(Operation::Multi(vec![set(20_000)]))));
+    let larger = TreeOperation::create("/c", vec![1; 20_000], NodeKind::PERSISTENT);
+    let replace = Operation::Multi(vec![TreeOperation::delete("/b", None), larger]);
+    assert!(is_full(call(replace)));
+    call(set(10_000).into()).expect("no growth");
+    call(TreeOperation::delete("/b", None).into()).expect("deleted");
+    call(value("/c", 10_000)).expect("created");
+    assert_same_state(&cluster);
+}
+
+/// A release moves the lock to the next waiter, which creates a node.
+#[test]
+fn r51_a_state_beyond_its_limit_still_releases_locks_and_keeps_sessions() {
+    let mut cluster = Cluster::new(3);
+    let (mut holder, mut waiter) = (cluster.open(server(2)), cluster.open(server(3)));
+    cluster.install_and_mount(&mut holder, "lock", "/locks");
+    let acquire = || invoke("/locks", "acquire");
+    call(&mut cluster, &mut holder, acquire()).expect("granted");
+    call(&mut cluster, &mut waiter, acquire()).expect("queued");
+    limit(&mut cluster, 0);
+    assert!(is_full(call(&mut cluster, &mut holder, create("/a"))));
+    call(&mut cluster, &mut holder, create("/folkmoot-join-4")).expect("a server can join");
+    let mut third = cluster.open(server(1));
+    assert!(is_full(call(&mut cluster, &mut third, acquire())));
+
+    call(&mut cluster, &mut holder, invoke("/locks", "release")).expect("released");
+    let granted = cluster.next_frame(&waiter);
+    assert!(
+        matches!(granted, Some(ServerFrame::Completion { .. })),
+        "{granted:?}"
+    );
+    cluster.heartbeat(&waiter, 1);
+    cluster.pass_ms(100);
+    assert_eq!(cluster.acknowledged(&waiter), [1]);
+}
+
+#[test]
+fn r51_the_size_follows_the_content_and_is_the_same_everywhere() {
+    let mut cluster = Cluster::new(3);
+    let mut client = cluster.open(server(2));
+    let delete = || TreeOperation::delete("/a", None).into();
+    call(&mut cluster, &mut client, create("/a")).expect("created");
+    call(&mut cluster, &mut client, delete()).expect("deleted");
+    let empty = size(&cluster);
+    call(&mut cluster, &mut client, value("/a", 50_000)).expect("created");
+    assert!((50_000..51_000).contains(&(size(&cluster) - empty)));
+    cluster.replace_machine(server(3));
+    cluster.run();
+    assert_eq!(cluster.state(server(3)).counters().bytes, size(&cluster));
+    call(&mut cluster, &mut client, delete()).expect("deleted");
+    assert_eq!(size(&cluster), empty);
+}
+
+#[test]
+fn r51_sessions_keep_few_replies_once_the_excess_is_used() {
+    let mut cluster = Cluster::new(1);
+    let mut client = cluster.open(server(1));
+    limit(&mut cluster, 0);
+    let mut others: Vec<_> = (0..10).map(|_| cluster.open(server(1))).collect();
+    for other in &mut others {
+        for _ in 0..2000 {
+            cluster.send(other, Operation::Sync);
+        }
+        cluster.run();
+    }
+    assert!(size(&cluster) < 1_100_000, "{}", size(&cluster));
+    call(&mut cluster, &mut client, Operation::Sync).expect("an answer");
+}
+
+/// Reads that wait for one write become ready together, and each would copy the value.
+#[test]
+fn r51_a_burst_of_large_reads_is_refused_in_part() {
+    let mut cluster = Cluster::new(1);
+    let mut client = cluster.open(server(1));
+    cluster.server(server(1)).execution.cx.config.read_bytes_max = 25_000;
+    let after = cluster.send(&mut client, value("/a", 10_000));
+    for id in 1..=5 {
+        let path = "/a".to_owned();
+        let read = Read {
+            id: ReadId(id),
+            after,
+            linearizable: false,
+            query: Query::Get { path },
+        };
+        cluster.frame(server(1), client.stream, ClientFrame::Read(read));
+    }
+    cluster.run();
+    let refusals = cluster
+        .frames(&client)
+        .into_iter()
+        .filter_map(|frame| match frame {
+            ServerFrame::ReadReply { result, .. } => Some(result.err()),
+            _ => None,
+        });
+    let refused = || Some(ReadRefusal::TooManyReads);
+    let expected = [None, None, None, refused(), refused()];
+    assert_eq!(refusals.collect::<Vec<_>>(), expected);
+}
