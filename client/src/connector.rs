@@ -1,9 +1,10 @@
 //! Finds a server that can be reached, and keeps the connection that a client's sessions share.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use folkmoot_io::names::Names;
 use folkmoot_proto::handshake::SERVER_NAME;
 use folkmoot_proto::{ClusterId, ServerId};
 use tokio::sync::Mutex;
@@ -12,9 +13,10 @@ use tokio::task::JoinSet;
 use crate::ClientConfig;
 use crate::error::{Attempt, AttemptError, ConfigError, ConnectError};
 use crate::link::{self, Link};
+use crate::silence::Silence;
 use crate::tls;
 
-/// The time limit for connecting to one endpoint.
+/// The time limit for connecting to one endpoint, once its name is resolved.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time limit for all addresses of an endpoint. It is shorter than [`ATTEMPT_TIMEOUT`], so that
@@ -32,6 +34,7 @@ const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 pub(crate) struct Connector {
     config: ClientConfig,
     quic: quinn::ClientConfig,
+    names: Names,
     /// One socket for each address family, bound on first use.
     v4: OnceLock<quinn::Endpoint>,
     v6: OnceLock<quinn::Endpoint>,
@@ -53,6 +56,12 @@ struct State {
 const LEARNED_MAX: usize = 64;
 
 impl State {
+    /// Returns the endpoint of the shared connection, if it has this generation.
+    fn endpoint_of(&self, generation: u64) -> Option<String> {
+        let link = self.current.as_ref()?;
+        (link.generation == generation).then(|| link.endpoint.clone())
+    }
+
     /// Remembers the servers that the cluster has reported. Earlier ones stay behind them: a server
     /// that was removed long ago can report only servers that no longer exist.
     fn learn(&mut self, mut servers: Vec<(ServerId, String)>) {
@@ -81,6 +90,7 @@ impl Connector {
         Ok(Self {
             config,
             quic,
+            names: Names::default(),
             v4: OnceLock::new(),
             v6: OnceLock::new(),
             state,
@@ -93,7 +103,10 @@ impl Connector {
 
     /// Returns the shared connection. If that is closed, or has the generation `avoid`, it connects
     /// again, preferably to another server.
-    pub(crate) async fn link(&self, avoid: Option<u64>) -> Result<Arc<Link>, ConnectError> {
+    pub(crate) async fn link(
+        self: &Arc<Self>,
+        avoid: Option<u64>,
+    ) -> Result<Arc<Link>, ConnectError> {
         let mut state = self.state.lock().await;
         if let Some(current) = &state.current
             && !current.is_closed()
@@ -101,23 +114,64 @@ impl Connector {
         {
             return Ok(Arc::clone(current));
         }
-        let former = state.current.take();
-        if let Some(link) = former.as_ref().filter(|_| self.config.learn_servers) {
-            state.learn(link.servers());
-        }
-        let left = former.map(|link| link.endpoint.clone());
-        let order = self.order(&state, left.as_deref());
-        state.turn = state.turn.wrapping_add(1);
-        let (endpoint, connection, greeted) = self.race(order, state.cluster).await?;
+        let order = self.next_order(&mut state);
+        state.current = None;
+        let connected = self.race(order, state.cluster).await?;
+        Ok(self.adopt(&mut state, connected))
+    }
+
+    /// Makes a new connection the shared one.
+    fn adopt(self: &Arc<Self>, state: &mut State, connected: Connected) -> Arc<Link> {
+        let (endpoint, connection, greeted) = connected;
         state.cluster = Some(greeted.1.cluster);
         state.generation += 1;
         if self.config.learn_servers {
             state.learn(greeted.1.servers.clone());
         }
         tracing::debug!(endpoint, server = %greeted.1.server, "connected");
-        let link = Arc::new(Link::start(state.generation, endpoint, connection, greeted));
-        state.current = Some(Arc::clone(&link));
-        Ok(link)
+        let (link, silence) = Link::start(state.generation, endpoint, connection, greeted);
+        let (connector, generation) = (Arc::downgrade(self), state.generation);
+        tokio::spawn(async move {
+            tokio::select! {
+                _ = silence.connection.closed() => {}
+                () = Self::leave_when_silent(connector, generation, &silence) => {}
+            }
+        });
+        Arc::clone(state.current.insert(Arc::new(link)))
+    }
+
+    /// Replaces a connection if its server is silent while another one answers. The sessions then
+    /// lose their streams, and resume on the new connection. A pause of this process or a lost
+    /// packet thus costs at most a handshake.
+    async fn leave_when_silent(connector: Weak<Self>, generation: u64, silence: &Silence) {
+        loop {
+            let packets = silence.begins().await;
+            let Some(connector) = connector.upgrade() else {
+                return;
+            };
+            let (others, cluster) = {
+                let mut state = connector.state.lock().await;
+                let Some(left) = state.endpoint_of(generation) else {
+                    return;
+                };
+                let mut order = connector.next_order(&mut state);
+                order.retain(|endpoint| *endpoint != left);
+                (order, state.cluster)
+            };
+            let connected = tokio::select! {
+                connected = connector.race(others, cluster) => connected,
+                () = silence.ends(packets) => continue,
+            };
+            let mut state = connector.state.lock().await;
+            if let Ok(connected) = connected
+                && state.endpoint_of(generation).is_some()
+                && silence.lasts(packets)
+            {
+                connector.adopt(&mut state, connected);
+                let reason = b"the server did not answer";
+                return silence.connection.close(quinn::VarInt::from_u32(0), reason);
+            }
+        }
     }
 
     /// Returns the configured endpoints, followed by those that the cluster has reported.
@@ -135,9 +189,16 @@ impl Connector {
         known
     }
 
-    fn order(&self, state: &State, left: Option<&str>) -> Vec<String> {
+    /// Returns the endpoints in the order in which to try them instead of the present one.
+    fn next_order(&self, state: &mut State) -> Vec<String> {
+        let former = state.current.clone();
+        if let Some(link) = former.as_ref().filter(|_| self.config.learn_servers) {
+            state.learn(link.servers());
+        }
+        let left = former.as_ref().map(|link| link.endpoint.as_str());
         let mut order = self.known(state);
         let turn = state.turn % order.len().max(1);
+        state.turn = state.turn.wrapping_add(1);
         order.rotate_left(turn);
         // The server that was left comes last, because it may be the only one.
         order.sort_by_key(|endpoint| Some(endpoint.as_str()) == left);
@@ -151,18 +212,17 @@ impl Connector {
     ) -> Result<Connected, ConnectError> {
         let mut failed = Vec::new();
         let attempts = order.into_iter().map(|endpoint| {
-            let dialler = self.dialler();
+            let mut dialler = self.dialler();
+            if cluster.is_some() {
+                // Sessions wait, and known addresses must get their next attempt. The look-up goes on.
+                dialler.resolve_timeout = ATTEMPT_TIMEOUT;
+            }
             async move {
-                let attempt = async {
-                    let connection = dialler.connect(&endpoint).await?;
+                let greet = |connection: quinn::Connection| async move {
                     let greeted = Link::greet(&connection, cluster).await?;
                     Ok((connection, greeted))
                 };
-                let result = tokio::time::timeout(ATTEMPT_TIMEOUT, attempt).await;
-                let no_answer = AttemptError::NoAnswer {
-                    after: ATTEMPT_TIMEOUT,
-                };
-                match result.unwrap_or(Err(no_answer)) {
+                match dialler.attempt(&endpoint, ATTEMPT_TIMEOUT, greet).await {
                     Ok((connection, greeted)) => Ok((endpoint, connection, greeted)),
                     Err(error) => Err(Attempt { endpoint, error }),
                 }
@@ -183,6 +243,8 @@ impl Connector {
         };
         Dialler {
             quic: self.quic.clone(),
+            names: self.names.clone(),
+            resolve_timeout: self.config.connect_timeout,
             v4: family(&self.v4, (Ipv4Addr::UNSPECIFIED, 0).into()),
             v6: family(&self.v6, (Ipv6Addr::UNSPECIFIED, 0).into()),
         }
@@ -190,10 +252,9 @@ impl Connector {
 
     /// Opens a separate connection to an endpoint.
     pub(crate) async fn connect(&self, endpoint: &str) -> Result<quinn::Connection, AttemptError> {
-        let dialler = self.dialler();
         let within = ATTEMPT_TIMEOUT.min(self.config.connect_timeout);
-        let connected = tokio::time::timeout(within, dialler.connect(endpoint)).await;
-        connected.unwrap_or(Err(AttemptError::NoAnswer { after: within }))
+        let keep = |connection| std::future::ready(Ok(connection));
+        self.dialler().attempt(endpoint, within, keep).await
     }
 
     /// Runs `ask` on a separate connection to an endpoint.
@@ -202,10 +263,8 @@ impl Connector {
         endpoint: &str,
         ask: impl AsyncFnOnce(&quinn::Connection) -> Result<T, AttemptError>,
     ) -> Result<T, AttemptError> {
-        let dialler = self.dialler();
         let within = ATTEMPT_TIMEOUT.min(self.config.connect_timeout);
-        let attempt = async {
-            let connection = dialler.connect(endpoint).await?;
+        let ask = |connection: quinn::Connection| async move {
             let answer = ask(&connection).await;
             connection.close(
                 quinn::VarInt::from_u32(0),
@@ -213,8 +272,7 @@ impl Connector {
             );
             answer
         };
-        let result = tokio::time::timeout(within, attempt).await;
-        result.unwrap_or(Err(AttemptError::NoAnswer { after: within }))
+        self.dialler().attempt(endpoint, within, ask).await
     }
 
     /// Closes all connections, and waits up to 250 ms for the servers to confirm it.
@@ -238,28 +296,36 @@ type Connected = (
 #[derive(Clone)]
 struct Dialler {
     quic: quinn::ClientConfig,
+    names: Names,
+    /// The time limit for a name. The second of two name servers is asked only after five seconds.
+    resolve_timeout: Duration,
     v4: Option<quinn::Endpoint>,
     v6: Option<quinn::Endpoint>,
 }
 
 impl Dialler {
-    /// Connects to the first address of the name that answers.
-    async fn connect(&self, endpoint: &str) -> Result<quinn::Connection, AttemptError> {
-        let unresolved = |reason: String| AttemptError::Unresolved { reason };
-        let addresses = tokio::net::lookup_host(endpoint)
+    /// Resolves a name. Then connects to the first of its addresses that answers, and passes the
+    /// connection to `then`, both `within` this time.
+    async fn attempt<T, Then: Future<Output = Result<T, AttemptError>>>(
+        &self,
+        endpoint: &str,
+        within: Duration,
+        then: impl FnOnce(quinn::Connection) -> Then,
+    ) -> Result<T, AttemptError> {
+        let found = tokio::time::timeout(self.resolve_timeout, self.names.addresses(endpoint));
+        let found = found
             .await
-            .map_err(|error| unresolved(error.to_string()))?;
-        let mut addresses: Vec<_> = addresses.collect();
-        if addresses.is_empty() {
-            return Err(unresolved("the name has no address".to_owned()));
-        }
+            .unwrap_or_else(|_| Err("no name server answers".to_owned()));
+        let mut addresses = found.map_err(|reason| AttemptError::Unresolved { reason })?;
         // Try one address of each family first, because often one family has no route.
         if let Some(first) = addresses.first().map(SocketAddr::is_ipv4)
             && let Some(other) = addresses.iter().position(|a| a.is_ipv4() != first)
         {
             addresses.swap(1, other);
         }
-        self.connect_any(addresses).await
+        let attempt = async { then(self.connect_any(addresses).await?).await };
+        let result = tokio::time::timeout(within, attempt).await;
+        result.unwrap_or(Err(AttemptError::NoAnswer { after: within }))
     }
 
     async fn connect_any(

@@ -345,13 +345,19 @@ impl Driver {
             let server = attachment.link.server;
             let lost = match attachment.stream.take::<ServerFrame>() {
                 Ok(None) => return,
-                Ok(Some(frame)) => match self.core.handle_frame(clock::now(), server, frame) {
-                    Ok(()) => {
-                        self.carry_out();
-                        continue;
+                Ok(Some(frame)) => {
+                    // Idle watches get this frame regularly.
+                    if !matches!(frame, ServerFrame::Progress { .. }) {
+                        attachment.link.note_use();
                     }
-                    Err(violation) => violation.to_string(),
-                },
+                    match self.core.handle_frame(clock::now(), server, frame) {
+                        Ok(()) => {
+                            self.carry_out();
+                            continue;
+                        }
+                        Err(violation) => violation.to_string(),
+                    }
+                }
                 Err(lost) => lost.to_string(),
             };
             self.detach(&lost);
@@ -370,6 +376,7 @@ impl Driver {
                 Some(mut frame) => {
                     adapt(&mut frame, attachment.stream.version());
                     attachment.stream.queue(&frame)?;
+                    attachment.link.note_use();
                 }
                 None => break,
             }

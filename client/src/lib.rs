@@ -76,6 +76,7 @@ mod router;
 mod semaphore;
 mod session;
 mod sessions;
+mod silence;
 mod state;
 mod stream;
 mod tls;

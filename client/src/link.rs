@@ -1,6 +1,7 @@
 //! A connection to one server, shared by the sessions of a client that are attached there.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use folkmoot_client_core::{Heartbeat, Heartbeats};
 use folkmoot_proto::client::{ControlReply, ControlRequest, ServerStatus};
@@ -8,10 +9,11 @@ use folkmoot_proto::handshake::Version;
 use folkmoot_proto::health::ServerHealth;
 use folkmoot_proto::members::MembersRefused;
 use folkmoot_proto::{ClusterId, ConnEpoch, ServerId, SessionId, Tick, Zxid};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 use crate::clock;
 use crate::error::AttemptError;
+use crate::silence::Silence;
 use crate::stream::{FrameStream, StreamLost};
 use crate::tls;
 
@@ -60,6 +62,7 @@ pub(crate) struct Link {
     connection: quinn::Connection,
     version: Version,
     control: mpsc::UnboundedSender<Control>,
+    used: Arc<Notify>,
 }
 
 impl Link {
@@ -101,13 +104,18 @@ impl Link {
         }
     }
 
-    /// Starts the control stream's task.
+    /// Starts the control stream's task. Returns the link, and the means to notice its silence.
     pub(crate) fn start(
         generation: u64,
         endpoint: String,
         connection: quinn::Connection,
         (stream, welcome): (FrameStream, Welcome),
-    ) -> Self {
+    ) -> (Self, Silence) {
+        let silence = Silence {
+            connection: connection.clone(),
+            used: Arc::default(),
+            probe: Arc::default(),
+        };
         let (control, commands) = mpsc::unbounded_channel();
         let (reported, servers) = watch::channel(welcome.servers);
         let version = stream.version();
@@ -118,9 +126,10 @@ impl Link {
             heartbeats: Heartbeats::default(),
             notices: BTreeMap::new(),
             servers: reported,
+            probe: silence.probe.clone(),
         };
         tokio::spawn(task.run());
-        Self {
+        let link = Self {
             generation,
             endpoint,
             server: welcome.server,
@@ -128,7 +137,14 @@ impl Link {
             connection,
             version,
             control,
-        }
+            used: silence.used.clone(),
+        };
+        (link, silence)
+    }
+
+    /// Records that a session sends or receives something, so that silence matters.
+    pub(crate) fn note_use(&self) {
+        self.used.notify_one();
     }
 
     /// Returns the servers of the cluster, as last reported.
@@ -295,6 +311,7 @@ struct ControlTask {
     /// The channels for acknowledgements, by session.
     notices: BTreeMap<SessionId, Notices>,
     servers: watch::Sender<Servers>,
+    probe: Arc<Notify>,
 }
 
 impl ControlTask {
@@ -319,6 +336,8 @@ impl ControlTask {
                     None => return Ok(()),
                 },
                 progress = self.stream.progress() => progress?,
+                // Servers of all releases ignore another hello.
+                () = self.probe.notified() => self.stream.queue(&ControlRequest::Hello { cluster: None })?,
                 () = clock::sleep_until(due) => {}
             }
             while let Some(reply) = self.stream.take()? {

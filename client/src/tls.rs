@@ -62,8 +62,9 @@ pub(crate) fn version(connection: &quinn::Connection) -> Option<Version> {
     Protocol::Client.selected(data.ok()?.protocol.as_deref()?)
 }
 
-/// Returns the transport settings. Only the idle timeout detects a server that was killed. It is
-/// therefore much shorter than the session timeout, and keep-alives are sent after a quarter of it.
+/// Returns the transport settings. The idle timeout ends a connection if no other server answers
+/// either. It is much shorter than the session timeout, and keep-alives are sent after a quarter of
+/// it.
 fn transport(session_timeout: Duration) -> quinn::TransportConfig {
     let idle = (session_timeout / 5).max(IDLE_MIN);
     let mut frequency = quinn::AckFrequencyConfig::default();
@@ -73,7 +74,6 @@ fn transport(session_timeout: Duration) -> quinn::TransportConfig {
         .max_ack_delay(Some(Duration::from_millis(5)));
     let mut transport = quinn::TransportConfig::default();
     transport
-        .initial_mtu(1452)
         .initial_rtt(Duration::from_millis(10))
         .ack_frequency_config(Some(frequency))
         .keep_alive_interval(Some(idle / 4))

@@ -2,6 +2,7 @@
 //! the same way.
 
 pub mod escape;
+pub mod names;
 pub mod pem;
 pub mod text;
 pub mod units;
