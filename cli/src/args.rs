@@ -136,7 +136,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
         /// Servers of a new cluster that have never started: its first start does not wait for
-        /// them.
+        /// them. The only server of a new cluster starts two seconds sooner with its own id.
         #[arg(long, value_delimiter = ',', value_name = "ID")]
         never_started: Vec<u64>,
     },

@@ -61,7 +61,9 @@ pub(crate) async fn serve(
     let zookeeper = arguments.zookeeper.map(ZooKeeper::at);
     config.zookeeper = zookeeper.or(config.zookeeper);
     let zookeeper = config.zookeeper.as_ref().and_then(|of| of.listen);
-    let server = server::start(config, Vec::new()).await?;
+    // No other server can have belonged to this cluster, so its first start waits for none.
+    let first_server = vec![config.id];
+    let server = server::start(config, first_server).await?;
     let address = server.client_address();
     let context = write_context(&directory)?;
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();

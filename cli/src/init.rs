@@ -216,6 +216,7 @@ pub(crate) fn server_toml(server: &ServerSpec, segment_bytes: u64) -> Result<Str
             key: PathBuf::from("server.key"),
         },
         log: Log { segment_bytes },
+        memory: folkmoot_server::config::Memory::default(),
         zookeeper: None,
         backups: None,
     };

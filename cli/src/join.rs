@@ -28,9 +28,8 @@ use crate::output::note;
 use crate::pki::Authority;
 use crate::{connect, directory, server};
 
-/// A secret is a child of the root, named with this prefix and the id of its server. Clients cannot
-/// write below `/folkmoot`, and a parent of their own would outlast the secrets.
-const SECRET_PREFIX: &str = "folkmoot-join-";
+/// The beginning of the name of a secret, which is a child of the root.
+const SECRET_PREFIX: &str = folkmoot_proto::members::JOIN_SECRET_PREFIX.split_at(1).1;
 /// The number of nodes that one cleanup examines: more than a cluster can have servers.
 const CLEANUP_NODES: u32 = 100;
 

@@ -16,6 +16,7 @@ mod import;
 mod init;
 mod invitation;
 mod join;
+mod log;
 mod member;
 mod node;
 mod output;
@@ -38,7 +39,6 @@ mod upgrade;
 mod views;
 mod watch;
 
-use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -89,13 +89,12 @@ fn main() -> ExitCode {
     }
     log_to_stderr(&cli);
     let format = cli.global.output;
-    match run_with_background_runtime(run(cli)) {
-        Ok(code) => ExitCode::from(code),
-        Err(failure) => {
-            failure.report(format);
-            ExitCode::from(failure.exit)
-        }
-    }
+    let exit = run_with_background_runtime(run(cli)).unwrap_or_else(|failure| {
+        failure.report(format);
+        failure.exit
+    });
+    log::flush();
+    ExitCode::from(exit)
 }
 
 /// Runs a command on this thread, and its background tasks on another one, so that heartbeats are
@@ -301,11 +300,5 @@ fn log_to_stderr(cli: &Cli) {
         1 => "warn,folkmoot=info,folkmoot_client=debug,folkmoot_server=debug",
         _ => "debug,quinn=info,quinn_proto=info",
     };
-    let filter = tracing_subscriber::EnvFilter::try_from_env("FOLKMOOT_LOG")
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(level));
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal())
-        .init();
+    log::start(level, serves);
 }

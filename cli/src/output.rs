@@ -114,8 +114,7 @@ fn for_terminal(data: &[u8]) -> String {
 
 /// Prints a note of one line to stderr.
 pub(crate) fn note(text: impl std::fmt::Display) {
-    // The command continues even if stderr is closed.
-    let _ = writeln!(std::io::stderr(), "{}", escape::line(&text.to_string()));
+    crate::log::line(&text.to_string());
 }
 
 /// Returns a value and its JSON key: as text if it is UTF-8, or else in hexadecimal digits.

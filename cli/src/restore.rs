@@ -64,9 +64,11 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
     let text = format!(
         "Restored {nodes} nodes as of zxid {last}{moment} to cluster {cluster} in {shown}. Copy each \
          server's directory to its machine, add [backups] to its server.toml again, and start the \
-         servers.\nClients of the former cluster can still hold locks that are free in this one. \
-         Stop all former servers, and wait for the longest session timeout before you rely on locks."
+         servers."
     );
+    let warning = "Clients of the former cluster can still hold locks that are free in this one. \
+                   Stop all former servers, and wait for the longest session timeout before you \
+                   rely on locks.";
     let document = json!({
         "cluster": cluster,
         "directory": options.new.out,
@@ -76,7 +78,7 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
         "zxid": zxid,
         "loss": loss,
     });
-    out.print(&text, &document)
+    out.print_lines([&text, warning], &document)
 }
 
 /// Loads the requested state. Also returns the directories with the backups.

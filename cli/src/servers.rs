@@ -18,7 +18,7 @@ use serde_json::json;
 
 use crate::addresses::{Addresses, ServerSpec};
 use crate::args::{self, Global};
-use crate::failure::{Failure, REFUSED};
+use crate::failure::{CONFIGURATION, Failure, REFUSED};
 use crate::init::{self, PRIVATE};
 use crate::invitation::{self, Invitation};
 use crate::join::{self, Token};
@@ -200,7 +200,11 @@ pub(crate) async fn rebuild(global: &Global, file: &Path, only_files: bool) -> R
         );
         return Err(Failure::new(REFUSED, "data-needed", text));
     }
-    let aside = set_data_aside(&config.data).map_err(server::not_started)?;
+    let aside = set_data_aside(&config.data).map_err(|error| {
+        let mut failure = server::not_started(error);
+        failure.exit = CONFIGURATION;
+        failure
+    })?;
     note(format!(
         "Moved the former data to {}. Delete it once the server votes again.",
         aside.display()

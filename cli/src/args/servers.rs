@@ -85,8 +85,8 @@ pub(crate) struct Restore {
     /// Begin beyond this zxid or fencing token of an earlier cluster.
     #[arg(long, value_name = "ZXID")]
     pub(crate) after_zxid: Option<u64>,
-    /// Size of a log segment in bytes.
-    #[arg(long, value_name = "BYTES", default_value_t = crate::init::SEGMENT_BYTES)]
+    /// Size of a log segment, in bytes or such as 64MiB.
+    #[arg(long, value_name = "BYTES", default_value_t = SEGMENT_BYTES, value_parser = size::<u64>)]
     pub(crate) segment_bytes: u64,
 }
 

@@ -122,6 +122,8 @@ const REFUSED: u8 = 3;
 fn limit_this_process() {
     // Limits that cannot be set are skipped. The parent still limits the time.
     let _ = rustix::process::nice(CHILD_NICE);
+    // Without memory, the system then ends this process and not the server.
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     let limit = |value| Rlimit {
         current: Some(value),
         maximum: Some(value),

@@ -204,9 +204,11 @@ impl Components {
             // An engine without a pool accepts the code: the component needs more than the pool
             // grants an instance.
             Some(Err(error)) if files.are_code(world) => Err(refused(error)),
-            _ => Err(CompileError::Child {
-                reason: "its output does not fit this process: is it of another version?"
-                    .to_owned(),
+            Some(Err(error)) => Err(CompileError::Child {
+                reason: format!("this process cannot load its output: {error:#}"),
+            }),
+            None => Err(CompileError::Child {
+                reason: "its output cannot be read".to_owned(),
             }),
         }
     }
@@ -279,7 +281,9 @@ impl Files {
     fn load(&self, engine: &Engine) -> Option<wasmtime::Result<Component>> {
         let (code, digest) = (self.file("cwasm"), self.digest);
         let sum = fs::read_to_string(self.file("sum")).ok()?;
-        if sum.trim_end() != Digest::of(&fs::read(&code).ok()?).to_string() {
+        // A mapping of the file would keep it open, and cannot be executed on a `noexec` disk.
+        let code = fs::read(code).ok()?;
+        if sum.trim_end() != Digest::of(&code).to_string() {
             tracing::warn!(%digest, "the code of a component is damaged: compiling it again");
             return None;
         }
@@ -288,7 +292,7 @@ impl Files {
             reason = "the file is code that this user's process wrote for this very engine, in a \
                       directory that no other user can write to, and its checksum matches"
         )]
-        let loaded = unsafe { Component::deserialize_file(engine, &code) };
+        let loaded = unsafe { Component::deserialize(engine, &code) };
         if let Err(error) = &loaded {
             tracing::warn!(%digest, "the code of a component cannot be loaded: {error:#}");
         }
@@ -325,7 +329,6 @@ impl Files {
             move |source| CompileError::File { what, path, source }
         };
         let written = fs::read(&fresh).map_err(file_error("reading", &fresh))?;
-        // A mapped file must never change: the old one is replaced, not overwritten.
         fs::rename(&fresh, &code).map_err(file_error("writing", &code))?;
         compile::write(&sum, Digest::of(&written).to_string().as_bytes())
     }

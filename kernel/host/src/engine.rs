@@ -54,8 +54,11 @@ pub struct Sandbox {
 /// Why the sandbox cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub enum SandboxError {
-    /// For example because 168 GiB of address space cannot be reserved.
-    #[error("the WebAssembly engine cannot be created: {0}")]
+    #[error(
+        "the WebAssembly engine cannot be created ({0:#}): it reserves 270 GiB of address space, \
+         which takes no memory, so remove limits such as LimitAS, LimitDATA, ulimit -v and \
+         vm.overcommit_memory = 2"
+    )]
     Engine(#[source] wasmtime::Error),
     #[error("the thread that times plugins cannot be started")]
     Thread(#[source] std::io::Error),

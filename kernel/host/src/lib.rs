@@ -40,7 +40,7 @@ pub use examine::{ExamineError, Manifest};
 pub use limits::{CallLimits, PolicyLimits};
 pub use policies::Policies;
 pub use runtime::WasmRuntime;
-pub use service::{Completion, PluginService, Retries};
+pub use service::{Completion, Failures, PluginService, Retries};
 pub use world::World;
 
 /// The minimum stack of a thread that calls guests.

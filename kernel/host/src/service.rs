@@ -4,8 +4,9 @@
 //! killed, the job is retried after increasing pauses. A result about the component itself is
 //! final.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -67,7 +68,11 @@ pub struct PluginService {
     jobs: Option<Sender<Job>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
+    failures: Arc<Mutex<Failures>>,
 }
+
+/// The components that this machine cannot run, each with the number of attempts and the last error.
+pub type Failures = BTreeMap<Digest, (u64, String)>;
 
 #[derive(Clone, Debug)]
 enum Job {
@@ -107,7 +112,9 @@ impl PluginService {
     ) -> std::io::Result<Self> {
         let (jobs, queue) = crossbeam_channel::unbounded();
         let stop = Arc::new(AtomicBool::new(false));
+        let failures = Arc::default();
         let worker = Worker {
+            failures: Arc::clone(&failures),
             components,
             component_bytes_max,
             retries,
@@ -122,7 +129,15 @@ impl PluginService {
             jobs: Some(jobs),
             stop,
             thread: Some(thread),
+            failures,
         })
+    }
+
+    /// Returns the components whose last compilation has failed.
+    #[must_use]
+    pub fn failures(&self) -> Failures {
+        let failures = self.failures.lock();
+        failures.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Submits a component for examination. If it can be a plugin, it is also compiled.
@@ -172,6 +187,7 @@ struct Worker {
     retries: Retries,
     /// The jobs that will be retried, at most one for each component.
     waiting: Vec<Waiting>,
+    failures: Arc<Mutex<Failures>>,
     stop: Arc<AtomicBool>,
 }
 
@@ -185,7 +201,16 @@ struct Waiting {
 impl Worker {
     fn run(mut self, queue: &Receiver<Job>, on_done: &dyn Fn(Completion)) {
         while let Some((job, pause)) = self.next(queue) {
-            if let Some(completion) = self.attempt(job, pause) {
+            let digest = job.digest();
+            let completion = self.attempt(job, pause);
+            match &completion {
+                Some(Completion::Compiled {
+                    result: Err(error), ..
+                }) => self.failed(digest, error),
+                _ if self.waiting.iter().any(|of| of.job.digest() == digest) => {}
+                _ => _ = self.lock_failures().remove(&digest),
+            }
+            if let Some(completion) = completion {
                 on_done(completion);
             }
         }
@@ -258,8 +283,19 @@ impl Worker {
         }
     }
 
+    fn failed(&self, digest: Digest, error: &dyn core::fmt::Display) {
+        let mut failures = self.lock_failures();
+        let (attempts, last) = failures.entry(digest).or_default();
+        (*attempts, *last) = (*attempts + 1, error.to_string());
+    }
+
+    fn lock_failures(&self) -> MutexGuard<'_, Failures> {
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn try_again(&mut self, job: Job, pause: Duration, error: &dyn core::fmt::Display) {
         let digest = job.digest();
+        self.failed(digest, error);
         tracing::warn!(%digest, %error, ?pause, "a component is not compiled yet: retrying after a pause");
         self.waiting.push(Waiting {
             job,

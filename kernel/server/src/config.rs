@@ -32,6 +32,10 @@
 //! every_minutes = 60
 //! keep = 24
 //! log_every_ms = 500
+//!
+//! [memory]                     # optional: limits below those of the host
+//! state_bytes_max = "2GiB"
+//! buffer_bytes_max = "256MiB"
 //! ```
 //!
 //! Paths are relative to the file. An unknown key is an error, so that a misspelt key is not
@@ -83,6 +87,8 @@ pub struct ServerConfig {
     pub tls: Tls,
     #[serde(default)]
     pub log: Log,
+    #[serde(default, skip_serializing_if = "Memory::is_default")]
+    pub memory: Memory,
     /// The listener for ZooKeeper's clients. The default is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zookeeper: Option<ZooKeeper>,
@@ -238,6 +244,26 @@ const fn default_timeout_min_ms() -> u32 {
 
 const fn default_timeout_max_ms() -> u32 {
     folkmoot_zookeeper::TIMEOUTS_MS.1
+}
+
+/// Limits of memory. The defaults follow from the limits of the host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Memory {
+    /// The size beyond which the state does not grow. The lowest limit of all servers applies.
+    #[serde(deserialize_with = "folkmoot_io::units::optional_bytes")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state_bytes_max: Option<u64>,
+    /// The budget for the buffers of all clients; at least 32 MiB.
+    #[serde(deserialize_with = "folkmoot_io::units::optional_bytes")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub buffer_bytes_max: Option<u64>,
+}
+
+impl Memory {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// Paths of PEM files.

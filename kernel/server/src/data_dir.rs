@@ -6,27 +6,46 @@
 //! DATA/log/                      the write-ahead log
 //! DATA/checkpoint/               the checkpoint
 //! DATA/reserve                   reserved space, for a checkpoint or a start on a full disk
+//! DATA/starts                    the number of starts, by which peers recognise a copy
+//! DATA/reset-keys                the keys with which a restarted server resets old connections
+//! DATA/refused                   the reason why this directory must not be used again
 //! BOOTSTRAP.begun-by-SERVER      next to the bootstrap file: this server has started before
 //! BOOTSTRAP.servers              next to the bootstrap file: the servers, once they have changed
 //! ```
 //!
 //! The file `begun-by` distinguishes a first start from a start after the data directory was lost.
 //! A server that has lost its votes and acknowledgements must not vote as if there had never been
-//! any (rule R21).
+//! any (rule R21). Where the configuration is read-only, only the other servers can tell.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use folkmoot_proto::{ClusterId, Incarnation, ServerId};
 use folkmoot_storage::create_private_dir;
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{Access, FlockOperation, access, flock};
 
 use crate::servers_file::servers_path;
+use crate::transport::ResetKeys;
 use crate::{StartError, clock};
 
 const IDENTITY: &str = "identity.json";
+const REFUSED: &str = "refused";
+const RESET_KEYS: &str = "reset-keys";
+const STARTS: &str = "starts";
+/// The server's own entries of the directory. Without its identity, the rest counts as damaged, so
+/// an interrupted move leaves nothing that a server would start on.
+const ENTRIES: [&str; 8] = [
+    IDENTITY,
+    "log",
+    "checkpoint",
+    "compiled",
+    "reserve",
+    STARTS,
+    RESET_KEYS,
+    REFUSED,
+];
 /// The format of the whole directory. A version of the software that writes something that the
 /// version before it cannot read increments it.
 const FORMAT: u32 = 1;
@@ -100,8 +119,10 @@ impl DataDir {
         let mark = mark_path(bootstrap, server);
         if !mark.exists() {
             let text = format!("{}\n", identity.incarnation);
-            write_durably(&mark, text.as_bytes())
-                .map_err(|source| StartError::Mark { path: mark, source })?;
+            match write_durably(&mark, text.as_bytes()) {
+                Err(error) if is_read_only(&error) => {}
+                written => written.map_err(|source| StartError::Mark { path: mark, source })?,
+            }
         }
         Ok(Self {
             path: path.to_owned(),
@@ -154,20 +175,104 @@ impl DataDir {
     pub(crate) fn origin(&self) -> Origin {
         self.identity.origin
     }
+
+    /// Counts this start, and returns the count. Returns 0 if it cannot be stored.
+    pub(crate) fn count_start(&self) -> u64 {
+        let count = || {
+            let mut options = OpenOptions::new();
+            options.read(true).write(true).create(true).mode(PRIVATE);
+            let mut file = options.open(self.path.join(STARTS))?;
+            let mut before = String::new();
+            file.read_to_string(&mut before)?;
+            let starts = before.trim().parse().unwrap_or(0_u64) + 1;
+            // In place, which works on a full disk.
+            file.write_all_at(format!("{starts:020}\n").as_bytes(), 0)?;
+            file.sync_all()?;
+            File::open(&self.path)?.sync_all().map(|()| starts)
+        };
+        count().unwrap_or_default()
+    }
+
+    /// Returns the stored keys, or stores the `first` ones. They thus outlast a new certificate.
+    pub(crate) fn reset_keys(&self, first: ResetKeys) -> ResetKeys {
+        let path = self.path.join(RESET_KEYS);
+        if let ([clients, peers], []) = fs::read(&path).unwrap_or_default().as_chunks() {
+            return [*clients, *peers];
+        }
+        // Without the file, old connections may have to wait for their timeouts.
+        let _ = write_durably(&path, first.as_flattened());
+        first
+    }
+
+    /// Records that no server may start on this directory again.
+    pub(crate) fn refuse(&self, reason: &str) {
+        if let Err(error) = write_durably(&self.path.join(REFUSED), reason.as_bytes()) {
+            tracing::error!(%error, "cannot mark the data directory: do not start this server again");
+        }
+    }
 }
 
-/// Renames the data directory of a stopped server, so that the server begins with an empty one.
-/// Returns the new name.
+/// Returns whether a directory is not meant to be written, as a mounted configuration is not.
+pub(crate) fn is_read_only(error: &io::Error) -> bool {
+    use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
+    matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem)
+}
+
+/// Checks that a server may start on the directory, and can use all its files. A file that it may
+/// not read would otherwise look like damage.
+pub(crate) fn check_usable(directory: &Path) -> Result<(), StartError> {
+    let own = ENTRIES
+        .iter()
+        .chain(&["lock"])
+        .map(|name| directory.join(name));
+    let mut unchecked: Vec<_> = own.collect();
+    let check = |path: &Path| match access(path, Access::READ_OK | Access::WRITE_OK) {
+        Err(error @ rustix::io::Errno::ACCESS) => Err(StartError::Permission {
+            directory: directory.to_owned(),
+            path: path.to_owned(),
+            user: rustix::process::geteuid().as_raw(),
+            source: error.into(),
+        }),
+        _ => Ok(()),
+    };
+    check(directory)?;
+    while let Some(path) = unchecked.pop() {
+        check(&path)?;
+        let entries = fs::read_dir(&path).into_iter().flatten().flatten();
+        unchecked.extend(entries.map(|entry| entry.path()));
+    }
+    let path = directory.join(REFUSED);
+    match fs::read_to_string(&path) {
+        Ok(reason) => Err(StartError::Refused { path, reason }),
+        Err(_) => Ok(()),
+    }
+}
+
+/// Moves the data of a stopped server aside, so that the server begins without any. Returns the
+/// directory that has it then.
 ///
 /// # Errors
 ///
-/// Fails if the server still runs, or if the directory cannot be renamed.
+/// Fails if the server still runs, or if the files cannot be moved.
 pub fn set_data_aside(path: &Path) -> Result<PathBuf, StartError> {
     let _lock = lock(path)?;
-    let aside = path.with_added_extension(format!("former-{}", clock::now().wall.0));
-    fs::rename(path, &aside).map_err(|error| StartError::DataDir {
+    // Within the directory, which can be a mount point or a link, and keeps its owner.
+    let aside = path.join(format!("former-{}", clock::now().wall.0));
+    let move_all = || {
+        // The reserve holds no data, and its space is needed.
+        let _ = fs::remove_file(path.join("reserve"));
+        create_private_dir(&aside)?;
+        for name in ENTRIES {
+            match fs::rename(path.join(name), aside.join(name)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => File::open(path)?.sync_all()?,
+            }
+        }
+        File::open(&aside)?.sync_all()
+    };
+    move_all().map_err(|error| StartError::DataDir {
         path: path.to_owned(),
-        reason: format!("cannot rename it ({error}): move its files away yourself"),
+        reason: format!("cannot move its files to {}: {error}", aside.display()),
     })?;
     Ok(aside)
 }

@@ -114,10 +114,26 @@ pub enum StartError {
     /// The file that marks a server as started cannot be written (rule R21).
     #[error(
         "cannot write {}: {source}. This file shows that the server has started before: \
-         keep the bootstrap file in a directory where the server can write",
+         check the disk",
         path.display()
     )]
     Mark { path: PathBuf, source: io::Error },
+    /// A file of the data directory belongs to another user, or has the wrong mode.
+    #[error(
+        "cannot read and write {}: {source}. The data is intact: run `chown -R {user} {}` and \
+         `chmod -R u+rwX` for it",
+        path.display(), directory.display()
+    )]
+    Permission {
+        directory: PathBuf,
+        path: PathBuf,
+        /// The id of the server's user.
+        user: u32,
+        source: io::Error,
+    },
+    /// An earlier process on this data directory has stopped for a reason that lasts.
+    #[error("{reason} (recorded in {})", path.display())]
+    Refused { path: PathBuf, reason: String },
     /// The first start of a server of a restored cluster needs its state (rule R47).
     #[error(
         "this cluster begins with the restored state in {}, which cannot be loaded ({reason}): \
@@ -150,6 +166,9 @@ pub enum RunError {
          memory, and then run `folkmoot rebuild --config server.toml`"
     )]
     WrongState { reason: String },
+    /// The cluster uses a feature level that this release does not know (rule R5).
+    #[error("the server stopped, and its data is intact: {reason}")]
+    Outdated { reason: String },
     /// The servers were changed (rule R45).
     #[error(
         "this server was removed from the cluster: its data directory and its certificate are no \
@@ -170,6 +189,13 @@ pub enum RunError {
          start it again"
     )]
     DataLost { server: ServerId },
+    /// The server has forgotten votes or acknowledgements (rule R52).
+    #[error(
+        "server {by} reports that this data directory is an old copy or a clone, so this server must \
+         not vote: if it is a clone, delete it, and otherwise run `folkmoot rebuild --config \
+         server.toml`. If the cluster has no leader, see docs/recovery.md"
+    )]
+    Copied { by: ServerId },
     /// A thread was still running when the time for stopping had passed.
     #[error(
         "the server did not stop in time, probably because a write to its disk hangs: check the disk"

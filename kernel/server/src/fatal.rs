@@ -1,7 +1,7 @@
 //! Fatal errors: how a thread stops the server.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
@@ -17,7 +17,8 @@ struct Shared {
     reason: Mutex<Option<RunError>>,
     reported: Notify,
     /// The server is stopping.
-    stopping: AtomicBool,
+    stopping: Mutex<bool>,
+    stopped: Condvar,
 }
 
 impl Fatal {
@@ -35,13 +36,32 @@ impl Fatal {
 
     /// Records that the server is stopping, so that threads may end from now on.
     pub(crate) fn stop(&self) {
-        self.0.stopping.store(true, Ordering::Relaxed);
+        *self
+            .0
+            .stopping
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = true;
+        self.0.stopped.notify_all();
+    }
+
+    /// Waits for up to `time`, and returns whether the server is stopping.
+    pub(crate) fn stops_within(&self, time: Duration) -> bool {
+        let stopping = self
+            .0
+            .stopping
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let waited = self
+            .0
+            .stopped
+            .wait_timeout_while(stopping, time, |stopping| !*stopping);
+        *waited.unwrap_or_else(PoisonError::into_inner).0
     }
 
     /// Handles the end of a thread or socket that the server needs. This is an error unless the
     /// server is stopping, or another thread has reported a reason.
     pub(crate) fn ended(&self, what: RunError) {
-        let explained = self.0.stopping.load(Ordering::Relaxed)
+        let explained = self.stops_within(Duration::ZERO)
             || self
                 .0
                 .reason
@@ -55,6 +75,15 @@ impl Fatal {
 
     pub(crate) async fn reported(&self) {
         self.0.reported.notified().await;
+    }
+
+    /// Returns the reported reason if it concerns the data directory, and a restart would hide it.
+    pub(crate) fn lasting_reason(&self) -> Option<String> {
+        let reason = self.0.reason.lock().unwrap_or_else(PoisonError::into_inner);
+        let lasts = |reason: &&RunError| {
+            matches!(reason, RunError::Copied { .. } | RunError::DataLost { .. })
+        };
+        reason.as_ref().filter(lasts).map(RunError::to_string)
     }
 
     /// Takes the reported reason.

@@ -9,6 +9,7 @@
 
 mod archive;
 mod backup;
+mod buffers;
 mod checkpoint;
 mod clock;
 pub mod config;
@@ -17,6 +18,7 @@ mod data_dir;
 mod error;
 mod execution;
 mod fatal;
+mod host;
 mod incoming;
 mod log;
 mod network;

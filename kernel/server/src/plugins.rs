@@ -6,14 +6,17 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use folkmoot_core::driver::ExecutionInput;
+use folkmoot_core::execution::Execution;
 use folkmoot_host::{
-    CallLimits, Compiler, Completion, Components, PluginService, Retries, Sandbox, WasmRuntime,
+    CallLimits, Compiler, Completion, Components, Failures, PluginService, Retries, Sandbox,
+    WasmRuntime,
 };
 
 use crate::StartError;
 use crate::execution::ExecutionQueue;
 use crate::fatal::Fatal;
 use crate::policies::PolicyThreads;
+use crate::problems::{ProblemKind, Problems};
 
 /// The parts of the plugin host that the execution thread uses.
 #[derive(Debug)]
@@ -21,6 +24,9 @@ pub(crate) struct Plugins {
     pub(crate) runtime: WasmRuntime,
     pub(crate) service: PluginService,
     pub(crate) policies: PolicyThreads,
+    problems: Problems,
+    /// The failures that are reported as problems.
+    reported: Failures,
 }
 
 impl Plugins {
@@ -32,6 +38,7 @@ impl Plugins {
         component_bytes_max: usize,
         queue: ExecutionQueue,
         fatal: &Fatal,
+        problems: Problems,
     ) -> Result<(Self, Vec<JoinHandle<()>>), StartError> {
         let failed = |reason: String| StartError::PluginHost { reason };
         let sandbox = Sandbox::new().map_err(|error| failed(error.to_string()))?;
@@ -53,8 +60,34 @@ impl Plugins {
             runtime,
             service,
             policies,
+            problems,
+            reported: Failures::new(),
         };
         Ok((plugins, threads))
+    }
+
+    /// Reports the components that this server cannot run. Returns whether one of them is in use.
+    pub(crate) fn review(&mut self, execution: &Execution) -> bool {
+        let failures = self.service.failures();
+        for digest in self.reported.keys().filter(|of| !failures.contains_key(of)) {
+            self.problems.end(ProblemKind::Plugin, &digest.to_string());
+        }
+        let mut is_needed = false;
+        for (digest, failure) in &failures {
+            let user = execution.user_of(*digest);
+            is_needed |= user.is_some();
+            if self.reported.get(digest) != Some(failure) {
+                let (subject, (_, error)) = (digest.to_string(), failure);
+                let user = user.map_or(String::new(), |user| format!(" of {user}"));
+                let message = format!(
+                    "cannot run the plugin {subject:.12}{user}, because {error}: check the \
+                     server's memory, and the directory `compiled` in its data directory"
+                );
+                self.problems.begin(ProblemKind::Plugin, &subject, message);
+            }
+        }
+        self.reported = failures;
+        is_needed
     }
 }
 

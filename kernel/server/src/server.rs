@@ -6,6 +6,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use bytes::Bytes;
+use folkmoot_core::state::FEATURE_LEVEL;
 use folkmoot_host::Compiler;
 use folkmoot_proto::ServerId;
 use folkmoot_proto::bootstrap::Bootstrap;
@@ -18,7 +19,7 @@ use crate::fatal::Fatal;
 use crate::problems::Problems;
 use crate::threads::{self, Threads};
 use crate::tls::Identity;
-use crate::{data, servers_file, tls, transport, zookeeper};
+use crate::{data, data_dir, host, servers_file, tls, transport, zookeeper};
 
 /// The maximum time for stopping. A thread that takes longer hangs.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,7 +33,7 @@ pub struct ServerOptions {
     pub client_socket: Option<UdpSocket>,
     pub checkpoint: CheckpointPolicy,
     /// The servers of a new cluster that have never started, and that need not be there for its
-    /// first start.
+    /// first start. The only server of a new cluster can name itself, and then serves at once.
     pub never_started: Vec<ServerId>,
     /// The way to compile components. By default, they are compiled in this process, which can use
     /// gigabytes of memory for seconds; a production server should use a child process.
@@ -121,6 +122,15 @@ impl Server {
     ///
     /// Returns the reason, and what to do about it. The data is unchanged.
     pub fn start(config: ServerConfig, options: ServerOptions) -> Result<Self, StartError> {
+        tracing::info!(
+            server = %config.id,
+            protocol = %config.newest_protocol(),
+            feature_level = FEATURE_LEVEL,
+            "starting Folkmoot {}",
+            env!("CARGO_PKG_VERSION")
+        );
+        host::raise_files_max();
+        data_dir::check_usable(&config.data)?;
         let (bootstrap_bytes, bootstrap) = read_bootstrap(&config)?;
         tls::finish_replacing(&config.tls)?;
         let identity = Identity::load(&config.tls, config.id, config.newest_protocol())?;
@@ -191,7 +201,13 @@ impl Server {
         }
         drop(self.stop);
         let threads = self.threads;
-        let joined = tokio::task::spawn_blocking(move || threads.join());
+        let refusal = self.fatal.lasting_reason();
+        let joined = tokio::task::spawn_blocking(move || {
+            if let Some(reason) = refusal {
+                threads.directory.refuse(&reason);
+            }
+            threads.join();
+        });
         // A disk that hangs must not keep the process from ending.
         let ended = tokio::time::timeout(STOP_TIMEOUT, joined).await.is_ok();
         match self.fatal.take() {

@@ -8,7 +8,7 @@ use std::sync::mpsc;
 use folkmoot_proto::members::Members;
 
 use crate::StartError;
-use crate::data_dir::write_durably;
+use crate::data_dir::{is_read_only, write_durably};
 use crate::fatal::Fatal;
 
 /// Returns the path of the file.
@@ -22,7 +22,7 @@ pub fn servers_path(bootstrap: &Path) -> PathBuf {
 /// Reads the file, if there is a valid one.
 pub(crate) fn read(bootstrap: &Path) -> Option<Members> {
     let bytes = std::fs::read(servers_path(bootstrap)).ok()?;
-    Members::from_bytes(&bytes).ok()
+    Members::from_bytes(&folkmoot_io::text::exact_json(bytes).ok()?).ok()
 }
 
 /// Writes the file in the background: a slow disk must not delay the network thread.
@@ -39,7 +39,10 @@ impl ServersFile {
             .spawn(move || {
                 let _guard = fatal.guard("servers-file");
                 for members in changes {
-                    if let Err(error) = write_durably(&path, &members.to_bytes()) {
+                    // The log has the servers too, so a read-only configuration can do without.
+                    if let Err(error) = write_durably(&path, &members.to_bytes())
+                        && !is_read_only(&error)
+                    {
                         tracing::warn!(path = %path.display(), %error, "cannot store the servers");
                     }
                 }

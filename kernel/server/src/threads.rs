@@ -10,15 +10,18 @@ use bytes::Bytes;
 use folkmoot_core::consensus::{Consensus, ConsensusConfig, RecoveredLog};
 use folkmoot_core::driver::ConsensusInput;
 use folkmoot_core::execution::{Execution, ExecutionConfig};
-use folkmoot_core::state::State;
+use folkmoot_core::state::{State, View as _};
 use folkmoot_host::Compiler;
 use folkmoot_proto::handshake::Protocol;
 use folkmoot_proto::members::Members;
+use folkmoot_proto::peer::PeerProcess;
 use folkmoot_proto::{Digest, Incarnation, ServerId};
 use folkmoot_storage::{LogCommand, LogSpace};
+use quinn::Runtime as _;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::archive::{Keeper, LastBackup, LogFeed};
+use crate::buffers::Buffers;
 use crate::checkpoint::{CheckpointQueue, CheckpointThread};
 use crate::config::{ServerConfig, Tls};
 use crate::data::Data;
@@ -27,10 +30,11 @@ use crate::execution::{
     ExecutionQueue, ExecutionThread, ExecutionView, OUTPUT_TURNS_MAX, STACK_BYTES, TurnOutput,
 };
 use crate::fatal::Fatal;
+use crate::host::{self, HostThread, StateLimit};
 use crate::log::{self, LogLink};
 use crate::network::{
-    Certificates, ClientsContext, EVENTS_MAX, Greeting, LocalServer, NetworkThread, OwnCertificate,
-    PeersContext, snapshot::SnapshotSink,
+    Certificates, ClientsContext, EVENTS_MAX, Founder, Greeting, LocalServer, NetworkThread,
+    OwnCertificate, PeerSocket, PeersContext, snapshot::SnapshotSink,
 };
 use crate::plugins::Plugins;
 use crate::problems::Problems;
@@ -38,9 +42,9 @@ use crate::servers_file::ServersFile;
 use crate::snapshots::Snapshots;
 use crate::state_access::StateAccess;
 use crate::tls::Identity;
-use crate::transport;
+use crate::transport::{self, ResetKeys};
 use crate::zookeeper::{self, ZooKeeperParts, ZooKeeperThread};
-use crate::{CheckpointPolicy, RunError, StartError, clock};
+use crate::{CheckpointPolicy, EndpointError, RunError, StartError, clock};
 
 /// Everything that the threads need.
 pub(crate) struct Parts {
@@ -64,7 +68,7 @@ pub(crate) struct Parts {
 pub(crate) struct Threads {
     pub(crate) server: ServerId,
     handles: Vec<JoinHandle<()>>,
-    directory: DataDir,
+    pub(crate) directory: DataDir,
 }
 
 impl Threads {
@@ -86,9 +90,18 @@ pub(crate) fn start(parts: Parts) -> Result<Threads, StartError> {
     let recovered = data.recovered.last_index;
     let bootstrap = Digest::of(&data.bootstrap_bytes);
     let bootstrap_bytes = data.bootstrap_bytes.clone();
+    let founder = match data.bootstrap.voters() == [server] && !data.recovered.wiped {
+        false => Founder::No,
+        true if data.recovered.admitted || parts.never_started.contains(&server) => Founder::Only,
+        true => Founder::OnlyAndNew,
+    };
     let mut consensus = machines.consensus(data.recovered, data.bootstrap_bytes)?;
     consensus.count_never_started(&parts.never_started);
-    let execution = machines.execution(data.state, !parts.zookeeper.is_empty());
+    let problems = parts.problems;
+    let memory = &parts.config.memory;
+    let buffer_bytes_max = host::buffer_bytes_max(memory, data.state.counters().bytes);
+    let buffers = Buffers::new(buffer_bytes_max, problems.clone());
+    let execution = machines.execution(data.state, !parts.zookeeper.is_empty(), &buffers);
     let view = Arc::new(ExecutionView::new(&execution));
     let fatal = parts.fatal;
 
@@ -103,7 +116,11 @@ pub(crate) fn start(parts: Parts) -> Result<Threads, StartError> {
         data.bootstrap.limits.component_bytes_max as usize,
         queue.clone(),
         &fatal,
+        problems.clone(),
     )?;
+    let (host, state_limit) =
+        HostThread::new(memory, view.clone(), buffers.clone(), problems.clone());
+    view.set_state_limit(state_limit.bytes());
     let state = StateAccess::new(queue.clone());
 
     let listeners = parts.zookeeper;
@@ -114,6 +131,7 @@ pub(crate) fn start(parts: Parts) -> Result<Threads, StartError> {
             config,
             limits: data.bootstrap.limits.clone(),
             listeners,
+            buffers: buffers.clone(),
             queue: queue.clone(),
             view: view.clone(),
             fatal: fatal.clone(),
@@ -145,7 +163,7 @@ pub(crate) fn start(parts: Parts) -> Result<Threads, StartError> {
                 state.clone(),
                 view.clone(),
                 last_backup.clone(),
-                parts.problems.clone(),
+                problems.clone(),
             );
             (Some(keeper), Some(feed))
         }
@@ -160,9 +178,17 @@ pub(crate) fn start(parts: Parts) -> Result<Threads, StartError> {
                 incarnation: data.directory.incarnation(),
                 bootstrap,
                 address: parts.config.peer.advertise.clone(),
+                process: PeerProcess {
+                    starts: data.directory.count_start(),
+                    run: machines.run,
+                },
             },
             bootstrap: bootstrap_bytes,
-            problems: parts.problems,
+            problems,
+            founder,
+            state_limit,
+            buffers,
+            reset_keys: (data.directory).reset_keys(transport::first_reset_keys(&parts.identity)),
             first_servers: data.servers,
             servers_file: ServersFile::start(&parts.config.bootstrap, &fatal)?,
             consensus,
@@ -205,6 +231,10 @@ pub(crate) fn start(parts: Parts) -> Result<Threads, StartError> {
         spawn("network", STACK_BYTES, &fatal, || network.run())?,
         spawn("execution", STACK_BYTES, &fatal, || executing.run())?,
     ];
+    let stopping = fatal.clone();
+    handles.push(spawn("host", STACK_BYTES, &fatal, move || {
+        host.run(&stopping)
+    })?);
     if let Some(zookeeper) = zookeeper {
         let runtime = runtime("zookeeper")?;
         let run = move || run_as_task(&runtime, zookeeper.serve());
@@ -288,8 +318,10 @@ impl Machines {
         ConsensusConfig::new(self.server, self.incarnation, self.run)
     }
 
-    fn execution(&self, state: State, reports_changes: bool) -> Execution {
+    fn execution(&self, state: State, reports_changes: bool, buffers: &Buffers) -> Execution {
         let config = ExecutionConfig {
+            read_bytes_max: buffers.bytes_max() / 4,
+            watch_bytes_max: buffers.watch_bytes_max(),
             reports_changes,
             ..ExecutionConfig::new(self.server, self.run)
         };
@@ -302,6 +334,10 @@ struct NetworkParts {
     own: LocalServer,
     bootstrap: Bytes,
     problems: Problems,
+    founder: Founder,
+    state_limit: StateLimit,
+    buffers: Buffers,
+    reset_keys: ResetKeys,
     first_servers: Members,
     servers_file: ServersFile,
     consensus: Consensus,
@@ -346,17 +382,19 @@ fn build_network(
 ) -> Result<Network, StartError> {
     let runtime = runtime("network")?;
     let entered = runtime.enter();
+    let peer_socket = Arc::new(PeerSocket::new(peer_socket).map_err(EndpointError::from)?);
+    let client_socket = quinn::TokioRuntime.wrap_udp_socket(client_socket);
     let peer_endpoint = transport::endpoint(
-        peer_socket,
-        identity,
+        peer_socket.clone(),
+        &parts.reset_keys,
         identity.peer_server()?,
         Protocol::Peer,
     )?;
     let dial_config = transport::dialler(identity.peer_client()?)?;
     let dial_config = Arc::new(Mutex::new(dial_config));
     let client_endpoint = transport::endpoint(
-        client_socket,
-        identity,
+        client_socket.map_err(EndpointError::from)?,
+        &parts.reset_keys,
         identity.client_server()?,
         Protocol::Client,
     )?;
@@ -380,6 +418,8 @@ fn build_network(
         server: own.server,
         protocol: identity.protocol,
         used: identity.modified,
+        expiry: identity.expiry(),
+        problems: parts.problems.clone(),
         peers: peer_endpoint.clone(),
         clients: client_endpoint.clone(),
         dial_config: dial_config.clone(),
@@ -390,6 +430,7 @@ fn build_network(
         events_in.clone(),
         sink,
         parts.fatal.clone(),
+        parts.problems.clone(),
     );
     let thread = NetworkThread {
         bootstrap: parts.bootstrap,
@@ -398,6 +439,9 @@ fn build_network(
         servers_file: parts.servers_file,
         election_timeout_ms: parts.election_timeout_ms,
         consensus: parts.consensus,
+        founder: parts.founder,
+        state_limit: parts.state_limit,
+        peer_socket,
         peer_endpoint,
         client_endpoint,
         certificates: Some(certificates),
@@ -407,6 +451,7 @@ fn build_network(
             parts.queue.clone(),
             greeting,
             own_certificate,
+            parts.buffers,
             parts.fatal.clone(),
         ),
         events,

@@ -1,7 +1,7 @@
 //! QUIC endpoints and their tuning. The values were measured on loopback with mutual TLS.
 
 use std::io;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,8 +19,6 @@ use crate::tls::Identity;
 
 /// The requested size of each socket's buffers: a burst of a quarter of a second at 128 Mbit/s.
 const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
-/// Ethernet supports this packet size, and starting with it saves the packets for discovering it.
-const INITIAL_MTU: u16 = 1452;
 /// Servers are a few milliseconds apart, so the first retransmission should not wait for QUIC's
 /// default of 333 ms.
 const INITIAL_RTT: Duration = Duration::from_millis(10);
@@ -28,6 +26,8 @@ const INITIAL_RTT: Duration = Duration::from_millis(10);
 const STREAM_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// Maximum bytes in flight on a connection, over all its streams.
 const CONNECTION_WINDOW_BYTES: u32 = 64 * 1024 * 1024;
+/// The smallest window of a client's connection, with which it begins. See [`set_windows`].
+const CLIENT_WINDOW_BYTES_MIN: u32 = 64 * 1024;
 /// Bytes that QUIC buffers for sending before writers wait. For a client, this covers 1 Gbit/s at a
 /// round trip of 30 ms; for a peer, the unacknowledged entries of consensus and a frame of maximum
 /// size. The buffer of a watch comes in addition.
@@ -87,33 +87,69 @@ pub(crate) fn more_streams(connection: &quinn::Connection, open: usize, allowed:
     more
 }
 
-/// Returns a bound socket with large buffers.
+/// Limits the buffers that QUIC itself keeps for a client to about `bytes` in each direction.
+pub(crate) fn set_windows(connection: &quinn::Connection, bytes: usize) {
+    let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+    let bytes = bytes.clamp(CLIENT_WINDOW_BYTES_MIN, CONNECTION_WINDOW_BYTES);
+    connection.set_receive_window(VarInt::from_u32(bytes));
+    connection.set_send_window(CLIENT_SEND_BYTES.min(bytes.into()));
+}
+
+/// Returns an address in the form in which people write it. A socket for both families reports
+/// IPv4 addresses as IPv6 ones.
+pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
+}
+
+/// Returns whether a handshake failed only because the other side stopped answering, or gave it up.
+pub(crate) fn is_abandoned(error: &quinn::ConnectionError) -> bool {
+    use quinn::ConnectionError::{ApplicationClosed, ConnectionClosed, Reset, TimedOut};
+    match error {
+        ConnectionClosed(close) => close.error_code == quinn::TransportErrorCode::APPLICATION_ERROR,
+        error => matches!(error, TimedOut | Reset | ApplicationClosed(_)),
+    }
+}
+
+/// Returns a bound socket with large buffers. `[::]` stands for all addresses of both families,
+/// also on a host without IPv6.
 ///
 /// # Errors
 ///
 /// Returns the system's error, which is `AddrInUse` if the port is already in use.
 pub(crate) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = Socket::new(
-        Domain::for_address(address),
-        Type::DGRAM,
-        Some(socket2::Protocol::UDP),
-    )?;
-    // The system may grant less (net.core.rmem_max). This only reduces throughput.
+    let is_any = address.ip() == Ipv6Addr::UNSPECIFIED;
+    let socket = match Socket::new(Domain::for_address(address), Type::DGRAM, None) {
+        Err(_) if is_any => return bind((Ipv4Addr::UNSPECIFIED, address.port()).into()),
+        socket => socket?,
+    };
+    if is_any {
+        socket.set_only_v6(false)?;
+    }
     let _ = socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES);
     let _ = socket.set_send_buffer_size(SOCKET_BUFFER_BYTES);
+    // Linux reports twice the size that it has granted.
+    let granted = socket.recv_buffer_size()? / 2;
+    if granted < SOCKET_BUFFER_BYTES && !address.ip().is_loopback() {
+        tracing::info!(
+            %address,
+            granted,
+            "the socket's buffer is small, so bursts of packets can be lost: raise \
+             net.core.rmem_max and net.core.wmem_max to {SOCKET_BUFFER_BYTES}"
+        );
+    }
     socket.bind(&address.into())?;
     Ok(socket.into())
 }
 
 /// Returns an endpoint on a bound socket. Must be called within the network thread's runtime.
 pub(crate) fn endpoint(
-    socket: UdpSocket,
-    identity: &Identity,
+    socket: Arc<dyn quinn::AsyncUdpSocket>,
+    reset_keys: &ResetKeys,
     tls: rustls::ServerConfig,
     protocol: Protocol,
 ) -> Result<quinn::Endpoint, EndpointError> {
-    Ok(quinn::Endpoint::new(
-        resetting(identity, protocol),
+    Ok(quinn::Endpoint::new_with_abstract_socket(
+        resetting(reset_keys, protocol),
         Some(serving(tls, protocol)?),
         socket,
         Arc::new(quinn::TokioRuntime),
@@ -132,17 +168,33 @@ pub(crate) fn serving(
     Ok(config)
 }
 
+/// The keys of the reset tokens of clients and of peers.
+pub(crate) type ResetKeys = [[u8; 32]; 2];
+
+/// Returns the keys for a new data directory. They are those of a former one with the same private
+/// key.
+pub(crate) fn first_reset_keys(identity: &Identity) -> ResetKeys {
+    let purposes = [
+        "folkmoot stateless reset of clients",
+        "folkmoot stateless reset of peers",
+    ];
+    purposes.map(|purpose| identity.secret(purpose))
+}
+
 /// Returns an endpoint configuration with stable reset tokens. After a process was killed, the next
 /// one uses these tokens to reset its old connections immediately (RFC 9000 §10.3), so that peers
 /// and clients need not wait for a timeout. Each endpoint has its own key, so that it does not
 /// reveal tokens for connections of the other (RFC 9000 §21.11).
-fn resetting(identity: &Identity, protocol: Protocol) -> quinn::EndpointConfig {
-    let purpose = match protocol {
-        Protocol::Client => "folkmoot stateless reset of clients",
-        Protocol::Peer => "folkmoot stateless reset of peers",
+fn resetting([clients, peers]: &ResetKeys, protocol: Protocol) -> quinn::EndpointConfig {
+    let key = match protocol {
+        Protocol::Client => clients,
+        Protocol::Peer => peers,
     };
-    let key = hmac::Key::new(hmac::HMAC_SHA256, &identity.secret(purpose));
+    let key = hmac::Key::new(hmac::HMAC_SHA256, key);
     let mut config = quinn::EndpointConfig::new(Arc::new(key));
+    // All connections are stale at once. A reset is smaller than the packet that it answers, so it
+    // amplifies nothing.
+    config.min_reset_interval(Duration::ZERO);
     config.cid_generator(|| Box::new(RandomIds(SystemRandom::new())));
     config
 }
@@ -203,15 +255,18 @@ fn transport(protocol: Protocol) -> TransportConfig {
         Protocol::Client => (SESSION_STREAMS_FIRST, 0),
         Protocol::Peer => (PEER_BI_STREAMS_MAX, PEER_UNI_STREAMS_MAX),
     };
+    let window = match protocol {
+        Protocol::Client => CLIENT_WINDOW_BYTES_MIN,
+        Protocol::Peer => CONNECTION_WINDOW_BYTES,
+    };
     let mut config = TransportConfig::default();
     config
-        .initial_mtu(INITIAL_MTU)
         .initial_rtt(INITIAL_RTT)
         .congestion_controller_factory(Arc::new(congestion))
         .enable_segmentation_offload(true)
         .ack_frequency_config(Some(acknowledgements))
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
-        .receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES))
+        .receive_window(VarInt::from_u32(window))
         .send_window(send_bytes)
         .keep_alive_interval(Some(KEEP_ALIVE))
         .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(idle_ms))))

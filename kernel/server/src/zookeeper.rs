@@ -20,7 +20,7 @@ use folkmoot_core::execution::{ClientEvent, ConnectionId, ExecutionAction, Strea
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::{ServerId, Tick};
 use folkmoot_zookeeper::words::{Report, Word};
-use folkmoot_zookeeper::{Action, Gateway, GatewayConfig};
+use folkmoot_zookeeper::{Action, Gateway, GatewayConfig, WATCH_BYTES_MAX};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -28,11 +28,12 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_rustls::{Accept, TlsAcceptor};
 
+use crate::buffers::{Buffers, Meter};
 use crate::clock;
 use crate::config::ZooKeeper;
 use crate::execution::{ExecutionQueue, ExecutionView, ToExecution};
 use crate::fatal::Fatal;
-use crate::network::stream::{Outgoing, Unread};
+use crate::network::stream::Outgoing;
 use crate::state_access::StateRequest;
 use crate::{RunError, tls};
 
@@ -81,6 +82,7 @@ pub(crate) struct ZooKeeperParts {
     pub(crate) config: ZooKeeper,
     pub(crate) limits: Limits,
     pub(crate) listeners: Vec<Listener>,
+    pub(crate) buffers: Buffers,
     pub(crate) queue: ExecutionQueue,
     pub(crate) view: Arc<ExecutionView>,
     pub(crate) fatal: Fatal,
@@ -123,6 +125,7 @@ impl GatewayLink {
 struct Shared {
     server: ServerId,
     config: ZooKeeper,
+    buffers: Buffers,
     state: Mutex<State>,
     queue: ExecutionQueue,
     view: Arc<ExecutionView>,
@@ -199,7 +202,9 @@ impl State {
 struct Connection {
     outgoing: Outgoing,
     /// The bytes that wait in `outgoing`.
-    unread: Unread,
+    unread: Meter,
+    /// The bytes of requests that were read, and not yet passed to the gateway.
+    unfinished: Meter,
     /// The client was sent something, so that its next requests may be read.
     sent: Arc<Notify>,
     /// The connection is being closed.
@@ -215,7 +220,11 @@ impl ZooKeeperThread {
             timeouts_ms: (parts.config.timeout_min_ms, parts.config.timeout_max_ms),
             super_digest: parts.config.super_digest.clone(),
             read_only_mode: parts.config.read_only_mode,
-            watch_bytes_max: parts.config.watch_bytes_max,
+            watch_bytes_max: match parts.config.watch_bytes_max {
+                // The default would exceed what a small host keeps free (rule R51).
+                WATCH_BYTES_MAX => WATCH_BYTES_MAX.min(parts.buffers.bytes_max()),
+                configured => configured,
+            },
         };
         let shared = Arc::new(Shared {
             server: parts.server,
@@ -228,6 +237,7 @@ impl ZooKeeperThread {
                 inputs: Vec::new(),
             }),
             config: parts.config,
+            buffers: parts.buffers,
             queue: parts.queue,
             view: parts.view,
             next_id: AtomicU64::new(FIRST_ID + 1),
@@ -388,10 +398,12 @@ impl Shared {
             return;
         }
         let id = StreamId(self.next_id.fetch_add(1, Ordering::Relaxed));
-        let unread = Unread::default();
+        let account = self.buffers.account();
+        let unread = Meter::of(&account);
         let connection = Connection {
             outgoing: Outgoing::new(unread.clone()),
             unread,
+            unfinished: Meter::of(&account),
             sent: Arc::default(),
             closing: Arc::default(),
             silent: Arc::default(),
@@ -412,6 +424,7 @@ impl Shared {
             // It ends when the gateway closes the connection.
             _ = connection.outgoing.write_to(&mut writing, || connection.sent.notify_one()) => {}
             () = closing => {}
+            () = account.evicted() => {}
             () = connection.silent.notified() => {}
         }
         let mut state = self.state();
@@ -430,6 +443,8 @@ impl Shared {
     ) {
         let mut reading = READ_BYTES.0;
         loop {
+            let unfinished = &connection.unfinished;
+            unfinished.resize(unfinished.bytes(), buffer.len());
             // It is kept until the client's requests are few enough again.
             let mut permit = self.queue.admit(1, buffer.len()).await;
             loop {
@@ -451,6 +466,7 @@ impl Shared {
                 // An empty buffer would keep the memory of the largest frame.
                 buffer = BytesMut::new();
             }
+            unfinished.resize(unfinished.bytes(), buffer.len());
             buffer.reserve(reading);
             match stream.read_buf(&mut buffer).await {
                 // A busy client gets a larger buffer.

@@ -108,6 +108,8 @@ async fn unfinished_frames_are_limited() {
 /// Each stream is within its own limit; the connection is not.
 #[tokio::test]
 async fn a_client_that_does_not_read_its_replies_is_disconnected() {
+    /// The default of quinn.
+    const STREAM_WINDOW_BYTES: u64 = 1_250_000;
     let mut cluster = Cluster::new(1);
     cluster.start_all();
     let healthy = client(&cluster).await;
@@ -115,10 +117,13 @@ async fn a_client_that_does_not_read_its_replies_is_disconnected() {
     session.create("/large", &vec![0; 900 * 1024]).await;
 
     let bad = client(&cluster).await;
-    let mut sessions = Vec::new();
-    for _ in 0..3 {
-        let mut session = bad.session().await;
-        for id in 1..=60 {
+    let mut sessions = [
+        bad.session().await,
+        bad.session().await,
+        bad.session().await,
+    ];
+    for ids in [1..=2, 3..=60] {
+        for (session, id) in (0..3).flat_map(|session| ids.clone().map(move |id| (session, id))) {
             let read = ClientFrame::Read(Read {
                 id: ReadId(id),
                 after: RequestId::ZERO,
@@ -127,9 +132,16 @@ async fn a_client_that_does_not_read_its_replies_is_disconnected() {
                     path: "/large".to_owned(),
                 },
             });
-            session.frames.session(&read).await;
+            sessions[session].frames.session(&read).await;
         }
-        sessions.push(session);
+        // QUIC can drop the reason of a close while it still has data to send.
+        let mut looks = tokio::time::interval(Duration::from_millis(10));
+        within(async {
+            while bad.connection.stats().udp_rx.bytes < 3 * STREAM_WINDOW_BYTES {
+                looks.tick().await;
+            }
+        })
+        .await;
     }
     let reason = close_reason(&bad.connection).await;
     assert!(reason.contains("does not read"), "{reason}");

@@ -28,6 +28,7 @@ use self::database::StateDatabase;
 use self::full::IngestingWriter;
 use self::pointer::Pointer;
 use crate::disk::create_private_dir;
+use crate::files::patiently;
 
 pub struct FjallStore {
     directory: PathBuf,
@@ -254,7 +255,7 @@ fn number(name: &str) -> Option<u64> {
 
 fn state_names(directory: &Path) -> Result<Vec<String>, CheckpointError> {
     let mut names = Vec::new();
-    for entry in fs::read_dir(directory).map_err(|error| io_error(&error))? {
+    for entry in patiently(|| fs::read_dir(directory)).map_err(|error| io_error(&error))? {
         let name = entry.map_err(|error| io_error(&error))?.file_name();
         if let Some(name) = name.to_str().filter(|name| number(name).is_some()) {
             names.push(name.to_owned());
@@ -264,7 +265,7 @@ fn state_names(directory: &Path) -> Result<Vec<String>, CheckpointError> {
 }
 
 fn remove_state(directory: &Path, name: &str) -> Result<(), CheckpointError> {
-    match fs::remove_dir_all(directory.join(name)) {
+    match patiently(|| fs::remove_dir_all(directory.join(name))) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io_error(&error)),
         _ => Ok(()),
     }

@@ -25,6 +25,7 @@ use rustix::fs::{FallocateFlags, OFlags, fallocate};
 use rustix::io::Errno;
 
 use crate::aligned::AlignedBuffer;
+use crate::files::patiently;
 
 /// Permissions of a segment. It contains data of clients, so only its owner can read it.
 const PRIVATE: u32 = 0o600;
@@ -131,10 +132,10 @@ impl FileDisk {
             .is_none_or(|(current, _)| *current != file)
         {
             let path = path_of(&self.directory, file);
-            let opened = options(self.direct)
-                .write(true)
-                .open(path)
-                .map_err(failed)?;
+            // The former segment's descriptor may be the only one to be had.
+            self.current = None;
+            let opened = patiently(|| options(self.direct).write(true).open(&path));
+            let opened = opened.map_err(failed)?;
             let bytes = opened.metadata().map_err(failed)?.len();
             let end = offset + data.len() as u64;
             if end > bytes {
@@ -237,7 +238,7 @@ impl LogReader for LogFiles<'_> {
             _ if Errno::from_io_error(&error) == Some(Errno::IO) => DiskError::Unreadable { file },
             _ => io_error(file, &error),
         };
-        let opened = File::open(path_of(self.0, file)).map_err(failed)?;
+        let opened = patiently(|| File::open(path_of(self.0, file))).map_err(failed)?;
         let mut data = vec![0; bytes];
         opened.read_exact_at(&mut data, offset).map_err(failed)?;
         Ok(data)
@@ -278,12 +279,10 @@ impl FileWorker {
         }
         let mut flags = OFlags::empty();
         flags.set(OFlags::DIRECT, self.direct);
-        let created = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(PRIVATE)
-            .custom_flags(flags.bits().cast_signed())
-            .open(&path)?;
+        let mut options = OpenOptions::new();
+        options.write(true).create_new(true).mode(PRIVATE);
+        options.custom_flags(flags.bits().cast_signed());
+        let created = patiently(|| options.open(&path))?;
         let made = allocate(&created, bytes).and_then(|_| write_zeros(&created, bytes));
         // Some file systems report only now that there is no space.
         let made = made.and_then(|()| created.sync_all());
@@ -370,7 +369,7 @@ pub fn create_private_dir(path: &Path) -> io::Result<()> {
 
 /// Makes the entries of a directory durable.
 pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
-    File::open(directory)?.sync_all()
+    patiently(|| File::open(directory))?.sync_all()
 }
 
 fn path_of(directory: &Path, file: LogFile) -> PathBuf {

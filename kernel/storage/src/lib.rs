@@ -10,6 +10,7 @@
 mod aligned;
 mod checkpoint;
 mod disk;
+mod files;
 mod growth;
 mod reserve;
 mod service;
@@ -17,6 +18,7 @@ mod space;
 
 pub use checkpoint::FjallStore;
 pub use disk::{FileDisk, LogFiles, create_private_dir};
+pub use files::lacks_files;
 pub use growth::LogGrowth;
 pub use reserve::Reserve;
 pub use service::{LogCommand, LogDone, LogOpenError, LogPace, LogService, LogStopped};

@@ -6,7 +6,7 @@ mod output;
 mod queue;
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -67,6 +67,10 @@ pub(crate) struct ExecutionView {
     dirty_bytes: AtomicU64,
     /// The start of the present turn in microseconds; 0 between turns.
     busy_since: AtomicU64,
+    /// Whether this server cannot run a plugin that the cluster uses.
+    lacks_plugin: AtomicBool,
+    /// The size beyond which the state must not grow: the lowest limit of all servers.
+    state_limit: AtomicU64,
 }
 
 impl ExecutionView {
@@ -75,6 +79,8 @@ impl ExecutionView {
             status: Mutex::new(execution.status()),
             dirty_bytes: AtomicU64::new(0),
             busy_since: AtomicU64::new(0),
+            lacks_plugin: AtomicBool::new(false),
+            state_limit: AtomicU64::new(u64::MAX),
         }
     }
 
@@ -96,6 +102,14 @@ impl ExecutionView {
             0 => None,
             tick => Some(Tick(tick)),
         }
+    }
+
+    pub(crate) fn lacks_plugin(&self) -> bool {
+        self.lacks_plugin.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_state_limit(&self, bytes: u64) {
+        self.state_limit.store(bytes, Ordering::Relaxed);
     }
 
     fn begin_turn(&self, now: Tick) {
@@ -131,6 +145,7 @@ impl ExecutionThread {
     pub(crate) fn run(mut self) {
         let mut inbox = VecDeque::new();
         let mut progress = Progress::Idle;
+        let mut reviewed = Instant::now();
         while let Some(items) = self.receive(progress) {
             self.view.begin_turn(clock::now().tick);
             for item in items {
@@ -141,6 +156,15 @@ impl ExecutionThread {
                 }
             }
             self.execution.observe_log_write(self.log_pace.millis());
+            let state_limit = self.view.state_limit.load(Ordering::Relaxed);
+            self.execution.set_state_limit(state_limit);
+            if reviewed.elapsed() >= IDLE {
+                reviewed = Instant::now();
+                let lacks_plugin = self.plugins.review(&self.execution);
+                self.view
+                    .lacks_plugin
+                    .store(lacks_plugin, Ordering::Relaxed);
+            }
             // The permit of an input is dropped here.
             let inputs = std::iter::from_fn(|| inbox.pop_front().map(|(input, _)| input));
             let runtime = &mut self.plugins.runtime;
@@ -258,7 +282,10 @@ impl ExecutionThread {
                     tracing::info!(target: "folkmoot::plugin", %mount, "{line}");
                 }
                 ExecutionAction::Stop { reason } => {
-                    self.fatal.report(RunError::WrongState { reason });
+                    self.fatal.report(match self.execution.is_outdated() {
+                        true => RunError::Outdated { reason },
+                        false => RunError::WrongState { reason },
+                    });
                     return None;
                 }
                 ExecutionAction::HashAlarm { peer, index } => tracing::error!(

@@ -16,9 +16,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::AbortHandle;
 
 use super::close::{Close, close};
-use super::stream::{FrameReader, Outgoing, Unfinished, Unread};
+use super::stream::{FrameReader, Outgoing};
 use super::{NetworkEvent, snapshot};
 use crate::RunError;
+use crate::buffers::{Buffers, Meter};
 use crate::config::Tls;
 use crate::execution::ExecutionQueue;
 use crate::fatal::Fatal;
@@ -29,6 +30,9 @@ pub(crate) use registry::Clients;
 
 /// Maximum number of client connections to one server.
 const CONNECTIONS_MAX: usize = 16 * 1024;
+/// The number of unfinished handshakes beyond which a client must first prove its address. Packets
+/// with forged addresses could otherwise take the place of all connections.
+const HANDSHAKES_MAX: usize = 512;
 /// A connection is closed if the client does not send its hello within this time.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -41,7 +45,7 @@ pub(crate) enum ClientsEvent {
         handle: quinn::Connection,
         version: Version,
         control: Outgoing,
-        unread: Unread,
+        unread: Meter,
     },
     /// A client has opened a session's stream.
     StreamOpened {
@@ -155,6 +159,7 @@ pub(crate) struct ClientsContext {
     pub(crate) queue: ExecutionQueue,
     pub(crate) greeting: Arc<Greeting>,
     pub(crate) drained: Drained,
+    pub(crate) buffers: Buffers,
     state: StateAccess,
     backups: Arc<Semaphore>,
     certificate: Arc<OwnCertificate>,
@@ -168,6 +173,7 @@ impl ClientsContext {
         queue: ExecutionQueue,
         greeting: Greeting,
         certificate: OwnCertificate,
+        buffers: Buffers,
         fatal: Fatal,
     ) -> Self {
         Self {
@@ -176,6 +182,7 @@ impl ClientsContext {
             queue,
             greeting: Arc::new(greeting),
             drained: Drained::default(),
+            buffers,
             backups: Arc::new(Semaphore::new(1)),
             certificate: Arc::new(certificate),
             fatal,
@@ -195,7 +202,14 @@ impl ClientsContext {
 
 /// Accepts clients until the endpoint is closed.
 pub(crate) async fn accept(endpoint: quinn::Endpoint, context: ClientsContext) {
+    // Each unfinished handshake has a clone.
+    let handshakes = Arc::new(());
     while let Some(incoming) = endpoint.accept().await {
+        if Arc::strong_count(&handshakes) > HANDSHAKES_MAX && !incoming.remote_address_validated() {
+            // This fails only if the address is proved already.
+            let _ = incoming.retry();
+            continue;
+        }
         if endpoint.open_connections() > CONNECTIONS_MAX {
             tracing::warn!(from = %incoming.remote_address(), "refused a client: the server has too many client connections");
             incoming.refuse();
@@ -203,10 +217,17 @@ pub(crate) async fn accept(endpoint: quinn::Endpoint, context: ClientsContext) {
         }
         let fatal = context.fatal.clone();
         let context = context.clone();
+        let handshake = handshakes.clone();
         fatal.spawn(async move {
-            let from = incoming.remote_address();
-            match incoming.await {
+            let from = transport::canonical(incoming.remote_address());
+            let connected = incoming.await;
+            drop(handshake);
+            match connected {
                 Ok(connection) => serve(connection, context).await,
+                // Clients try several servers at once, and keep the first that answers.
+                Err(error) if transport::is_abandoned(&error) => {
+                    tracing::debug!(%from, %error, "a client has given up a connection");
+                }
                 Err(error) => tracing::warn!(%from, %error, "a client failed to connect"),
             }
         });
@@ -216,19 +237,36 @@ pub(crate) async fn accept(endpoint: quinn::Endpoint, context: ClientsContext) {
 }
 
 /// The memory that a connection uses, over all its streams.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 struct Budget {
-    unfinished: Unfinished,
-    unread: Unread,
+    unfinished: Meter,
+    unread: Meter,
     /// Each open stream of a session has a clone.
     streams: Arc<()>,
 }
 
 async fn serve(connection: quinn::Connection, context: ClientsContext) {
+    let account = context.buffers.account();
+    let budget = Budget {
+        unfinished: Meter::of(&account),
+        unread: Meter::of(&account),
+        streams: Arc::default(),
+    };
+    let evicted = async {
+        account.evicted().await;
+        close(&connection, Close::Evicted);
+        std::future::pending().await
+    };
+    tokio::select! {
+        () = serve_streams(connection.clone(), budget, context) => {}
+        () = evicted => {}
+    }
+}
+
+async fn serve_streams(connection: quinn::Connection, budget: Budget, context: ClientsContext) {
     let Some(version) = transport::version(&connection, Protocol::Client) else {
         return close(&connection, Close::Version);
     };
-    let budget = Budget::default();
     let greeting = greet(&connection, version, &budget, &context);
     let greeted = tokio::time::timeout(HELLO_TIMEOUT, greeting).await;
     let (control, reader) = match greeted {
@@ -313,6 +351,7 @@ async fn read_control(
     // A client that floods the server with status requests must not fill the queue that all
     // connections share.
     let status_turns = Arc::new(Semaphore::new(1));
+    let backup_turns = Arc::new(Semaphore::new(1));
     let reason = loop {
         let (frames, bytes) = match reader.read::<ControlRequest>().await {
             Ok(Some(read)) => read,
@@ -321,6 +360,7 @@ async fn read_control(
         };
         for frame in frames {
             let request = match frame {
+                // Clients repeat it to find out whether this server still answers.
                 ControlRequest::Hello { .. } => continue,
                 ControlRequest::Status => {
                     let event = ClientsEvent::Status {
@@ -337,9 +377,12 @@ async fn read_control(
                     continue;
                 }
                 ControlRequest::BackUp => {
-                    context
-                        .fatal
-                        .spawn(back_up(connection.clone(), context.clone()));
+                    let turn = backup_turns.clone().acquire_owned().await;
+                    let backup = back_up(connection.clone(), context.clone());
+                    context.fatal.spawn(async move {
+                        backup.await;
+                        drop(turn);
+                    });
                     continue;
                 }
                 ControlRequest::RenewCertificate { certificate, key } => {
@@ -456,7 +499,8 @@ async fn read_session(
             Ok(Some((mut frames, bytes))) => {
                 // Only the first frame of a stream can open a session.
                 if let Some(first) = frames.first_mut() {
-                    first.name_process(|process| process.at(connection.remote_address()));
+                    let from = transport::canonical(connection.remote_address());
+                    first.name_process(|process| process.at(from));
                 }
                 let permit = context.queue.admit(frames.len(), bytes).await;
                 context
@@ -509,7 +553,9 @@ mod tests {
             protocol: Version::NEWEST,
         };
         let queue = ExecutionQueue::new().0;
-        let context = ClientsContext::new(events, queue, greeting, certificate, fatal.clone());
+        let buffers = Buffers::new(0, crate::Problems::default());
+        let context =
+            ClientsContext::new(events, queue, greeting, certificate, buffers, fatal.clone());
         endpoint.close(0_u32.into(), b"as when its socket fails");
         accept(endpoint, context).await;
         assert!(matches!(

@@ -4,6 +4,8 @@ use folkmoot_proto::handshake::Version;
 use folkmoot_proto::{ClusterId, ServerId};
 use quinn::VarInt;
 
+use crate::RunError;
+
 /// The reason a connection is closed. Other connections are not affected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Close {
@@ -46,16 +48,28 @@ pub(crate) enum Close {
     /// Too many bytes wait to be sent to a peer.
     #[error("the peer does not receive messages fast enough")]
     Overloaded,
+    /// The peer has forgotten votes or acknowledgements (rule R52).
+    #[error("server {server} runs on an old copy or a clone of its data directory")]
+    Copied { server: ServerId },
+    #[error("the buffers of this server are full, and this connection has the largest")]
+    Evicted,
 }
 
 /// The code of [`Close::Removed`].
 const REMOVED: u32 = 10;
+/// The code of [`Close::Copied`].
+const COPIED: u32 = 11;
 
-/// Returns whether the other side has closed the connection because this server was removed.
-pub(crate) fn was_removed(connection: &quinn::Connection) -> bool {
-    let reason = connection.close_reason();
-    matches!(reason, Some(quinn::ConnectionError::ApplicationClosed(close))
-        if close.error_code == VarInt::from_u32(REMOVED))
+/// Returns the reason why this server must stop, if a peer has closed a connection with one.
+pub(crate) fn verdict(error: &quinn::ConnectionError, by: ServerId) -> Option<RunError> {
+    let quinn::ConnectionError::ApplicationClosed(close) = error else {
+        return None;
+    };
+    match u32::try_from(close.error_code.into_inner()) {
+        Ok(REMOVED) => Some(RunError::Removed),
+        Ok(COPIED) => Some(RunError::Copied { by }),
+        _ => None,
+    }
 }
 
 impl Close {
@@ -68,11 +82,12 @@ impl Close {
             Self::Version => 3,
             Self::OtherCluster { .. } => 4,
             Self::NotThatServer { .. } => 5,
-            Self::TooSlow => 6,
+            Self::TooSlow | Self::Evicted => 6,
             Self::Overloaded => 7,
             Self::Unfinished { .. } => 8,
             Self::OtherBootstrap { .. } => 9,
             Self::Removed { .. } => REMOVED,
+            Self::Copied { .. } => COPIED,
         }
     }
 }
@@ -81,7 +96,7 @@ impl Close {
 pub(crate) fn close(connection: &quinn::Connection, reason: Close) {
     let text = reason.to_string();
     if reason != Close::Gone {
-        let from = connection.remote_address();
+        let from = crate::transport::canonical(connection.remote_address());
         tracing::warn!(%from, reason = text, "closed a connection");
     }
     connection.close(VarInt::from_u32(reason.code()), text.as_bytes());

@@ -4,12 +4,17 @@
 //! events, reads the clock, makes one turn, and sends the results together.
 
 mod certificates;
-mod check;
 mod clients;
 mod close;
+mod dial;
+mod handover;
 mod peers;
+mod processes;
+mod room;
 pub(crate) mod snapshot;
+mod socket;
 mod stall;
+mod status;
 pub(crate) mod stream;
 
 use std::net::SocketAddr;
@@ -17,17 +22,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use folkmoot_core::consensus::{Action, Consensus, ConsensusStatus, Role};
+use folkmoot_core::consensus::{Action, Consensus, Role};
 use folkmoot_core::driver::{ConsensusInput, ExecutionInput, consensus_turn};
 use folkmoot_core::execution::ConnectionId;
-use folkmoot_proto::client::{
-    ControlReply, DetectorStatus, MemberStatus, PeerStatus, ServerStatus,
-};
-use folkmoot_proto::handshake::Version;
-use folkmoot_proto::health::ServerHealth;
+use folkmoot_proto::client::ControlReply;
 use folkmoot_proto::members::{Member, MemberRole, Members, MembersRefused};
 use folkmoot_proto::peer::{ExecutionMessage, PeerHello, PeerMessage};
-use folkmoot_proto::{Incarnation, ServerId, Term};
+use folkmoot_proto::{Incarnation, ServerId, Tick};
 use folkmoot_storage::{LogCommand, LogSpace};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::Instant;
@@ -37,6 +38,7 @@ use crate::clock;
 use crate::error::RunError;
 use crate::execution::{ExecutionQueue, ExecutionView, ToExecution, TurnOutput};
 use crate::fatal::Fatal;
+use crate::host::StateLimit;
 use crate::log::LogLink;
 use crate::problems::Problems;
 use crate::servers_file::ServersFile;
@@ -45,6 +47,7 @@ use crate::snapshots::Snapshots;
 pub(crate) use certificates::Certificates;
 pub(crate) use clients::{ClientsContext, ClientsEvent, Greeting, OwnCertificate, ServersRequest};
 pub(crate) use peers::{LocalServer, PeersContext};
+pub(crate) use socket::PeerSocket;
 
 /// Maximum number of stream events that wait for the loop. Beyond it, readers wait.
 pub(crate) const EVENTS_MAX: usize = 4096;
@@ -57,8 +60,21 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_millis(700);
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
 /// The maximum time between two turns of the loop.
 const IDLE: Duration = Duration::from_millis(100);
+/// The time for which the only founder of a cluster waits with a new data directory. If the cluster
+/// has grown and this machine was set up again, the others dial it at least twice meanwhile.
+const FOUNDER_WAIT: Duration = Duration::from_secs(2);
 /// Sent to clients when the server stops.
 const STOPPING: &str = "the server is stopping";
+
+/// Whether the data directory is that of the only server with which the cluster began. Nobody can
+/// confirm such a directory, so it may be a new one in place of a lost one (rule R21).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Founder {
+    No,
+    Only,
+    /// It has never voted.
+    OnlyAndNew,
+}
 
 /// An event for the network thread's loop.
 #[derive(Debug)]
@@ -75,8 +91,12 @@ pub(crate) enum NetworkEvent {
     /// The reply to a request that needs nothing from this thread.
     Reply(ConnectionId, ControlReply),
     PeerMessages(ServerId, Incarnation, Vec<PeerMessage>),
-    /// A server has connected.
-    PeerHello(PeerHello),
+    /// A server has connected from this address.
+    PeerHello(PeerHello, SocketAddr),
+    /// A host has refused a packet for this address.
+    Refused(SocketAddr),
+    /// The process of a peer has ended.
+    PeerEnded(ServerId),
     /// The ordered stream to or from a peer was lost or replaced.
     PeerStreamLost(ServerId),
     Consensus(ConsensusInput),
@@ -93,6 +113,9 @@ pub(crate) struct NetworkThread {
     pub(crate) servers_file: ServersFile,
     pub(crate) consensus: Consensus,
     pub(crate) election_timeout_ms: u64,
+    pub(crate) founder: Founder,
+    pub(crate) state_limit: StateLimit,
+    pub(crate) peer_socket: Arc<PeerSocket>,
     pub(crate) peer_endpoint: quinn::Endpoint,
     pub(crate) client_endpoint: quinn::Endpoint,
     pub(crate) certificates: Option<Certificates>,
@@ -122,10 +145,23 @@ impl NetworkThread {
         self.clients_context
             .greeting
             .set_servers(for_clients(&self.first_servers));
-        let mut peers = peers::Peers::new(self.peer_endpoint.clone(), self.peers_context.clone());
+        let mut peers = dial::Peers::new(self.peer_endpoint.clone(), self.peers_context.clone());
         peers.follow(&self.first_servers);
         if let Some(certificates) = self.certificates.take() {
             self.fatal.spawn(certificates.renew());
+        }
+        let (socket, context) = (self.peer_socket.clone(), self.peers_context.clone());
+        self.fatal.spawn(async move {
+            while let Ok(address) = socket.refused().await {
+                context.send_event(NetworkEvent::Refused(address)).await;
+            }
+        });
+        let may_be_outgrown = self.founder == Founder::OnlyAndNew;
+        if may_be_outgrown {
+            tracing::info!(
+                "the data directory is new: waiting {} s for other servers of this cluster",
+                FOUNDER_WAIT.as_secs()
+            );
         }
         let accepting = [
             self.fatal.spawn(peers::accept(
@@ -139,7 +175,10 @@ impl NetworkThread {
         ];
         let mut state = Loop {
             peers,
-            clients: clients::Clients::default(),
+            held_until: may_be_outgrown.then(|| Instant::now() + FOUNDER_WAIT),
+            room: room::Room::new(self.state_limit.clone()),
+            handover: handover::Handover::default(),
+            clients: clients::Clients::new(self.clients_context.buffers.bytes_max() / 2),
             stalls: stall::Stalls::new(self.election_timeout_ms),
             inbox: Vec::new(),
             execution: Vec::new(),
@@ -149,7 +188,8 @@ impl NetworkThread {
         self.members_changed(&mut state);
         let mut stopping: Option<Instant> = None;
         loop {
-            let due = self.due().min(stopping.unwrap_or_else(in_an_hour));
+            let due = state.held_until.unwrap_or_else(|| self.due());
+            let due = due.min(stopping.unwrap_or_else(in_an_hour));
             let mut event = Vec::new();
             tokio::select! {
                 _ = self.events.recv_many(&mut event, TURN_EVENTS_MAX) => {}
@@ -237,16 +277,31 @@ impl NetworkThread {
                     &mut state.execution,
                 );
             }
-            NetworkEvent::PeerHello(hello) => {
+            NetworkEvent::Refused(address) => {
+                if let Some(peer) = state.peers.at(address) {
+                    tracing::info!(%peer, %address, "a peer's process has ended");
+                    state.peers.reconnect(peer);
+                    self.peers_context.stop_reading(peer, &close::Close::Gone);
+                    // Its last messages may still be in the queue, and would make it the leader again.
+                    let context = self.peers_context.clone();
+                    let ended = NetworkEvent::PeerEnded(peer);
+                    self.fatal
+                        .spawn(async move { context.send_event(ended).await });
+                }
+            }
+            NetworkEvent::PeerEnded(peer) => self.peer_ended(state, peer),
+            NetworkEvent::PeerHello(hello, source) => {
                 let PeerHello { from, address, .. } = hello;
                 self.consensus.set_feature_level(from, hello.feature_level);
                 let members = self.consensus.members();
                 let is_unknown = members.get(from).is_none();
-                if is_unknown && members.servers.len() == 1 && !members.has_changed() {
-                    self.fatal.report(RunError::DataLost { server: from });
+                // Any other server has these members only while it replays the beginning of the log.
+                if is_unknown && self.founder != Founder::No && !members.has_changed() {
+                    state.held_until = Some(in_an_hour());
+                    self.fatal.ended(RunError::DataLost { server: from });
                 }
                 if let Some(address) = address {
-                    state.peers.dial(from, &address);
+                    state.peers.dial_back(from, &address, source);
                 }
             }
             NetworkEvent::PeerMessages(from, incarnation, messages) => {
@@ -258,7 +313,11 @@ impl NetworkThread {
                         }
                         PeerMessage::Execution(ExecutionMessage::ToLeader(_))
                             if self.consensus.is_replaced(from, incarnation) => {}
-                        PeerMessage::Room { .. } => {}
+                        PeerMessage::Room { state_bytes_max } => {
+                            state
+                                .room
+                                .reported(from, state_bytes_max, clock::now().tick);
+                        }
                         PeerMessage::Execution(message) => {
                             state
                                 .execution
@@ -291,7 +350,19 @@ impl NetworkThread {
     }
 
     fn turn(&mut self, state: &mut Loop) {
+        state.held_until.take_if(|until| *until <= Instant::now());
+        if state.held_until.is_some() {
+            return self.queue.send(std::mem::take(&mut state.execution));
+        }
         let now = clock::now().tick;
+        state.room.report(&state.peers, now, || {
+            // A server that still receives the state knows only a part of its room.
+            let status = self.consensus.status();
+            let is_following = status.leader.is_some() && status.commit_index.0 > 0;
+            is_following && self.view.status().applied_index >= status.commit_index
+        });
+        self.view.set_state_limit(state.room.lowest());
+        self.hand_over(state, now);
         let has_room = self.space.has_room();
         if std::mem::replace(&mut state.has_room, has_room) != has_room {
             log_disk_room(has_room);
@@ -301,6 +372,9 @@ impl NetworkThread {
             .stalls
             .check(now, self.view.busy_since(), &mut state.inbox);
         let actions = consensus_turn(&mut self.consensus, now, state.inbox.drain(..));
+        for change in self.consensus.take_role_changes() {
+            tracing::info!("{change}");
+        }
         for action in actions {
             match action {
                 Action::Persist { id, records } => {
@@ -320,10 +394,9 @@ impl NetworkThread {
                         .execution
                         .push(ExecutionInput::Consensus(event).into());
                 }
-                Action::CheckLeader { leader, term } => {
+                Action::CheckLeader { leader, .. } => {
                     if let Some(connection) = state.peers.connection(leader) {
-                        let address = connection.remote_address();
-                        self.fatal.spawn(self.check_leader(address, term));
+                        self.peer_socket.probe(connection.remote_address());
                     }
                 }
                 Action::SnapshotNeeded { to, term } => {
@@ -344,15 +417,10 @@ impl NetworkThread {
                     by,
                     acknowledged,
                     left,
-                } => tracing::error!(
-                    %by,
-                    %acknowledged,
-                    %left,
-                    "a server has lost entries that it had acknowledged, so acknowledged writes \
-                     may be lost: stop that server. If the cluster still has a leader, start it \
-                     with an empty data directory; if not, start it as it is. Never restore an \
-                     old copy of a data directory while the other servers keep their data"
-                ),
+                } => {
+                    tracing::error!(%by, %acknowledged, %left, "a server has lost entries that it had acknowledged");
+                    self.peers_context.refuse_copy(by);
+                }
             }
         }
         self.queue.send(std::mem::take(&mut state.execution));
@@ -390,7 +458,13 @@ impl NetworkThread {
         };
         self.peers_context.set_members(committed);
         if let Some(own) = committed.get(self.own.server) {
-            if state.role.replace(own.role) != Some(own.role) && committed.has_changed() {
+            // Until the servers name this data directory, the role is that of its predecessor.
+            let is_own = own
+                .incarnation
+                .map_or(self.consensus.status().may_vote, |of| {
+                    of == self.own.incarnation
+                });
+            if is_own && state.role.replace(own.role) != Some(own.role) && committed.has_changed() {
                 tracing::info!("the role of this server is now: {}", own.role.name());
             }
             self.servers_file.store(committed);
@@ -401,81 +475,29 @@ impl NetworkThread {
         }
     }
 
-    /// Reports to consensus if the process that leads `term` has ended.
-    fn check_leader(&self, address: SocketAddr, term: Term) -> impl Future<Output = ()> + use<> {
-        let events = self.peers_context.events.clone();
-        async move {
-            if check::is_refused(address).await {
-                tracing::info!(%address, %term, "the leader's process has ended");
-                let ended = ConsensusInput::LeaderEnded(term);
-                // This fails only while the server stops.
-                let _ = events.send(NetworkEvent::Consensus(ended)).await;
-            }
+    /// Handles the end of a peer's process. None of its messages follow.
+    fn peer_ended(&self, state: &mut Loop, peer: ServerId) {
+        let lost = ExecutionInput::PeerStreamLost(peer);
+        state.execution.push(lost.into());
+        if self.consensus.leader() == Some(peer) {
+            let term = self.consensus.status().term;
+            state.inbox.push(ConsensusInput::LeaderEnded(term));
         }
     }
 
-    fn server_health(&self) -> ServerHealth {
-        let mut health = ServerHealth::default();
-        (health.last_term, health.last_zxid) = self.consensus.log_end();
-        health.feature_level = self.consensus.members().feature_level();
-        health.problems = self.problems.list();
-        health.bootstrap = self.bootstrap.to_vec();
-        health
-    }
-
-    fn server_status(&self, peers: &peers::Peers) -> ServerStatus {
-        let consensus = self.consensus.status();
-        let execution = self.view.status();
-        let now = clock::now().tick;
-        ServerStatus {
-            cluster: self.own.cluster,
-            server: self.own.server,
-            role: role_name(&consensus).to_owned(),
-            term: consensus.term,
-            leader: consensus.leader,
-            last_index: consensus.last_index,
-            commit_index: consensus.commit_index,
-            applied_index: execution.applied_index,
-            applied_zxid: execution.applied_zxid,
-            state_hash: execution.state_hash,
-            sessions: execution.sessions,
-            nodes: execution.nodes,
-            watches: execution.watches,
-            disk_full: !self.space.has_room(),
-            voters: consensus.voters,
-            peers: consensus
-                .peers
-                .into_iter()
-                .map(|peer| PeerStatus {
-                    server: peer.server,
-                    match_index: peer.match_index,
-                    last_contact_ms: peer.last_contact_ms,
-                    applied_index: peer.applied_index,
-                    protocol: peers.version(peer.server).map(Version::number),
-                })
-                .collect(),
-            detectors: execution
-                .detectors
-                .iter()
-                .map(|detector| DetectorStatus {
-                    group: detector.group.clone(),
-                    answered_ms: detector.answered_at.map(|at| now.millis_since(at)),
-                    faults: detector.faults,
-                    problem: detector.problem.as_deref().unwrap_or_default().to_owned(),
-                })
-                .collect(),
-            plugins: execution.plugins.map(|plugins| plugins.to_vec()),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            members: Some(
-                self.consensus
-                    .members()
-                    .servers
-                    .iter()
-                    .map(member_status)
-                    .collect(),
-            ),
-            failures_survived: self.consensus.failures_survived(),
-            last_backup_ms: self.last_backup.age_ms(),
+    /// Transfers the leadership if this server cannot run a plugin that the cluster uses.
+    fn hand_over(&mut self, state: &mut Loop, now: Tick) {
+        let own = self.own.server;
+        if !state.handover.is_due(self.view.lacks_plugin(), now)
+            || self.consensus.leader() != Some(own)
+        {
+            return;
+        }
+        let mut others = self.consensus.members().voters();
+        others.retain(|voter| *voter != own && state.peers.version(*voter).is_some());
+        if let Some(to) = state.handover.next(&others, now) {
+            tracing::warn!(%to, "this server cannot run a plugin, and transfers its leadership");
+            self.consensus.transfer_leadership(now, Some(to));
         }
     }
 
@@ -502,7 +524,11 @@ impl NetworkThread {
 
 /// The state of the loop.
 struct Loop {
-    peers: peers::Peers,
+    peers: dial::Peers,
+    /// The time at which consensus begins to run, while it does not.
+    held_until: Option<Instant>,
+    room: room::Room,
+    handover: handover::Handover,
     clients: clients::Clients,
     stalls: stall::Stalls,
     inbox: Vec<ConsensusInput>,
@@ -541,25 +567,6 @@ fn for_clients(members: &Members) -> Vec<(ServerId, String)> {
     servers
         .map(|member| (member.id, member.client_address.clone()))
         .collect()
-}
-
-fn member_status(member: &Member) -> MemberStatus {
-    MemberStatus {
-        server: member.id,
-        role: member.role.name().to_owned(),
-        peer_address: member.peer_address.clone(),
-        client_address: member.client_address.clone(),
-        replaces: member.replaces,
-    }
-}
-
-fn role_name(status: &ConsensusStatus) -> &'static str {
-    match status.role {
-        _ if !status.may_vote => "recovering",
-        Role::Leader => "leader",
-        Role::Follower => "follower",
-        Role::PreCandidate | Role::Candidate => "candidate",
-    }
 }
 
 fn in_an_hour() -> Instant {

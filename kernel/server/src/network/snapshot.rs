@@ -13,7 +13,8 @@ use tokio::sync::{OwnedMutexGuard, mpsc};
 
 use super::NetworkEvent;
 use super::peers::{LocalServer, peer_version};
-use super::stream::{FrameReader, ReadError, Unfinished};
+use super::stream::{FrameReader, ReadError};
+use crate::buffers::Meter;
 use crate::checkpoint::CheckpointQueue;
 use crate::incoming::SnapshotRefused;
 use crate::state_access::{OpenView, StateAccess, ViewLost};
@@ -91,7 +92,7 @@ pub(crate) async fn send(
     send_view(&mut stream, term, view, frames, None).await?;
     let _ = stream.finish();
     drop(turn);
-    let mut answer = FrameReader::new(answer, version, Unfinished::default());
+    let mut answer = FrameReader::new(answer, version, Meter::default());
     let answer = tokio::time::timeout(ANSWER_TIMEOUT, answer.read_one())
         .await
         .map_err(|_| SnapshotError::Stalled(ANSWER_TIMEOUT))?;

@@ -2,7 +2,6 @@
 //! turn are sent with one write.
 
 use std::io;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Bytes, BytesMut};
@@ -12,6 +11,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Notify;
 
 use super::close::Close;
+use crate::buffers::Meter;
 
 /// Maximum bytes of unfinished frames on a connection, over all its streams. Without this limit,
 /// many streams that each stop within a large frame could fill the server's memory, because QUIC
@@ -65,10 +65,6 @@ impl From<ReadError> for Close {
     }
 }
 
-/// The bytes of a connection's unfinished frames. Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Unfinished(Arc<AtomicUsize>);
-
 #[derive(Debug)]
 pub(crate) struct FrameReader {
     stream: quinn::RecvStream,
@@ -76,20 +72,20 @@ pub(crate) struct FrameReader {
     version: Version,
     buffer: BytesMut,
     /// The unfinished frames of the stream's connection.
-    unfinished: Unfinished,
+    unfinished: Meter,
     /// The bytes in `buffer` that are included in `unfinished`.
     counted: usize,
 }
 
 impl Drop for FrameReader {
     fn drop(&mut self) {
-        self.unfinished.0.fetch_sub(self.counted, Ordering::Relaxed);
+        self.unfinished.resize(self.counted, 0);
     }
 }
 
 impl FrameReader {
     /// Returns a reader for a stream. `version` and `unfinished` belong to the stream's connection.
-    pub(crate) fn new(stream: quinn::RecvStream, version: Version, unfinished: Unfinished) -> Self {
+    pub(crate) fn new(stream: quinn::RecvStream, version: Version, unfinished: Meter) -> Self {
         Self {
             stream,
             version,
@@ -109,7 +105,7 @@ impl FrameReader {
                 bytes += payload.len();
                 frames.push(T::from_payload(&payload, self.version)?);
             }
-            self.count()?;
+            self.count(bytes)?;
             if !frames.is_empty() {
                 return Ok(Some((frames, bytes)));
             }
@@ -123,7 +119,7 @@ impl FrameReader {
     pub(crate) async fn read_one<T: Frame>(&mut self) -> Result<Option<T>, ReadError> {
         loop {
             let payload = frame::split(&mut self.buffer)?;
-            self.count()?;
+            self.count(0)?;
             if let Some(payload) = payload {
                 return Ok(Some(T::from_payload(&payload, self.version)?));
             }
@@ -147,32 +143,22 @@ impl FrameReader {
         }
     }
 
-    /// Adds the bytes in the buffer to the connection's unfinished frames.
-    fn count(&mut self) -> Result<(), ReadError> {
+    /// Adds the bytes in the buffer to the connection's unfinished frames, and those of the frames
+    /// that were just `taken`. These wait in memory for room in the queue of execution, until the
+    /// next read.
+    fn count(&mut self, taken: usize) -> Result<(), ReadError> {
         let held = self.buffer.len();
         if held == 0 {
             // An empty buffer would keep the memory of the largest frame that it has held.
             self.buffer = BytesMut::new();
         }
-        let total = &self.unfinished.0;
-        total.fetch_sub(self.counted, Ordering::Relaxed);
-        self.counted = held;
-        let bytes = total.fetch_add(held, Ordering::Relaxed) + held;
+        let before = std::mem::replace(&mut self.counted, held + taken);
+        self.unfinished.resize(before, self.counted);
+        let bytes = self.unfinished.bytes() - taken;
         match bytes > UNFINISHED_BYTES_MAX {
             true => Err(ReadError::Unfinished { bytes }),
             false => Ok(()),
         }
-    }
-}
-
-/// The bytes that wait to be written to the streams of a connection, including those that a writer
-/// has taken. Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Unread(Arc<AtomicUsize>);
-
-impl Unread {
-    pub(crate) fn bytes(&self) -> usize {
-        self.0.load(Ordering::Relaxed)
     }
 }
 
@@ -184,8 +170,8 @@ pub(crate) struct Outgoing(Arc<Shared>);
 struct Shared {
     pending: Mutex<Pending>,
     changed: Notify,
-    /// The waiting bytes of the stream's connection.
-    unread: Unread,
+    /// The waiting bytes of the stream's connection, including those that a writer has taken.
+    unread: Meter,
 }
 
 #[derive(Debug, Default)]
@@ -201,7 +187,7 @@ impl Drop for Shared {
         let pending = self.pending();
         let bytes = pending.bytes.len() + pending.writing;
         drop(pending);
-        self.unread.0.fetch_sub(bytes, Ordering::Relaxed);
+        self.unread.resize(bytes, 0);
     }
 }
 
@@ -213,7 +199,7 @@ impl Shared {
 
 impl Outgoing {
     /// Returns the queue of a stream. `unread` belongs to the stream's connection.
-    pub(crate) fn new(unread: Unread) -> Self {
+    pub(crate) fn new(unread: Meter) -> Self {
         Self(Arc::new(Shared {
             pending: Mutex::default(),
             changed: Notify::new(),
@@ -244,10 +230,7 @@ impl Outgoing {
     /// Counts the bytes after the first `before`, and wakes the writer. Returns the bytes that wait.
     fn pushed(&self, pending: MutexGuard<'_, Pending>, before: usize) -> usize {
         let waiting = pending.bytes.len();
-        self.0
-            .unread
-            .0
-            .fetch_add(waiting - before, Ordering::Relaxed);
+        self.0.unread.resize(before, waiting);
         drop(pending);
         // The writer waits only for an empty queue.
         if before == 0 {
@@ -265,7 +248,7 @@ impl Outgoing {
     /// Drops the queued bytes, for example after the connection was lost.
     pub(crate) fn clear(&self) {
         let bytes = std::mem::take(&mut self.0.pending().bytes).len();
-        self.0.unread.0.fetch_sub(bytes, Ordering::Relaxed);
+        self.0.unread.resize(bytes, 0);
     }
 
     /// Writes the queued bytes until [`Outgoing::finish`], each time all of them in one write.
@@ -329,7 +312,7 @@ impl Outgoing {
 
     /// Records that the taken bytes were written or are lost. Returns the bytes that wait.
     fn wrote(&self, length: usize) -> usize {
-        self.0.unread.0.fetch_sub(length, Ordering::Relaxed);
+        self.0.unread.resize(length, 0);
         let mut pending = self.0.pending();
         pending.writing = 0;
         pending.bytes.len()

@@ -5,7 +5,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, getrlimit};
 use socket2::SockRef;
 use tokio_rustls::TlsAcceptor;
 
@@ -53,17 +53,9 @@ fn bind(what: &'static str, address: SocketAddr) -> Result<TcpListener, StartErr
 }
 
 /// Returns the number of connections that are possible. Each needs a file descriptor, and a server
-/// without free ones could not write its log. Raises the limit of this process as far as permitted.
+/// without free ones could not write its log.
 fn connections_max() -> usize {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit {
-        current: limit.maximum,
-        maximum: limit.maximum,
-    };
-    let files = match setrlimit(Resource::Nofile, raised) {
-        Ok(()) => limit.maximum,
-        Err(_) => limit.current,
-    };
+    let files = getrlimit(Resource::Nofile).current;
     let places = files.map_or(CONNECTIONS_MAX, |files| files.saturating_sub(OTHER_FILES));
     usize::try_from(places.min(CONNECTIONS_MAX)).unwrap_or(usize::MAX)
 }

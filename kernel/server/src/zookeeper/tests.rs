@@ -27,6 +27,7 @@ fn gateway() -> (ZooKeeperThread, GatewayLink) {
         config: ZooKeeper::at(([127, 0, 0, 1], 0).into()),
         limits: bootstrap.limits,
         listeners: Vec::new(),
+        buffers: Buffers::new(usize::MAX, crate::Problems::default()),
         queue: ExecutionQueue::new().0,
         view: Arc::new(ExecutionView::new(&execution)),
         fatal: Fatal::default(),

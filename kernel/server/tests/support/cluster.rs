@@ -111,6 +111,11 @@ impl Cluster {
             self.configs[index].clone(),
             ServerOptions {
                 checkpoint: self.checkpoint,
+                // The only server of a new cluster would wait for others.
+                never_started: match &self.configs[..] {
+                    [only] => vec![only.id],
+                    _ => Vec::new(),
+                },
                 ..ServerOptions::default()
             },
         )?;
@@ -207,5 +212,6 @@ fn configure(
         },
         zookeeper: None,
         backups: None,
+        memory: folkmoot_server::config::Memory::default(),
     }
 }

@@ -1,5 +1,7 @@
 //! A state in a fjall database.
 
+use std::fs::{self, File};
+use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -9,12 +11,17 @@ use folkmoot_core::checkpoint::CheckpointError;
 use folkmoot_core::log::{decode_state_meta, encode_state_meta};
 use folkmoot_proto::record::{RecordChange, StateMeta};
 
+use rustix::fs::{Advice, fadvise};
+
 use super::io_error;
+use crate::files::{lacks_files, patiently_while};
 
 /// fjall's defaults (32 and 64 MiB, twice that while a memtable is flushed) would double a server's
 /// memory. The data is read only once, from beginning to end.
 const CACHE_BYTES: u64 = 8 * 1024 * 1024;
 const MEMTABLE_BYTES: u64 = 8 * 1024 * 1024;
+/// fjall would keep 900 files open, of the 1,024 that a process usually has. This is its minimum.
+const CACHED_FILES: usize = 10;
 /// The minimum that fjall accepts, because every start replays the journals.
 const JOURNALS_BYTES: u64 = 64 * 1024 * 1024;
 /// The version of the value at [`POSITION_KEY`].
@@ -34,14 +41,23 @@ pub(super) struct StateDatabase {
 impl StateDatabase {
     /// Opens the database at `path`, or creates it.
     pub(super) fn open(path: &Path) -> Result<Self, CheckpointError> {
-        let database = Database::builder(path)
-            .cache_size(CACHE_BYTES)
-            .max_journaling_size(JOURNALS_BYTES)
-            .worker_threads(1)
-            .open()
-            .map_err(fjall_error)?;
-        let keyspace = database.keyspace("state", options).map_err(fjall_error)?;
-        Ok(Self { database, keyspace })
+        let is_new = !path.exists();
+        let open = || {
+            match is_new {
+                // An earlier attempt may have left a part of the database.
+                true => _ = fs::remove_dir_all(path),
+                false => forget_cached_journals(path)?,
+            }
+            let database = Database::builder(path)
+                .cache_size(CACHE_BYTES)
+                .max_cached_files(Some(CACHED_FILES))
+                .max_journaling_size(JOURNALS_BYTES)
+                .worker_threads(1)
+                .open()?;
+            let keyspace = database.keyspace("state", options)?;
+            Ok(Self { database, keyspace })
+        };
+        patiently_while(open, fjall_lacks_files).map_err(fjall_error)
     }
 
     /// Returns the log position of the state; none if nothing was written yet.
@@ -137,8 +153,30 @@ fn options() -> KeyspaceCreateOptions {
         .data_block_compression_policy(CompressionPolicy::disabled())
 }
 
+/// Makes fjall read its journals from the disk. After a failed sync, the page cache can hold bytes
+/// that the disk lacks, and fjall would append to them (rule R22).
+fn forget_cached_journals(database: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(database)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|ending| ending == "jnl") {
+            let journal = File::open(path)?;
+            // Only pages that count as written can be dropped.
+            journal.sync_data()?;
+            fadvise(&journal, 0, None, Advice::DontNeed)?;
+        }
+    }
+    Ok(())
+}
+
+fn fjall_lacks_files(error: &fjall::Error) -> bool {
+    matches!(error, fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error))
+        if lacks_files(error))
+}
+
 pub(super) fn fjall_error(error: fjall::Error) -> CheckpointError {
     match error {
+        // Opening the database again waits for a file descriptor.
+        error if fjall_lacks_files(&error) => CheckpointError::Closed,
         fjall::Error::Io(error) => io_error(&error),
         fjall::Error::Storage(fjall::LsmError::Io(error)) => io_error(&error),
         // An earlier background task of fjall has failed, and the error contains no details.

@@ -11,6 +11,7 @@ use folkmoot_proto::record::StateMeta;
 
 use super::io_error;
 use crate::disk::sync_directory;
+use crate::files::patiently;
 
 /// The content of such a file.
 pub(super) struct Pointer {
@@ -26,7 +27,7 @@ impl Pointer {
 
     /// Reads a pointer, if it exists.
     pub(super) fn read(directory: &Path, file: &str) -> Result<Option<Self>, CheckpointError> {
-        let bytes = match fs::read(directory.join(file)) {
+        let bytes = match patiently(|| fs::read(directory.join(file))) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(io_error(&error)),
@@ -75,7 +76,7 @@ impl Pointer {
 
 fn replace(directory: &Path, file: &str, bytes: &[u8]) -> io::Result<()> {
     let draft = directory.join(format!("{file}.draft"));
-    let mut written = File::create(&draft)?;
+    let mut written = patiently(|| File::create(&draft))?;
     written.write_all(bytes)?;
     written.sync_all()?;
     fs::rename(&draft, directory.join(file))?;

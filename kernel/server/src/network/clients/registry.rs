@@ -11,9 +11,11 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::AbortHandle;
 
 use super::{ClientsEvent, Drained};
+use crate::buffers::Meter;
 use crate::execution::{StreamOutput, ToExecution};
 use crate::network::close::{Close, close};
-use crate::network::stream::{Outgoing, Unread};
+use crate::network::stream::Outgoing;
+use crate::transport;
 
 /// Maximum bytes that wait for a client that does not read its session's stream. Watches end long
 /// before, by their own limits, and stored replies are limited too, so only a faulty client reaches
@@ -26,8 +28,12 @@ const CONNECTION_WAITING_BYTES_MAX: usize = 128 * 1024 * 1024;
 const CONTROL_WAITING_BYTES_MAX: usize = 1024 * 1024;
 
 /// The open connections and streams.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Clients {
+    /// The bytes that the windows of all connections share.
+    windows_bytes: usize,
+    /// The share of each connection.
+    window_bytes: usize,
     connections: HashMap<ConnectionId, Connection>,
     streams: HashMap<StreamId, SessionStream>,
 }
@@ -38,7 +44,7 @@ struct Connection {
     version: Version,
     control: Outgoing,
     /// Bytes that wait for the client on all its streams.
-    unread: Unread,
+    unread: Meter,
 }
 
 impl Connection {
@@ -78,6 +84,28 @@ impl SessionStream {
 }
 
 impl Clients {
+    pub(crate) fn new(windows_bytes: usize) -> Self {
+        Self {
+            windows_bytes,
+            window_bytes: 0,
+            connections: HashMap::new(),
+            streams: HashMap::new(),
+        }
+    }
+
+    /// Gives a new connection its share of the windows. The shares of the others change only when
+    /// their number has doubled, or fallen to a quarter.
+    fn share_windows(&mut self, new: &quinn::Connection) {
+        let share = self.windows_bytes / (self.connections.len() + 1).next_power_of_two();
+        if !(self.window_bytes..4 * self.window_bytes).contains(&share) {
+            self.window_bytes = share;
+            for connection in self.connections.values() {
+                transport::set_windows(&connection.handle, share);
+            }
+        }
+        transport::set_windows(new, self.window_bytes);
+    }
+
     /// Handles an event, and adds inputs for execution to `inputs`. `leader` is sent to new
     /// connections, and `status` returns the server's status.
     pub(crate) fn handle(
@@ -96,6 +124,7 @@ impl Clients {
                 unread,
             } => {
                 let _ = control.push_frame(&ControlReply::Leader { leader }, version);
+                self.share_windows(&handle);
                 let opened = Connection {
                     handle,
                     version,

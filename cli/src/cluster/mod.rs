@@ -1,12 +1,17 @@
 //! `folkmoot cluster status` and `upgrade-check`: the servers, and what to do if something is
 //! wrong.
 
+mod health;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use folkmoot_client::{DetectorStatus, EndpointStatus, LogIndex, ServerStatus, cluster_status};
+use folkmoot_client::{
+    DetectorStatus, EndpointStatus, LogIndex, ServerStatus, cluster_report, cluster_status,
+};
 use serde_json::{Value, json};
 
+use self::health::Health;
 use crate::args::{Format, Global};
 use crate::connect;
 use crate::failure::{Failure, NO_CLUSTER, NO_SERVER_REACHABLE, REFUSED};
@@ -20,13 +25,18 @@ const CATCH_UP: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 pub(crate) async fn status(global: &Global, out: Output) -> Result<(), Failure> {
-    let mut endpoints = cluster_status(connect::config(global)?).await?;
+    let (mut endpoints, health) = Health::split(cluster_report(connect::config(global)?).await?);
     without_former(&mut endpoints).into_iter().for_each(note);
     let rows = endpoints
         .iter()
         .map(|endpoint| row(endpoint, leader(&endpoints)));
     let rows: Vec<_> = rows.collect();
-    let documents: Vec<_> = endpoints.iter().map(document).collect();
+    let documents = endpoints.iter().map(|endpoint| {
+        let mut document = document(endpoint);
+        health.add_keys(&endpoint.endpoint, &mut document);
+        document
+    });
+    let documents: Vec<_> = documents.collect();
     let headings = [
         "ENDPOINT", "SERVER", "ROLE", "TERM", "LEADER", "COMMIT", "BEHIND", "ZXID", "HASH",
         "SESSIONS", "NODES", "WATCHES", "VERSION",
@@ -47,13 +57,20 @@ pub(crate) async fn status(global: &Global, out: Output) -> Result<(), Failure> 
             endpoint.endpoint
         ));
     });
-    if let Some(leader) = leader(&endpoints).filter(|_| out.format == Format::Text) {
-        advice(leader).into_iter().for_each(note);
-        last_backup(&endpoints).into_iter().for_each(note);
+    if out.format == Format::Text {
+        health.problems(&endpoints).into_iter().for_each(note);
+        if let Some(leader) = leader(&endpoints) {
+            health.state_size(&endpoints).into_iter().for_each(note);
+            advice(leader).into_iter().for_each(note);
+            last_backup(&endpoints).into_iter().for_each(note);
+        }
     }
     match verdict(&endpoints) {
         Ok(_) => Ok(()),
-        Err(failure) => Err(connect::add_endpoint_hint(global, failure)),
+        Err(failure) => {
+            let failure = failure.and_all(health.best_survivor(&endpoints));
+            Err(connect::add_endpoint_hint(global, failure))
+        }
     }
 }
 
@@ -194,17 +211,21 @@ fn last_backup(endpoints: &[EndpointStatus]) -> Option<String> {
     let answered = endpoints.iter().filter_map(|of| of.status.as_ref().ok());
     let backups = answered.filter_map(|status| Some((status.last_backup_ms?, status.server)));
     match backups.min() {
-        Some((ms, server)) => {
-            let age = match ms / 60_000 {
-                minutes @ ..120 => format!("{minutes} min"),
-                minutes => format!("{} h", minutes / 60),
-            };
-            Some(format!("the last backup is {age} old, on server {server}"))
-        }
+        Some((ms, server)) => Some(format!(
+            "the last backup is {} old, on server {server}",
+            age(ms)
+        )),
         None if endpoints.len() > 1 => {
             Some("no server makes backups: see [backups] in server.toml".to_owned())
         }
         None => None,
+    }
+}
+
+fn age(ms: u64) -> String {
+    match ms / 60_000 {
+        minutes @ ..120 => format!("{minutes} min"),
+        minutes => format!("{} h", minutes / 60),
     }
 }
 

@@ -1,0 +1,167 @@
+//! The limits of the host, and a thread that compares the server with them.
+
+mod memory;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use self::memory::Memory;
+use crate::buffers::Buffers;
+use crate::config;
+use crate::execution::ExecutionView;
+use crate::fatal::Fatal;
+use crate::problems::{ProblemKind, Problems};
+
+/// The time between two looks at the memory.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// The number of these looks for each count of the open files.
+const LOOKS_PER_COUNT: u64 = 8;
+/// The number of looks after which crowded buffers cost the largest connection its place. Until
+/// then, clients have time to read a burst of events.
+const CROWDED_LOOKS_MAX: u32 = 20;
+/// The bounds of the default budget for buffers. The smallest holds a few frames of any size.
+const BUFFER_BYTES: (u64, u64) = (32 << 20, 512 << 20);
+
+/// Raises the limit of open files as far as permitted.
+pub(crate) fn raise_files_max() {
+    let limit = getrlimit(Resource::Nofile);
+    let raised = Rlimit {
+        current: limit.maximum,
+        maximum: limit.maximum,
+    };
+    // The server also works with the lower limit, and warns before it is reached.
+    let _ = setrlimit(Resource::Nofile, raised);
+}
+
+/// Returns the budget for the buffers of all clients.
+pub(crate) fn buffer_bytes_max(config: &config::Memory, state_bytes: u64) -> usize {
+    let default = || {
+        let free = Memory::read(0).map_or(u64::MAX, |memory| memory.free);
+        (free.saturating_add(state_bytes) / 16).min(BUFFER_BYTES.1)
+    };
+    let bytes = config.buffer_bytes_max.unwrap_or_else(default);
+    usize::try_from(bytes.max(BUFFER_BYTES.0)).unwrap_or(usize::MAX)
+}
+
+/// The size up to which this server has room for the state. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct StateLimit(Arc<AtomicU64>);
+
+impl StateLimit {
+    pub(crate) fn bytes(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// Compares the server with the limits of its host.
+pub(crate) struct HostThread {
+    configured: Option<u64>,
+    limit: StateLimit,
+    view: Arc<ExecutionView>,
+    buffers: Buffers,
+    problems: Problems,
+    /// The largest size that the state has had in this process.
+    state_bytes_most: u64,
+    is_full: bool,
+}
+
+impl HostThread {
+    pub(crate) fn new(
+        config: &config::Memory,
+        view: Arc<ExecutionView>,
+        buffers: Buffers,
+        problems: Problems,
+    ) -> (Self, StateLimit) {
+        let configured = config.state_bytes_max;
+        let limit = StateLimit(Arc::new(AtomicU64::new(configured.unwrap_or(u64::MAX))));
+        let mut thread = Self {
+            configured,
+            limit: limit.clone(),
+            view,
+            buffers,
+            problems,
+            state_bytes_most: 0,
+            is_full: false,
+        };
+        thread.limit_state();
+        (thread, limit)
+    }
+
+    /// Runs until the server stops.
+    pub(crate) fn run(mut self, fatal: &Fatal) {
+        let mut crowded_looks = 0;
+        for look in 0.. {
+            if fatal.stops_within(LOOK_EVERY) {
+                return;
+            }
+            self.limit_state();
+            if look % LOOKS_PER_COUNT == 0 {
+                self.count_files();
+            }
+            crowded_looks = match self.buffers.are_crowded() {
+                true => crowded_looks + 1,
+                false => 0,
+            };
+            if crowded_looks >= CROWDED_LOOKS_MAX {
+                self.buffers.evict_largest();
+            }
+        }
+    }
+
+    fn limit_state(&mut self) {
+        let size = self.view.status().state_bytes;
+        self.state_bytes_most = self.state_bytes_most.max(size);
+        // Without a free file descriptor, the last limit stays.
+        let Some(memory) = Memory::read(self.state_bytes_most - size) else {
+            return;
+        };
+        let of_host = memory.state_bytes_max(size);
+        let (limit, remedy) = match self.configured {
+            Some(limit) if limit <= of_host => (limit, "memory.state_bytes_max in server.toml"),
+            _ => (of_host, memory.limited_by),
+        };
+        self.limit.0.store(limit, Ordering::Relaxed);
+        // Writes of the largest size are refused first.
+        let margin = (limit / 2).min(4 << 20).max(limit / 20);
+        let is_full = size + margin > limit;
+        if is_full == std::mem::replace(&mut self.is_full, is_full) {
+            return;
+        }
+        if is_full {
+            let message = format!(
+                "the state has little or no room to grow, so writes can fail with memory-full: \
+                 delete nodes, or raise {remedy}"
+            );
+            tracing::warn!(size, limit, "{message}");
+            self.problems.begin(ProblemKind::Memory, "", message);
+        } else {
+            tracing::warn!(size, limit, "the state has room to grow again");
+            self.problems.end(ProblemKind::Memory, "");
+        }
+    }
+
+    fn count_files(&self) {
+        let Some(limit) = getrlimit(Resource::Nofile).current else {
+            return;
+        };
+        let open = match std::fs::read_dir("/proc/self/fd") {
+            Ok(files) => files.count() as u64,
+            Err(error) if folkmoot_storage::lacks_files(&error) => limit,
+            Err(_) => return,
+        };
+        if open + (limit / 8).min(16) < limit {
+            self.problems.end(ProblemKind::OpenFiles, "");
+            return;
+        }
+        let message = format!(
+            "the server has nearly all of its {limit} files open, and its disk waits when none is \
+             left: raise the limit, with LimitNOFILE or ulimit -n"
+        );
+        if self.problems.begin(ProblemKind::OpenFiles, "", &message) {
+            tracing::warn!("{message}");
+        }
+    }
+}

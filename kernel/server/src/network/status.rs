@@ -1,0 +1,99 @@
+//! The reports of a server for operators.
+
+use folkmoot_core::consensus::{ConsensusStatus, Role};
+use folkmoot_proto::client::{DetectorStatus, MemberStatus, PeerStatus, ServerStatus};
+use folkmoot_proto::handshake::Version;
+use folkmoot_proto::health::ServerHealth;
+use folkmoot_proto::members::Member;
+
+use super::NetworkThread;
+use super::dial::Peers;
+use crate::clock;
+
+impl NetworkThread {
+    pub(super) fn server_health(&self) -> ServerHealth {
+        let mut health = ServerHealth::default();
+        (health.last_term, health.last_zxid) = self.consensus.log_end();
+        health.feature_level = self.consensus.members().feature_level();
+        health.state_bytes = self.view.status().state_bytes;
+        health.state_bytes_max = self.state_limit.bytes();
+        health.problems = self.problems.list();
+        health.bootstrap = self.bootstrap.to_vec();
+        health
+    }
+
+    pub(super) fn server_status(&self, peers: &Peers) -> ServerStatus {
+        let consensus = self.consensus.status();
+        let execution = self.view.status();
+        let now = clock::now().tick;
+        ServerStatus {
+            cluster: self.own.cluster,
+            server: self.own.server,
+            role: role_name(&consensus).to_owned(),
+            term: consensus.term,
+            leader: consensus.leader,
+            last_index: consensus.last_index,
+            commit_index: consensus.commit_index,
+            applied_index: execution.applied_index,
+            applied_zxid: execution.applied_zxid,
+            state_hash: execution.state_hash,
+            sessions: execution.sessions,
+            nodes: execution.nodes,
+            watches: execution.watches,
+            disk_full: !self.space.has_room(),
+            voters: consensus.voters,
+            peers: consensus
+                .peers
+                .into_iter()
+                .map(|peer| PeerStatus {
+                    server: peer.server,
+                    match_index: peer.match_index,
+                    last_contact_ms: peer.last_contact_ms,
+                    applied_index: peer.applied_index,
+                    protocol: peers.version(peer.server).map(Version::number),
+                })
+                .collect(),
+            detectors: execution
+                .detectors
+                .iter()
+                .map(|detector| DetectorStatus {
+                    group: detector.group.clone(),
+                    answered_ms: detector.answered_at.map(|at| now.millis_since(at)),
+                    faults: detector.faults,
+                    problem: detector.problem.as_deref().unwrap_or_default().to_owned(),
+                })
+                .collect(),
+            plugins: execution.plugins.map(|plugins| plugins.to_vec()),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            members: Some(
+                self.consensus
+                    .members()
+                    .servers
+                    .iter()
+                    .map(member_status)
+                    .collect(),
+            ),
+            failures_survived: self.consensus.failures_survived(),
+            last_backup_ms: self.last_backup.age_ms(),
+        }
+    }
+}
+
+fn member_status(member: &Member) -> MemberStatus {
+    MemberStatus {
+        server: member.id,
+        role: member.role.name().to_owned(),
+        peer_address: member.peer_address.clone(),
+        client_address: member.client_address.clone(),
+        replaces: member.replaces,
+    }
+}
+
+fn role_name(status: &ConsensusStatus) -> &'static str {
+    match status.role {
+        _ if !status.may_vote => "recovering",
+        Role::Leader => "leader",
+        Role::Follower => "follower",
+        Role::PreCandidate | Role::Candidate => "candidate",
+    }
+}
