@@ -6,18 +6,22 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
-use folkmoot_client::{Client, ClientConfig, ContextChoice, NodeKind};
+use anyhow::{Result, ensure};
+use folkmoot_client::{Client, ClientConfig, ContextChoice, NodeKind, Refusal};
 use folkmoot_e2e::{Address, Cluster, Signal};
 use folkmoot_sim::Dice;
 
 use crate::clients::{Clients, SESSION_TIMEOUT};
+use crate::names::{NameServer, name_of};
 use crate::network::{Host, Network, run};
 
 /// The size of a server's disk.
 const DISK: &str = "256m";
 /// The size of the values that fill the log, in bytes.
 const LARGE_VALUE: usize = 500_000;
+/// The disk on which all servers keep their backups.
+const BACKUPS: &str = "/run/backups";
+const STATE_BYTES_MAX: usize = 8 << 20;
 const PEER_PORT: u16 = 7100;
 const CLIENT_PORT: u16 = 7200;
 
@@ -39,9 +43,13 @@ pub(crate) enum Fault {
     PacketLoss,
     FullDisk,
     Replaced,
+    BlockedLogs,
+    FullBackupStore,
+    SilentNameServer,
+    FullMemory,
 }
 
-pub(crate) const ALL: [Fault; 12] = [
+pub(crate) const ALL: [Fault; 16] = [
     Fault::KilledLeader,
     Fault::KilledFollower,
     Fault::KilledCluster,
@@ -54,6 +62,10 @@ pub(crate) const ALL: [Fault; 12] = [
     Fault::PacketLoss,
     Fault::FullDisk,
     Fault::Replaced,
+    Fault::BlockedLogs,
+    Fault::FullBackupStore,
+    Fault::SilentNameServer,
+    Fault::FullMemory,
 ];
 
 impl Fault {
@@ -71,6 +83,10 @@ impl Fault {
             Self::PacketLoss => "a part of all packets is lost",
             Self::FullDisk => "a server's disk is full",
             Self::Replaced => "a killed server is replaced by a new one",
+            Self::BlockedLogs => "nobody reads the followers' logs, and the leader is killed",
+            Self::FullBackupStore => "the backup disk of all servers is full",
+            Self::SilentNameServer => "the name server is silent, and the leader is killed",
+            Self::FullMemory => "a client fills the memory",
         }
     }
 }
@@ -78,7 +94,8 @@ impl Fault {
 /// The servers and their network.
 pub(crate) struct Servers {
     pub(crate) cluster: Cluster,
-    network: Network,
+    pub(crate) network: Network,
+    names: NameServer,
     /// The host of each server.
     hosts: BTreeMap<u64, Host>,
     clients: Vec<Host>,
@@ -88,6 +105,7 @@ pub(crate) struct Servers {
 pub(crate) fn address(host: Host, generation: u16) -> Address {
     Address {
         host: host.address(),
+        name: Some(name_of(host)),
         peer: PEER_PORT + generation,
         client: CLIENT_PORT + generation,
     }
@@ -97,18 +115,20 @@ impl Servers {
     /// Starts the servers 1, 2 and so on, each on its host.
     pub(crate) fn start(
         mut cluster: Cluster,
-        network: Network,
+        (network, names): (Network, NameServer),
         hosts: &[Host],
         clients: &[Host],
     ) -> Result<Self> {
+        mount_disk(Path::new(BACKUPS))?;
         for (id, host) in (1..).zip(hosts) {
-            mount_disk(&cluster.data(id))?;
+            prepare(&cluster, id)?;
             Network::on(*host, || cluster.start_server(id));
         }
         cluster.leader_of(hosts.len());
         Ok(Self {
             cluster,
             network,
+            names,
             hosts: (1..).zip(hosts.iter().copied()).collect(),
             clients: clients.to_vec(),
         })
@@ -201,6 +221,21 @@ impl Servers {
                 remove_file(file)?;
             }
             Fault::Replaced => self.replace(follower)?,
+            Fault::BlockedLogs => {
+                let _blocked = [follower, other].map(|id| self.cluster.process(id).block_stderr());
+                self.kill_for(leader, || clients.wait_for_progress());
+                self.cluster.wait_for_problem(follower, "log-output", true);
+            }
+            Fault::FullBackupStore => self.fill_backup_store(clients)?,
+            Fault::SilentNameServer => {
+                self.names.set_silent(true);
+                self.kill_for(leader, || clients.wait_for_progress());
+                wait();
+                self.names.set_silent(false);
+                self.cluster
+                    .wait_for_problem(follower, "name-server", false);
+            }
+            Fault::FullMemory => fill_memory(self.config()?, time)?,
         }
         self.network.heal();
         Ok(())
@@ -212,7 +247,23 @@ impl Servers {
         self.start_server(id);
     }
 
-    fn start_server(&mut self, id: u64) {
+    fn fill_backup_store(&self, clients: &Clients) -> Result<()> {
+        let file = Path::new(BACKUPS).join("filler");
+        // Merges of the archive free some space.
+        for id in self.hosts.keys() {
+            fill(&file)?;
+            self.cluster.wait_for_problem(*id, "backup-store", true);
+        }
+        clients.wait_for_progress();
+        Ok(remove_file(file)?)
+    }
+
+    /// Cuts the host of a server off from all others.
+    pub(crate) fn isolate(&mut self, id: u64) {
+        self.network.unplug(self.hosts[&id]);
+    }
+
+    pub(crate) fn start_server(&mut self, id: u64) {
         Network::on(self.hosts[&id], || self.cluster.start_server(id));
     }
 
@@ -228,7 +279,7 @@ impl Servers {
             .join_server(&command, address(host, generation));
         self.hosts.remove(&id);
         self.hosts.insert(new, host);
-        mount_disk(&self.cluster.data(new))?;
+        prepare(&self.cluster, new)?;
         self.start_server(new);
         let voters: Vec<_> = self.hosts.keys().copied().collect();
         self.cluster.wait_for_voters(&voters);
@@ -248,12 +299,20 @@ impl Servers {
     }
 }
 
-/// Creates an empty disk for a server, in memory.
+/// Gives a server its disk, a place for backups, and a limit for the state.
+fn prepare(cluster: &Cluster, id: u64) -> Result<()> {
+    let mut config = File::options().append(true).open(cluster.config(id))?;
+    writeln!(config, "[backups]\ndirectory = {BACKUPS:?}")?;
+    writeln!(config, "[memory]\nstate_bytes_max = {STATE_BYTES_MAX}")?;
+    mount_disk(&cluster.data(id))
+}
+
+/// Creates an empty disk in memory. It is `noexec`, as many data disks are.
 fn mount_disk(directory: &Path) -> Result<()> {
     create_dir_all(directory)?;
     let directory = directory.display();
     run(
-        &format!("mount -t tmpfs -o size={DISK} disk {directory}"),
+        &format!("mount -t tmpfs -o size={DISK},noexec disk {directory}"),
         "",
     )
 }
@@ -286,9 +345,32 @@ fn write_much(
     })
 }
 
+/// Creates nodes until the cluster refuses one, and keeps them for a time.
+fn fill_memory(config: ClientConfig, time: Duration) -> Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    runtime.block_on(async {
+        let client = Client::connect(config).await?;
+        let session = client.open_session().await?;
+        for number in 0.. {
+            ensure!(number * LARGE_VALUE <= STATE_BYTES_MAX, "no refusal");
+            let (path, value) = (format!("/filler-{number}"), vec![0; LARGE_VALUE]);
+            match session.create(&path, value, NodeKind::EPHEMERAL).await {
+                Err(error) if error.refusal().is_some_and(Refusal::is_memory_full) => break,
+                created => drop(created?),
+            }
+        }
+        tokio::time::sleep(time).await;
+        session.close().await?;
+        client.close().await;
+        Ok(())
+    })
+}
+
 /// Writes to a file until the disk is full.
 fn fill(file: &Path) -> Result<()> {
-    let mut file = File::create(file)?;
+    let mut file = File::options().create(true).append(true).open(file)?;
     let block = vec![1; 1 << 16];
     while file.write_all(&block).is_ok() {}
     Ok(())

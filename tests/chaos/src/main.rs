@@ -1,5 +1,6 @@
 //! `cargo xtask chaos`: real servers and clients, each on a host of its own, while servers are
-//! killed, paused and replaced, packets are lost and disks are full. Afterwards, the histories of
+//! killed, paused and replaced, packets are lost, disks and memory are full, and logs and name
+//! servers hang. Afterwards, the histories of
 //! all clients are checked.
 //!
 //! The hosts are network namespaces within one namespace of this program, so they need no rights on
@@ -12,10 +13,13 @@
 )]
 
 mod clients;
+mod failover;
 mod faults;
+mod names;
 mod network;
 mod record;
 
+use std::num::NonZero;
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -29,6 +33,7 @@ use folkmoot_sim::Dice;
 
 use clients::{COUNTER, Clients, PAUSE, REGISTERS, ROOT, nodes, value};
 use faults::{ALL, Servers, address};
+use names::NameServer;
 use network::{Host, Network, run};
 
 const SERVERS: [Host; 3] = [Host(1), Host(2), Host(3)];
@@ -55,7 +60,7 @@ const ISOLATED: [&str; 12] = [
 #[command(bin_name = "cargo xtask chaos")]
 struct Arguments {
     /// Time with faults, in seconds.
-    #[arg(long, default_value_t = 60)]
+    #[arg(long, default_value_t = 80)]
     seconds: u64,
     /// Number of runs, each with a new cluster.
     #[arg(long, default_value_t = 1)]
@@ -63,6 +68,10 @@ struct Arguments {
     /// Number that determines the faults of the first run. [default: the current time]
     #[arg(long)]
     seed: Option<u64>,
+    /// Measure instead how long the slowest client waits when a server fails, for this number of
+    /// faults of each kind.
+    #[arg(long, value_name = "FAULTS", num_args = 0..=1, default_missing_value = "20")]
+    failover: Option<NonZero<usize>>,
     /// Run in the namespaces of this process.
     #[arg(long, hide = true)]
     isolated: bool,
@@ -73,7 +82,7 @@ fn main() -> Result<()> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
     let seed = arguments.seed.unwrap_or(now.as_secs());
     if arguments.isolated {
-        return run_once(seed, Duration::from_secs(arguments.seconds));
+        return run_once(seed, &arguments);
     }
     // The packet filter is the last thing that can be missing.
     let probe = isolated().args(["nft", "flush", "ruleset"]).output();
@@ -96,6 +105,11 @@ fn main() -> Result<()> {
             .arg(std::env::current_exe()?)
             .args(["--isolated", "--seed", &seed.to_string()])
             .args(["--seconds", &arguments.seconds.to_string()])
+            .args(
+                arguments
+                    .failover
+                    .map(|times| format!("--failover={times}")),
+            )
             .status()?;
         ensure!(status.success(), "the run with seed {seed} failed");
     }
@@ -109,22 +123,32 @@ fn isolated() -> Command {
 }
 
 /// Runs a cluster with faults for a time, and checks the histories of its clients.
-fn run_once(seed: u64, time: Duration) -> Result<()> {
-    println!("seed {seed}: {} s with faults", time.as_secs());
+fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
+    let resolver = NameServer::configuration()?;
     // The files of `ip netns` and of the servers are in memory.
     run("mount -t tmpfs run /run", "")?;
     let network = Network::create(&[&SERVERS[..], &CLIENTS].concat())?;
+    let names = NameServer::start(&resolver)?;
     let addresses = SERVERS.map(|host| address(host, 0));
     let folder = tempfile::tempdir_in("/run")?;
     let cluster = Cluster::init_at(folder, &addresses, &["--segment-bytes", "8388608"]);
-    let mut servers = Servers::start(cluster, network, &SERVERS, &CLIENTS)?;
+    let mut servers = Servers::start(cluster, (network, names), &SERVERS, &CLIENTS)?;
     servers.cluster.cli().install_standard_plugins();
     let config = servers.config()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
     let created = runtime.block_on(create_nodes(&config))?;
+    if let Some(times) = arguments.failover {
+        println!(
+            "{}",
+            failover::measure(&mut servers, &CLIENTS, times.get())?
+        );
+        return Ok(());
+    }
 
+    let time = Duration::from_secs(arguments.seconds);
+    println!("seed {seed}: {} s with faults", time.as_secs());
     let clients = Clients::start(&config, &CLIENTS, created, seed);
     clients.wait_for_progress();
     let pauses = cause_faults(&mut servers, &clients, seed, time)?;

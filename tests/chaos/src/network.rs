@@ -17,7 +17,10 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 pub(crate) struct Host(pub(crate) u8);
 
 /// The host of the operator: the namespace of this process, which is never cut off.
-const OPERATOR: Host = Host(254);
+pub(crate) const OPERATOR: Host = Host(254);
+
+/// The smallest that IPv6 permits, as on some tunnels.
+const MTU: u16 = 1280;
 
 impl Host {
     pub(crate) fn address(self) -> IpAddr {
@@ -32,6 +35,7 @@ impl Host {
 #[derive(Debug)]
 pub(crate) struct Network {
     hosts: BTreeMap<Host, Incoming>,
+    unplugged: Vec<Host>,
 }
 
 /// The packets that a host drops.
@@ -55,14 +59,15 @@ impl Network {
             ip(&format!(
                 "link add name {name} type veth peer name uplink netns {name}"
             ))?;
-            ip(&format!("link set {name} master bridge up"))?;
+            ip(&format!("link set {name} mtu {MTU} master bridge up"))?;
             ip(&format!("-n {name} addr add {address}/24 dev uplink"))?;
-            ip(&format!("-n {name} link set uplink up"))?;
+            ip(&format!("-n {name} link set uplink mtu {MTU} up"))?;
             ip(&format!("-n {name} link set lo up"))?;
         }
         let hosts = hosts.iter().map(|host| (*host, Incoming::default()));
         Ok(Self {
             hosts: hosts.collect(),
+            unplugged: Vec::new(),
         })
     }
 
@@ -96,6 +101,12 @@ impl Network {
         }
     }
 
+    /// Drops all packets from and to a host at the same moment, until [`Network::heal`].
+    pub(crate) fn unplug(&mut self, host: Host) {
+        ip(&format!("link set {} nomaster", host.name())).expect("a host of this network");
+        self.unplugged.push(host);
+    }
+
     /// Drops a random part of all packets.
     pub(crate) fn lose(&mut self, percent: u8) {
         for (host, incoming) in &mut self.hosts {
@@ -106,6 +117,9 @@ impl Network {
 
     /// Delivers all packets again.
     pub(crate) fn heal(&mut self) {
+        for host in self.unplugged.drain(..) {
+            ip(&format!("link set {} master bridge", host.name())).expect("a host of this network");
+        }
         for (host, incoming) in &mut self.hosts {
             *incoming = Incoming::default();
             apply(*host, incoming);

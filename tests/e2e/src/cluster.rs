@@ -3,12 +3,13 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{Cli, Process, Ran, Signal, wait_until};
+use crate::{Cli, Process, Ran, Signal, program, wait_until};
 
 /// The smallest size of log segments, since zeroing larger ones takes longer.
 const SEGMENT_BYTES: &str = "8388608";
@@ -32,6 +33,8 @@ struct Server {
 #[derive(Clone, Copy, Debug)]
 pub struct Address {
     pub host: IpAddr,
+    /// The name of the host, if the cluster uses one.
+    pub name: Option<&'static str>,
     pub peer: u16,
     pub client: u16,
 }
@@ -43,17 +46,23 @@ impl Address {
         match free_ports(2)[..] {
             [peer, client] => Self {
                 host: Ipv4Addr::LOCALHOST.into(),
+                name: None,
                 peer,
                 client,
             },
             _ => panic!("two ports"),
         }
     }
+
+    fn at(self, port: u16) -> String {
+        let host = self.name.map_or(self.host.to_string(), str::to_owned);
+        format!("{host}:{port}")
+    }
 }
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}/{}", self.host, self.peer, self.client)
+        write!(f, "{}/{}", self.at(self.peer), self.client)
     }
 }
 
@@ -200,21 +209,59 @@ impl Cluster {
     pub fn endpoint(&self, id: u64) -> String {
         let server = self.servers.iter().find(|server| server.id == id);
         let address = server.expect("a server of this cluster").address;
-        format!("{}:{}", address.host, address.client)
+        address.at(address.client)
     }
 
     /// Starts a server that is not running, and waits until it serves clients.
     pub fn start_server(&mut self, id: u64) {
-        self.start_server_with(id, &[]);
+        // The only server of a new cluster would wait for servers that may have joined it earlier.
+        match self.servers.len() == 1 && !self.data(id).exists() {
+            true => self.start_server_with(id, &["--never-started", &id.to_string()]),
+            false => self.start_server_with(id, &[]),
+        }
     }
 
     /// Like [`Cluster::start_server`], with further options.
     pub fn start_server_with(&mut self, id: u64, options: &[&str]) {
-        let process = server_with(&self.server_folder(id).join("server.toml"), options);
+        let process = server_with(&self.config(id), options);
         process.note("a server that serves clients", |line| {
             line.contains("serves clients")
         });
         self.server_mut(id).process = Some(process);
+    }
+
+    /// Like [`Cluster::start_server`], after a shell has run `script`, which can set limits or
+    /// redirect the log. `wrapper` is the beginning of the shell's command line.
+    pub fn start_server_after(&mut self, id: u64, wrapper: &[&str], script: &str) {
+        let script = format!("set -e; {script}; exec \"$0\" server --config server.toml");
+        let words = [wrapper, &["sh", "-c", &script]].concat();
+        let mut command = Command::new(words[0]);
+        command.args(&words[1..]).arg(program("folkmoot"));
+        let process = Process::start(command.current_dir(self.server_folder(id)));
+        self.server_mut(id).process = Some(process);
+        self.wait_for("the new process", |statuses| {
+            statuses.iter().find(|of| of.server == id).map(drop)
+        });
+    }
+
+    /// The file `server.toml` of a server.
+    #[must_use]
+    pub fn config(&self, id: u64) -> PathBuf {
+        self.server_folder(id).join("server.toml")
+    }
+
+    /// Waits until a server reports a problem that is present, or one that has ended. Returns its
+    /// message.
+    pub fn wait_for_problem(&self, id: u64, code: &str, is_present: bool) -> String {
+        let status = || self.cli().run(&["cluster", "status", "--timeout", "1"]);
+        let find = || {
+            let lines: Value = serde_json::from_str(&status().stdout).ok()?;
+            let own = lines.as_array()?.iter().find(|line| line["server"] == id)?;
+            let mut problems = own["problems"].as_array()?.iter();
+            let found = problems.find(|of| of["code"] == code && of["present"] == is_present)?;
+            found["message"].as_str().map(str::to_owned)
+        };
+        wait_until(code, find, || status().to_string())
     }
 
     /// Adds a server with this command, starts it, and returns its id.
@@ -254,7 +301,7 @@ impl Cluster {
         let _ = self.stop(id).succeeded();
         self.configure(id, |config| {
             for (listener, port) in [("peer", to.peer), ("client", to.client)] {
-                let address = toml::Value::from(format!("{}:{port}", to.host));
+                let address = toml::Value::from(to.at(port));
                 for key in ["listen", "advertise"] {
                     config[listener][key] = address.clone();
                 }
@@ -266,7 +313,7 @@ impl Cluster {
 
     /// Changes `server.toml` of a server.
     pub fn configure(&self, id: u64, change: impl FnOnce(&mut toml::Table)) {
-        let file = self.server_folder(id).join("server.toml");
+        let file = self.config(id);
         let text = std::fs::read_to_string(&file).expect("the configuration");
         let mut config: toml::Table = toml::from_str(&text).expect("TOML");
         change(&mut config);
@@ -276,7 +323,7 @@ impl Cluster {
     /// Runs a server that is expected to fail.
     #[must_use]
     pub fn run_server(&self, id: u64) -> Process {
-        server(&self.server_folder(id).join("server.toml"))
+        server(&self.config(id))
     }
 
     /// Kills a server with SIGKILL.

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 pub use cli::Cli;
 pub use cluster::{Address, Cluster, Status, free_ports, server};
-pub use process::{Process, Ran};
+pub use process::{Blocked, Process, Ran};
 pub use rustix::process::Signal;
 pub use usage::Usage;
 

@@ -1,5 +1,6 @@
 //! A child process, its output and its exit code.
 
+use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read, Write as _};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -8,8 +9,10 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::PATIENCE;
+use crate::{PATIENCE, wait_until};
 
+/// The first byte of the lines that only fill a pipe.
+const FILLER: u8 = 0;
 /// The time limit for reading the rest of the output after a process has exited: its children can
 /// keep the pipes open.
 const DRAIN: Duration = Duration::from_secs(2);
@@ -192,6 +195,26 @@ impl Process {
         self.stderr.text()
     }
 
+    /// Stops reading standard error and fills its pipe, until the result is dropped.
+    #[must_use]
+    pub fn block_stderr(&self) -> Blocked {
+        self.stderr.change(|text| text.is_blocked = true);
+        let path = format!("/proc/{}/fd/2", self.id());
+        let mut pipe = File::options()
+            .write(true)
+            .open(path)
+            .expect("a running process");
+        // The thread waits for room, and takes what the reader has freed before it stopped.
+        std::thread::spawn(move || {
+            let mut filler = [FILLER; 4096];
+            filler[4095] = b'\n';
+            (0..64).all(|_| pipe.write_all(&filler).is_ok())
+        });
+        let is_full = || self.stderr.lock().has_stopped.then_some(());
+        wait_until("a blocked pipe", is_full, String::new);
+        Blocked(self.stderr.clone())
+    }
+
     fn wait_for(
         &self,
         pipe: &Pipe,
@@ -273,6 +296,17 @@ impl Drop for Process {
     }
 }
 
+/// Keeps a pipe from being read.
+#[derive(Debug)]
+pub struct Blocked(Arc<Pipe>);
+
+impl Drop for Blocked {
+    fn drop(&mut self) {
+        self.0
+            .change(|text| (text.is_blocked, text.has_stopped) = (false, false));
+    }
+}
+
 /// The text read from a pipe so far.
 #[derive(Debug, Default)]
 struct Pipe {
@@ -284,6 +318,9 @@ struct Pipe {
 struct Text {
     whole: String,
     closed: bool,
+    is_blocked: bool,
+    /// The reader has seen `is_blocked`.
+    has_stopped: bool,
 }
 
 impl Pipe {
@@ -297,8 +334,14 @@ impl Pipe {
                 .read_until(b'\n', &mut line)
                 .is_ok_and(|bytes| bytes > 0)
             {
-                to.change(|text| text.whole += &String::from_utf8_lossy(&line));
+                to.change(|text| {
+                    if line[0] != FILLER {
+                        text.whole += &String::from_utf8_lossy(&line);
+                    }
+                    text.has_stopped = text.is_blocked;
+                });
                 line.clear();
+                drop(to.changed.wait_while(to.lock(), |text| text.has_stopped));
             }
             to.change(|text| text.closed = true);
         });

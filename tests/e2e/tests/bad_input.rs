@@ -559,13 +559,13 @@ fn servers_that_cannot_start_report_why_and_change_nothing() {
         "cannot read the configuration",
     );
     ours.run_server(1).end().failed(
-        2,
+        1,
         "port-taken",
         "stop the process that uses it, or configure another port",
     );
     let other_ports = with_other_ports(&ours, "other-ports");
     server(&other_ports).end().failed(
-        2,
+        1,
         "data-dir-in-use",
         "in use by another process: stop it first",
     );
@@ -590,7 +590,7 @@ fn servers_that_cannot_start_report_why_and_change_nothing() {
         "ca",
         &[("ca = \"ca.pem\"", &format!("ca = {other_ca:?}"))],
     );
-    server(&ca).end().failed(2, "configuration", "server.pem");
+    server(&ca).end().failed(1, "configuration", "server.pem");
     assert_same_files(&ours.data(1), &before);
 
     ours.start_server(1);

@@ -195,8 +195,7 @@ fn watched(mut watcher: Process, last: &str) -> Vec<String> {
         .collect()
 }
 
-/// A restarted server resets the connections of its killed predecessor, so that the others do not
-/// wait until these time out.
+/// The others do not wait until their connections to a killed server time out.
 #[test]
 fn a_server_that_restarts_immediately_is_reachable_immediately() {
     let mut cluster = Cluster::start(3);
@@ -210,11 +209,10 @@ fn a_server_that_restarts_immediately_is_reachable_immediately() {
     cluster.kill(down);
     cluster.kill(leader);
     cluster.start_server(leader);
-    cluster
-        .process(other)
-        .note("a connection that was reset", |line| {
-            line.contains("lost the connection") && line.contains("reset by peer")
-        });
+    let lost = format!("lost the connection to a peer peer={leader}");
+    let server = cluster.process(other);
+    let line = server.note("a lost connection", |line| line.contains(&lost));
+    assert!(!line.contains("timed out"), "{line}");
     cluster.leader_of(2);
     cli.run_ok(&["create", "/afterwards"]);
 }

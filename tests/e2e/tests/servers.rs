@@ -3,7 +3,8 @@
 #![cfg(test)]
 
 use std::fs;
-use std::os::unix::net::UnixDatagram;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use folkmoot_e2e::{Address, Cluster, PATIENCE, Ran, Signal, free_ports, wait_until};
 use serde_json::Value;
@@ -84,8 +85,8 @@ fn a_server_is_rebuilt_without_being_started() {
     let config = cluster.server_folder(3).join("server.toml");
     let config = config.to_string_lossy();
     cli.run_ok(&["rebuild", "--config", &config, "--only-files"]);
-    assert!(!cluster.data(3).exists());
-    let entries = fs::read_dir(cluster.server_folder(3)).expect("a directory");
+    assert!(!cluster.data(3).join("identity.json").exists());
+    let entries = fs::read_dir(cluster.data(3)).expect("a directory");
     let mut paths = entries.map(|entry| entry.expect("an entry").path());
     assert!(paths.any(|aside| aside.join("identity.json").exists()));
 
@@ -191,8 +192,17 @@ fn leadership_is_transferred() {
 #[test]
 fn systemd_is_notified() {
     let cluster = Cluster::init(1);
-    let socket = cluster.folder().join("notify");
-    let systemd = UnixDatagram::bind(&socket).expect("a socket");
+    let path = cluster.folder().join("notify").display().to_string();
+    notify(&cluster, &path, SocketAddr::from_pathname(&path));
+    notify(
+        &cluster,
+        &format!("@{path}"),
+        SocketAddr::from_abstract_name(&path),
+    );
+}
+
+fn notify(cluster: &Cluster, socket: &str, address: std::io::Result<SocketAddr>) {
+    let systemd = UnixDatagram::bind_addr(&address.expect("a name")).expect("a socket");
     systemd
         .set_read_timeout(Some(PATIENCE))
         .expect("a timeout that is not zero");

@@ -4,6 +4,7 @@
 
 mod bad_input;
 mod failover;
+mod memory;
 mod rare_requests;
 mod read_only;
 mod tls;

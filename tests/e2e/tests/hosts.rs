@@ -1,0 +1,241 @@
+//! Nothing around the kernel stops a server: its log, signals, files, and the rights to them.
+
+#![cfg(test)]
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::time::Duration;
+
+use folkmoot_client::{Client, ContextChoice};
+use folkmoot_e2e::{Cluster, Process, Signal, program, wait_until};
+
+/// Runs a command without the capabilities with which root ignores the modes of files.
+fn unprivileged() -> &'static [&'static str] {
+    match rustix::process::geteuid().is_root() {
+        true => &["setpriv", "--bounding-set", "-all", "--inh-caps", "-all"],
+        false => &["env"],
+    }
+}
+
+fn status_notes(cluster: &Cluster) -> String {
+    let status = Process::start(&mut cluster.cli().command(&["cluster", "status"]));
+    status.end().stderr
+}
+
+#[test]
+fn a_server_continues_without_its_log() {
+    for (script, cause) in [
+        ("exec 2>/dev/full", "No space left"),
+        ("mkfifo log; : <log & exec 2>log; wait", "Broken pipe"),
+    ] {
+        let mut cluster = Cluster::init(1);
+        cluster.start_server_after(1, &[], script);
+        assert!(
+            cluster
+                .wait_for_problem(1, "log-output", true)
+                .contains(cause)
+        );
+        cluster.cli().run_ok(&["create", "/a"]);
+        let notes = status_notes(&cluster);
+        assert!(
+            notes.contains("server 1: the log cannot be written"),
+            "{notes}"
+        );
+        assert_eq!(cluster.stop(1).code, Some(0));
+    }
+}
+
+#[test]
+fn servers_elect_a_leader_and_stop_while_nobody_reads_their_logs() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader();
+    let (one, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let [first, _second] = [one, other].map(|id| cluster.process(id).block_stderr());
+    cluster.kill(leader);
+    cluster.leader_of(2);
+    cluster.cli().run_ok(&["create", "/a"]);
+    cluster.wait_for_problem(one, "log-output", true);
+
+    drop(first);
+    cluster.wait_for_problem(one, "log-output", false);
+    assert_eq!(cluster.stop(other).code, Some(0));
+}
+
+#[test]
+fn the_log_has_the_version_the_elections_and_the_ignored_signals() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader();
+    let next = leader % 3 + 1;
+    let transfer = ["cluster", "transfer", "--to", &next.to_string()];
+    cluster.cli().run_ok(&transfer);
+    let server = cluster.process(next);
+    server.note("the version", |line| {
+        line.contains(env!("CARGO_PKG_VERSION"))
+    });
+    server.note("its election", |line| {
+        line.contains("is elected as the leader")
+    });
+    for signal in [Signal::HUP, Signal::USR1, Signal::USR2] {
+        server.signal(signal);
+        let ignored = format!("ignored signal {}", signal.as_raw());
+        server.note("the signal", |line| line.contains(&ignored));
+    }
+    assert_eq!(cluster.stop(next).code, Some(0));
+}
+
+#[test]
+fn a_leader_that_cannot_run_a_plugin_hands_over() {
+    let mut cluster = Cluster::start(3);
+    let cli = cluster.cli();
+    cli.install("counter");
+    cli.run_ok(&["mount", "add", "/counter", "counter"]);
+    let faulty = cluster.leader() % 3 + 1;
+    cluster.kill(faulty);
+    let compiled = cluster.data(faulty).join("compiled");
+    fs::remove_dir_all(&compiled).unwrap();
+    fs::create_dir(&compiled).unwrap();
+    // The server checks its files at the start, so they fail afterwards, before it learns of a
+    // second plugin.
+    cluster.start_server(faulty);
+    cluster.leader_of(3);
+    wait_until(
+        "the first plugin's code",
+        || fs::read_dir(&compiled).unwrap().next().map(drop),
+        String::new,
+    );
+    fs::rename(&compiled, compiled.with_extension("gone")).unwrap();
+    fs::write(&compiled, "").unwrap();
+    cli.install("lock");
+    cli.run_ok(&["mount", "add", "/locks", "lock"]);
+    cluster.wait_for_problem(faulty, "plugin", true);
+
+    // The command fails if the leadership has moved on before it looks.
+    let _ = cli.run(&["cluster", "transfer", "--to", &faulty.to_string()]);
+    let server = cluster.process(faulty);
+    server.note("a handover", |line| line.contains("cannot run a plugin"));
+    cli.run_ok(&["lock", "/locks/a", "--", "true"]);
+    assert!(
+        cluster
+            .wait_for_problem(faulty, "plugin", true)
+            .contains("/locks")
+    );
+}
+
+#[test]
+fn a_server_without_a_free_file_waits_and_says_so() {
+    let mut cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    let server = cluster.process(1).id().to_string();
+    let limit = |files: &str| {
+        let mut prlimit = std::process::Command::new("prlimit");
+        prlimit.args(["--pid", &server, &format!("--nofile={files}:")]);
+        let _ = Process::start(&mut prlimit).end().succeeded();
+    };
+    let value = cluster.folder().join("value");
+    fs::write(&value, vec![1; 1_000_000]).unwrap();
+    cli.run_ok(&["create", "/a"]);
+    limit("3");
+    assert!(
+        cluster
+            .wait_for_problem(1, "open-files", true)
+            .contains("LimitNOFILE")
+    );
+    // The log needs a new segment after some of these.
+    let set = [
+        "set",
+        "/a",
+        "--file",
+        value.to_str().unwrap(),
+        "--timeout",
+        "2",
+    ];
+    let waited = (0..40).any(|_| cli.run(&set).code != Some(0));
+    assert!(waited && !cluster.process(1).has_ended());
+
+    limit("500");
+    cluster.wait_for_problem(1, "open-files", false);
+    cli.run_ok(&["set", "/a", "small"]);
+}
+
+#[test]
+fn a_server_runs_with_a_read_only_configuration() {
+    let mut cluster = Cluster::init(1);
+    let data = cluster.folder().join("elsewhere");
+    cluster.configure(1, |config| config["data"] = data.to_str().unwrap().into());
+    let folder = cluster.server_folder(1);
+    fs::set_permissions(&folder, Permissions::from_mode(0o555)).unwrap();
+    for path in ["/first", "/second"] {
+        cluster.start_server_after(1, unprivileged(), ":");
+        cluster.cli().run_ok(&["create", path]);
+        assert_eq!(cluster.stop(1).code, Some(0));
+    }
+    fs::set_permissions(&folder, Permissions::from_mode(0o755)).unwrap();
+}
+
+#[test]
+fn a_file_without_rights_is_no_damage() {
+    let mut cluster = Cluster::start(1);
+    cluster.cli().run_ok(&["create", "/kept", "1"]);
+    let _ = cluster.stop(1);
+    let segments = fs::read_dir(cluster.data(1).join("log")).unwrap();
+    let segment = segments.map(|entry| entry.unwrap().path()).min().unwrap();
+    fs::set_permissions(&segment, Permissions::from_mode(0o400)).unwrap();
+    let mut server = std::process::Command::new(unprivileged()[0]);
+    server.args(&unprivileged()[1..]).arg(program("folkmoot"));
+    server.args(["--output", "json", "server", "--config"]);
+    let ran = Process::start(server.arg(cluster.config(1))).end();
+    ran.failed(1, "permission", "The data is intact: run `chown -R");
+
+    fs::set_permissions(&segment, Permissions::from_mode(0o600)).unwrap();
+    cluster.start_server(1);
+    assert_eq!(cluster.cli().value("/kept"), "1");
+}
+
+#[test]
+fn a_server_is_rebuilt_behind_a_link() {
+    let mut cluster = Cluster::init(3);
+    let disk = cluster.folder().join("disk");
+    fs::create_dir(&disk).unwrap();
+    symlink(&disk, cluster.data(3)).unwrap();
+    cluster = cluster.start_all();
+    let cli = cluster.cli();
+    cli.run_ok(&["cluster", "upgrade-check"]);
+    cluster.kill(3);
+    cluster.leader_of(2);
+    let config = cluster.config(3);
+    cli.run_ok(&[
+        "rebuild",
+        "--config",
+        config.to_str().unwrap(),
+        "--only-files",
+    ]);
+    assert!(!disk.join("identity.json").exists());
+    cluster.start_server(3);
+    assert!(cluster.data(3).is_symlink() && disk.join("identity.json").exists());
+}
+
+/// With this session timeout, the connection to a silent server lasts for a minute.
+#[tokio::test]
+async fn a_client_leaves_a_silent_server_whatever_its_session_timeout() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader();
+    for (silent, signal) in [(leader, Signal::STOP), (leader % 3 + 1, Signal::KILL)] {
+        let context = ContextChoice {
+            context: Some(cluster.folder().join("context.toml")),
+            endpoints: vec![cluster.endpoint(silent)],
+            ..ContextChoice::default()
+        };
+        let config = context.resolve().unwrap();
+        let config = config.session_timeout(Duration::from_mins(5));
+        let client = Client::connect(config.request_timeout(Duration::from_secs(20)));
+        let client = client.await.unwrap();
+        let session = client.open_session().await.unwrap();
+        session.sync().await.unwrap();
+        cluster.process(silent).signal(signal);
+        session.sync().await.unwrap();
+        if signal == Signal::STOP {
+            cluster.process(silent).signal(Signal::CONT);
+            cluster.cli().run_ok(&["cluster", "upgrade-check"]);
+        }
+    }
+}
