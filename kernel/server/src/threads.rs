@@ -98,11 +98,6 @@ pub(crate) fn start(parts: Parts) -> Result<Threads, StartError> {
     let mut consensus = machines.consensus(data.recovered, data.bootstrap_bytes)?;
     consensus.count_never_started(&parts.never_started);
     let problems = parts.problems;
-    let memory = &parts.config.memory;
-    let buffer_bytes_max = host::buffer_bytes_max(memory, data.state.counters().bytes);
-    let buffers = Buffers::new(buffer_bytes_max, problems.clone());
-    let execution = machines.execution(data.state, !parts.zookeeper.is_empty(), &buffers);
-    let view = Arc::new(ExecutionView::new(&execution));
     let fatal = parts.fatal;
 
     let (queue, input) = ExecutionQueue::new();
@@ -118,6 +113,12 @@ pub(crate) fn start(parts: Parts) -> Result<Threads, StartError> {
         &fatal,
         problems.clone(),
     )?;
+    // Only now, because resource limits count the sandbox's pools as used memory.
+    let memory = &parts.config.memory;
+    let buffer_bytes_max = host::buffer_bytes_max(memory, data.state.counters().bytes);
+    let buffers = Buffers::new(buffer_bytes_max, problems.clone());
+    let execution = machines.execution(data.state, !parts.zookeeper.is_empty(), &buffers);
+    let view = Arc::new(ExecutionView::new(&execution));
     let (host, state_limit) =
         HostThread::new(memory, view.clone(), buffers.clone(), problems.clone());
     view.set_state_limit(state_limit.bytes());

@@ -214,7 +214,7 @@ fn a_server_is_rebuilt_behind_a_link() {
     assert!(cluster.data(3).is_symlink() && disk.join("identity.json").exists());
 }
 
-/// With this session timeout, the connection to a silent server lasts for a minute.
+/// With this session timeout, the connection to a silent server lasts for ten seconds.
 #[tokio::test]
 async fn a_client_leaves_a_silent_server_whatever_its_session_timeout() {
     let mut cluster = Cluster::start(3);
@@ -227,7 +227,7 @@ async fn a_client_leaves_a_silent_server_whatever_its_session_timeout() {
         };
         let config = context.resolve().unwrap();
         let config = config.session_timeout(Duration::from_mins(5));
-        let client = Client::connect(config.request_timeout(Duration::from_secs(20)));
+        let client = Client::connect(config.request_timeout(Duration::from_secs(8)));
         let client = client.await.unwrap();
         let session = client.open_session().await.unwrap();
         session.sync().await.unwrap();
