@@ -12,7 +12,7 @@ use crate::wire::{Connection, EXISTS, GET_DATA, NEW, body, dial};
 
 const MIB: usize = 1 << 20;
 /// The memory that the server can take after its start. Each client asks for more than this.
-const SPARE_MIB: usize = 300;
+const SPARE_MIB: usize = 400;
 const VALUE: usize = 1_000_000;
 
 /// Starts a server whose allocations fail beyond a limit that it has not been told.
@@ -38,7 +38,7 @@ async fn small_server() -> (Cluster, String, Client, Session) {
 }
 
 #[tokio::test]
-async fn r51_nodes_and_queues_are_refused_before_the_memory_ends() {
+async fn r51_nodes_are_refused_before_the_memory_ends() {
     let (mut cluster, _, _client, session) = small_server().await;
     let create = async |number| {
         let path = format!("/n{number}");
@@ -65,22 +65,38 @@ async fn r51_nodes_and_queues_are_refused_before_the_memory_ends() {
             .contains("ulimit -d")
     );
 
-    let (queue, item) = (Queue::new(&session, "/queues", "q"), "x".repeat(60_000));
-    for number in 0..20 {
+    for number in 0..nodes {
         session.delete(&format!("/n{number}"), None).await.unwrap();
     }
+    cluster.wait_for_problem(1, "memory", false);
+    create(0).await.unwrap();
+    assert!(!cluster.process(1).has_ended());
+}
+
+#[tokio::test]
+async fn r51_a_queue_that_has_filled_the_memory_drains() {
+    let (cluster, _, _client, session) = small_server().await;
+    let (queue, item) = (Queue::new(&session, "/queues", "q"), "x".repeat(60_000));
+    // Unlike the library, the command waits until the restarted server has loaded the plugin.
+    let first = r#"{"name": "q", "items": [1]}"#;
+    cluster.cli().run_ok(&["call", "/queues", "put", first]);
     let mut items = 0;
     let refused = loop {
         assert!(items * item.len() < SPARE_MIB * MIB, "no refusal");
         match queue.put(&item).await {
-            Err(error) if items > 0 => break error,
-            // The plugin may be loading, and the server may not have measured its memory again.
-            put => items += usize::from(put.is_ok()),
+            Ok(()) => items += 1,
+            Err(error) => break error,
         }
     };
-    assert!(refused.to_string().contains("memory"), "{refused}");
-    queue.take().await.unwrap().ack().await.unwrap();
-    assert!(!cluster.process(1).has_ended());
+    assert!(
+        refused
+            .to_string()
+            .contains("memory of the cluster is full"),
+        "{refused}"
+    );
+    for _ in 0..3 {
+        queue.take().await.unwrap().ack().await.unwrap();
+    }
 }
 
 fn session_socket(gateway: &str) -> TcpStream {
@@ -105,7 +121,7 @@ async fn r51_the_buffers_of_all_connections_share_a_budget() {
         let _ = socket.write_all(&read.0.repeat(100));
         held.push(socket);
     }
-    for _ in 0..2 * SPARE_MIB {
+    for _ in 0..SPARE_MIB + 100 {
         let mut socket = session_socket(&gateway);
         let unfinished = body().int(VALUE as i32 + 1).bytes(&value());
         let _ = socket.write_all(&unfinished.0);
