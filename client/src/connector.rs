@@ -128,6 +128,11 @@ impl Connector {
         if self.config.learn_servers {
             state.learn(greeted.1.servers.clone());
         }
+        // The name server may be gone by the time at which the other servers are needed.
+        for other in self.known(state).into_iter().filter(|of| *of != endpoint) {
+            let names = self.names.clone();
+            tokio::spawn(async move { names.look_up(&other).await });
+        }
         tracing::debug!(endpoint, server = %greeted.1.server, "connected");
         let (link, silence) = Link::start(state.generation, endpoint, connection, greeted);
         let (connector, generation) = (Arc::downgrade(self), state.generation);

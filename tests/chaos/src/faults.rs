@@ -230,7 +230,9 @@ impl Servers {
             Fault::SilentNameServer => {
                 self.names.set_silent(true);
                 self.kill_for(leader, || clients.wait_for_progress());
-                wait();
+                // The command line cannot ask for the status without the names.
+                let server = self.cluster.process(follower);
+                server.note("a failed look-up", |line| line.contains("cannot resolve"));
                 self.names.set_silent(false);
                 self.cluster
                     .wait_for_problem(follower, "name-server", false);
