@@ -26,12 +26,12 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
   upgrade [--old FILE]   Upgrade three servers from the last release to the working tree, under load
   compat [SUITES]        Install the test suites of ZooKeeper's clients, and run them against the
                          gateway: kazoo, zk-shell, tooz, tools
-  soak [--hours H]       Run the simulator on new seeds, and add a line to `docs/soak.md`
+  soak [--hours H]       Run the simulator on new seeds, and add a line to `docs/internals/testing.md`
   mutants                Remove each rule of the kernel once, find a check that fails, and write
-                         `docs/mutants.md`
+                         `docs/internals/mutants.md`
   bench [ARGUMENTS]      Measure three servers with fsync on, and print ratios within the run
   compare [ARGUMENTS]    Measure Folkmoot, ZooKeeper and etcd beside each other, and write
-                         `docs/performance.md`
+                         `docs/reference/performance.md`
   release                Build the fastest `folkmoot`: profile servers under load, and optimise for that
   guests                 Build the plugins as components in `target/guests`
 ";

@@ -28,7 +28,7 @@ pub(crate) enum Project {
     /// Run the tests of a project.
     ///
     /// These are `cargo test` in Rust, and the files in the directory `scenarios`. They run the
-    /// component on the kernel in memory. docs/plugins.md describes them.
+    /// component on the kernel in memory. docs/extend/plugins.md describes them.
     Test(Directory),
     /// Build a plugin and run it in a local cluster, again after every change.
     ///

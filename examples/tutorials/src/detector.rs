@@ -1,4 +1,4 @@
-//! The failure detector of `docs/tutorials/detector.md`.
+//! The failure detector of `docs/extend/first-detector.md`.
 
 use folkmoot_sdk::detector::prelude::*;
 

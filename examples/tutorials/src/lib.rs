@@ -1,4 +1,4 @@
-//! The plugins of `docs/tutorials`. The code of these pages is an excerpt of these files, so that it
+//! The plugins of `docs/extend`. The code of these pages is an excerpt of these files, so that it
 //! is compiled and tested.
 
 pub mod detector;

@@ -1,4 +1,4 @@
-//! The rebalancer of `docs/tutorials/rebalancer.md`.
+//! The rebalancer of `docs/extend/first-rebalancer.md`.
 
 use folkmoot_sdk::rebalancer::prelude::*;
 

@@ -32,7 +32,7 @@ macro_rules! mutations {
                 }
             }
 
-            /// Returns the wrong behaviour, as a sentence. `docs/mutants.md` lists it.
+            /// Returns the wrong behaviour, as a sentence. `docs/internals/mutants.md` lists it.
             #[must_use]
             pub const fn description(self) -> &'static str {
                 match self {

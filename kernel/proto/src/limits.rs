@@ -1,4 +1,4 @@
-//! All limits, with their reasons; `docs/limits.md` lists them for users. Those in [`Limits`] are
+//! All limits, with their reasons; `docs/reference/limits.md` lists them for users. Those in [`Limits`] are
 //! fixed when a cluster is created, and clients read them from `/folkmoot/limits`. The others are
 //! part of the protocol.
 

@@ -99,7 +99,7 @@ pub enum StartError {
         "the data in {} is damaged: {reason}. Nothing was changed. If the cluster has a leader, run \
          `folkmoot rebuild --config server.toml`: this server receives the data from the others, \
          and then votes again. If there is no leader, leave the directory in place, and see \
-         docs/recovery.md",
+         docs/operate/recovery.md",
         path.display()
     )]
     Damaged { path: PathBuf, reason: String },
@@ -193,7 +193,7 @@ pub enum RunError {
     #[error(
         "server {by} reports that this data directory is an old copy or a clone, so this server must \
          not vote: if it is a clone, delete it, and otherwise run `folkmoot rebuild --config \
-         server.toml`. If the cluster has no leader, see docs/recovery.md"
+         server.toml`. If the cluster has no leader, see docs/operate/recovery.md"
     )]
     Copied { by: ServerId },
     /// A thread was still running when the time for stopping had passed.

@@ -57,7 +57,7 @@ use crate::rejection::Rejection;
 
 /// Tests the examples of the documentation.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/plugins/policies.md")]
+#[doc = include_str!("../../../docs/extend/policies.md")]
 struct Documentation;
 
 /// Everything that a rebalancer needs in scope.

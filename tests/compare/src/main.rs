@@ -1,5 +1,5 @@
 //! `cargo xtask compare`: measures Folkmoot, ZooKeeper and etcd beside each other, and writes
-//! `docs/performance.md`.
+//! `docs/reference/performance.md`.
 
 #![allow(
     clippy::indexing_slicing,
@@ -35,7 +35,7 @@ use servers::{Servers, System, start_folkmoot};
 use situation::{Figure, Situation};
 use workload::{LOADS, Load, Measured, Target, Workload};
 
-/// Measure Folkmoot, ZooKeeper and etcd beside each other, and write `docs/performance.md`.
+/// Measure Folkmoot, ZooKeeper and etcd beside each other, and write `docs/reference/performance.md`.
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask compare")]
 struct Arguments {
@@ -145,7 +145,7 @@ async fn compare(arguments: &Arguments) -> Result<()> {
     comparison.observe_situations().await;
     let report = comparison.report;
     if arguments.only.is_empty() {
-        let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/performance.md");
+        let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/performance.md");
         std::fs::write(&document, report.document())?;
         eprintln!("wrote {}", document.canonicalize()?.display());
     } else {

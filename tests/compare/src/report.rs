@@ -1,4 +1,4 @@
-//! `docs/performance.md`: medians, ranges, and how much they can be trusted.
+//! `docs/reference/performance.md`: medians, ranges, and how much they can be trusted.
 
 use std::fmt::Write as _;
 use std::process::Command;

@@ -32,7 +32,7 @@ enum Command {
         /// Continue after a failure.
         #[arg(long)]
         keep_going: bool,
-        /// Switch on this mutation of `docs/mutants.md`, to see which seeds find it.
+        /// Switch on this mutation of `docs/internals/mutants.md`, to see which seeds find it.
         #[cfg(feature = "mutants")]
         #[arg(long, value_parser = mutants::parse)]
         mutation: Option<folkmoot_core::mutation::Mutation>,
@@ -57,7 +57,7 @@ enum Command {
         #[command(flatten)]
         world: WorldArguments,
     },
-    /// Run new seeds, and add a line to `docs/soak.md`.
+    /// Run new seeds, and add a line to `docs/internals/testing.md`.
     Soak {
         /// Longest time to run, in hours.
         #[arg(long, default_value_t = 1.0, value_parser = parse_hours)]
@@ -78,7 +78,7 @@ enum Command {
         #[arg(long, default_value_t = 10_000)]
         routers: u32,
     },
-    /// Switch off each rule in turn, search for a check that fails, and write `docs/mutants.md`.
+    /// Switch off each rule in turn, search for a check that fails, and write `docs/internals/mutants.md`.
     #[cfg(feature = "mutants")]
     Mutants {
         /// Search for this mutation only, in this process.

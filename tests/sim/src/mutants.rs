@@ -60,12 +60,12 @@ pub(crate) fn all(only: &[String]) -> ExitCode {
     }
     println!("{} mutations, all found", rows.len());
     if only.is_empty() {
-        let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/mutants.md");
+        let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/mutants.md");
         if let Err(error) = std::fs::write(&path, page(&rows)) {
             eprintln!("cannot write {}: {error}", path.display());
             return ExitCode::FAILURE;
         }
-        println!("written to docs/mutants.md");
+        println!("written to docs/internals/mutants.md");
     }
     ExitCode::SUCCESS
 }
@@ -96,7 +96,7 @@ fn look_for(mutations: &[Mutation]) -> Vec<(Mutation, Option<Found>)> {
 
 pub(crate) fn parse(name: &str) -> Result<Mutation, String> {
     let found = Mutation::ALL.iter().find(|of| of.name() == name).copied();
-    found.ok_or_else(|| "docs/mutants.md lists the names of the mutations".to_owned())
+    found.ok_or_else(|| "docs/internals/mutants.md lists the names of the mutations".to_owned())
 }
 
 /// Searches for one mutation in this process, and prints the first check that fails.

@@ -1,4 +1,4 @@
-//! `folkmoot-sim soak`: runs new seeds on all cores and adds the result to `docs/soak.md`.
+//! `folkmoot-sim soak`: runs new seeds on all cores and adds the result to `docs/internals/testing.md`.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -32,7 +32,7 @@ pub(crate) fn run(length: Length) -> ExitCode {
 }
 
 fn soak(length: Length) -> Result<usize, String> {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/soak.md");
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/testing.md");
     let read = std::fs::read_to_string(&path);
     let page = read.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     let former = last_run(&page)?;
@@ -79,7 +79,7 @@ fn soak(length: Length) -> Result<usize, String> {
     let page = with_run(&page, &commit, &row, &failed);
     let written = std::fs::write(&path, page);
     written.map_err(|error| format!("cannot write {}: {error}", path.display()))?;
-    print!("added to docs/soak.md: {row}");
+    print!("added to docs/internals/testing.md: {row}");
     Ok(failed.len())
 }
 
@@ -107,7 +107,7 @@ fn last_run(page: &str) -> Result<Run, String> {
             total_seconds: (hours.parse::<f64>().ok()? * 3600.0).round() as u64,
         })
     });
-    read.ok_or_else(|| format!("docs/soak.md has a malformed row: {row}"))
+    read.ok_or_else(|| format!("docs/internals/testing.md has a malformed row: {row}"))
 }
 
 /// Returns the page with one more run. Its failures are added at the end, where their causes are to

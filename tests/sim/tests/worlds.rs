@@ -196,12 +196,12 @@ fn scenarios_hold() {
     }
 }
 
-/// Every rule has a mutation that switches it off, and `docs/mutants.md` has a row for each
+/// Every rule has a mutation that switches it off, and `docs/internals/mutants.md` has a row for each
 /// mutation with the check that notices it. `cargo xtask mutants` searches for these checks and
 /// writes the page.
 #[test]
 fn every_rule_has_a_mutation_that_was_found() {
-    let page = include_str!("../../../docs/mutants.md");
+    let page = include_str!("../../../docs/internals/mutants.md");
     for number in 1..=47 {
         let rule = format!("R{number}");
         let of_rule = Mutation::ALL.iter().filter(|it| it.rule() == rule);

@@ -1,7 +1,7 @@
 //! Runs the scenarios of a plugin on its component and on the kernel, without a cluster.
 //!
 //! A scenario is a text file. A line changes something, or is `=>` with the expected result.
-//! `docs/plugins.md` describes the lines for each kind of plugin.
+//! `docs/extend/plugins.md` describes the lines for each kind of plugin.
 
 mod policy;
 mod recipe;

@@ -3,7 +3,7 @@
 //! kernel's bounds.
 //!
 //! [`judge`] runs a policy on a [`trace`](trace::Trace), with a model of the kernel. The policy is
-//! called through the same trait as in the kernel. `docs/failure-detection.md` explains the
+//! called through the same trait as in the kernel. `docs/use/failure-detection.md` explains the
 //! results.
 
 pub mod expiry;

@@ -1,4 +1,4 @@
-//! A semaphore, as `docs/tutorials/recipe.md` develops it. Each module is the whole plugin after one
+//! A semaphore, as `docs/extend/first-recipe.md` develops it. Each module is the whole plugin after one
 //! step. The standard plugin `semaphore` can do more.
 
 pub mod step_1;
