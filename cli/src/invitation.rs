@@ -6,12 +6,12 @@ use std::fs;
 use std::path::Path;
 
 use folkmoot_client::{
-    AttemptError, ChangeError, ClientConfig, Context, EndpointReport, MemberStatus, ServerStatus,
+    AttemptError, ChangeError, ClientConfig, Context, EndpointReport, ListedServer, ServerStatus,
     cluster_report, cluster_status,
 };
 use folkmoot_io::{pem, text};
 use folkmoot_proto::bootstrap::Bootstrap;
-use folkmoot_proto::members::{Member, MemberRole, Members};
+use folkmoot_proto::servers::{ServerRecord, ServerRole, Servers};
 use folkmoot_proto::{ClusterId, ServerId};
 
 use crate::addresses::{Addresses, ServerSpec};
@@ -190,17 +190,17 @@ fn bootstrap(
 }
 
 /// Returns the servers as the new one needs them: their ids and addresses.
-fn members(status: &ServerStatus) -> Members {
-    let member = |member: &MemberStatus| Member {
+fn members(status: &ServerStatus) -> Servers {
+    let member = |member: &ListedServer| ServerRecord {
         id: member.server,
         peer_address: member.peer_address.clone(),
         client_address: member.client_address.clone(),
-        role: MemberRole::Voter,
+        role: ServerRole::Voter,
         incarnation: None,
         replaces: None,
     };
     let servers: Vec<_> = status.members.iter().flatten().map(member).collect();
-    Members {
+    Servers {
         last_id: servers.last().map_or(ServerId::ZERO, |server| server.id),
         servers,
         feature_level: None,

@@ -29,7 +29,7 @@ use crate::pki::Authority;
 use crate::{connect, directory, server};
 
 /// The beginning of the name of a secret, which is a child of the root.
-const SECRET_PREFIX: &str = folkmoot_proto::members::JOIN_SECRET_PREFIX.split_at(1).1;
+const SECRET_PREFIX: &str = folkmoot_proto::servers::JOIN_SECRET_PREFIX.split_at(1).1;
 /// The number of nodes that one cleanup examines: more than a cluster can have servers.
 const CLEANUP_NODES: u32 = 100;
 

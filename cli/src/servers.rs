@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use folkmoot_client::{
-    ChangeError, ClientConfig, Context, MemberChange, ServerStatus, change_servers, cluster_status,
+    ChangeError, ClientConfig, Context, ServerChange, ServerStatus, change_servers, cluster_status,
     transfer_leadership,
 };
 use folkmoot_io::text;
 use folkmoot_proto::ServerId;
 use folkmoot_proto::bootstrap::Bootstrap;
-use folkmoot_proto::members::{MemberRole, MembersRefused};
+use folkmoot_proto::servers::{ChangeRefused, ServerRole};
 use folkmoot_server::{ServerConfig, set_data_aside};
 use serde_json::json;
 
@@ -52,7 +52,7 @@ pub(crate) async fn add(
     }
     let invitation =
         Invitation::prepare(global, (&authority, &directory), &options.address).await?;
-    let change = MemberChange::Add {
+    let change = ServerChange::Add {
         peer_address: options.address.peer(),
         client_address: options.address.client(),
         votes: !options.observer,
@@ -222,10 +222,10 @@ fn is_quorum(leader: &ServerStatus, working: &[ServerId]) -> bool {
     let counts = |id: &&ServerId| {
         let mut members = leader.members.iter().flatten();
         working.contains(id)
-            && !members.any(|of| of.server == **id && of.role == MemberRole::Demoted.name())
+            && !members.any(|of| of.server == **id && of.role == ServerRole::Demoted.name())
     };
     let is_majority = |voters: &[ServerId]| 2 * voters.iter().filter(counts).count() > voters.len();
-    let roles = [MemberRole::Voter, MemberRole::Leaving, MemberRole::Demoted].map(MemberRole::name);
+    let roles = [ServerRole::Voter, ServerRole::Leaving, ServerRole::Demoted].map(ServerRole::name);
     // Version 1 of the protocol reports no members, and cannot change them.
     let former = leader.members.as_ref().map(|members| {
         let former = members
@@ -243,14 +243,14 @@ pub(crate) async fn remove(
     accept_fewer_failures: bool,
     out: Output,
 ) -> Result<(), Failure> {
-    let change = MemberChange::Remove {
+    let change = ServerChange::Remove {
         server,
         accept_fewer_failures,
     };
     let changed = change_servers(connect::config(global)?, change).await;
     changed.map_err(|error| match error {
         ChangeError::Refused {
-            refused: MembersRefused::FewerFailures { .. },
+            refused: ChangeRefused::FewerFailures { .. },
         } => Failure::from(error).and("Add a server first, or pass --accept-fewer-failures"),
         error => error.into(),
     })?;
@@ -313,7 +313,7 @@ pub(crate) async fn move_server(
 ) -> Result<(), Failure> {
     let (leader, _) = invitation::survey(&connect::config(global)?).await?;
     invitation::check_family(&leader, &to, Some(server))?;
-    let change = MemberChange::Move {
+    let change = ServerChange::Move {
         server,
         peer_address: to.peer(),
         client_address: to.client(),

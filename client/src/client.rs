@@ -6,7 +6,7 @@ use std::time::Duration;
 use folkmoot_client_core::{LeaseView, SessionCore, SessionState};
 use folkmoot_proto::client::{ControlRequest, ServerStatus};
 use folkmoot_proto::health::ServerHealth;
-use folkmoot_proto::members::MemberChange;
+use folkmoot_proto::servers::ServerChange;
 use folkmoot_proto::{LogIndex, ServerId, SessionSecret, Tick};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -171,14 +171,14 @@ pub async fn cluster_report(config: ClientConfig) -> Result<Vec<EndpointReport>,
 
 /// Asks the leader to change the servers of the cluster. The leader continues the change by itself:
 /// [`cluster_status`] shows its progress. Returns the highest id that a server of the cluster has;
-/// after [`MemberChange::Add`], it is that of the new server.
+/// after [`ServerChange::Add`], it is that of the new server.
 ///
 /// # Errors
 ///
 /// The configuration is not usable, the leader cannot be reached, or it refuses the change.
 pub async fn change_servers(
     config: ClientConfig,
-    change: MemberChange,
+    change: ServerChange,
 ) -> Result<ServerId, ChangeError> {
     ask_leader(config, &ControlRequest::ChangeServers(Box::new(change))).await
 }

@@ -99,18 +99,18 @@ pub use error::{
 };
 pub use folkmoot_client_core::{CLOCK_DRIFT_PERMILLE, Grant, SessionState, WatchError};
 pub use folkmoot_proto::client::{
-    AttachRefused, CalledPlugin, Change, ChangeKind, DetectorStatus, Guard, MemberStatus, NodeKind,
+    AttachRefused, CalledPlugin, Change, ChangeKind, DetectorStatus, Guard, ListedServer, NodeKind,
     PeerStatus, PluginUsage, ReadRefusal, RecordingEnd, ServerStatus, SnapshotNode, Stat, WatchEnd,
     WatchScope,
 };
 pub use folkmoot_proto::group::{MemberRecord, MemberSpec, MemberState};
 pub use folkmoot_proto::health::{Problem, ServerHealth};
-pub use folkmoot_proto::members::{MemberChange, MembersRefused};
 pub use folkmoot_proto::partition::{
     Layout, MapConfig, MovePhase, MoveReason, PartitionChange, PartitionId, PartitionKey,
     PolicyConfig, key_hash, owner_path,
 };
 pub use folkmoot_proto::reply::{NodeChanges, Refusal, TreeOutcome};
+pub use folkmoot_proto::servers::{ChangeRefused, ServerChange};
 pub use folkmoot_proto::session::{ClientProcess, SessionInfo};
 pub use folkmoot_proto::{
     ClusterId, Digest, LogIndex, LogTime, MountId, NodePath, ServerId, SessionId, Term, WallTime,

@@ -7,7 +7,7 @@ use folkmoot_client_core::{Heartbeat, Heartbeats};
 use folkmoot_proto::client::{ControlReply, ControlRequest, ServerStatus};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::health::ServerHealth;
-use folkmoot_proto::members::MembersRefused;
+use folkmoot_proto::servers::ChangeRefused;
 use folkmoot_proto::{ClusterId, ConnEpoch, ServerId, SessionId, Tick, Zxid};
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -225,7 +225,7 @@ pub(crate) async fn status(
 pub(crate) async fn change_servers(
     connection: &quinn::Connection,
     request: &ControlRequest,
-) -> Result<Result<ServerId, MembersRefused>, AttemptError> {
+) -> Result<Result<ServerId, ChangeRefused>, AttemptError> {
     let answer = ask(
         connection,
         std::slice::from_ref(request),

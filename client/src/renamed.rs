@@ -1,4 +1,4 @@
-//! The names that the first release used. `docs/reference/compatibility.md` lists those that Rust cannot
+//! The names that earlier releases used. `docs/reference/compatibility.md` lists those that Rust cannot
 //! alias.
 #![allow(non_upper_case_globals, reason = "the constants stand for variants")]
 
@@ -12,6 +12,12 @@ use crate::{
 
 #[doc(hidden)]
 pub use folkmoot_proto::MemberId;
+
+// Not type aliases, because `use MemberChange::Add` would not compile with one.
+#[doc(hidden)]
+pub use crate::{
+    ChangeRefused as MembersRefused, ListedServer as MemberStatus, ServerChange as MemberChange,
+};
 
 #[doc(hidden)]
 #[deprecated(note = "use `CancelOutcome`")]

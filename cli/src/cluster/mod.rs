@@ -359,13 +359,13 @@ fn server_document(endpoint: &str, status: &ServerStatus) -> Value {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use folkmoot_client::{ClusterId, MemberStatus, PeerStatus, ServerId, Term, Zxid};
+    use folkmoot_client::{ClusterId, ListedServer, PeerStatus, ServerId, Term, Zxid};
 
     use super::*;
 
     /// Returns the status of server 1, which leads servers with these roles. All are up to date.
     pub(crate) fn leader_of(roles: &[&str]) -> ServerStatus {
-        let members = (1..).zip(roles).map(|(id, role)| MemberStatus {
+        let members = (1..).zip(roles).map(|(id, role)| ListedServer {
             server: ServerId(id),
             role: (*role).to_owned(),
             peer_address: String::new(),

@@ -14,9 +14,9 @@ use std::time::Duration;
 use folkmoot_client_core::WatchError;
 use folkmoot_proto::ClusterId;
 use folkmoot_proto::client::{AttachRefused, ReadRefusal, RecordingEnd};
-use folkmoot_proto::members::MembersRefused;
 use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::servers::ChangeRefused;
 
 /// The reason a client configuration is not usable. Retrying does not help: correct the
 /// configuration.
@@ -105,7 +105,7 @@ pub enum ChangeError {
     #[error("{refused}")]
     Refused {
         /// The reason.
-        refused: MembersRefused,
+        refused: ChangeRefused,
     },
 }
 
@@ -120,7 +120,7 @@ impl ChangeError {
         };
         matches!(
             refused,
-            MembersRefused::InProgress | MembersRefused::NotLeading { .. }
+            ChangeRefused::InProgress | ChangeRefused::NotLeading { .. }
         )
     }
 }

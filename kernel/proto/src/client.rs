@@ -7,9 +7,9 @@
 mod request;
 
 use crate::health::ServerHealth;
-use crate::members::{MemberChange, MembersRefused};
 use crate::partition::{MapDetail, MapUpdate, PartitionLoad};
 use crate::reply::Reply;
+use crate::servers::{ChangeRefused, ServerChange};
 use crate::session::{ClientProcess, SessionInfo, SessionQuery};
 use crate::zookeeper;
 use crate::{
@@ -37,7 +37,7 @@ pub enum ControlRequest {
     /// Requests the [`ServerStatus`]. This also works without a leader.
     Status,
     /// Changes the servers of the cluster (rule R45). Only the leader accepts it.
-    ChangeServers(Box<MemberChange>),
+    ChangeServers(Box<ServerChange>),
     /// Transfers the leadership to this server, or to any other one. Only the leader accepts it.
     TransferLeadership { to: Option<ServerId> },
     /// Requests a backup. The server sends its state on a new stream, as the frames
@@ -84,7 +84,7 @@ pub enum ControlReply {
     /// The reply to `ChangeServers` and `TransferLeadership`: whether the change has begun. It
     /// contains the highest id that a server of the cluster has.
     ServersChanged {
-        result: Box<Result<ServerId, MembersRefused>>,
+        result: Box<Result<ServerId, ChangeRefused>>,
     },
     /// The reply to `RenewCertificate`: the reason if the server keeps the former certificate.
     CertificateRenewed { result: Result<(), String> },
@@ -128,7 +128,7 @@ pub struct ServerStatus {
     pub version: String,
     /// All servers of the cluster, as far as this server knows them; `None` from a server that uses
     /// version 1.
-    pub members: Option<Vec<MemberStatus>>,
+    pub members: Option<Vec<ListedServer>>,
     /// How many further servers can fail before writes stop; `None` unless this server leads.
     pub failures_survived: Option<u32>,
     /// Milliseconds since the server's last regular backup; `None` if it has made none.
@@ -137,9 +137,9 @@ pub struct ServerStatus {
 
 /// A server of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct MemberStatus {
+pub struct ListedServer {
     pub server: ServerId,
-    /// The name of its [`MemberRole`](crate::members::MemberRole).
+    /// The name of its [`ServerRole`](crate::servers::ServerRole).
     pub role: String,
     pub peer_address: String,
     pub client_address: String,

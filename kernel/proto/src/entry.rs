@@ -28,6 +28,6 @@ pub enum EntryKind {
     Bootstrap = 2,
     /// A [`crate::batch::Batch`].
     Batch = 3,
-    /// The servers from this entry on: [`crate::members::Members`].
-    Members = 4,
+    /// The servers from this entry on: [`crate::servers::Servers`].
+    Servers = 4,
 }

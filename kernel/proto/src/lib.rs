@@ -11,7 +11,7 @@
 //! - [`group`]: members of groups.
 //! - [`partition`]: partition maps.
 //! - [`detector`]: the configured failure detectors.
-//! - [`bootstrap`]: the first entry of the log. [`members`]: the servers since then.
+//! - [`bootstrap`]: the first entry of the log. [`servers`]: the servers since then.
 //! - [`zookeeper`]: requests of the gateway for ZooKeeper's clients.
 //! - [`codec`]: the primitives of the compact encoding.
 //! - [`record`]: the records of checkpoints and snapshots.
@@ -33,13 +33,13 @@ pub mod handshake;
 pub mod health;
 pub mod ids;
 pub mod limits;
-pub mod members;
 pub mod partition;
 pub mod path;
 pub mod peer;
 pub mod record;
 pub mod renamed;
 pub mod reply;
+pub mod servers;
 pub mod session;
 pub mod v1;
 pub mod zookeeper;

@@ -152,7 +152,7 @@ former!(enum ControlRequest = crate::client::ControlRequest {
     Hello { - version: u32 = 1, cluster: Option<ClusterId>, },
     Heartbeat { sequence: u64, sessions: Vec<(SessionId, ConnEpoch)>, },
     Status,
-    ChangeServers(change: Box<crate::members::MemberChange>),
+    ChangeServers(change: Box<crate::servers::ServerChange>),
     TransferLeadership { to: Option<ServerId>, },
     BackUp,
     RenewCertificate { certificate: Vec<u8>, key: Vec<u8>, },
@@ -165,7 +165,7 @@ former!(enum ControlReply = crate::client::ControlReply {
     Leader { leader: Option<ServerId>, },
     Status(status: Box<ServerStatus> as boxed),
     Closing { reason: String, },
-    ServersChanged { result: Box<Result<ServerId, crate::members::MembersRefused>>, },
+    ServersChanged { result: Box<Result<ServerId, crate::servers::ChangeRefused>>, },
     CertificateRenewed { result: Result<(), String>, },
     Health(health: Box<crate::health::ServerHealth>),
 });

@@ -6,7 +6,7 @@ use folkmoot_core::consensus::RecoveredLog;
 use folkmoot_core::log::{DiskError, LogConfig, LogFailed, LogOrigin, RecoverError};
 use folkmoot_core::state::State;
 use folkmoot_proto::bootstrap::Bootstrap;
-use folkmoot_proto::members::Members;
+use folkmoot_proto::servers::Servers;
 use folkmoot_storage::{FjallStore, LogOpenError, LogService, Reserve};
 
 use crate::config::ServerConfig;
@@ -30,7 +30,7 @@ pub(crate) struct Data {
     pub(crate) bootstrap: Bootstrap,
     pub(crate) bootstrap_bytes: Bytes,
     /// The servers to connect to at first.
-    pub(crate) servers: Members,
+    pub(crate) servers: Servers,
 }
 
 /// Opens the data directory and loads its content.
@@ -46,7 +46,7 @@ pub(crate) fn open(
         (&config.bootstrap, !bootstrap.voters().contains(&config.id)),
     )?;
     let servers = servers_file::read(&config.bootstrap);
-    let servers = servers.unwrap_or_else(|| Members::of_bootstrap(bootstrap));
+    let servers = servers.unwrap_or_else(|| Servers::of_bootstrap(bootstrap));
     let damaged = |reason: String| StartError::Damaged {
         path: config.data.clone(),
         reason,
@@ -117,7 +117,7 @@ fn open_stores(
     config: &ServerConfig,
     bootstrap: &Bootstrap,
     directory: &DataDir,
-    servers: &Members,
+    servers: &Servers,
 ) -> Result<(FjallStore, LogService, RecoveredLog), StartError> {
     let path = config.data.clone();
     let mut store = FjallStore::open(&directory.checkpoint()).map_err(|error| match error {

@@ -10,7 +10,7 @@ use folkmoot_core::state::FEATURE_LEVEL;
 use folkmoot_host::Compiler;
 use folkmoot_proto::ServerId;
 use folkmoot_proto::bootstrap::Bootstrap;
-use folkmoot_proto::members::{Member, Members};
+use folkmoot_proto::servers::{ServerRecord, Servers};
 use tokio::sync::oneshot;
 
 use crate::config::{Endpoint, ServerConfig};
@@ -232,7 +232,7 @@ pub(crate) fn read_bootstrap(config: &ServerConfig) -> Result<(Bytes, Bootstrap)
         path: path.clone(),
         source,
     })?;
-    let members = servers_file::read(path).unwrap_or_else(|| Members::of_bootstrap(&bootstrap));
+    let members = servers_file::read(path).unwrap_or_else(|| Servers::of_bootstrap(&bootstrap));
     let is_founder = bootstrap.voters().contains(&config.id);
     match members.get(config.id) {
         Some(own) => check_advertised(config, own)?,
@@ -250,7 +250,7 @@ pub(crate) fn read_bootstrap(config: &ServerConfig) -> Result<(Bytes, Bootstrap)
 /// Checks the advertised addresses. Peers and clients use those that the cluster knows (rule R45),
 /// so a different one in the configuration would be misleading. It is an error at the first start;
 /// later, an operator may have changed the cluster's address meanwhile.
-fn check_advertised(config: &ServerConfig, own: &Member) -> Result<(), StartError> {
+fn check_advertised(config: &ServerConfig, own: &ServerRecord) -> Result<(), StartError> {
     for (what, configured, bootstrapped) in [
         ("peer", &config.peer.advertise, &own.peer_address),
         ("client", &config.client.advertise, &own.client_address),

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
-use folkmoot_proto::members::Members;
+use folkmoot_proto::servers::Servers;
 
 use crate::StartError;
 use crate::data_dir::{is_read_only, write_durably};
@@ -20,18 +20,18 @@ pub fn servers_path(bootstrap: &Path) -> PathBuf {
 }
 
 /// Reads the file, if there is a valid one.
-pub(crate) fn read(bootstrap: &Path) -> Option<Members> {
+pub(crate) fn read(bootstrap: &Path) -> Option<Servers> {
     let bytes = std::fs::read(servers_path(bootstrap)).ok()?;
-    Members::from_bytes(&folkmoot_io::text::exact_json(bytes).ok()?).ok()
+    Servers::from_bytes(&folkmoot_io::text::exact_json(bytes).ok()?).ok()
 }
 
 /// Writes the file in the background: a slow disk must not delay the network thread.
 #[derive(Debug)]
-pub(crate) struct ServersFile(mpsc::Sender<Members>);
+pub(crate) struct ServersFile(mpsc::Sender<Servers>);
 
 impl ServersFile {
     pub(crate) fn start(bootstrap: &Path, fatal: &Fatal) -> Result<Self, StartError> {
-        let (store, changes) = mpsc::channel::<Members>();
+        let (store, changes) = mpsc::channel::<Servers>();
         let path = servers_path(bootstrap);
         let fatal = fatal.clone();
         std::thread::Builder::new()
@@ -55,7 +55,7 @@ impl ServersFile {
     }
 
     /// Stores the servers, if they are no longer those of the bootstrap file.
-    pub(crate) fn store(&self, members: &Members) {
+    pub(crate) fn store(&self, members: &Servers) {
         if members.has_changed() {
             // This fails only while the server stops.
             let _ = self.0.send(members.clone());

@@ -13,8 +13,8 @@ use folkmoot_core::execution::{Execution, ExecutionConfig};
 use folkmoot_core::state::{State, View as _};
 use folkmoot_host::Compiler;
 use folkmoot_proto::handshake::Protocol;
-use folkmoot_proto::members::Members;
 use folkmoot_proto::peer::PeerProcess;
+use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{Digest, Incarnation, ServerId};
 use folkmoot_storage::{LogCommand, LogSpace};
 use quinn::Runtime as _;
@@ -339,7 +339,7 @@ struct NetworkParts {
     state_limit: StateLimit,
     buffers: Buffers,
     reset_keys: ResetKeys,
-    first_servers: Members,
+    first_servers: Servers,
     servers_file: ServersFile,
     consensus: Consensus,
     election_timeout_ms: u64,

@@ -18,8 +18,8 @@ use folkmoot_proto::client::{ClientFrame, Guard, Operation, Request, ServerFrame
 use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::limits::{CHUNK_BYTES_MAX, Limits};
-use folkmoot_proto::members::Members;
 use folkmoot_proto::reply::{Outcome, Reply};
+use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{
     ClusterId, Digest, LogIndex, LogTime, Now, RequestId, ServerId, SessionId, SessionSecret, Term,
     Tick, Ticket, WallTime, Zxid,
@@ -172,9 +172,9 @@ impl Server {
             limits: Limits::default(),
             restored: None,
         };
-        let members = Members {
+        let members = Servers {
             feature_level: Some(FEATURE_LEVEL),
-            ..Members::of_bootstrap(&bootstrap)
+            ..Servers::of_bootstrap(&bootstrap)
         };
         let bootstrap = Bytes::from(bootstrap.to_bytes());
         let state = match State::new(bootstrap.clone()) {
@@ -210,7 +210,7 @@ impl Server {
         server.append(Term(2), EntryKind::NoOp, Zxid::ZERO, Bytes::new());
         server.append(
             Term(2),
-            EntryKind::Members,
+            EntryKind::Servers,
             Zxid::ZERO,
             members.to_bytes().into(),
         );

@@ -145,7 +145,8 @@ async fn compare(arguments: &Arguments) -> Result<()> {
     comparison.observe_situations().await;
     let report = comparison.report;
     if arguments.only.is_empty() {
-        let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/performance.md");
+        let document =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/performance.md");
         std::fs::write(&document, report.document())?;
         eprintln!("wrote {}", document.canonicalize()?.display());
     } else {

@@ -60,7 +60,8 @@ pub(crate) fn all(only: &[String]) -> ExitCode {
     }
     println!("{} mutations, all found", rows.len());
     if only.is_empty() {
-        let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/mutants.md");
+        let path =
+            PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/mutants.md");
         if let Err(error) = std::fs::write(&path, page(&rows)) {
             eprintln!("cannot write {}: {error}", path.display());
             return ExitCode::FAILURE;

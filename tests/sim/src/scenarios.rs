@@ -11,10 +11,10 @@ mod gateway;
 mod leader;
 mod log;
 mod maps;
-mod members;
 mod plugins;
 mod revocations;
 mod scale;
+mod servers;
 mod sessions;
 mod watches;
 
@@ -311,27 +311,27 @@ pub const ALL: &[Scenario] = &[
     scenario(
         "R5",
         "features_wait_for_all_servers",
-        members::features_wait_for_all_servers,
+        servers::features_wait_for_all_servers,
     ),
     scenario(
         "R45",
         "a_change_needs_both_majorities",
-        members::a_change_needs_both_majorities,
+        servers::a_change_needs_both_majorities,
     ),
     scenario(
         "R45",
         "a_read_needs_both_majorities",
-        members::a_read_needs_both_majorities,
+        servers::a_read_needs_both_majorities,
     ),
     scenario(
         "R45",
         "an_announcement_needs_both_majorities",
-        members::an_announcement_needs_both_majorities,
+        servers::an_announcement_needs_both_majorities,
     ),
     scenario(
         "R45",
         "a_snapshot_brings_its_servers",
-        members::a_snapshot_brings_its_servers,
+        servers::a_snapshot_brings_its_servers,
     ),
     scenario(
         "R45",
@@ -341,7 +341,7 @@ pub const ALL: &[Scenario] = &[
     scenario(
         "R46",
         "a_wiped_voter_is_demoted",
-        members::a_wiped_voter_is_demoted,
+        servers::a_wiped_voter_is_demoted,
     ),
     scenario(
         "R48",
@@ -366,22 +366,22 @@ pub const ALL: &[Scenario] = &[
     scenario(
         "R45",
         "changes_wait_for_each_other",
-        members::changes_wait_for_each_other,
+        servers::changes_wait_for_each_other,
     ),
     scenario(
         "R46",
         "a_server_votes_once_its_entry_is_committed",
-        members::a_server_votes_once_its_entry_is_committed,
+        servers::a_server_votes_once_its_entry_is_committed,
     ),
     scenario(
         "R46",
         "a_replaced_directory_has_no_vote",
-        members::a_replaced_directory_has_no_vote,
+        servers::a_replaced_directory_has_no_vote,
     ),
     scenario(
         "R46",
         "a_learner_votes_once_it_has_caught_up",
-        members::a_learner_votes_once_it_has_caught_up,
+        servers::a_learner_votes_once_it_has_caught_up,
     ),
     scenario(
         "R31",

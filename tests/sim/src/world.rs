@@ -11,9 +11,9 @@ use folkmoot_core::driver::{ConsensusInput, ExecutionInput};
 use folkmoot_core::execution::{ClientEvent, ConnectionId};
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::limits::Limits;
-use folkmoot_proto::members::Members;
 use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::peer::PeerMessage;
+use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{LogIndex, ServerId, WallTime, Zxid};
 
 use crate::ambushes::Ambushes;
@@ -641,9 +641,9 @@ fn limits(seed: u64) -> Limits {
     }
 }
 
-fn members(bootstrap: &[u8]) -> Members {
+fn members(bootstrap: &[u8]) -> Servers {
     let bootstrap = Bootstrap::from_bytes(bootstrap);
-    Members::of_bootstrap(&bootstrap.expect("a world has a valid bootstrap entry"))
+    Servers::of_bootstrap(&bootstrap.expect("a world has a valid bootstrap entry"))
 }
 
 pub(crate) fn bootstrap(voters: u64) -> Bytes {

@@ -24,7 +24,11 @@ fn files_that_documents_name_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut missing = Vec::new();
     let mut named = 0;
-    for document in ["ARCHITECTURE.md", "docs/internals/rules.md", "docs/reference/glossary.md"] {
+    for document in [
+        "ARCHITECTURE.md",
+        "docs/internals/rules.md",
+        "docs/reference/glossary.md",
+    ] {
         let text = std::fs::read_to_string(root.join(document)).expect("a document");
         // Every second part is code.
         let code = text.split('`').skip(1).step_by(2);

@@ -254,7 +254,7 @@ pub enum Action {
     DiscardSnapshot { meta: StateMeta },
     /// The servers have changed, or other ones were committed: see
     /// [`Consensus::members`](super::Consensus::members).
-    MembersChanged,
+    ServersChanged,
     /// Stop the process: another data directory has taken the place of this one (rule R46).
     Replaced,
     /// For operators: a peer has recorded another incarnation of this server, so this server

@@ -2,8 +2,8 @@
 
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::entry::{Entry, EntryKind};
-use folkmoot_proto::members::Members;
 use folkmoot_proto::record::StateMeta;
+use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{LogIndex, ServerId};
 
 use crate::mutation::{self, Mutation};
@@ -13,7 +13,7 @@ use crate::mutation::{self, Mutation};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Configuration {
     /// Empty while a server with a new data directory lacks entry 1.
-    members: Members,
+    members: Servers,
     voters: Vec<ServerId>,
     /// The voters from before a change that is in progress; otherwise equal to `voters`.
     former_voters: Vec<ServerId>,
@@ -21,10 +21,10 @@ pub(super) struct Configuration {
 
 /// The reason why an entry does not list the servers.
 #[derive(Debug)]
-pub(super) struct BadMembers;
+pub(super) struct BadServers;
 
 impl Configuration {
-    pub(super) fn new(members: Members) -> Self {
+    pub(super) fn new(members: Servers) -> Self {
         Self {
             voters: members.voters(),
             former_voters: members.former_voters(),
@@ -33,35 +33,35 @@ impl Configuration {
     }
 
     pub(super) fn from_bootstrap(bootstrap: &Bootstrap) -> Self {
-        Self::new(Members::of_bootstrap(bootstrap))
+        Self::new(Servers::of_bootstrap(bootstrap))
     }
 
     /// Returns the servers that an entry defines, or none if it leaves them as they are.
-    pub(super) fn of_entry(entry: &Entry) -> Result<Option<Self>, BadMembers> {
+    pub(super) fn of_entry(entry: &Entry) -> Result<Option<Self>, BadServers> {
         match entry.kind {
             EntryKind::Bootstrap => match Bootstrap::from_bytes(&entry.payload) {
                 Ok(bootstrap) => Ok(Some(Self::from_bootstrap(&bootstrap))),
-                Err(_) => Err(BadMembers),
+                Err(_) => Err(BadServers),
             },
-            EntryKind::Members => match Members::from_bytes(&entry.payload) {
+            EntryKind::Servers => match Servers::from_bytes(&entry.payload) {
                 Ok(members) => Ok(Some(Self::new(members))),
-                Err(_) => Err(BadMembers),
+                Err(_) => Err(BadServers),
             },
             EntryKind::NoOp | EntryKind::Batch => Ok(None),
         }
     }
 
     /// Returns the servers of a checkpoint or snapshot.
-    pub(super) fn of_state(meta: &StateMeta) -> Result<Self, BadMembers> {
+    pub(super) fn of_state(meta: &StateMeta) -> Result<Self, BadServers> {
         if !meta.members.is_empty() {
-            let members = Members::from_bytes(&meta.members).map_err(|_| BadMembers)?;
+            let members = Servers::from_bytes(&meta.members).map_err(|_| BadServers)?;
             return Ok(Self::new(members));
         }
-        let bootstrap = Bootstrap::from_bytes(&meta.bootstrap).map_err(|_| BadMembers)?;
+        let bootstrap = Bootstrap::from_bytes(&meta.bootstrap).map_err(|_| BadServers)?;
         Ok(Self::from_bootstrap(&bootstrap))
     }
 
-    pub(super) fn members(&self) -> &Members {
+    pub(super) fn members(&self) -> &Servers {
         &self.members
     }
 
@@ -196,14 +196,14 @@ impl Configurations {
 
 #[cfg(test)]
 mod tests {
-    use folkmoot_proto::members::{Member, MemberRole};
+    use folkmoot_proto::servers::{ServerRecord, ServerRole};
     use folkmoot_proto::{Incarnation, Tick};
 
     use super::*;
     use crate::consensus::{ConsensusConfig, Leader};
 
-    fn of_roles(roles: &[MemberRole]) -> Configuration {
-        let member = |(id, role): (u64, &MemberRole)| Member {
+    fn of_roles(roles: &[ServerRole]) -> Configuration {
+        let member = |(id, role): (u64, &ServerRole)| ServerRecord {
             id: ServerId(id),
             peer_address: String::new(),
             client_address: String::new(),
@@ -211,7 +211,7 @@ mod tests {
             incarnation: None,
             replaces: None,
         };
-        Configuration::new(Members {
+        Configuration::new(Servers {
             last_id: ServerId(roles.len() as u64),
             servers: (1..).zip(roles).map(member).collect(),
             feature_level: None,
@@ -219,7 +219,7 @@ mod tests {
     }
 
     fn of(voters: usize) -> Configuration {
-        of_roles(&vec![MemberRole::Voter; voters])
+        of_roles(&vec![ServerRole::Voter; voters])
     }
 
     #[test]
@@ -257,7 +257,7 @@ mod tests {
     /// Rule R45: servers 1 to 3 are replaced by 3 to 5.
     #[test]
     fn r45_a_change_needs_both_majorities() {
-        use MemberRole::{Joining, Learner, Leaving, Observer, Voter};
+        use ServerRole::{Joining, Learner, Leaving, Observer, Voter};
         let change = of_roles(&[Leaving, Leaving, Voter, Joining, Joining, Learner, Observer]);
         let agree = |servers: &[u64]| change.has_quorum(|server| servers.contains(&server.0));
         assert!(!agree(&[1, 2, 3]));

@@ -224,7 +224,7 @@ impl Consensus {
         self.log.truncate(last);
         self.out.truncated(last);
         if self.configurations.truncate(last) {
-            self.out.push(Action::MembersChanged);
+            self.out.push(Action::ServersChanged);
         }
         LogRecord::Truncate { last }
     }

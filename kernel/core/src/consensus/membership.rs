@@ -6,8 +6,8 @@
 //! stopped.
 
 use folkmoot_proto::entry::{Entry, EntryKind};
-use folkmoot_proto::members::{MemberChange, MemberRole, Members, MembersRefused};
 use folkmoot_proto::peer::ConsensusMessage;
+use folkmoot_proto::servers::{ChangeRefused, ServerChange, ServerRole, Servers};
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Tick};
 
 use super::configuration::Configuration;
@@ -36,24 +36,24 @@ impl Consensus {
     pub fn change_members(
         &mut self,
         now: Tick,
-        change: &MemberChange,
-    ) -> Result<Members, MembersRefused> {
+        change: &ServerChange,
+    ) -> Result<Servers, ChangeRefused> {
         self.begin(now);
         let RoleState::Leader(leader) = &self.role else {
             let leader = self.leader();
-            return Err(MembersRefused::NotLeading { leader });
+            return Err(ChangeRefused::NotLeading { leader });
         };
         let leaves = match change {
-            MemberChange::Add { replaces, .. } => *replaces,
-            MemberChange::Remove { server, .. } => Some(*server),
-            MemberChange::Move { .. } => None,
+            ServerChange::Add { replaces, .. } => *replaces,
+            ServerChange::Remove { server, .. } => Some(*server),
+            ServerChange::Move { .. } => None,
         };
         if let Some(server) = self.outdated_peer(leaves) {
-            return Err(MembersRefused::Outdated { server });
+            return Err(ChangeRefused::Outdated { server });
         }
-        let needs_answers = matches!(change, MemberChange::Remove { .. });
+        let needs_answers = matches!(change, ServerChange::Remove { .. });
         if !self.may_change_members() || (needs_answers && self.awaits_first_answers(leader)) {
-            return Err(MembersRefused::InProgress);
+            return Err(ChangeRefused::InProgress);
         }
         let members = self.configurations.latest().members();
         let members = members.changed(change, |server| self.is_up(leader, server))?;
@@ -63,14 +63,14 @@ impl Consensus {
 
     /// Returns the servers as of the end of the log.
     #[must_use]
-    pub fn members(&self) -> &Members {
+    pub fn members(&self) -> &Servers {
         self.configurations.latest().members()
     }
 
     /// Returns the servers that the last committed entry with servers lists. After a start, there
     /// are none until something is committed.
     #[must_use]
-    pub fn committed_members(&self) -> Option<&Members> {
+    pub fn committed_members(&self) -> Option<&Servers> {
         let committed = self.configurations.committed(self.commit);
         let members = committed.map(Configuration::members);
         members.filter(|members| !members.servers.is_empty())
@@ -139,7 +139,7 @@ impl Consensus {
 
     /// Returns the servers with a higher feature level, if all of them work and support it (rule
     /// R5). A server that is down could come back with its former version.
-    fn with_more_features(&self) -> Option<Members> {
+    fn with_more_features(&self) -> Option<Servers> {
         let RoleState::Leader(leader) = &self.role else {
             return None;
         };
@@ -156,7 +156,7 @@ impl Consensus {
             true => own,
             false => supported.min().unwrap_or(own).min(own),
         };
-        (level > members.feature_level()).then(|| Members {
+        (level > members.feature_level()).then(|| Servers {
             feature_level: Some(level),
             ..members.clone()
         })
@@ -188,17 +188,17 @@ impl Consensus {
         is_committed && has_own_entry && leader.transfer.is_none()
     }
 
-    fn append_members(&mut self, members: Members) {
+    fn append_members(&mut self, members: Servers) {
         // From now on, a directory that is created in place of the leader's own has no vote.
         self.append_servers(&members.named(self.config.server, self.config.incarnation));
     }
 
-    fn append_servers(&mut self, members: &Members) {
+    fn append_servers(&mut self, members: &Servers) {
         self.append_own(Entry {
             index: self.log.last_index().next(),
             term: self.term,
             last_zxid: self.log.last_zxid(),
-            kind: EntryKind::Members,
+            kind: EntryKind::Servers,
             payload: members.to_bytes().into(),
         });
         // A server that leaves does not receive this entry. If it alone had it, it could not be
@@ -213,7 +213,7 @@ impl Consensus {
             self.founders = configuration.voters().to_vec();
         }
         self.configurations.append(at, configuration);
-        self.out.push(Action::MembersChanged);
+        self.out.push(Action::ServersChanged);
     }
 
     /// Makes the leader send to exactly the present servers.
@@ -291,7 +291,7 @@ impl Consensus {
         let members = self.configurations.latest().members();
         let is_learner = |server: &ServerId| {
             let member = members.get(*server);
-            member.is_some_and(|member| member.role == MemberRole::Learner)
+            member.is_some_and(|member| member.role == ServerRole::Learner)
         };
         let caught_up = |progress: &Progress| {
             let has_all = progress.counted_index >= committed.max(first_index)
@@ -306,7 +306,7 @@ impl Consensus {
     }
 
     /// Returns the servers without one that was added long ago and has never started.
-    fn without_absent(&self) -> Option<Members> {
+    fn without_absent(&self) -> Option<Servers> {
         let RoleState::Leader(leader) = &self.role else {
             return None;
         };
@@ -315,7 +315,7 @@ impl Consensus {
             progress.is_some_and(|of| self.now.millis_since(of.since) >= FIRST_START_MS)
         };
         let members = self.members();
-        let is_new = |of: &folkmoot_proto::members::Member| {
+        let is_new = |of: &folkmoot_proto::servers::ServerRecord| {
             of.incarnation.is_none() && !of.role.was_voter() && is_absent(of.id)
         };
         let absent = members.servers.iter().find(|member| is_new(member))?.id;
@@ -360,7 +360,7 @@ impl Consensus {
             self.persist(vec![LogRecord::Admitted]);
         }
         if self.configurations.forget(self.commit) {
-            self.out.push(Action::MembersChanged);
+            self.out.push(Action::ServersChanged);
         }
         let is_latest = self.configurations.latest_at() <= self.commit;
         let (server, incarnation) = (self.config.server, self.config.incarnation);
@@ -371,10 +371,10 @@ impl Consensus {
     }
 }
 
-fn without_demotion_if_mutated(mut members: Members) -> Members {
+fn without_demotion_if_mutated(mut members: Servers) -> Servers {
     for member in &mut members.servers {
-        if member.role == MemberRole::Demoted && mutation::is_on(Mutation::JoinWithoutDemotion) {
-            member.role = MemberRole::Voter;
+        if member.role == ServerRole::Demoted && mutation::is_on(Mutation::JoinWithoutDemotion) {
+            member.role = ServerRole::Voter;
         }
     }
     members

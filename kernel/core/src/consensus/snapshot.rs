@@ -60,7 +60,7 @@ impl Consensus {
         if !mutation::is_on(Mutation::SnapshotKeepsServers) {
             self.configurations.restart(meta.index, configuration);
         }
-        self.out.push(Action::MembersChanged);
+        self.out.push(Action::ServersChanged);
         self.persist(vec![LogRecord::SnapshotInstalled { meta }]);
         self.members_committed();
     }

@@ -4,8 +4,8 @@
 //! thus passes, and no alarm has to be reset.
 
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::members::JOIN_SECRET_PREFIX;
 use folkmoot_proto::reply::{Refusal, Reply};
+use folkmoot_proto::servers::JOIN_SECRET_PREFIX;
 
 use crate::state::{ITEM_BYTES, reply_bytes};
 use crate::transaction::TransactionBuilder;

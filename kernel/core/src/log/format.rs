@@ -494,7 +494,7 @@ fn entry_kind(byte: u8) -> Result<EntryKind, Malformed> {
         EntryKind::NoOp,
         EntryKind::Bootstrap,
         EntryKind::Batch,
-        EntryKind::Members,
+        EntryKind::Servers,
     ];
     kinds
         .into_iter()

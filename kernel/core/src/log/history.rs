@@ -25,7 +25,7 @@ impl History {
                 if self.runs.last().is_none_or(|(_, term)| *term != entry.term) {
                     self.runs.push((entry.index, entry.term));
                 }
-                if entry.kind == EntryKind::Members {
+                if entry.kind == EntryKind::Servers {
                     // A copy, so that the entry does not keep its whole segment in memory.
                     let payload = Bytes::copy_from_slice(&entry.payload);
                     let entry = entry.clone();

@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 use bytes::Bytes;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapError};
 use folkmoot_proto::codec::Input;
-use folkmoot_proto::members::{FIRST_FEATURE_LEVEL, Members};
+use folkmoot_proto::servers::{FIRST_FEATURE_LEVEL, Servers};
 use folkmoot_proto::zookeeper::Attributes;
 use folkmoot_proto::{LogIndex, LogTime, RequestId, SessionId, Term, Zxid};
 use xxhash_rust::xxh3::xxh3_64;
@@ -31,7 +31,7 @@ pub struct State {
     bootstrap_bytes: Bytes,
     bootstrap_hash: u64,
     /// The servers as of the last applied entry (rule R45).
-    members: Members,
+    members: Servers,
     /// The payload of the entry with these servers; empty if they have never changed.
     members_bytes: Bytes,
     pub(super) feature_level: u32,
@@ -111,7 +111,7 @@ impl State {
         self.bootstrap = Bootstrap::from_bytes(&bootstrap)?;
         self.bootstrap_hash = xxh3_64(&bootstrap);
         self.bootstrap_bytes = bootstrap;
-        self.members = Members::of_bootstrap(&self.bootstrap);
+        self.members = Servers::of_bootstrap(&self.bootstrap);
         self.members_bytes = Bytes::new();
         self.position.zxid = zxid;
         if !mutation::is_on(Mutation::RestoredSecrets) {
@@ -139,7 +139,7 @@ impl State {
 
     /// Returns the servers of the cluster (rule R45).
     #[must_use]
-    pub fn members(&self) -> &Members {
+    pub fn members(&self) -> &Servers {
         &self.members
     }
 
@@ -150,7 +150,7 @@ impl State {
 
     /// Sets the servers from the payload of an entry.
     pub(super) fn set_members(&mut self, payload: &Bytes) -> Result<(), serde_json::Error> {
-        self.members = Members::from_bytes(payload)?;
+        self.members = Servers::from_bytes(payload)?;
         // A restored cluster keeps the level of its data.
         self.feature_level = self.feature_level.max(self.members.feature_level());
         self.members_bytes = Bytes::copy_from_slice(payload);
@@ -198,7 +198,7 @@ impl State {
     pub(super) fn empty(bootstrap: Bootstrap, bootstrap_bytes: Bytes) -> Self {
         Self {
             views: Views::new(bootstrap.limits.views_max as usize),
-            members: Members::of_bootstrap(&bootstrap),
+            members: Servers::of_bootstrap(&bootstrap),
             members_bytes: Bytes::new(),
             bootstrap,
             bootstrap_hash: xxh3_64(&bootstrap_bytes),

@@ -55,9 +55,9 @@ impl State {
                     return Err(ApplyError::BadBootstrap);
                 }
             }
-            EntryKind::Members => {
+            EntryKind::Servers => {
                 let set = self.set_members(&entry.payload);
-                set.map_err(|_| ApplyError::BadMembers)?;
+                set.map_err(|_| ApplyError::BadServers)?;
                 if self.feature_level > FEATURE_LEVEL {
                     return Err(ApplyError::FeatureLevel {
                         level: self.feature_level,

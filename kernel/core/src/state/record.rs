@@ -23,7 +23,7 @@ use super::value::{
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     #[error("invalid servers: {0}")]
-    Members(#[from] serde_json::Error),
+    Servers(#[from] serde_json::Error),
     #[error("invalid bootstrap entry: {0}")]
     Bootstrap(#[from] BootstrapError),
     #[error("the state and its bootstrap entry belong to different clusters")]

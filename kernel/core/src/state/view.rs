@@ -36,7 +36,7 @@ pub trait View {
 
     /// Returns the feature level, which stands for everything that the state can contain (rule R5).
     fn feature_level(&self) -> u32 {
-        folkmoot_proto::members::FIRST_FEATURE_LEVEL
+        folkmoot_proto::servers::FIRST_FEATURE_LEVEL
     }
 
     /// Returns the value of a key in any table except nodes.

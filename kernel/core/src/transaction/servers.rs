@@ -1,7 +1,7 @@
 //! The nodes below `/folkmoot/servers`, from which clients learn the servers of the cluster.
 
-use folkmoot_proto::members::{Member, MemberRole, Members};
 use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::servers::{ServerRecord, ServerRole, Servers};
 
 use super::TransactionBuilder;
 use super::groups::{json, put};
@@ -20,17 +20,17 @@ struct ServerNode<'a> {
     role: Option<&'static str>,
 }
 
-fn node(member: &Member) -> Vec<u8> {
+fn node(member: &ServerRecord) -> Vec<u8> {
     json(&ServerNode {
         id: member.id,
         peer_address: &member.peer_address,
         client_address: &member.client_address,
-        role: (member.role != MemberRole::Voter).then(|| member.role.name()),
+        role: (member.role != ServerRole::Voter).then(|| member.role.name()),
     })
 }
 
 /// Writes the nodes that differ from the servers of the cluster.
-pub(crate) fn publish(draft: &mut TransactionBuilder, members: &Members) -> Result<(), Refusal> {
+pub(crate) fn publish(draft: &mut TransactionBuilder, members: &Servers) -> Result<(), Refusal> {
     if draft.view().node(MEMBERS).is_some() {
         publish_in(draft, MEMBERS, members)?;
     }
@@ -40,10 +40,10 @@ pub(crate) fn publish(draft: &mut TransactionBuilder, members: &Members) -> Resu
 fn publish_in(
     draft: &mut TransactionBuilder,
     directory: &str,
-    members: &Members,
+    members: &Servers,
 ) -> Result<(), Refusal> {
     for name in draft.view().children(directory, None, usize::MAX) {
-        let is_member = |member: &Member| member.id.to_string() == name;
+        let is_member = |member: &ServerRecord| member.id.to_string() == name;
         if !members.servers.iter().any(is_member) {
             delete_unchecked(draft, &format!("{directory}/{name}"))?;
         }

@@ -11,9 +11,9 @@ use folkmoot_core::consensus::{
     ProposedBatch, RecoveredLog, Role,
 };
 use folkmoot_proto::entry::{Entry, EntryKind};
-use folkmoot_proto::members::{MemberChange, Members, MembersRefused};
 use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
 use folkmoot_proto::record::StateMeta;
+use folkmoot_proto::servers::{ChangeRefused, ServerChange, Servers};
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Tick, Zxid};
 
 use crate::disk::Disk;
@@ -189,10 +189,10 @@ impl Cluster {
     }
 
     /// Lets the leader change the servers. An added server starts with an empty disk.
-    pub(crate) fn change(&mut self, change: &MemberChange) -> Result<Members, MembersRefused> {
+    pub(crate) fn change(&mut self, change: &ServerChange) -> Result<Servers, ChangeRefused> {
         let leader = self.leader().unwrap_or(server(1));
         let changed = self.input(leader, |machine, now| machine.change_members(now, change));
-        let members = changed.ok_or(MembersRefused::NotLeading { leader: None })??;
+        let members = changed.ok_or(ChangeRefused::NotLeading { leader: None })??;
         let is_new = !self.nodes.contains_key(&members.last_id);
         if is_new {
             let node = Node::on(Disk::wiped());
@@ -203,7 +203,7 @@ impl Cluster {
     }
 
     /// Returns the servers as the leader knows them.
-    pub(crate) fn members(&self) -> Members {
+    pub(crate) fn members(&self) -> Servers {
         let leader = self
             .leader()
             .and_then(|id| self.nodes[&id].machine.as_ref());
@@ -347,7 +347,7 @@ impl Cluster {
     fn meta_at(&self, at: LogIndex) -> StateMeta {
         let last = &self.committed[&at];
         let mut entries = self.committed.range(..=at).rev();
-        let members = entries.find(|(_, entry)| entry.kind == EntryKind::Members);
+        let members = entries.find(|(_, entry)| entry.kind == EntryKind::Servers);
         StateMeta {
             members: members.map_or(Bytes::new(), |(_, entry)| entry.payload.clone()),
             ..meta(self.voters, at.0, last.term.0, last.last_zxid.0)
@@ -572,7 +572,7 @@ impl Cluster {
                     self.losses_seen.push((by, acknowledged, left));
                 }
                 Action::ToExecution(_)
-                | Action::MembersChanged
+                | Action::ServersChanged
                 | Action::Replaced
                 | Action::DiscardSnapshot { .. }
                 | Action::NotAdmitted { .. } => {}

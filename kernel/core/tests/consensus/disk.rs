@@ -7,8 +7,8 @@ use folkmoot_core::consensus::{PersistId, RecoveredLog};
 use folkmoot_core::log::LogRecord;
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::entry::{Entry, EntryKind};
-use folkmoot_proto::members::Members;
 use folkmoot_proto::record::StateMeta;
+use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Zxid};
 
 use crate::fixtures::bootstrap;
@@ -104,17 +104,17 @@ impl Disk {
     }
 
     /// Returns the servers as of the end of the log.
-    pub(crate) fn members(&self, voters: u64) -> Members {
+    pub(crate) fn members(&self, voters: u64) -> Servers {
         let log = self.written();
         let mut entries = log.entries.iter().rev();
-        let changed = entries.find(|entry| entry.kind == EntryKind::Members);
+        let changed = entries.find(|entry| entry.kind == EntryKind::Servers);
         let base = [log.installed, self.checkpoint.clone()];
         let base = base.into_iter().flatten().max_by_key(|meta| meta.index);
         let of_base = base.map_or(Bytes::new(), |meta| meta.members);
         let payload = changed.map_or(of_base, |entry| entry.payload.clone());
         match payload.is_empty() {
-            true => Members::of_bootstrap(&Bootstrap::from_bytes(&bootstrap(voters)).unwrap()),
-            false => Members::from_bytes(&payload).unwrap(),
+            true => Servers::of_bootstrap(&Bootstrap::from_bytes(&bootstrap(voters)).unwrap()),
+            false => Servers::from_bytes(&payload).unwrap(),
         }
     }
 
@@ -144,7 +144,7 @@ impl Disk {
             .as_ref()
             .map_or(LogIndex::ZERO, |meta| meta.index);
         let members = log.entries.iter();
-        let members = members.filter(|entry| entry.kind == EntryKind::Members);
+        let members = members.filter(|entry| entry.kind == EntryKind::Servers);
         RecoveredLog {
             is_new: self.synced.is_empty(),
             term: log.term,

@@ -3,7 +3,7 @@
 //! the cluster must make progress.
 
 use folkmoot_proto::ServerId;
-use folkmoot_proto::members::{Member, MemberChange};
+use folkmoot_proto::servers::{ServerChange, ServerRecord};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg64Mcg;
 
@@ -123,7 +123,7 @@ impl Schedule {
             _ if self.cluster.nodes.len() as u64 == SERVERS_MAX => return,
             // A removal that is not committed yet would need the server that has lost its disk.
             0 if self.lost.is_some() => return,
-            0 => MemberChange::Remove {
+            0 => ServerChange::Remove {
                 server: id,
                 accept_fewer_failures: false,
             },
@@ -214,7 +214,7 @@ impl Schedule {
             };
             self.cluster.pass(1000);
             let members = self.cluster.members();
-            let is_complete = |of: &Member| {
+            let is_complete = |of: &ServerRecord| {
                 let node = &self.cluster.nodes[&of.id];
                 let may_vote = node.machine.as_ref().is_some_and(|of| of.status().may_vote);
                 node.applied >= index && may_vote

@@ -32,7 +32,7 @@
 
 use folkmoot_core::consensus::{ConsensusStatus, Role};
 use folkmoot_proto::ServerId;
-use folkmoot_proto::members::MemberChange;
+use folkmoot_proto::servers::ServerChange;
 
 use crate::cluster::Cluster;
 use crate::fixtures::{index, server, term};
@@ -123,7 +123,7 @@ fn act(cluster: &mut Cluster, command: &str, rest: &[&str]) -> Option<Result<(),
         ("remove", [m]) => {
             let server = id(m);
             let accept_fewer_failures = true;
-            let remove = MemberChange::Remove {
+            let remove = ServerChange::Remove {
                 server,
                 accept_fewer_failures,
             };
@@ -136,9 +136,9 @@ fn act(cluster: &mut Cluster, command: &str, rest: &[&str]) -> Option<Result<(),
 }
 
 /// Returns the change that adds the next server.
-pub(crate) fn added(cluster: &Cluster, votes: bool, replaces: Option<ServerId>) -> MemberChange {
+pub(crate) fn added(cluster: &Cluster, votes: bool, replaces: Option<ServerId>) -> ServerChange {
     let next = cluster.members().last_id.0 + 1;
-    MemberChange::Add {
+    ServerChange::Add {
         peer_address: format!("m{next}:1"),
         client_address: format!("m{next}:2"),
         votes,
@@ -146,7 +146,7 @@ pub(crate) fn added(cluster: &Cluster, votes: bool, replaces: Option<ServerId>) 
     }
 }
 
-fn change(cluster: &mut Cluster, change: &MemberChange) -> Result<(), String> {
+fn change(cluster: &mut Cluster, change: &ServerChange) -> Result<(), String> {
     let changed = cluster.change(change);
     changed.map(drop).map_err(|refused| refused.to_string())
 }

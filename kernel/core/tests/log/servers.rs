@@ -10,7 +10,7 @@ use crate::world::World;
 fn r45_truncated_servers_are_not_recovered() {
     let mut world = World::create();
     let mut append_servers = || {
-        let kind = EntryKind::Members;
+        let kind = EntryKind::Servers;
         let entry = Entry {
             kind,
             ..world.held().next_entry(10)

@@ -5,8 +5,8 @@ use folkmoot_core::state::{ApplyError, FEATURE_LEVEL, NodeProblem, Stamp, View};
 use folkmoot_proto::batch::{Completion, Origin, Txn};
 use folkmoot_proto::effect::{Effect, MountEvent};
 use folkmoot_proto::entry::EntryKind;
-use folkmoot_proto::members::Members;
 use folkmoot_proto::reply::Outcome;
+use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{
     ConnEpoch, Digest, LogIndex, LogTime, MountId, RequestId, SecretHash, ServerId, SessionId,
     Term, Ticket, Zxid,
@@ -359,8 +359,8 @@ fn a_misplaced_entry_is_an_error() {
     assert_eq!(state.apply_entry(&second), Err(ApplyError::BadBootstrap));
     let mut later = batch.clone();
     let level = FEATURE_LEVEL + 1;
-    later.kind = EntryKind::Members;
-    later.payload = Members {
+    later.kind = EntryKind::Servers;
+    later.payload = Servers {
         feature_level: Some(level),
         ..state.members().clone()
     }

@@ -12,17 +12,17 @@ pub(super) fn control_requests() -> Vec<ControlRequest> {
             sessions: vec![(SESSION, EPOCH)],
         },
         ControlRequest::Status,
-        ControlRequest::ChangeServers(Box::new(MemberChange::Add {
+        ControlRequest::ChangeServers(Box::new(ServerChange::Add {
             peer_address: text(),
             client_address: text(),
             votes: true,
             replaces: Some(ServerId(2)),
         })),
-        ControlRequest::ChangeServers(Box::new(MemberChange::Remove {
+        ControlRequest::ChangeServers(Box::new(ServerChange::Remove {
             server: ServerId(3),
             accept_fewer_failures: true,
         })),
-        ControlRequest::ChangeServers(Box::new(MemberChange::Move {
+        ControlRequest::ChangeServers(Box::new(ServerChange::Move {
             server: ServerId(4),
             peer_address: text(),
             client_address: text(),
@@ -58,7 +58,7 @@ pub(super) fn control_replies() -> Vec<ControlReply> {
             result: Box::new(Ok(ServerId(27))),
         },
         ControlReply::ServersChanged {
-            result: Box::new(Err(MembersRefused::InProgress)),
+            result: Box::new(Err(ChangeRefused::InProgress)),
         },
         ControlReply::CertificateRenewed {
             result: Err(text()),
@@ -101,7 +101,7 @@ pub(super) fn server_status() -> ServerStatus {
             plugin_usage(CalledPlugin::Policy(DIGEST)),
         ]),
         version: "0.1.0".to_owned(),
-        members: Some(vec![MemberStatus {
+        members: Some(vec![ListedServer {
             server: ServerId(24),
             role: text(),
             peer_address: text(),

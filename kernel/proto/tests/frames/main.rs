@@ -13,7 +13,7 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use folkmoot_proto::client::{
     AttachRefused, CalledPlugin, Change, ChangeKind, ClientFrame, ControlReply, ControlRequest,
-    DetectorStatus, Guard, MemberStatus, NodeKind, NotAdmitted, Operation, PeerStatus, PluginUsage,
+    DetectorStatus, Guard, ListedServer, NodeKind, NotAdmitted, Operation, PeerStatus, PluginUsage,
     Query, Read, ReadOutcome, ReadRefusal, RecordingEnd, RecordingPart, Request, ServerFrame,
     ServerStatus, SnapshotNode, Stat, TreeOperation, Watch, WatchEnd, WatchScope,
 };
@@ -22,7 +22,6 @@ use folkmoot_proto::frame::Frame;
 use folkmoot_proto::group::{GroupOperation, MemberSpec};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::health::{Problem, ServerHealth};
-use folkmoot_proto::members::{MemberChange, MembersRefused};
 use folkmoot_proto::partition::{
     Layout, MapConfig, MapDetail, MapOperation, MapUpdate, PartitionChange, PartitionId,
     PartitionLoad, PartitionReport, PolicyConfig,
@@ -34,6 +33,7 @@ use folkmoot_proto::peer::{
 };
 use folkmoot_proto::record::{RecordChange, StateMeta};
 use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::servers::{ChangeRefused, ServerChange};
 use folkmoot_proto::session::{SessionInfo, SessionQuery};
 use folkmoot_proto::zookeeper::{self, AclStat, Found, Life, NewNode, ReadKind, WriteOperation};
 use folkmoot_proto::{

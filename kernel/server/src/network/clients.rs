@@ -10,7 +10,7 @@ use std::time::Duration;
 use folkmoot_core::execution::{ConnectionId, StreamId};
 use folkmoot_proto::client::{ClientFrame, ControlReply, ControlRequest};
 use folkmoot_proto::handshake::{Protocol, Version};
-use folkmoot_proto::members::MemberChange;
+use folkmoot_proto::servers::ServerChange;
 use folkmoot_proto::{ClusterId, ConnEpoch, ServerId, SessionId, Tick};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::AbortHandle;
@@ -85,7 +85,7 @@ pub(crate) enum ClientsEvent {
 /// The request of an operator.
 #[derive(Debug)]
 pub(crate) enum ServersRequest {
-    Change(MemberChange),
+    Change(ServerChange),
     Transfer(Option<ServerId>),
 }
 

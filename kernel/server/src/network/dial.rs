@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use folkmoot_io::names::Names;
 use folkmoot_proto::handshake::{Version, server_name};
-use folkmoot_proto::members::Members;
 use folkmoot_proto::peer::{PeerMessage, StreamPurpose};
+use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{ServerId, frame};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
@@ -93,7 +93,7 @@ impl Peers {
 
     /// Dials these servers, and no longer those that have left the cluster. Must be called within
     /// the runtime.
-    pub(crate) fn follow(&mut self, members: &Members) {
+    pub(crate) fn follow(&mut self, members: &Servers) {
         let links = self.links.keys().copied();
         for server in links
             .filter(|id| is_removed(members, *id))

@@ -26,8 +26,8 @@ use folkmoot_core::consensus::{Action, Consensus, Role};
 use folkmoot_core::driver::{ConsensusInput, ExecutionInput, consensus_turn};
 use folkmoot_core::execution::ConnectionId;
 use folkmoot_proto::client::ControlReply;
-use folkmoot_proto::members::{Member, MemberRole, Members, MembersRefused};
 use folkmoot_proto::peer::{ExecutionMessage, PeerHello, PeerMessage};
+use folkmoot_proto::servers::{ChangeRefused, ServerRecord, ServerRole, Servers};
 use folkmoot_proto::{Incarnation, ServerId, Tick};
 use folkmoot_storage::{LogCommand, LogSpace};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
@@ -108,7 +108,7 @@ pub(crate) struct NetworkThread {
     pub(crate) bootstrap: Bytes,
     pub(crate) problems: Problems,
     /// The servers to connect to until the log names others.
-    pub(crate) first_servers: Members,
+    pub(crate) first_servers: Servers,
     /// Stores the servers, so that this server finds them even if its data is lost.
     pub(crate) servers_file: ServersFile,
     pub(crate) consensus: Consensus,
@@ -406,7 +406,7 @@ impl NetworkThread {
                     tracing::info!(index = %meta.index, "discarded a snapshot: the log does not need it");
                     self.snapshots.discard(meta);
                 }
-                Action::MembersChanged => self.members_changed(state),
+                Action::ServersChanged => self.members_changed(state),
                 Action::Replaced => self.fatal.ended(RunError::Replaced),
                 Action::NotAdmitted { by } => tracing::warn!(
                     %by,
@@ -427,7 +427,7 @@ impl NetworkThread {
     }
 
     /// Changes the servers, or transfers the leadership, as an operator requests it.
-    fn change_servers(&mut self, request: &ServersRequest) -> Result<ServerId, MembersRefused> {
+    fn change_servers(&mut self, request: &ServersRequest) -> Result<ServerId, ChangeRefused> {
         let now = clock::now().tick;
         match request {
             ServersRequest::Change(change) => {
@@ -439,7 +439,7 @@ impl NetworkThread {
                 let status = self.consensus.status();
                 if status.role != Role::Leader {
                     let leader = status.leader;
-                    return Err(MembersRefused::NotLeading { leader });
+                    return Err(ChangeRefused::NotLeading { leader });
                 }
                 self.consensus.transfer_leadership(now, *to);
                 Ok(self.consensus.members().last_id)
@@ -537,7 +537,7 @@ struct Loop {
     /// The last report to consensus on disk space: true if there is room.
     has_room: bool,
     /// The committed role of this server.
-    role: Option<MemberRole>,
+    role: Option<ServerRole>,
 }
 
 fn log_disk_room(has_room: bool) {
@@ -561,8 +561,9 @@ fn take<T>(taken: &mut Vec<T>, mut next: impl FnMut() -> Option<T>) {
 }
 
 /// Returns the addresses of the servers that have all data.
-fn for_clients(members: &Members) -> Vec<(ServerId, String)> {
-    let serves = |member: &&Member| member.role.is_voter() || member.role == MemberRole::Observer;
+fn for_clients(members: &Servers) -> Vec<(ServerId, String)> {
+    let serves =
+        |member: &&ServerRecord| member.role.is_voter() || member.role == ServerRole::Observer;
     let servers = members.servers.iter().filter(serves);
     servers
         .map(|member| (member.id, member.client_address.clone()))

@@ -7,8 +7,8 @@ use std::time::Duration;
 use folkmoot_core::state::FEATURE_LEVEL;
 use folkmoot_proto::frame::Frame;
 use folkmoot_proto::handshake::{Protocol, Version, server_name};
-use folkmoot_proto::members::Members;
 use folkmoot_proto::peer::{PeerHello, PeerMessage, PeerProcess, StreamPurpose};
+use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{ClusterId, Digest, Incarnation, ServerId};
 use rustls::pki_types::CertificateDer;
 use tokio::sync::mpsc;
@@ -88,7 +88,7 @@ pub(crate) struct PeersContext {
     /// The tasks that read from peers, with their connections.
     incoming: Arc<Mutex<BTreeMap<Incoming, (AbortHandle, quinn::Connection)>>>,
     /// The committed servers.
-    members: Arc<Mutex<Members>>,
+    members: Arc<Mutex<Servers>>,
 }
 
 impl PeersContext {
@@ -120,7 +120,7 @@ impl PeersContext {
 
     /// Sets the committed servers, and closes the connections of those that were removed: they then
     /// learn of it.
-    pub(crate) fn set_members(&self, members: &Members) {
+    pub(crate) fn set_members(&self, members: &Servers) {
         let mut known = self.members.lock().unwrap_or_else(PoisonError::into_inner);
         for former in known.servers.iter().filter(|of| is_removed(members, of.id)) {
             let subject = former.id.to_string();
@@ -228,7 +228,7 @@ impl PeersContext {
 
 /// Returns whether the server was part of the cluster, and is no longer. One with a higher id may
 /// be new.
-pub(super) fn is_removed(members: &Members, server: ServerId) -> bool {
+pub(super) fn is_removed(members: &Servers, server: ServerId) -> bool {
     members.get(server).is_none() && server <= members.last_id
 }
 

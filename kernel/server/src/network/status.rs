@@ -1,10 +1,10 @@
 //! The reports of a server for operators.
 
 use folkmoot_core::consensus::{ConsensusStatus, Role};
-use folkmoot_proto::client::{DetectorStatus, MemberStatus, PeerStatus, ServerStatus};
+use folkmoot_proto::client::{DetectorStatus, ListedServer, PeerStatus, ServerStatus};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::health::ServerHealth;
-use folkmoot_proto::members::Member;
+use folkmoot_proto::servers::ServerRecord;
 
 use super::NetworkThread;
 use super::dial::Peers;
@@ -79,8 +79,8 @@ impl NetworkThread {
     }
 }
 
-fn member_status(member: &Member) -> MemberStatus {
-    MemberStatus {
+fn member_status(member: &ServerRecord) -> ListedServer {
+    ListedServer {
         server: member.id,
         role: member.role.name().to_owned(),
         peer_address: member.peer_address.clone(),

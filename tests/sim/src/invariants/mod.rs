@@ -39,10 +39,10 @@ use folkmoot_proto::batch::{Batch, Txn};
 use folkmoot_proto::client::{Change, Query, ReadOutcome, ReadRefusal, Request, SnapshotNode};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::entry::{Entry, EntryKind};
-use folkmoot_proto::members::Members;
 use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
 use folkmoot_proto::reply::Reply;
+use folkmoot_proto::servers::Servers;
 use folkmoot_proto::session::REVOCATIONS;
 use folkmoot_proto::{LogIndex, RequestId, ServerId, SessionId, Term, Ticket, WatchId, Zxid};
 
@@ -86,7 +86,7 @@ pub(crate) struct Checks {
 }
 
 impl Checks {
-    pub(crate) fn new(members: Members, decodes_batches: bool) -> Self {
+    pub(crate) fn new(members: Servers, decodes_batches: bool) -> Self {
         let oracle = Oracle::new(&members);
         Self {
             servers: servers::Servers::new(members),
@@ -113,7 +113,7 @@ impl Checks {
     /// Returns the checks of a new cluster of `members` that continues after `zxid` on the state
     /// that these checks have observed. The clients are those of the former cluster, which `former`
     /// has observed.
-    pub(crate) fn restored(self, members: Members, zxid: Zxid, former: Self) -> Self {
+    pub(crate) fn restored(self, members: Servers, zxid: Zxid, former: Self) -> Self {
         let fresh = Self::new(members, self.decodes_batches);
         let mut oracle = self.oracle;
         oracle.zxid = zxid;
@@ -147,7 +147,7 @@ impl Checks {
         server: ServerId,
         id: PersistId,
         records: &[LogRecord],
-    ) -> Result<Option<Members>, Violation> {
+    ) -> Result<Option<Servers>, Violation> {
         let mut changed = None;
         for record in records {
             self.logs.write(server, record);
@@ -162,13 +162,13 @@ impl Checks {
     }
 
     /// Returns the servers as of the end of a server's log, or none if it is empty.
-    pub(crate) fn members_of(&self, server: ServerId) -> Option<&Members> {
+    pub(crate) fn members_of(&self, server: ServerId) -> Option<&Servers> {
         let log = self.logs.of(server)?;
         (log.last() > LogIndex::ZERO).then(|| self.servers.of_log(log))
     }
 
     /// Checks that a server counts by the last servers in its log (rule R45).
-    pub(crate) fn counts_by(&self, server: ServerId, members: &Members) -> Checked {
+    pub(crate) fn counts_by(&self, server: ServerId, members: &Servers) -> Checked {
         match self.members_of(server) {
             Some(logged) if logged != members => Err(Violation::new(
                 "servers_of_log",

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use folkmoot_proto::members::Members;
 use folkmoot_proto::peer::ConsensusMessage;
+use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{ServerId, Term};
 
 use crate::violation::{Checked, Violation};
@@ -21,7 +21,7 @@ pub(crate) struct Quorums {
     votes: BTreeMap<(ServerId, Term), Vec<ServerId>>,
 }
 
-pub(super) fn is_quorum(members: &Members, servers: &[ServerId]) -> bool {
+pub(super) fn is_quorum(members: &Servers, servers: &[ServerId]) -> bool {
     let agrees = |server| servers.contains(&server);
     members.failures_survived(agrees).is_some()
 }
@@ -52,7 +52,7 @@ impl Quorums {
     }
 
     /// Checks the election of a server whose log ends with these servers.
-    pub(super) fn elected(&mut self, server: ServerId, term: Term, members: &Members) -> Checked {
+    pub(super) fn elected(&mut self, server: ServerId, term: Term, members: &Servers) -> Checked {
         let mut votes = self.votes.remove(&(server, term)).unwrap_or_default();
         votes.push(server);
         if is_quorum(members, &votes) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use folkmoot_proto::entry::{Entry, EntryKind};
-use folkmoot_proto::members::{FIRST_FEATURE_LEVEL, Member, Members};
+use folkmoot_proto::servers::{FIRST_FEATURE_LEVEL, ServerRecord, Servers};
 use folkmoot_proto::{LogIndex, ServerId, Term};
 
 use super::logs::ServerLog;
@@ -13,19 +13,19 @@ use crate::violation::{Checked, Violation};
 #[derive(Clone, Debug)]
 pub(crate) struct Servers {
     committed_at: LogIndex,
-    committed: Members,
+    committed: Servers,
     /// The servers of the committed entries before that one.
-    former: BTreeMap<LogIndex, Members>,
+    former: BTreeMap<LogIndex, Servers>,
     /// The servers of all entries that were ever appended.
-    written: BTreeMap<(LogIndex, Term), Members>,
+    written: BTreeMap<(LogIndex, Term), Servers>,
     /// The servers of entries that may still be committed.
-    appended: Vec<(LogIndex, Members)>,
+    appended: Vec<(LogIndex, Servers)>,
     /// The highest feature level that each server has ever supported.
     supported: BTreeMap<ServerId, u32>,
 }
 
 impl Servers {
-    pub(crate) fn new(members: Members) -> Self {
+    pub(crate) fn new(members: Servers) -> Self {
         Self {
             committed_at: LogIndex(1),
             committed: members,
@@ -37,7 +37,7 @@ impl Servers {
     }
 
     /// Returns the servers as of the last committed entry.
-    pub(crate) fn committed(&self) -> &Members {
+    pub(crate) fn committed(&self) -> &Servers {
         &self.committed
     }
 
@@ -47,12 +47,12 @@ impl Servers {
         &mut self,
         server: ServerId,
         entry: &Entry,
-    ) -> Result<Option<Members>, Violation> {
+    ) -> Result<Option<Servers>, Violation> {
         let place = (entry.index, entry.term);
-        if entry.kind != EntryKind::Members || self.written.contains_key(&place) {
+        if entry.kind != EntryKind::Servers || self.written.contains_key(&place) {
             return Ok(None);
         }
-        let members = Members::from_bytes(&entry.payload).expect("a leader lists the servers");
+        let members = Servers::from_bytes(&entry.payload).expect("a leader lists the servers");
         self.check_directories(server, &members)?;
         self.written.insert(place, members.clone());
         if entry.index > self.committed_at {
@@ -63,12 +63,12 @@ impl Servers {
 
     /// Checks that the first entry that names a data directory gives it no vote, unless it is the
     /// leader's own (rule R46).
-    fn check_directories(&self, leader: ServerId, members: &Members) -> Checked {
-        let is_known = |member: &Member| {
+    fn check_directories(&self, leader: ServerId, members: &Servers) -> Checked {
+        let is_known = |member: &ServerRecord| {
             let mut earlier = self.written.values().filter_map(|of| of.get(member.id));
             earlier.any(|of| of.incarnation == member.incarnation)
         };
-        let is_new = |member: &&Member| {
+        let is_new = |member: &&ServerRecord| {
             member.id != leader && member.incarnation.is_some() && !is_known(member)
         };
         let mut new = members.servers.iter().filter(is_new);
@@ -82,7 +82,7 @@ impl Servers {
     }
 
     /// Returns the servers of all committed entries from the last one up to `index` on.
-    fn committed_since(&self, index: LogIndex) -> impl Iterator<Item = &Members> {
+    fn committed_since(&self, index: LogIndex) -> impl Iterator<Item = &Servers> {
         let first = self.former.range(..=index).next_back();
         let first = match first {
             _ if self.committed_at <= index => self.committed_at,
@@ -94,7 +94,7 @@ impl Servers {
     }
 
     /// Returns the servers as of the end of a log.
-    pub(crate) fn of_log(&self, log: &ServerLog) -> &Members {
+    pub(crate) fn of_log(&self, log: &ServerLog) -> &Servers {
         let mut written = self.written.iter().rev();
         let last = written.find(|((at, term), _)| log.at(*at).is_some_and(|of| of.term == *term));
         let of_base = self.committed_since(log.base()).next();
@@ -107,7 +107,7 @@ impl Servers {
         let appended = self.appended.iter().map(|(_, members)| members);
         let levels = appended
             .chain([&self.committed])
-            .map(Members::feature_level);
+            .map(Servers::feature_level);
         levels.max().unwrap_or(FIRST_FEATURE_LEVEL)
     }
 
@@ -120,7 +120,7 @@ impl Servers {
     /// Checks that all servers support the features that they begin to use (rule R5). An operator
     /// can install a former release at the very moment at which the level rises, or add a server
     /// with one afterwards, and must then undo that.
-    fn check_level(&self, members: &Members) -> Checked {
+    fn check_level(&self, members: &Servers) -> Checked {
         let level = members.feature_level();
         if level == self.committed.feature_level() {
             return Ok(());
@@ -138,8 +138,8 @@ impl Servers {
 
     /// Records a committed entry, and checks its servers.
     pub(crate) fn committed_entry(&mut self, entry: &Entry) -> Checked {
-        if entry.kind == EntryKind::Members
-            && let Ok(members) = Members::from_bytes(&entry.payload)
+        if entry.kind == EntryKind::Servers
+            && let Ok(members) = Servers::from_bytes(&entry.payload)
         {
             self.check_level(&members)?;
             let former = std::mem::replace(&mut self.committed, members);

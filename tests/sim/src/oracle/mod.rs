@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use folkmoot_proto::batch::{Batch, Txn};
 use folkmoot_proto::client::ChangeKind;
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::members::Members;
 use folkmoot_proto::reply::Reply;
+use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{
     ConnEpoch, LogTime, MountId, RequestId, SecretHash, SessionId, Term, Ticket, Zxid,
 };
@@ -72,7 +72,7 @@ pub(crate) struct Place {
 impl Oracle {
     /// Creates the state of a new cluster. Of the kernel's nodes, it has those that later
     /// transactions change.
-    pub(crate) fn new(members: &Members) -> Self {
+    pub(crate) fn new(members: &Servers) -> Self {
         let mut oracle = Self::default();
         for member in &members.servers {
             let node = NodeAt {

@@ -7,8 +7,8 @@ use folkmoot_proto::batch::Txn;
 use folkmoot_proto::client::TreeOperation;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::entry::{Entry, EntryKind};
-use folkmoot_proto::members::MemberChange;
 use folkmoot_proto::peer::ExecutionMessage;
+use folkmoot_proto::servers::ServerChange;
 use folkmoot_proto::{LogIndex, LogTime, Now, ServerId, Term, Tick, WallTime, Zxid};
 
 use super::leader::{Leader, create};
@@ -91,7 +91,7 @@ pub(super) fn effects_are_strict() -> Result<(), String> {
 /// An observer serves its state too, so it needs the hashes of the voters (rule R27).
 pub(super) fn an_observer_receives_the_hashes() -> Result<(), String> {
     let state = State::new(bootstrap(3)).map_err(|error| error.to_string())?;
-    let observer = MemberChange::Add {
+    let observer = ServerChange::Add {
         peer_address: "observer:1".to_owned(),
         client_address: "observer:2".to_owned(),
         votes: false,
@@ -108,7 +108,7 @@ pub(super) fn an_observer_receives_the_hashes() -> Result<(), String> {
     };
     let entries = vec![
         entry(1, EntryKind::Bootstrap, bootstrap(3)),
-        entry(2, EntryKind::Members, members.to_bytes().into()),
+        entry(2, EntryKind::Servers, members.to_bytes().into()),
     ];
     let config = ExecutionConfig {
         hash_interval: 2,

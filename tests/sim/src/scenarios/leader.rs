@@ -135,7 +135,7 @@ impl Leader {
     pub(super) fn raise_feature_level(&mut self) -> Result<(), String> {
         let mut members = self.execution.state().members().clone();
         members.feature_level = Some(FEATURE_LEVEL);
-        self.commit_entry(EntryKind::Members, self.last.1, members.to_bytes().into());
+        self.commit_entry(EntryKind::Servers, self.last.1, members.to_bytes().into());
         self.run()
     }
 

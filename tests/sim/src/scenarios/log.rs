@@ -148,7 +148,7 @@ pub(super) fn truncated_servers_are_not_recovered() -> Result<(), String> {
         index: LogIndex(3),
         term: Term(1),
         last_zxid: Zxid::ZERO,
-        kind: EntryKind::Members,
+        kind: EntryKind::Servers,
         payload: Bytes::new(),
     });
     let truncation = LogRecord::Truncate { last: LogIndex(2) };

@@ -20,8 +20,8 @@ use folkmoot_core::driver::{ConsensusInput, ExecutionInput};
 use folkmoot_core::log::{DiskError, Log, LogOrigin, LogRecord, OpId};
 use folkmoot_core::state::FEATURE_LEVEL;
 use folkmoot_proto::bootstrap::Bootstrap;
-use folkmoot_proto::members::{FIRST_FEATURE_LEVEL, MemberChange, Members, MembersRefused};
 use folkmoot_proto::record::{RecordChange, StateMeta};
+use folkmoot_proto::servers::{ChangeRefused, FIRST_FEATURE_LEVEL, ServerChange, Servers};
 use folkmoot_proto::{ClusterId, Digest, Incarnation, LogIndex, ServerId, Term, Tick};
 
 use crate::clock::Clock;
@@ -299,12 +299,12 @@ impl Server {
     pub(crate) fn change_members(
         &mut self,
         ctx: &mut Ctx,
-        change: &MemberChange,
-    ) -> Result<Members, MembersRefused> {
+        change: &ServerChange,
+    ) -> Result<Servers, ChangeRefused> {
         let tick = self.clock.tick(ctx.now);
         let process = self.process.as_mut();
         let consensus = process.and_then(|process| process.consensus.as_mut());
-        let refused = MembersRefused::NotLeading { leader: None };
+        let refused = ChangeRefused::NotLeading { leader: None };
         let changed = consensus.ok_or(refused)?.change_members(tick, change);
         self.wake(ctx, Thread::Network);
         changed

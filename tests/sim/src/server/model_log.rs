@@ -130,7 +130,7 @@ impl ModelLog {
         let base_index = base.map_or(LogIndex::ZERO, |base| base.index);
         let base_zxid = base.map_or(Zxid::ZERO, |base| base.zxid);
         let members = self.entries();
-        let members = members.filter(|entry| entry.kind == EntryKind::Members);
+        let members = members.filter(|entry| entry.kind == EntryKind::Servers);
         RecoveredLog {
             is_new: self.is_empty(),
             term: self.term,

@@ -42,7 +42,7 @@ impl Server {
         }
         let actions = consensus_turn(consensus, self.clock.tick(ctx.now), inputs);
         let due = consensus.poll_timeout();
-        let servers_changed = actions.contains(&Action::MembersChanged);
+        let servers_changed = actions.contains(&Action::ServersChanged);
         for action in actions {
             self.consensus_action(ctx, action)?;
         }
@@ -131,7 +131,7 @@ impl Server {
             }
             Action::Persist { id, records } => self.persist(ctx, id, records)?,
             Action::ReadLog(read) => self.give_log(ctx, ToLog::Read(read)),
-            Action::MembersChanged | Action::Replaced => {}
+            Action::ServersChanged | Action::Replaced => {}
             Action::NotAdmitted { .. } => ctx.seen.count(Event::WipeDetected),
             Action::CheckLeader { leader, term } => ctx.check_leader(self.id, leader, term),
             Action::KeepLogAfter(after) => self.give_log(ctx, ToLog::KeepAfter(after)),
@@ -164,7 +164,7 @@ impl Server {
             ConsensusEvent::Committed { entries } => {
                 for entry in entries {
                     let first = ctx.checks.committed(self.id, self.term(), entry)?;
-                    if first == First::Yes && entry.kind == EntryKind::Members {
+                    if first == First::Yes && entry.kind == EntryKind::Servers {
                         let at = ctx.now.plus_millis(self.dice.between(100, 4_000));
                         ctx.queue.push(at, Happening::Fault(Fault::Retire));
                     }

@@ -234,7 +234,7 @@ impl PlainEngine {
         }
         match entry.kind {
             EntryKind::Bootstrap => self.meta.bootstrap = entry.payload.clone(),
-            EntryKind::Members => self.meta.members = entry.payload.clone(),
+            EntryKind::Servers => self.meta.members = entry.payload.clone(),
             EntryKind::NoOp | EntryKind::Batch => {}
         }
         let payload = xxh3_64(&entry.payload);

@@ -1,6 +1,6 @@
 //! An operator who changes the servers of the cluster while it runs.
 
-use folkmoot_proto::members::{MemberChange, MemberRole};
+use folkmoot_proto::servers::{ServerChange, ServerRole};
 
 use super::*;
 
@@ -72,14 +72,14 @@ impl World {
             return Ok(());
         };
         let next = self.operator.last + 1;
-        let add = |votes, replaces| MemberChange::Add {
+        let add = |votes, replaces| ServerChange::Add {
             peer_address: format!("server-{next}:1"),
             client_address: format!("server-{next}:2"),
             votes,
             replaces,
         };
         let change = match self.operator.dice.below(6) {
-            0 if voters.len() > 3 || victim.1 != MemberRole::Voter => MemberChange::Remove {
+            0 if voters.len() > 3 || victim.1 != ServerRole::Voter => ServerChange::Remove {
                 server: victim.0,
                 accept_fewer_failures: false,
             },

@@ -428,7 +428,7 @@ impl Leader {
         txns: &[AppliedTxn],
     ) {
         self.executor.applied(entry);
-        self.servers_changed |= entry.kind == EntryKind::Members;
+        self.servers_changed |= entry.kind == EntryKind::Servers;
         self.maps.applied(cx.state(), txns);
         self.detection.applied(cx.state(), txns);
         for notice in txns.iter().flat_map(|txn| &txn.notices) {

@@ -7,8 +7,8 @@ use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::client::{ControlReply, Request, ServerFrame};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::limits::Limits;
-use folkmoot_proto::members::Members;
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage, ReadContext};
+use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{
     ClusterId, ConnEpoch, Digest, LogIndex, Now, ServerId, SessionId, Term, Tick, WallTime, Zxid,
 };
@@ -222,15 +222,15 @@ impl Cluster {
     }
 
     /// Commits an entry with other roles for the servers.
-    pub(super) fn change_members(&mut self, members: &Members) {
+    pub(super) fn change_members(&mut self, members: &Servers) {
         let payload = members.to_bytes().into();
-        self.append(EntryKind::Members, self.last_zxid(), payload);
+        self.append(EntryKind::Servers, self.last_zxid(), payload);
         self.run();
     }
 
     /// Commits the entry with which all servers begin to use the features of this version.
     pub(super) fn raise_feature_level(&mut self) {
-        self.change_members(&Members {
+        self.change_members(&Servers {
             feature_level: Some(crate::state::FEATURE_LEVEL),
             ..self.state(ServerId(1)).members().clone()
         });

@@ -5,9 +5,9 @@ use folkmoot_proto::client::{
     AttachRefused, ClientFrame, Operation, Query, Read, ReadOutcome, ReadRefusal, ServerFrame,
 };
 use folkmoot_proto::limits::{Limits, SESSION_END_MOUNT_BYTES, TXN_BYTES_MIN};
-use folkmoot_proto::members::MemberRole;
 use folkmoot_proto::peer::ExecutionMessage;
 use folkmoot_proto::reply::{Outcome, Refusal};
+use folkmoot_proto::servers::ServerRole;
 use folkmoot_proto::{Digest, LogIndex, ReadId, RequestId, Zxid};
 
 use super::clients::{create, create_ephemeral, invoke};
@@ -226,7 +226,7 @@ fn r27_an_observer_with_another_state_stops() {
     let mut cluster = Cluster::new(5);
     let mut members = cluster.state(server(1)).members().clone();
     for member in &mut members.servers[3..] {
-        member.role = MemberRole::Observer;
+        member.role = ServerRole::Observer;
     }
     cluster.change_members(&members);
     let mut client = cluster.open(server(1));

@@ -25,7 +25,7 @@ pub enum ApplyError {
     #[error("cannot decode the batch: {0}")]
     Malformed(#[from] folkmoot_proto::codec::DecodeError),
     #[error("the entry does not list the servers")]
-    BadMembers,
+    BadServers,
     /// An older version was started after all servers had been upgraded (rule R5).
     #[error(
         "the cluster uses features of a later version (level {level}): start the later release"

@@ -3,8 +3,8 @@
 use folkmoot_core::consensus::{Consensus, Role};
 use folkmoot_proto::Incarnation;
 use folkmoot_proto::entry::EntryKind;
-use folkmoot_proto::members::{MemberChange, MemberRole, Members, MembersRefused};
 use folkmoot_proto::peer::ConsensusMessage;
+use folkmoot_proto::servers::{ChangeRefused, ServerChange, ServerRole, Servers};
 
 use crate::cluster::Cluster;
 use crate::fixtures::*;
@@ -16,8 +16,8 @@ fn of(voters: u64, script: &str) -> Cluster {
     cluster
 }
 
-fn add() -> MemberChange {
-    MemberChange::Add {
+fn add() -> ServerChange {
+    ServerChange::Add {
         peer_address: "m4:1".to_owned(),
         client_address: "m4:2".to_owned(),
         votes: true,
@@ -25,7 +25,7 @@ fn add() -> MemberChange {
     }
 }
 
-fn roles(members: &Members) -> Vec<(u64, MemberRole)> {
+fn roles(members: &Servers) -> Vec<(u64, ServerRole)> {
     let servers = members.servers.iter();
     servers.map(|member| (member.id.0, member.role)).collect()
 }
@@ -136,11 +136,11 @@ fn r45_changes_wait_for_each_other() {
     machine.handle_durable(at(1000), write);
     drain(&mut machine);
     let early = machine.change_members(at(1000), &add());
-    assert_eq!(early, Err(MembersRefused::InProgress));
+    assert_eq!(early, Err(ChangeRefused::InProgress));
     machine.handle_message(at(1001), server(2), append_ok(4, 1, 3));
     assert!(machine.change_members(at(1001), &add()).is_ok());
     let second = machine.change_members(at(1001), &add());
-    assert_eq!(second, Err(MembersRefused::InProgress));
+    assert_eq!(second, Err(ChangeRefused::InProgress));
 }
 
 /// The servers of an entry apply from its append on, and no longer after its truncation.
@@ -149,7 +149,7 @@ fn r45_a_truncated_change_is_undone() {
     let mut machine = follower(3, &[3]);
     let changed = machine.members().changed(&add(), |_| true).unwrap();
     let mut members = no_op(3, 3, 2);
-    members.kind = EntryKind::Members;
+    members.kind = EntryKind::Servers;
     members.payload = changed.to_bytes().into();
     machine.handle_message(at(0), server(2), append(3, (2, 3), 0, &[members]));
     assert_eq!(machine.members(), &changed);
@@ -236,7 +236,7 @@ fn r46_a_wiped_server_joins_again() {
             assert_eq!(machine.members().voters().len(), 3, "it is not silent yet");
         }
     }
-    use MemberRole::{Demoted, Voter};
+    use ServerRole::{Demoted, Voter};
     let demoted = [(1, Voter), (2, Voter), (3, Demoted)];
     assert_eq!(roles(machine.members()), demoted);
     assert!(machine.is_replaced(server(3), Incarnation(1)));
@@ -252,9 +252,9 @@ fn r46_a_server_votes_once_its_entry_is_committed() {
     let mut machine = recover(1, joining);
     let mut named = machine.members().clone();
     named.servers[0].incarnation = Some(Incarnation(1));
-    named.servers[0].role = MemberRole::Learner;
+    named.servers[0].role = ServerRole::Learner;
     let mut members = no_op(3, 3, 2);
-    members.kind = EntryKind::Members;
+    members.kind = EntryKind::Servers;
     members.payload = named.to_bytes().into();
     machine.handle_message(at(0), server(2), append(3, (2, 3), 2, &[members]));
     let write = persist_id(&drain(&mut machine));
@@ -342,7 +342,7 @@ fn r21_a_changed_cluster_confirms_nobody() {
     let first = recover(1, changed.clone());
     let named = first.members().clone().named(server(2), Incarnation(9));
     let mut members = no_op(3, 3, 2);
-    members.kind = EntryKind::Members;
+    members.kind = EntryKind::Servers;
     members.payload = named.to_bytes().into();
     changed.members = vec![members.clone()];
     changed.recent.push(members);
@@ -361,7 +361,7 @@ fn r45_servers_do_not_change_beside_an_outdated_one() {
     let mut cluster = of(3, "elect 1");
     let leader = cluster.node(server(1)).machine.as_mut().unwrap();
     leader.set_feature_level(server(3), None);
-    let refused = MembersRefused::Outdated { server: server(3) };
+    let refused = ChangeRefused::Outdated { server: server(3) };
     assert_eq!(cluster.change(&add()), Err(refused));
     run(
         &mut cluster,
@@ -419,8 +419,8 @@ fn r21_other_servers_are_not_recorded() {
     assert_eq!(drain(&mut machine), []);
 }
 
-fn removal(id: u64) -> MemberChange {
-    MemberChange::Remove {
+fn removal(id: u64) -> ServerChange {
+    ServerChange::Remove {
         server: server(id),
         accept_fewer_failures: true,
     }
@@ -440,9 +440,9 @@ fn r45_a_new_leader_counts_only_servers_that_have_answered() {
     );
     let leader = cluster.nodes[&server(2)].machine.as_ref().unwrap();
     assert_eq!(leader.failures_survived(), Some(0));
-    assert_eq!(cluster.change(&removal(1)), Err(MembersRefused::InProgress));
+    assert_eq!(cluster.change(&removal(1)), Err(ChangeRefused::InProgress));
     cluster.pass(500);
-    let refused = MembersRefused::NoMajority { server: server(1) };
+    let refused = ChangeRefused::NoMajority { server: server(1) };
     assert_eq!(cluster.change(&removal(1)), Err(refused));
     run(&mut cluster, "remove 3\n pass 1000\n voters 1 2");
 }
@@ -495,7 +495,7 @@ fn r45_elections_reads_and_announcements_need_both_majorities() {
         let mut machine = follower(3, &[3]);
         let mut joint = machine.members().clone();
         for former in [2, 3] {
-            let change = MemberChange::Add {
+            let change = ServerChange::Add {
                 peer_address: format!("new{former}:1"),
                 client_address: format!("new{former}:2"),
                 votes: true,
@@ -505,7 +505,7 @@ fn r45_elections_reads_and_announcements_need_both_majorities() {
         }
         let joint = joint.promoted(&[server(4), server(5)]).unwrap();
         let mut members = no_op(3, 3, 2);
-        members.kind = EntryKind::Members;
+        members.kind = EntryKind::Servers;
         members.payload = joint.to_bytes().into();
         let now = at(1000);
         let sync = |machine: &mut Consensus| {

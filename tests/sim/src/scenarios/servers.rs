@@ -4,9 +4,11 @@ use bytes::Bytes;
 use folkmoot_core::consensus::{Consensus, ConsensusConfig, ProposedBatch, RecoveredLog, Role};
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::entry::{Entry, EntryKind};
-use folkmoot_proto::members::{FIRST_FEATURE_LEVEL, Member, MemberChange, MemberRole, Members};
 use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
 use folkmoot_proto::record::StateMeta;
+use folkmoot_proto::servers::{
+    FIRST_FEATURE_LEVEL, ServerChange, ServerRecord, ServerRole, Servers,
+};
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Zxid};
 
 use super::consensus::{Machine, START, leader, recovered, restarted};
@@ -16,26 +18,26 @@ use crate::world::bootstrap;
 /// The data directory of the state machine.
 const OWN: Incarnation = Incarnation(1);
 
-fn first_members() -> Result<Members, String> {
+fn first_members() -> Result<Servers, String> {
     let bootstrap = Bootstrap::from_bytes(&bootstrap(3));
     bootstrap
-        .map(|bootstrap| Members::of_bootstrap(&bootstrap))
+        .map(|bootstrap| Servers::of_bootstrap(&bootstrap))
         .map_err(|error| error.to_string())
 }
 
 /// Returns the third entry of a log, which lists these servers.
-fn entry(members: &Members) -> Entry {
+fn entry(members: &Servers) -> Entry {
     Entry {
         index: LogIndex(3),
         term: Term(2),
         last_zxid: Zxid::ZERO,
-        kind: EntryKind::Members,
+        kind: EntryKind::Servers,
         payload: members.to_bytes().into(),
     }
 }
 
 /// Returns a server that starts with these servers at the end of its log.
-fn started(members: &Members) -> Result<Machine, String> {
+fn started(members: &Servers) -> Result<Machine, String> {
     let mut log: RecoveredLog = recovered(false);
     log.members = vec![entry(members)];
     log.recent.extend(log.members.clone());
@@ -54,18 +56,18 @@ const fn pre_vote(term: Term) -> ConsensusMessage {
 }
 
 /// Returns the servers while 4 and 5 replace 2 and 3.
-fn joint() -> Result<Members, String> {
+fn joint() -> Result<Servers, String> {
     let mut members = first_members()?;
     for member in members.servers.iter_mut().skip(1) {
-        member.role = MemberRole::Leaving;
+        member.role = ServerRole::Leaving;
     }
     for id in [4, 5] {
         members.last_id = ServerId(id);
-        members.servers.push(Member {
+        members.servers.push(ServerRecord {
             id: ServerId(id),
             peer_address: format!("server-{id}:1"),
             client_address: format!("server-{id}:2"),
-            role: MemberRole::Joining,
+            role: ServerRole::Joining,
             incarnation: None,
             replaces: None,
         });
@@ -179,7 +181,7 @@ pub(super) fn a_wiped_voter_is_demoted() -> Result<(), String> {
         leader.pass(50);
     }
     match leader.consensus.members().get(ServerId(3)) {
-        Some(member) if member.role == MemberRole::Demoted => Ok(()),
+        Some(member) if member.role == ServerRole::Demoted => Ok(()),
         member => Err(format!("the server is {member:?}")),
     }
 }
@@ -285,9 +287,9 @@ pub(super) fn a_learner_votes_once_it_has_caught_up() -> Result<(), String> {
     }
 }
 
-fn add_next(leader: &Machine) -> MemberChange {
+fn add_next(leader: &Machine) -> ServerChange {
     let next = leader.consensus.members().last_id.0 + 1;
-    MemberChange::Add {
+    ServerChange::Add {
         peer_address: format!("server-{next}:1"),
         client_address: format!("server-{next}:2"),
         votes: true,

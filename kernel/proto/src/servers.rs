@@ -24,11 +24,11 @@ pub const FIRST_FEATURE_LEVEL: u32 = 1;
 
 /// All servers of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Members {
+pub struct Servers {
     /// The highest id that a server of this cluster has had. Ids are not used again.
     pub last_id: ServerId,
     /// In ascending order of their ids.
-    pub servers: Vec<Member>,
+    pub servers: Vec<ServerRecord>,
     /// The raised feature level; `None` for the first one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feature_level: Option<u32>,
@@ -36,14 +36,14 @@ pub struct Members {
 
 /// A server of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Member {
+pub struct ServerRecord {
     pub id: ServerId,
     /// The address for other servers, `host:port`.
     pub peer_address: String,
     /// The address for clients, `host:port`.
     pub client_address: String,
     #[serde(default)]
-    pub role: MemberRole,
+    pub role: ServerRole,
     /// The identity of the server's data directory. `None` for a server that has not started yet,
     /// and for a voter of the bootstrap entry whose first data directory still exists (rule R21).
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -56,7 +56,7 @@ pub struct Member {
 /// The part that a server has in decisions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum MemberRole {
+pub enum ServerRole {
     #[default]
     Voter,
     /// Receives all entries, and becomes a voter once it has caught up.
@@ -72,7 +72,7 @@ pub enum MemberRole {
     Demoted,
 }
 
-impl MemberRole {
+impl ServerRole {
     /// Returns whether the server counts for the majority of the new voters. Without a change in
     /// progress, this is the only majority.
     #[must_use]
@@ -101,7 +101,7 @@ impl MemberRole {
 
 /// A change that an operator requests.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub enum MemberChange {
+pub enum ServerChange {
     /// Adds a server, which gets the next id. It can start once it is part of the cluster.
     Add {
         peer_address: String,
@@ -129,7 +129,7 @@ pub enum MemberChange {
 #[derive(
     Clone, Debug, PartialEq, Eq, thiserror::Error, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
-pub enum MembersRefused {
+pub enum ChangeRefused {
     #[error("this server does not lead the cluster")]
     NotLeading { leader: Option<ServerId> },
     #[error("another change of the servers is in progress: try again in a moment")]
@@ -163,15 +163,15 @@ pub enum MembersRefused {
     AlreadyReplaced { server: ServerId, by: ServerId },
 }
 
-impl Members {
+impl Servers {
     /// Returns the servers of a new cluster.
     #[must_use]
     pub fn of_bootstrap(bootstrap: &Bootstrap) -> Self {
-        let member = |server: &crate::bootstrap::BootstrapServer| Member {
+        let member = |server: &crate::bootstrap::BootstrapServer| ServerRecord {
             id: server.id,
             peer_address: server.peer_address.clone(),
             client_address: server.client_address.clone(),
-            role: MemberRole::Voter,
+            role: ServerRole::Voter,
             incarnation: None,
             replaces: None,
         };
@@ -214,12 +214,12 @@ impl Members {
     }
 
     #[must_use]
-    pub fn get(&self, id: ServerId) -> Option<&Member> {
+    pub fn get(&self, id: ServerId) -> Option<&ServerRecord> {
         let place = self.servers.binary_search_by_key(&id, |server| server.id);
         place.ok().and_then(|place| self.servers.get(place))
     }
 
-    fn get_mut(&mut self, id: ServerId) -> Option<&mut Member> {
+    fn get_mut(&mut self, id: ServerId) -> Option<&mut ServerRecord> {
         let place = self.servers.binary_search_by_key(&id, |server| server.id);
         place.ok().and_then(|place| self.servers.get_mut(place))
     }
@@ -227,16 +227,16 @@ impl Members {
     /// Returns the voters; during a change, those that it leads to.
     #[must_use]
     pub fn voters(&self) -> Vec<ServerId> {
-        self.with_role(MemberRole::is_voter)
+        self.with_role(ServerRole::is_voter)
     }
 
     /// Returns the voters from before a change, if one is in progress, and the voters otherwise.
     #[must_use]
     pub fn former_voters(&self) -> Vec<ServerId> {
-        self.with_role(MemberRole::was_voter)
+        self.with_role(ServerRole::was_voter)
     }
 
-    fn with_role(&self, has_it: impl Fn(MemberRole) -> bool) -> Vec<ServerId> {
+    fn with_role(&self, has_it: impl Fn(ServerRole) -> bool) -> Vec<ServerId> {
         let servers = self.servers.iter().filter(|server| has_it(server.role));
         servers.map(|server| server.id).collect()
     }
@@ -285,62 +285,62 @@ impl Members {
     /// Returns the reason why the change is refused.
     pub fn changed(
         &self,
-        change: &MemberChange,
+        change: &ServerChange,
         is_up: impl Fn(ServerId) -> bool,
-    ) -> Result<Self, MembersRefused> {
+    ) -> Result<Self, ChangeRefused> {
         if self.is_joint() {
-            return Err(MembersRefused::InProgress);
+            return Err(ChangeRefused::InProgress);
         }
         let mut changed = self.clone();
         match change {
-            MemberChange::Add {
+            ServerChange::Add {
                 peer_address,
                 client_address,
                 votes,
                 replaces,
             } => {
                 if self.servers.len() >= SERVERS_MAX {
-                    return Err(MembersRefused::TooMany);
+                    return Err(ChangeRefused::TooMany);
                 }
                 self.check_addresses(None, [peer_address, client_address])?;
                 if let Some(server) = *replaces {
                     self.check_replaceable(server)?;
                 }
                 changed.last_id = ServerId(self.last_id.0 + 1);
-                changed.servers.push(Member {
+                changed.servers.push(ServerRecord {
                     id: changed.last_id,
                     peer_address: peer_address.clone(),
                     client_address: client_address.clone(),
                     role: match votes {
-                        true => MemberRole::Learner,
-                        false => MemberRole::Observer,
+                        true => ServerRole::Learner,
+                        false => ServerRole::Observer,
                     },
                     incarnation: None,
                     replaces: *replaces,
                 });
             }
-            MemberChange::Remove {
+            ServerChange::Remove {
                 server,
                 accept_fewer_failures,
             } => {
-                if self.known(*server)?.role == MemberRole::Voter {
+                if self.known(*server)?.role == ServerRole::Voter {
                     changed.leave(*server);
                     if changed.voters().is_empty() {
-                        return Err(MembersRefused::LastVoter { server: *server });
+                        return Err(ChangeRefused::LastVoter { server: *server });
                     }
                     let server = *server;
                     let before = self.failures_survived(&is_up).unwrap_or_default();
                     let after = changed.settled().unwrap_or_default();
                     let after = after.failures_survived(&is_up);
-                    let after = after.ok_or(MembersRefused::NoMajority { server })?;
+                    let after = after.ok_or(ChangeRefused::NoMajority { server })?;
                     if after < before && !accept_fewer_failures {
-                        return Err(MembersRefused::FewerFailures { before, after });
+                        return Err(ChangeRefused::FewerFailures { before, after });
                     }
                 } else {
                     changed.servers.retain(|of| of.id != *server);
                 }
             }
-            MemberChange::Move {
+            ServerChange::Move {
                 server,
                 peer_address,
                 client_address,
@@ -356,17 +356,19 @@ impl Members {
         Ok(changed)
     }
 
-    fn known(&self, server: ServerId) -> Result<&Member, MembersRefused> {
+    fn known(&self, server: ServerId) -> Result<&ServerRecord, ChangeRefused> {
         self.get(server)
-            .ok_or(MembersRefused::UnknownServer { server })
+            .ok_or(ChangeRefused::UnknownServer { server })
     }
 
-    fn check_replaceable(&self, server: ServerId) -> Result<(), MembersRefused> {
-        if self.known(server)?.role != MemberRole::Voter {
-            return Err(MembersRefused::NotAVoter { server });
+    fn check_replaceable(&self, server: ServerId) -> Result<(), ChangeRefused> {
+        if self.known(server)?.role != ServerRole::Voter {
+            return Err(ChangeRefused::NotAVoter { server });
         }
         match self.servers.iter().find(|of| of.replaces == Some(server)) {
-            Some(&Member { id: by, .. }) => Err(MembersRefused::AlreadyReplaced { server, by }),
+            Some(&ServerRecord { id: by, .. }) => {
+                Err(ChangeRefused::AlreadyReplaced { server, by })
+            }
             None => Ok(()),
         }
     }
@@ -375,20 +377,20 @@ impl Members {
         &self,
         own: Option<ServerId>,
         addresses: [&String; 2],
-    ) -> Result<(), MembersRefused> {
+    ) -> Result<(), ChangeRefused> {
         for address in addresses {
             let port = address.rsplit_once(':');
             if !port.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok()) {
                 let address = address.clone();
-                return Err(MembersRefused::BadAddress { address });
+                return Err(ChangeRefused::BadAddress { address });
             }
-            let has_it = |server: &&Member| {
+            let has_it = |server: &&ServerRecord| {
                 let taken = [&server.peer_address, &server.client_address];
                 Some(server.id) != own && taken.contains(&address)
             };
             if let Some(server) = self.servers.iter().find(has_it) {
                 let (address, by) = (address.clone(), server.id);
-                return Err(MembersRefused::AddressTaken { address, by });
+                return Err(ChangeRefused::AddressTaken { address, by });
             }
         }
         Ok(())
@@ -396,7 +398,7 @@ impl Members {
 
     fn leave(&mut self, server: ServerId) {
         if let Some(member) = self.get_mut(server) {
-            member.role = MemberRole::Leaving;
+            member.role = ServerRole::Leaving;
         }
     }
 
@@ -408,8 +410,8 @@ impl Members {
         let mut changed = self.clone();
         let member = changed.get_mut(server)?;
         member.incarnation = Some(incarnation);
-        if member.role == MemberRole::Voter {
-            member.role = MemberRole::Demoted;
+        if member.role == ServerRole::Voter {
+            member.role = ServerRole::Demoted;
         }
         Some(changed)
     }
@@ -425,7 +427,7 @@ impl Members {
         let mut further = Vec::new();
         for learner in caught_up.iter().filter_map(|id| self.get(*id)) {
             match learner.replaces.and_then(|former| self.get(former)) {
-                Some(former) if former.role == MemberRole::Voter => {
+                Some(former) if former.role == ServerRole::Voter => {
                     changed.leave(former.id);
                     changed.join(learner.id);
                 }
@@ -448,7 +450,7 @@ impl Members {
 
     fn join(&mut self, server: ServerId) {
         if let Some(member) = self.get_mut(server) {
-            member.role = MemberRole::Joining;
+            member.role = ServerRole::Joining;
             member.replaces = None;
         }
     }
@@ -460,11 +462,11 @@ impl Members {
         let mut changed = self.clone();
         changed
             .servers
-            .retain(|server| server.role != MemberRole::Leaving);
+            .retain(|server| server.role != ServerRole::Leaving);
         for server in &mut changed.servers {
             server.role = match server.role {
-                MemberRole::Joining => MemberRole::Voter,
-                MemberRole::Demoted => MemberRole::Learner,
+                ServerRole::Joining => ServerRole::Voter,
+                ServerRole::Demoted => ServerRole::Learner,
                 role => role,
             };
         }
@@ -476,8 +478,8 @@ impl Members {
 mod tests {
     use super::*;
 
-    fn member(id: u64, role: MemberRole) -> Member {
-        Member {
+    fn member(id: u64, role: ServerRole) -> ServerRecord {
+        ServerRecord {
             id: ServerId(id),
             peer_address: format!("m{id}:1"),
             client_address: format!("m{id}:2"),
@@ -487,19 +489,19 @@ mod tests {
         }
     }
 
-    fn voters(count: u64) -> Members {
-        Members {
+    fn voters(count: u64) -> Servers {
+        Servers {
             feature_level: None,
             last_id: ServerId(count),
             servers: (1..=count)
-                .map(|id| member(id, MemberRole::Voter))
+                .map(|id| member(id, ServerRole::Voter))
                 .collect(),
         }
     }
 
-    fn add(members: &Members, replaces: Option<u64>) -> Members {
+    fn add(members: &Servers, replaces: Option<u64>) -> Servers {
         let id = members.last_id.0 + 1;
-        let change = MemberChange::Add {
+        let change = ServerChange::Add {
             peer_address: format!("m{id}:1"),
             client_address: format!("m{id}:2"),
             votes: true,
@@ -508,8 +510,8 @@ mod tests {
         members.changed(&change, |_| true).expect("a learner")
     }
 
-    fn remove(server: u64) -> MemberChange {
-        MemberChange::Remove {
+    fn remove(server: u64) -> ServerChange {
+        ServerChange::Remove {
             server: ServerId(server),
             accept_fewer_failures: false,
         }
@@ -522,10 +524,10 @@ mod tests {
     #[test]
     fn an_entry_decodes_to_its_servers() {
         let members = add(&voters(3), Some(2));
-        assert_eq!(Members::from_bytes(&members.to_bytes()).ok(), Some(members));
+        assert_eq!(Servers::from_bytes(&members.to_bytes()).ok(), Some(members));
         let mut twice = voters(2);
-        twice.servers.push(member(2, MemberRole::Learner));
-        assert!(Members::from_bytes(&twice.to_bytes()).is_err());
+        twice.servers.push(member(2, ServerRole::Learner));
+        assert!(Servers::from_bytes(&twice.to_bytes()).is_err());
     }
 
     /// A single server grows to three, and never has two voters: the failure of either would stop
@@ -551,7 +553,7 @@ mod tests {
         assert_eq!(ids(&joint.voters()), [1, 3, 4]);
         assert_eq!(
             joint.changed(&remove(1), |_| true),
-            Err(MembersRefused::InProgress)
+            Err(ChangeRefused::InProgress)
         );
         let settled = joint.settled().expect("a change is in progress");
         assert_eq!(ids(&settled.voters()), [1, 3, 4]);
@@ -568,7 +570,7 @@ mod tests {
         let learner = settled.get(ServerId(3)).expect("it stays");
         assert_eq!(
             (learner.role, learner.incarnation),
-            (MemberRole::Learner, Some(Incarnation(7)))
+            (ServerRole::Learner, Some(Incarnation(7)))
         );
         let joint = settled.promoted(&[ServerId(3)]).expect("it has caught up");
         assert_eq!(ids(&joint.voters()), [1, 2, 3]);
@@ -577,14 +579,14 @@ mod tests {
     #[test]
     fn a_replaced_server_leaves_although_it_is_a_learner() {
         let mut members = add(&voters(3), Some(3));
-        members.servers[2].role = MemberRole::Learner;
+        members.servers[2].role = ServerRole::Learner;
         for caught_up in [&[ServerId(4)][..], &[ServerId(3), ServerId(4)]] {
             let joint = members.promoted(caught_up).expect("it has caught up");
             assert_eq!(ids(&joint.voters()), [1, 2, 4]);
             assert_eq!(joint.get(ServerId(3)), None);
         }
         // Another server has become the third voter meanwhile.
-        members.servers.push(member(5, MemberRole::Voter));
+        members.servers.push(member(5, ServerRole::Voter));
         let without = members.promoted(&[ServerId(3), ServerId(4)]);
         let without = without.expect("server 3 leaves");
         assert_eq!(ids(&without.voters()), [1, 2, 5]);
@@ -595,7 +597,7 @@ mod tests {
     #[test]
     fn a_removal_that_costs_a_failure_is_refused() {
         let three = voters(3);
-        let refused = MembersRefused::FewerFailures {
+        let refused = ChangeRefused::FewerFailures {
             before: 1,
             after: 0,
         };
@@ -603,19 +605,19 @@ mod tests {
         // Server 3 has failed already.
         let without = three.changed(&remove(3), |server| server.0 != 3);
         assert_eq!(ids(&without.expect("accepted").voters()), [1, 2]);
-        let stuck = MembersRefused::NoMajority {
+        let stuck = ChangeRefused::NoMajority {
             server: ServerId(2),
         };
         let without = three.changed(&remove(2), |server| server.0 != 3);
         assert_eq!(without, Err(stuck));
-        let last = MembersRefused::LastVoter {
+        let last = ChangeRefused::LastVoter {
             server: ServerId(1),
         };
         assert_eq!(voters(1).changed(&remove(1), |_| true), Err(last));
     }
 
-    fn addition(replaces: Option<ServerId>) -> MemberChange {
-        MemberChange::Add {
+    fn addition(replaces: Option<ServerId>) -> ServerChange {
+        ServerChange::Add {
             peer_address: "new:1".to_owned(),
             client_address: "new:2".to_owned(),
             votes: true,
@@ -627,23 +629,23 @@ mod tests {
     fn the_number_of_servers_is_limited() {
         let full = (3..SERVERS_MAX).fold(voters(3), |members, _| add(&members, None));
         let refused = full.changed(&addition(None), |_| true);
-        assert_eq!(refused, Err(MembersRefused::TooMany));
+        assert_eq!(refused, Err(ChangeRefused::TooMany));
     }
 
     #[test]
     fn only_a_voter_is_replaced() {
         let server = ServerId(4);
-        for role in [MemberRole::Learner, MemberRole::Observer] {
+        for role in [ServerRole::Learner, ServerRole::Observer] {
             let mut members = voters(4);
             members.servers[3].role = role;
             let refused = members.changed(&addition(Some(server)), |_| true);
-            assert_eq!(refused, Err(MembersRefused::NotAVoter { server }));
+            assert_eq!(refused, Err(ChangeRefused::NotAVoter { server }));
         }
     }
 
     #[test]
     fn an_address_belongs_to_one_server() {
-        let change = |peer: &str| MemberChange::Move {
+        let change = |peer: &str| ServerChange::Move {
             server: ServerId(1),
             peer_address: peer.to_owned(),
             client_address: "m1:2".to_owned(),
@@ -652,8 +654,8 @@ mod tests {
         let moved = moved.expect("accepted");
         assert_eq!(moved.servers[0].peer_address, "elsewhere:1");
         let taken = voters(3).changed(&change("m2:1"), |_| true);
-        assert!(matches!(taken, Err(MembersRefused::AddressTaken { .. })));
+        assert!(matches!(taken, Err(ChangeRefused::AddressTaken { .. })));
         let bad = voters(3).changed(&change("m2"), |_| true);
-        assert!(matches!(bad, Err(MembersRefused::BadAddress { .. })));
+        assert!(matches!(bad, Err(ChangeRefused::BadAddress { .. })));
     }
 }
