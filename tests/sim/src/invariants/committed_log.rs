@@ -9,7 +9,7 @@ use folkmoot_proto::entry::Entry;
 use folkmoot_proto::{LogIndex, ServerId, Term};
 
 use super::logs::{Logs, Print, ServerLog};
-use super::servers::Servers;
+use super::servers::ServerHistory;
 use crate::violation::{Checked, Violation};
 
 #[derive(Clone, Debug, Default)]
@@ -115,7 +115,7 @@ impl CommittedLog {
     pub(crate) fn on_majority(
         logs: &Logs,
         (index, committed): (LogIndex, Print),
-        servers: &Servers,
+        servers: &ServerHistory,
     ) -> Checked {
         let holders = logs.disks_with(index, committed);
         if servers.can_commit(&holders) {

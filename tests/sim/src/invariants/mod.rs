@@ -60,7 +60,7 @@ use read_barrier::Asked;
 /// The invariants of one world.
 #[derive(Clone, Debug)]
 pub(crate) struct Checks {
-    pub(crate) servers: servers::Servers,
+    pub(crate) servers: servers::ServerHistory,
     pub(crate) logs: logs::Logs,
     one_leader: one_leader::OneLeader,
     log_matching: log_matching::LogMatching,
@@ -89,7 +89,7 @@ impl Checks {
     pub(crate) fn new(members: Servers, decodes_batches: bool) -> Self {
         let oracle = Oracle::new(&members);
         Self {
-            servers: servers::Servers::new(members),
+            servers: servers::ServerHistory::new(members),
             logs: logs::Logs::default(),
             one_leader: one_leader::OneLeader::default(),
             log_matching: log_matching::LogMatching::default(),

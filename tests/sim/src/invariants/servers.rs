@@ -11,7 +11,7 @@ use super::quorums::is_quorum;
 use crate::violation::{Checked, Violation};
 
 #[derive(Clone, Debug)]
-pub(crate) struct Servers {
+pub(crate) struct ServerHistory {
     committed_at: LogIndex,
     committed: Servers,
     /// The servers of the committed entries before that one.
@@ -24,7 +24,7 @@ pub(crate) struct Servers {
     supported: BTreeMap<ServerId, u32>,
 }
 
-impl Servers {
+impl ServerHistory {
     pub(crate) fn new(members: Servers) -> Self {
         Self {
             committed_at: LogIndex(1),
