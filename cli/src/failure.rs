@@ -8,7 +8,7 @@ use folkmoot_io::escape;
 use serde_json::json;
 
 use crate::args::Format;
-use crate::output::note;
+use crate::ui::note;
 
 /// The cluster refused the request, or a server failed.
 pub(crate) const REFUSED: u8 = 1;

@@ -1,43 +1,12 @@
 //! The `folkmoot` command: it runs servers, and is the client of operators and plugin authors.
 
-mod addresses;
 mod args;
-mod backup;
-mod bench;
-mod certificate;
-mod cluster;
+mod commands;
 mod connect;
-mod detector;
-mod dev;
-mod directory;
 mod failure;
-mod hold;
-mod import;
-mod init;
-mod invitation;
-mod join;
-mod log;
-mod member;
-mod node;
-mod output;
-mod partition;
-mod pki;
-mod plugin;
-mod progress;
-mod project;
-mod record;
 mod renamed;
-mod restore;
-mod revoke;
-mod server;
-mod servers;
-mod session;
-mod shadow;
 mod supervise;
-mod top;
-mod upgrade;
-mod views;
-mod watch;
+mod ui;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -45,12 +14,19 @@ use std::time::Duration;
 use folkmoot_proto::ServerId;
 
 use crate::args::{Cli, Cluster, Command};
+use crate::commands::backup::{self, restore};
+use crate::commands::cluster::{self, certificate, init, servers};
+use crate::commands::job::{self, revoke};
+use crate::commands::node::Call;
+use crate::commands::node::{self, import, watch};
+use crate::commands::partition::args::Partition;
+use crate::commands::plugin::{self, project, record, shadow, top};
+use crate::commands::server::{self, dev, join};
+use crate::commands::{bench, detector, member, partition, session};
 use crate::connect::{Interrupts, with_session};
 use crate::failure::{CONFIGURATION, Failure};
-use crate::node::Call;
-use crate::output::{Output, note};
-use crate::partition::args::Partition;
 use crate::supervise::with_supervisor;
+use crate::ui::{Output, log, note};
 
 /// A server often frees memory on another thread than the one that allocated it. With the system's
 /// allocator, this took a third of the execution thread's time. jemalloc also reuses the memory that
@@ -200,11 +176,11 @@ async fn run(cli: Cli) -> Result<u8, Failure> {
             }
         },
         Command::Lock(arguments) => {
-            let body = async |supervisor: &mut _| hold::lock(supervisor, arguments).await;
+            let body = async |supervisor: &mut _| job::lock(supervisor, arguments).await;
             return with_supervisor(&global, body).await;
         }
         Command::Hold(arguments) => {
-            let body = async |supervisor: &mut _| hold::hold(supervisor, arguments).await;
+            let body = async |supervisor: &mut _| job::hold(supervisor, arguments).await;
             return with_supervisor(&global, body).await;
         }
         Command::Member(args::Member::Join(arguments)) => {

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
+use crate::commands::cluster::init::ServerSpec;
 use crate::failure::Failure;
-use crate::init::ServerSpec;
 
 /// Renames the files of new servers from `server-1/server.pem` to `member-1/member.pem`, and so on.
 pub(crate) fn use_former_files(directory: &Path, servers: &[ServerSpec]) -> Result<(), Failure> {

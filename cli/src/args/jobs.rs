@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::seconds;
-use crate::revoke::Revoke;
+use crate::commands::job::revoke::Revoke;
 
 pub(super) const GRANT_HELP: &str = "\
 The grant:

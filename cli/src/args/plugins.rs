@@ -38,7 +38,7 @@ pub(crate) struct Dev {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Plugin {
     #[command(flatten)]
-    Project(crate::project::Project),
+    Project(crate::commands::plugin::project::Project),
     /// Install a component and print its digest, or install all standard plugins.
     ///
     /// This program contains the standard plugins. A command that names one, or calls its standard
@@ -69,7 +69,7 @@ pub(crate) enum Plugin {
         config: String,
     },
     /// Show the calls of each plugin and what they use, as measured by the leader.
-    Top(crate::top::Top),
+    Top(crate::commands::plugin::top::Top),
     /// Compare a candidate with the active plugin, on live calls and without any effect.
     ///
     /// A recipe is compared with that of a mount. The leader makes each call with the candidate
@@ -87,13 +87,13 @@ pub(crate) enum Plugin {
     #[command(
         after_help = "Examples:\n  folkmoot plugin shadow /stock stock.wasm\n  folkmoot plugin shadow shards load-aware"
     )]
-    Shadow(crate::shadow::Shadow),
+    Shadow(crate::commands::plugin::shadow::Shadow),
     /// Record the live calls of a mount in a file, for `plugin replay`.
     ///
     /// The file also contains the nodes of the mount and all changes to them. This is the data of
     /// your users, so protect the file accordingly. If the leader changes, the recording ends with
     /// an error, and the file contains the calls until then.
-    Record(crate::record::Record),
+    Record(crate::commands::plugin::record::Record),
     /// Remove a plugin that is not in use.
     Remove {
         /// Installed plugin: NAME, NAME@VERSION, or the first digits of its digest.

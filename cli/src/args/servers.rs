@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::values::{Moment, size, whole_seconds};
-use crate::addresses::{Addresses, ServerSpec};
-use crate::init::SEGMENT_BYTES;
+use crate::commands::cluster::addresses::{Addresses, ServerSpec};
+use crate::commands::cluster::init::SEGMENT_BYTES;
 
 /// The servers of a new cluster, and the directory for their files.
 #[derive(Debug, Args)]
@@ -94,7 +94,7 @@ pub(crate) struct Restore {
 pub(crate) struct Certificate {
     /// `client`, or the id of a server.
     #[arg(value_name = "OWNER")]
-    pub(crate) owner: crate::certificate::Owner,
+    pub(crate) owner: crate::commands::cluster::certificate::Owner,
     /// Directory with ca.pem and ca.key, such as that of `folkmoot init`. [default: that of the context]
     #[arg(long, value_name = "DIR")]
     pub(crate) authority: Option<PathBuf>,

@@ -18,7 +18,7 @@ use super::system::{self, SignalSet, Tripwire};
 use super::tree::Tree;
 use super::{cannot_supervise, keeper};
 use crate::failure::CONFIGURATION;
-use crate::output::note;
+use crate::ui::note;
 
 /// The name of the sentry and the keeper. It lacks the word "folkmoot", so that they survive a kill
 /// of the wrapper by name.

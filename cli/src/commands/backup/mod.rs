@@ -1,0 +1,198 @@
+//! `folkmoot backup`.
+
+pub(crate) mod restore;
+
+use std::cell::Cell;
+use std::fs;
+use std::io::Write;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use folkmoot_client::back_up;
+use folkmoot_core::state::{State, View as _};
+use folkmoot_server::{
+    Archives, BackupError, BackupFile, BackupWriter, Place, Progress, Rescued, ServerConfig,
+    load_backup, load_backup_from,
+};
+use serde_json::json;
+
+use crate::args::{Backup, Global};
+use crate::connect;
+use crate::failure::{Failure, REFUSED};
+use crate::ui::{Output, note};
+
+/// The time between two notes on the progress.
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+/// The lowest priority of a thread.
+const NICE: i32 = 19;
+
+pub(crate) async fn run(global: &Global, command: Backup, out: Output) -> Result<(), Failure> {
+    match command {
+        Backup::Create { file } => report("Wrote", &file, &create(global, &file).await?, out),
+        Backup::Verify { file } => report("Verified", &file, &verify(&file).await?, out),
+        Backup::Rescue { config, file } => rescue(&config, &file, out),
+    }
+}
+
+/// Returns a function that adds up bytes, and prints the sum from time to time.
+pub(crate) fn progress(verb: &'static str) -> impl Fn(usize) {
+    let (sum, noted) = (Cell::new(0), Cell::new(Instant::now()));
+    move |bytes| {
+        sum.set(sum.get() + bytes);
+        if noted.get().elapsed() >= PROGRESS_EVERY {
+            noted.set(Instant::now());
+            note(format!("{verb} {} MiB", sum.get() >> 20));
+        }
+    }
+}
+
+/// Returns whether a path or URL names a single backup, and not a directory with regular ones.
+pub(crate) fn is_single(location: &Path) -> bool {
+    match Place::local_path(location) {
+        Some(path) => !path.is_dir(),
+        None => location.extension().is_some_and(|of| of == "backup"),
+    }
+}
+
+/// Loads a single backup from a file or URL.
+pub(crate) async fn load(file: &Path, progress: Progress<'_>) -> Result<State, BackupError> {
+    match Place::local_path(file) {
+        Some(path) => load_backup(&path, progress),
+        None => {
+            Place::of_file(file)?
+                .load_backup(name(file), progress)
+                .await
+        }
+    }
+}
+
+/// Returns the last part of a URL.
+fn name(url: &Path) -> &str {
+    let url = url.to_str().unwrap_or_default();
+    url.rsplit('/').next().unwrap_or(url)
+}
+
+async fn verify(location: &Path) -> Result<State, BackupError> {
+    let progress = progress("read");
+    if is_single(location) {
+        return load(location, &progress).await;
+    }
+    let mut archives = Archives::open(&Place::open(location)?, &progress).await?;
+    Ok(archives.verify().await?.state)
+}
+
+fn rescue(config: &Path, file: &Path, out: Output) -> Result<(), Failure> {
+    let config = ServerConfig::from_file(config).map_err(Failure::configuration)?;
+    let Some(path) = Place::local_path(file) else {
+        let text = format!("{} is a URL: rescue to a local file", file.display());
+        return Err(Failure::configuration(text));
+    };
+    let mut backup = BackupFile::create(&path)?;
+    let Rescued { mut state, damage } = folkmoot_server::rescue(&config, &path)?;
+    backup.write_state(&mut state, &progress("wrote"))?;
+    backup.publish()?;
+    for text in &damage {
+        note(format!("warning: {text}"));
+    }
+    let position = state.position();
+    note(format!(
+        "The log of server {} ends with term {}, index {}. Use the copy of the server with the \
+         highest term, and among those the highest index. Later writes that only other servers had \
+         are missing. The last writes may never have been acknowledged.",
+        config.id, position.term, position.index
+    ));
+    let (text, mut document) = describe("Wrote", file, &state);
+    if let Some(document) = document.as_object_mut() {
+        document.insert("last_term".to_owned(), json!(position.term));
+        document.insert("last_index".to_owned(), json!(position.index));
+        document.insert("damage".to_owned(), json!(damage));
+    }
+    out.print(&text, &document)
+}
+
+/// Copies the state of the cluster to a file, which appears once it is complete and verified.
+async fn create(global: &Global, file: &Path) -> Result<State, Failure> {
+    let Some(path) = Place::local_path(file) else {
+        let place = Place::of_file(file).map_err(BackupError::from)?;
+        let mut bytes = Vec::new();
+        copy(global, file, &mut bytes).await?;
+        yield_processor();
+        let state = load_backup_from(&*bytes, file, &progress("verified"))?;
+        let written = place.write(name(file), &bytes, &progress("uploaded")).await;
+        written.map_err(BackupError::from)?;
+        return Ok(state);
+    };
+    let mut backup = BackupFile::create(&path).map_err(Failure::configuration)?;
+    copy(global, file, backup.content()).await?;
+    yield_processor();
+    let state = backup.load(&progress("verified"))?;
+    backup.publish()?;
+    Ok(state)
+}
+
+/// Lowers the priority of this thread. Verifying a backup takes seconds of a processor, and a server
+/// may run on the same machine.
+fn yield_processor() {
+    // The backup is just as good without it.
+    let _ = rustix::process::nice(NICE);
+}
+
+/// Copies the state of the cluster, and shows the progress. `file` is for errors.
+async fn copy(global: &Global, file: &Path, to: &mut impl Write) -> Result<(), Failure> {
+    let failed = |error| Failure::file(file, &error);
+    let progress = progress("received");
+    let mut backup = BackupWriter::begin(to).map_err(failed)?;
+    back_up(connect::config(global)?, |chunk| {
+        progress(chunk.len());
+        backup.write(chunk)
+    })
+    .await?;
+    backup.end().map_err(failed)
+}
+
+fn report(what: &str, file: &Path, state: &State, out: Output) -> Result<(), Failure> {
+    let (text, document) = describe(what, file, state);
+    out.print(&text, &document)
+}
+
+fn describe(what: &str, file: &Path, state: &State) -> (String, serde_json::Value) {
+    let (position, nodes) = (state.position(), state.counters().nodes);
+    // Only a local file has a size.
+    let metadata = Place::local_path(file).and_then(|path| fs::metadata(path).ok());
+    let bytes = metadata
+        .filter(fs::Metadata::is_file)
+        .map(|file| file.len());
+    let size = bytes.map_or(String::new(), |bytes| {
+        format!(", {} MiB", bytes.div_ceil(1 << 20))
+    });
+    let text = format!(
+        "{what} {}: {nodes} nodes as of zxid {}{size}",
+        file.display(),
+        position.zxid,
+    );
+    let document = json!({
+        "file": file.to_string_lossy(),
+        "zxid": position.zxid,
+        "nodes": nodes,
+        "bytes": bytes,
+        "state_hash": format!("{:016x}", state.state_hash()),
+    });
+    (text, document)
+}
+
+impl From<BackupError> for Failure {
+    fn from(error: BackupError) -> Self {
+        match &error {
+            BackupError::NotABackup { .. } | BackupError::NoData { .. } | BackupError::Start(_) => {
+                Self::configuration(error)
+            }
+            _ => Self::new(REFUSED, "backup-failed", error),
+        }
+    }
+}
+
+impl From<folkmoot_client::BackupError> for Failure {
+    fn from(error: folkmoot_client::BackupError) -> Self {
+        Self::new(REFUSED, "backup-failed", error)
+    }
+}

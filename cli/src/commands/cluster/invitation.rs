@@ -1,0 +1,209 @@
+//! The files of a new server. They are collected and checked before the cluster changes, so that no
+//! server is added that cannot join.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use folkmoot_client::{
+    AttemptError, ChangeError, ClientConfig, Context, EndpointReport, ListedServer, ServerStatus,
+    cluster_report, cluster_status,
+};
+use folkmoot_io::{pem, text};
+use folkmoot_proto::bootstrap::Bootstrap;
+use folkmoot_proto::servers::{ServerRecord, ServerRole, Servers};
+use folkmoot_proto::{ClusterId, ServerId};
+
+use crate::args::Global;
+use crate::commands::cluster::addresses::{Addresses, ServerSpec};
+use crate::commands::cluster::init;
+use crate::commands::cluster::pki::{self, Authority};
+use crate::connect;
+use crate::failure::Failure;
+use crate::ui::note;
+
+/// The files that all servers of the cluster share.
+pub(crate) struct Invitation {
+    bootstrap: String,
+    ca: String,
+}
+
+impl Invitation {
+    /// Collects the files for a server whose certificate the authority in `directory` issues.
+    pub(crate) async fn prepare(
+        global: &Global,
+        (authority, directory): (&Authority, &Path),
+        addresses: &Addresses,
+    ) -> Result<Self, Failure> {
+        let mut config = connect::config(global)?;
+        let (leader, reports) = survey(&config).await?;
+        check_family(&leader, addresses, None)?;
+        // While the authority changes, the others can have certificates of the former one or of the
+        // next one. This client trusts both.
+        let mut trusted = authority.certificates.clone();
+        for certificate in pem::certificates(&config.ca).map_err(Failure::configuration)? {
+            if !trusted.contains(&certificate) {
+                trusted.push(certificate);
+            }
+        }
+        let ca: String = trusted.iter().map(pki::to_pem).collect();
+        let client = authority.client()?;
+        (config.ca, config.certificate, config.key) = (
+            ca.clone().into(),
+            client.certificate.into(),
+            client.key.into(),
+        );
+        check_trust(config, &leader, &reports, directory).await?;
+        if trusted.len() > authority.certificates.len() {
+            note(format!(
+                "the new server also trusts the authorities of this client, which {} lacks: if you \
+                 are replacing the authority, do the remaining steps on that server too",
+                directory.join("ca.pem").display()
+            ));
+        }
+        let bootstrap = bootstrap(global, directory, leader.cluster, &reports)?;
+        Ok(Self { bootstrap, ca })
+    }
+
+    /// Returns the contents of the server's files by name, except its certificate and its key.
+    pub(crate) fn files(
+        self,
+        server: &ServerSpec,
+        segment_bytes: u64,
+        leader: &ServerStatus,
+    ) -> Result<BTreeMap<String, String>, Failure> {
+        let servers = String::from_utf8(members(leader).to_bytes());
+        let files = [
+            ("server.toml", init::server_toml(server, segment_bytes)?),
+            ("bootstrap.json", self.bootstrap),
+            (
+                "bootstrap.json.servers",
+                servers.map_err(Failure::configuration)?,
+            ),
+            ("ca.pem", self.ca),
+        ];
+        let files = files.map(|(name, content)| (name.to_owned(), content));
+        Ok(files.into_iter().collect())
+    }
+}
+
+/// Waits for a leader. Returns its status, and the reports of all servers.
+pub(crate) async fn survey(
+    config: &ClientConfig,
+) -> Result<(ServerStatus, Vec<EndpointReport>), ChangeError> {
+    let ask = async || {
+        let reports = cluster_report(config.clone()).await?;
+        let answered = reports
+            .iter()
+            .filter_map(|of| of.endpoint.status.as_ref().ok());
+        let leaders = answered.filter(|status| status.role == "leader");
+        let leader = leaders.max_by_key(|status| status.term).cloned();
+        Ok((leader.ok_or(ChangeError::NoLeader)?, reports))
+    };
+    connect::retry_transient(config.connect_timeout, ChangeError::is_retryable, ask).await
+}
+
+/// Checks that a server at these addresses can reach all servers but `itself`.
+pub(crate) fn check_family(
+    leader: &ServerStatus,
+    addresses: &Addresses,
+    itself: Option<ServerId>,
+) -> Result<(), Failure> {
+    let members = leader.members.iter().flatten();
+    let mut others = members.filter(|member| Some(member.server) != itself);
+    others.try_for_each(|other| addresses.check_family(&other.peer_address))
+}
+
+/// Connects with the authorities that the new server will trust, and with a certificate of the same
+/// issuer as its own. A server trusts the same authorities on both of its ports.
+async fn check_trust(
+    mut config: ClientConfig,
+    leader: &ServerStatus,
+    reports: &[EndpointReport],
+    directory: &Path,
+) -> Result<(), Failure> {
+    let is_running = |of: &&EndpointReport| match &of.endpoint.status {
+        Ok(status) => status.cluster == leader.cluster,
+        Err(AttemptError::NotTrusted { .. } | AttemptError::CertificateRefused { .. }) => {
+            let mut members = leader.members.iter().flatten();
+            members.any(|member| member.client_address == of.endpoint.endpoint)
+        }
+        Err(_) => false,
+    };
+    let running = reports.iter().filter(is_running);
+    config.endpoints = running.map(|of| of.endpoint.endpoint.clone()).collect();
+    config.learn_servers = false;
+    let answers = cluster_status(config).await?;
+    let directory = directory.display();
+    for answer in &answers {
+        let endpoint = &answer.endpoint;
+        let text = match &answer.status {
+            Err(AttemptError::CertificateRefused { reason }) => format!(
+                "the server at {endpoint} does not trust the authority in {directory} ({reason}): \
+                 pass the directory of the cluster's authority with --authority, or first append \
+                 this one to the ca.pem of each server"
+            ),
+            Err(AttemptError::NotTrusted { reason }) => format!(
+                "the new server would not trust the server at {endpoint} ({reason}): append the \
+                 authority of that server to the ca.pem in {directory}"
+            ),
+            _ => continue,
+        };
+        return Err(Failure::configuration(text));
+    }
+    match answers.iter().any(|answer| answer.status.is_ok()) {
+        true => Ok(()),
+        false => Err(ChangeError::NoLeader.into()),
+    }
+}
+
+/// Returns the cluster's bootstrap file. A directory can have that of another cluster, after a
+/// restore or a change of the authority, and is only used if no server reports the file.
+fn bootstrap(
+    global: &Global,
+    authority: &Path,
+    cluster: ClusterId,
+    reports: &[EndpointReport],
+) -> Result<String, Failure> {
+    let reported = reports
+        .iter()
+        .filter_map(|of| Some(of.health.as_ref()?.bootstrap.clone()));
+    let context = connect::context_file(global);
+    let ca = Context::load(context.as_deref()).ok().map(|of| of.ca);
+    let beside = [
+        Some(authority.join("ca.pem")),
+        context,
+        global.ca.clone(),
+        ca,
+    ];
+    let stored = beside.into_iter().flatten().filter_map(|file| {
+        text::exact_json(fs::read(file.with_file_name("bootstrap.json")).ok()?).ok()
+    });
+    let mut candidates = reported.chain(stored);
+    let own = candidates.find(|of| Bootstrap::from_bytes(of).is_ok_and(|of| of.cluster == cluster));
+    own.and_then(|bytes| String::from_utf8(bytes).ok()).ok_or_else(|| {
+        Failure::configuration(format!(
+            "{} does not contain the bootstrap.json of cluster {cluster}: copy it there from one of \
+             the servers",
+            authority.display()
+        ))
+    })
+}
+
+/// Returns the servers as the new one needs them: their ids and addresses.
+fn members(status: &ServerStatus) -> Servers {
+    let member = |member: &ListedServer| ServerRecord {
+        id: member.server,
+        peer_address: member.peer_address.clone(),
+        client_address: member.client_address.clone(),
+        role: ServerRole::Voter,
+        incarnation: None,
+        replaces: None,
+    };
+    let servers: Vec<_> = status.members.iter().flatten().map(member).collect();
+    Servers {
+        last_id: servers.last().map_or(ServerId::ZERO, |server| server.id),
+        servers,
+        feature_level: None,
+    }
+}

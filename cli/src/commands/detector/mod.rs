@@ -1,0 +1,277 @@
+//! `folkmoot detector`: chooses failure detectors, and compares them offline.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand, ValueEnum};
+use folkmoot_client::{
+    DetectorInfo, DetectorStatus, Digest, PolicyConfig, Session, cluster_status,
+};
+use folkmoot_io::text;
+use folkmoot_trials::detection::report::{Detectors, Outcome};
+use folkmoot_trials::detection::suspicion::Point;
+use folkmoot_trials::detection::worlds::Set;
+use folkmoot_trials::detection::{Quality, plot, recorded, report};
+use serde_json::{Value, json};
+
+use crate::args::{Global, json_error, plugin_text, whole_hours};
+use crate::commands::cluster;
+use crate::commands::plugin;
+use crate::connect;
+use crate::failure::Failure;
+use crate::ui::{Output, note};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Detector {
+    /// Compare the standard failure detectors on generated and recorded traces, without a cluster.
+    Simulate(Simulate),
+    /// Set the failure detector of a group, or the default one.
+    #[command(allow_missing_positional = true, alias = "use")]
+    Set {
+        /// Name of the group, which does not need to exist yet.
+        #[arg(required_unless_present = "default", conflicts_with = "default")]
+        group: Option<String>,
+        /// Standard or installed failure detector: NAME, NAME@VERSION, or the first digits of its
+        /// digest.
+        component: String,
+        /// Set the default, for groups without their own detector and for sessions without a group.
+        #[arg(long)]
+        default: bool,
+        /// File with the configuration of the failure detector.
+        #[arg(long, value_name = "FILE")]
+        configure: Option<PathBuf>,
+    },
+    /// Unset the failure detector of a group, or the default one.
+    ///
+    /// The group then uses the default. Without a default, sessions expire after their timeout.
+    #[command(alias = "drop")]
+    Unset {
+        /// Name of the group.
+        #[arg(required_unless_present = "default", conflicts_with = "default")]
+        group: Option<String>,
+        /// Unset the default.
+        #[arg(long)]
+        default: bool,
+    },
+    /// Show the failure detectors that are set, and when each last answered the leader.
+    Show,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Simulate {
+    /// Set of generated traces.
+    #[arg(long, value_enum, default_value_t = Traces::Judged)]
+    traces: Traces,
+    /// Seed of the generated traces.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Simulated hours of each generated trace, which has 96 clients.
+    #[arg(long, default_value_t = 3, value_parser = whole_hours::<100>)]
+    hours: u64,
+    /// File with a recorded trace to compare on as well. Can be repeated.
+    #[arg(long, value_name = "FILE")]
+    recording: Vec<PathBuf>,
+    /// Configuration of phi-accrual.
+    #[arg(long, value_name = "JSON", value_parser = plugin_text, default_value = "")]
+    phi: String,
+    /// Configuration of fixed-timeout.
+    #[arg(long, value_name = "JSON", value_parser = plugin_text, default_value = "")]
+    fixed: String,
+    /// Directory for the plots `detection.svg` and `expiries.svg`.
+    #[arg(long, value_name = "DIR")]
+    plots: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Traces {
+    /// Traces for comparing detectors.
+    Judged,
+    /// Traces for choosing a configuration.
+    Tuning,
+    /// Only recordings.
+    None,
+}
+
+/// Runs the subcommands that need a cluster.
+pub(crate) async fn operate(
+    session: &Session,
+    global: &Global,
+    command: Detector,
+    out: Output,
+) -> Result<(), Failure> {
+    match command {
+        Detector::Set {
+            group,
+            component,
+            default: _,
+            configure,
+        } => {
+            let configuration = configure.as_deref().map(read_configuration);
+            let configuration = configuration.transpose()?.unwrap_or_default();
+            let digest = plugin::find_or_install(session, &component).await?;
+            let choice = PolicyConfig {
+                digest,
+                configuration,
+            };
+            let group = group.unwrap_or_default();
+            let zxid = session.set_detector(&group, Some(choice)).await?;
+            let text = format!("{}: failure detector set to {component}", name(&group));
+            let document = json!({ "group": group, "digest": digest, "zxid": zxid });
+            out.print(&text, &document)
+        }
+        Detector::Unset { group, default: _ } => {
+            let group = group.unwrap_or_default();
+            let zxid = session.set_detector(&group, None).await?;
+            let text = format!("{}: failure detector unset", name(&group));
+            out.print(&text, &json!({ "group": group, "zxid": zxid }))
+        }
+        Detector::Show => {
+            let (detectors, plugins) = (session.detectors().await?, session.plugins().await?);
+            let component = |digest: Digest| {
+                let plugin = plugins.iter().find(|plugin| plugin.digest == digest);
+                plugin.map_or_else(String::new, |plugin| plugin.name.clone())
+            };
+            let statuses = statuses(global).await?;
+            let status = |of: &DetectorInfo| {
+                let mut statuses = statuses.iter();
+                statuses.find(|status| status.group == of.group)
+            };
+            let row = |of: &DetectorInfo| {
+                vec![
+                    name(&of.group).to_owned(),
+                    component(of.digest),
+                    status(of).map_or_else(|| "unknown".to_owned(), answered),
+                    of.digest.to_string(),
+                    of.configuration.clone(),
+                ]
+            };
+            let document = |of: &DetectorInfo| {
+                let mut document = json!(of);
+                if let (Some(fields), Some(Value::Object(status))) = (
+                    document.as_object_mut(),
+                    status(of).map(cluster::detector_document),
+                ) {
+                    fields.extend(status);
+                }
+                document
+            };
+            let rows: Vec<_> = detectors.iter().map(row).collect();
+            let documents: Vec<_> = detectors.iter().map(document).collect();
+            let headings = ["GROUP", "COMPONENT", "ANSWERED", "DIGEST", "CONFIGURATION"];
+            out.table(&headings, &rows, &documents)
+        }
+        // It needs no cluster, and `main` runs it without one.
+        Detector::Simulate(_) => Ok(()),
+    }
+}
+
+fn read_configuration(file: &Path) -> Result<String, Failure> {
+    let text = text::read(file).map_err(|error| Failure::file(file, &error))?;
+    let file = file.display();
+    // An editor ends even an empty file with a line break.
+    if text.trim().is_empty() {
+        note(format!("{file} is empty: the detector uses its defaults"));
+        return Ok(String::new());
+    }
+    // Your own detector can have another format.
+    if let Some(reason) = json_error(text.as_bytes()) {
+        note(format!("{file} is not JSON: {reason}"));
+    }
+    Ok(text)
+}
+
+/// Returns the status of the detectors, as reported by the leader; empty if no leader is reachable.
+async fn statuses(global: &Global) -> Result<Vec<DetectorStatus>, Failure> {
+    let endpoints = cluster_status(connect::config(global)?).await?;
+    let mut answered = endpoints.into_iter().filter_map(|of| of.status.ok());
+    let leader = answered.find(|status| status.role == "leader");
+    Ok(leader.map_or_else(Vec::new, |leader| leader.detectors))
+}
+
+/// Formats the time of a detector's last answer, or its failure.
+fn answered(status: &DetectorStatus) -> String {
+    match (status.faults, status.answered_ms) {
+        (0, Some(millis)) => format!("{}.{} s ago", millis / 1000, millis % 1000 / 100),
+        (0, None) => "not yet".to_owned(),
+        (1, _) => format!("failed: {}", status.problem),
+        (faults, _) => format!("failed {faults} times: {}", status.problem),
+    }
+}
+
+/// Returns the displayed name of a group; the default detector has an empty one.
+fn name(group: &str) -> &str {
+    if group.is_empty() { "(default)" } else { group }
+}
+
+pub(crate) fn simulate(simulate: &Simulate, output: Output) -> Result<(), Failure> {
+    let detectors = Detectors::configured(simulate.fixed.as_bytes(), simulate.phi.as_bytes())
+        .map_err(Failure::configuration)?;
+    let mut outcomes = match simulate.traces {
+        Traces::Judged => detectors.run_all(Set::Judged, simulate.seed, simulate.hours),
+        Traces::Tuning => detectors.run_all(Set::Tuning, simulate.seed, simulate.hours),
+        Traces::None => Vec::new(),
+    };
+    for file in &simulate.recording {
+        let text = text::read(file).map_err(|error| Failure::file(file, &error))?;
+        let name = file.file_stem().unwrap_or_default().to_string_lossy();
+        let trace = recorded::read(&name, &text)
+            .map_err(|error| Failure::configuration(format!("{}: {error}", file.display())))?;
+        let outcome = detectors.run(&trace);
+        if outcome.fixed.expiry.crashes == 0 || outcome.phi.expiry.crashes == 0 {
+            note(format!(
+                "{}: no session expires after a crash, so times of detection can be missing: \
+                 record crashes, and continue for some timeouts after the last one",
+                file.display()
+            ));
+        }
+        outcomes.push(outcome);
+    }
+    if let Some(directory) = &simulate.plots {
+        fs::create_dir_all(directory).map_err(|error| Failure::file(directory, &error))?;
+        write(&directory.join("detection.svg"), &plot::curves(&outcomes))?;
+        write(&directory.join("expiries.svg"), &plot::expiries(&outcomes))?;
+    }
+    let documents: Vec<Value> = outcomes.iter().map(document).collect();
+    output.print_lines(report::markdown(&outcomes).lines(), &json!(documents))
+}
+
+fn write(path: &Path, text: &str) -> Result<(), Failure> {
+    fs::write(path, text).map_err(|error| Failure::file(path, &error))
+}
+
+fn document(outcome: &Outcome) -> Value {
+    json!({
+        "trace": outcome.trace,
+        "session_hours": outcome.session_hours,
+        "timeout_ms": outcome.timeout_ms,
+        "fixed": quality(&outcome.fixed),
+        "phi": quality(&outcome.phi),
+    })
+}
+
+fn quality(quality: &Quality) -> Value {
+    let expiry = &quality.expiry;
+    json!({
+        "curve": quality.suspicion.points.iter().map(point).collect::<Vec<_>>(),
+        "configured": point(&quality.suspicion.configured),
+        "expiry": {
+            "crashes": expiry.crashes,
+            "mistaken": expiry.mistaken,
+            "p50_timeouts": expiry.p50_timeouts,
+            "p99_timeouts": expiry.p99_timeouts,
+            "before_floor": expiry.before_floor,
+            "after_ceiling": expiry.after_ceiling,
+            "by_sick_observer": expiry.by_sick_observer,
+        },
+    })
+}
+
+fn point(point: &Point) -> Value {
+    json!({
+        "threshold": point.threshold,
+        "detection_ms": point.detection_ms,
+        "detection_p99_ms": point.detection_p99_ms,
+        "mistakes_an_hour": point.mistakes_an_hour,
+        "mistake_ms": point.mistake_ms,
+    })
+}

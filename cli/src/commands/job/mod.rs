@@ -1,0 +1,220 @@
+//! `folkmoot hold` and `folkmoot lock`: run a job while the session holds something that a plugin
+//! has granted.
+
+pub(crate) mod revoke;
+
+use std::time::Duration;
+
+use folkmoot_client::{
+    CallError, GrantError, GrantGuard, Guard, NoResponse, Refusal, Session, Zxid,
+};
+use folkmoot_sdk::fair_queue::QueueName;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::args::{self, WhileHeld};
+use crate::commands::mount::show::Place;
+use crate::commands::node::Call;
+use crate::commands::plugin::standard;
+use crate::connect::retry_transient;
+use crate::failure::{Failure, NO_LOCK};
+use crate::supervise::{Claim, Job, Supervisor, no_answer, session_ended};
+use crate::ui::note;
+
+/// The variable that lists the locks of the enclosing jobs.
+const ENCLOSING_LOCKS: &str = "FOLKMOOT_ENCLOSING_LOCKS";
+
+/// The size of the largest reply that a job gets. Linux limits a variable to 128 KiB.
+const REPLY_BYTES_MAX: usize = 127 * 1024;
+
+/// The exit code that shells use for SIGTERM.
+const TERMINATED: u8 = 143;
+
+/// Runs the job of `folkmoot hold`, and returns its exit code.
+pub(crate) async fn hold(
+    supervisor: &mut Supervisor,
+    arguments: args::Hold,
+) -> Result<u8, Failure> {
+    let call = Call {
+        mount: arguments.mount,
+        operation: arguments.operation,
+        payload: args::for_plugin(arguments.payload.into_bytes()),
+        wait: arguments.run.wait(),
+    };
+    let held = "nothing was granted by the end of --wait, and the request was cancelled";
+    let grant = acquire(supervisor, &call, held).await?;
+    run(supervisor, grant, &arguments.run).await
+}
+
+/// Runs the job of `folkmoot lock`, and returns its exit code.
+pub(crate) async fn lock(
+    supervisor: &mut Supervisor,
+    arguments: args::Lock,
+) -> Result<u8, Failure> {
+    let args::Lock { lock, shared, .. } = arguments;
+    let session = supervisor.session().clone();
+    let (mount, name) = supervisor.wait(split(&session, &lock)).await??;
+    let payload = json!({"name": name, "shared": shared});
+    let call = Call {
+        mount: mount.to_owned(),
+        operation: "acquire".to_owned(),
+        payload: payload.to_string().into_bytes(),
+        wait: arguments.run.wait(),
+    };
+    let mut enclosing = EnclosingLock::inherited();
+    for outer in &enclosing {
+        let conflicts = outer.lock == lock && !(outer.shared && shared);
+        if conflicts && supervisor.wait(outer.is_held(&session)).await? {
+            let text = format!(
+                "{lock} is held by the job that this command belongs to, which would wait for \
+                 itself: take the lock only once"
+            );
+            return Err(Failure::new(NO_LOCK, "held", text));
+        }
+    }
+    let held = format!("{lock} is held by another session");
+    let mut grant = match acquire(supervisor, &call, &held).await {
+        Ok(grant) => grant,
+        // This release accepts the name, so the plugin is from an earlier one.
+        Err(failure)
+            if failure.code == "bad-name"
+                && name.contains('/')
+                && QueueName::parse(name.to_owned()).is_ok() =>
+        {
+            let text = format!(
+                "the plugin at {mount} accepts no slash in a name: if it is the standard one, run \
+                 `folkmoot mount upgrade {mount} lock --standard`"
+            );
+            return Err(Failure::new(failure.exit, &failure.code, text));
+        }
+        Err(failure) => return Err(failure),
+    };
+    let Guard { path, token } = grant.guard.guard();
+    enclosing.push(EnclosingLock {
+        lock,
+        shared,
+        path,
+        token,
+    });
+    let enclosing = json!(enclosing).to_string();
+    grant.variables.push((ENCLOSING_LOCKS, enclosing));
+    run(supervisor, grant, &arguments.run).await
+}
+
+/// Divides the path of a lock into its mount and its name. Both can contain slashes.
+async fn split<'a>(session: &Session, lock: &'a str) -> Result<(&'a str, &'a str), Failure> {
+    let parts = lock.rsplit_once('/');
+    let Some((parent, last)) = parts.filter(|(parent, _)| !parent.is_empty()) else {
+        let text = format!("{lock:?} is not of the form MOUNT/NAME");
+        return Err(Failure::configuration(text));
+    };
+    if parent.rfind('/') == Some(0) {
+        return Ok((parent, last));
+    }
+    let mount = Place::find(session, parent)
+        .await?
+        .map(|of| of.mount.path.len());
+    let length = mount.or(standard::mount_of(parent).map(str::len));
+    let parts = length.and_then(|length| Some((lock.get(..length)?, lock.get(length + 1..)?)));
+    Ok(parts.unwrap_or((parent, last)))
+}
+
+/// The lock of a job that this process belongs to.
+#[derive(Deserialize, Serialize)]
+struct EnclosingLock {
+    lock: String,
+    shared: bool,
+    path: String,
+    token: Zxid,
+}
+
+impl EnclosingLock {
+    fn inherited() -> Vec<Self> {
+        let text = std::env::var(ENCLOSING_LOCKS).unwrap_or_default();
+        serde_json::from_str(&text).unwrap_or_default()
+    }
+
+    /// Returns whether the grant exists. The variable can outlive it, or stem from another cluster.
+    async fn is_held(&self, session: &Session) -> bool {
+        let node = session.linearizable().exists(&self.path).await;
+        matches!(node, Ok(Some(node)) if node.czxid == self.token)
+    }
+}
+
+/// A grant, and the variables that describe it to the job.
+struct Grant {
+    guard: GrantGuard,
+    variables: Vec<(&'static str, String)>,
+}
+
+/// Waits for what `call` grants. `held` is the error message if it is not granted in time.
+async fn acquire(supervisor: &mut Supervisor, call: &Call, held: &str) -> Result<Grant, Failure> {
+    let session = supervisor.session().clone();
+    let request = async || call.reply(&session).await;
+    let reply = retry_transient(supervisor.timeout(), CallError::is_retryable, request);
+    let reply = match supervisor.wait(reply).await? {
+        Ok(Some(reply)) => reply,
+        Ok(None) => return Err(Failure::new(NO_LOCK, "held", held)),
+        Err(CallError::NoResponse(NoResponse::SessionEnded { .. }))
+        | Err(CallError::Refused(Refusal::SessionEnded)) => return Err(session_ended()),
+        Err(CallError::NoResponse(_)) => return Err(no_answer()),
+        Err(error) => return Err(error.into()),
+    };
+    let guard = GrantGuard::new(&session, &call.mount, &reply)?;
+    let Guard { path, token } = guard.guard();
+    let mut reply = String::from_utf8_lossy(&reply).into_owned();
+    if reply.len() > REPLY_BYTES_MAX {
+        note("FOLKMOOT_REPLY is empty: the plugin's reply is too large for a variable");
+        reply.clear();
+    }
+    let variables = vec![
+        ("FOLKMOOT_FENCING_TOKEN", token.to_string()),
+        ("FOLKMOOT_GUARD", format!("{path}={token}")),
+        ("FOLKMOOT_REPLY", reply),
+    ];
+    Ok(Grant { guard, variables })
+}
+
+/// Runs the job, and releases the grant after it.
+async fn run(
+    supervisor: &mut Supervisor,
+    grant: Grant,
+    arguments: &WhileHeld,
+) -> Result<u8, Failure> {
+    let Grant { guard, variables } = grant;
+    let job = Job {
+        command: &arguments.command,
+        variables: &variables,
+        grace: Duration::from_secs_f64(arguments.grace),
+    };
+    let ended = supervisor.run(job, Claim::Grant(&guard)).await;
+    let lost = |text: &str| Failure::new(NO_LOCK, "grant-lost", text);
+    let code = ended.and_then(|code| {
+        code.ok_or_else(|| lost("the grant was lost, and the command was stopped"))
+    });
+    // A shutdown can signal the job before this process.
+    if arguments.keep_on_signal && (code == Ok(TERMINATED) || supervisor.was_told_to_stop()) {
+        supervisor.leave_session_open();
+    }
+    if supervisor.leaves_session_open() {
+        note("the grant is not released, and the session is left to expire");
+        // Dropping the guard would release the grant.
+        std::mem::forget(guard);
+        return code;
+    }
+    // After a failure, the guard releases in the background: the cluster may be unreachable.
+    let code = code?;
+    match guard.release().await {
+        Ok(()) => {}
+        Err(GrantError::NotHeld { .. }) => {
+            return Err(lost(&format!(
+                "the grant was lost before its release, and the command exited with {code}: check \
+                 whether it ran beside another holder"
+            )));
+        }
+        Err(error) => note(format!(
+            "the grant could not be released, and lasts until the session ends: {error}"
+        )),
+    }
+    Ok(code)
+}

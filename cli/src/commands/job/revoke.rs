@@ -1,0 +1,179 @@
+//! `folkmoot revoke` and `folkmoot lock --revoke`: take grants away from their holders.
+
+use std::time::Duration;
+
+use folkmoot_client::{
+    CallError, ChangeKind, Guard, Multi, Refusal, Session, SessionId, SessionInfo, WatchOptions,
+    WriteError, Zxid,
+};
+use serde_json::json;
+
+use crate::args::seconds;
+use crate::commands::mount::show::{Place, describe};
+use crate::commands::session::host;
+use crate::failure::{Failure, NO_LOCK, REFUSED};
+use crate::ui::{Output, note};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Revoke {
+    /// A lock, an election or a semaphore as MOUNT/NAME, for all of its holders; or the node of one
+    /// grant.
+    pub(crate) path: String,
+    /// Revoke only the grant with this fencing token.
+    #[arg(long)]
+    pub(crate) token: Option<u64>,
+    /// End the grant immediately, without waiting for its holder. The next holder then starts while
+    /// this one may still work: only guarded writes are safe.
+    #[arg(long)]
+    pub(crate) now: bool,
+    /// Seconds to wait for the grant's end, which follows even after that. [default: no limit]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    pub(crate) wait: Option<f64>,
+}
+
+/// Revokes the grants at a path, and waits until they have ended.
+pub(crate) async fn run(session: &Session, arguments: &Revoke, out: Output) -> Result<(), Failure> {
+    let path = &arguments.path;
+    let mut grants = find(session, path).await?;
+    grants.retain(|(grant, _)| {
+        arguments
+            .token
+            .is_none_or(|token| grant.token == Zxid(token))
+    });
+    if grants.is_empty() {
+        let token = arguments.token.map(|token| format!(" with token {token}"));
+        let text = format!(
+            "nobody holds {path}{}: see `folkmoot mount show`",
+            token.unwrap_or_default()
+        );
+        return Err(Failure::new(REFUSED, "not-held", text));
+    }
+    let holders = describe(session, grants.iter().map(|(_, holder)| *holder)).await?;
+    let (mut lines, mut documents) = (Vec::new(), Vec::new());
+    for (grant, holder) in &grants {
+        let info = holders.get(holder);
+        let who = who(*holder, info);
+        if arguments.now {
+            delete(session, grant).await?;
+        } else {
+            ask(session, grant).await?;
+            note(format!(
+                "waiting until {who} has stopped, or its lease has ended"
+            ));
+        }
+        let token = grant.token;
+        lines.push(format!("revoked {path} with token {token} from {who}"));
+        let process = info.map(|info| &info.process);
+        documents.push(
+            json!({"path": grant.path, "token": token, "session": holder, "process": process}),
+        );
+    }
+    let nodes: Vec<_> = grants
+        .into_iter()
+        .map(|(of, _)| (of.path, Some(of.token)))
+        .collect();
+    let pending = format!("{path} is still held, and its revocation continues");
+    let wait = arguments.wait.map(Duration::from_secs_f64);
+    until_gone(session, &nodes, wait, &pending).await?;
+    out.print_lines(lines, &json!({ "revoked": documents }))
+}
+
+/// Returns the grants with a name, or else the one whose node is at the path, with their holders.
+async fn find(session: &Session, path: &str) -> Result<Vec<(Guard, SessionId)>, Failure> {
+    let grant = |path: String, stat: folkmoot_client::Stat| {
+        let token = stat.czxid;
+        Some((Guard { path, token }, stat.ephemeral_owner?))
+    };
+    let mut named = Ok(Vec::new());
+    match Place::find(session, path).await? {
+        Some(Place { name: None, mount }) => {
+            let text = format!("{path} is a mount: add a name, as in {}/NAME", mount.path);
+            return Err(Failure::configuration(text));
+        }
+        Some(place) => named = place.tables(session, 10_000).await,
+        None => {}
+    }
+    let tables = match named {
+        // The path of a node need not be a valid name.
+        Err(failure) if failure.code == "bad-name" => Vec::new(),
+        named => named?,
+    };
+    let tables = tables.into_iter().filter(|table| !table.is_queue());
+    let rows = tables.flat_map(|table| table.rows);
+    let mut grants: Vec<_> = rows.filter_map(|row| grant(row.path, row.stat)).collect();
+    if grants.is_empty() {
+        let node = session.exists(path).await?;
+        grants.extend(node.and_then(|stat| grant(path.to_owned(), stat)));
+    }
+    Ok(grants)
+}
+
+async fn ask(session: &Session, grant: &Guard) -> Result<(), Failure> {
+    match session.revoke(grant).await {
+        // The holder has released it in the meantime.
+        Err(CallError::Refused(Refusal::GuardFailed { .. })) => Ok(()),
+        result => result.map_err(of_kernel),
+    }
+}
+
+async fn delete(session: &Session, grant: &Guard) -> Result<(), Failure> {
+    let delete = Multi::new().guard(grant.clone()).delete(&grant.path, None);
+    match session.multi(delete).await {
+        Ok(_) | Err(WriteError::Refused(Refusal::GuardFailed { .. })) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn who(id: SessionId, info: Option<&SessionInfo>) -> String {
+    let pid = info.and_then(|info| info.process.pid);
+    match (pid, info.and_then(host)) {
+        (Some(pid), Some(host)) => format!("session {id} (process {pid} on {host})"),
+        (None, Some(host)) => format!("session {id} (at {host})"),
+        (_, None) => format!("session {id}"),
+    }
+}
+
+/// Waits until the nodes are deleted, or have other tokens than these. `pending` is the message if
+/// that takes longer than `wait`.
+pub(crate) async fn until_gone(
+    session: &Session,
+    nodes: &[(String, Option<Zxid>)],
+    wait: Option<Duration>,
+    pending: &str,
+) -> Result<(), Failure> {
+    let end = wait.map(|wait| tokio::time::Instant::now() + wait);
+    for (path, token) in nodes {
+        let (snapshot, mut changes) = session.watch_and_read(WatchOptions::node(path)).await?;
+        let mut nodes = snapshot.nodes.iter();
+        let mut exists = nodes.any(|node| token.is_none_or(|token| node.stat.czxid == token));
+        while exists {
+            let next = match end {
+                None => changes.next().await,
+                Some(end) => tokio::time::timeout_at(end, changes.next())
+                    .await
+                    .map_err(|_| Failure::new(NO_LOCK, "pending", pending))?,
+            };
+            let Some(transaction) = next else {
+                return Err(Failure::new(NO_LOCK, "pending", pending));
+            };
+            exists = transaction?
+                .changes
+                .iter()
+                .all(|of| of.kind != ChangeKind::Deleted);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the failure of a call to the kernel's own mount, which earlier releases lack.
+pub(crate) fn of_kernel(error: CallError) -> Failure {
+    match error {
+        CallError::Refused(Refusal::UnknownMount { .. }) => upgrade_needed(),
+        error => error.into(),
+    }
+}
+
+pub(crate) fn upgrade_needed() -> Failure {
+    let text = "a server has an earlier release, which lacks this: upgrade all servers";
+    Failure::new(REFUSED, "upgrade-needed", text)
+}

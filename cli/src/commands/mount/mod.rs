@@ -1,0 +1,4 @@
+//! `folkmoot mount`.
+
+pub(crate) mod show;
+pub(crate) mod upgrade;

@@ -1,0 +1,442 @@
+//! `folkmoot mount show`: the nodes of a mount as tables. No plugin runs for this, so that it also
+//! works for a mount that fails.
+//!
+//! Each directory below the mount is a table, and each of its nodes a row. The description of the
+//! plugin can give a table a title, and divide the names of its nodes into columns.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use folkmoot_client::{
+    MountInfo, ReadError, ReadRefusal, Refusal, Session, SessionId, SessionInfo, Stat,
+};
+use folkmoot_sdk::fair_queue::QueueName;
+use serde_json::{Map, Value, json};
+use tokio::task::JoinSet;
+
+use crate::args::Format;
+use crate::commands::plugin::{label, standard};
+use crate::commands::session::{host, shortened, state_of, time};
+use crate::failure::{Failure, REFUSED};
+use crate::ui::Output;
+
+/// The directory of a fair queue's waiting requests.
+const QUEUE: &str = "queue";
+
+/// A mount, and perhaps one name in it, such as that of a lock.
+pub(crate) struct Place {
+    pub(crate) mount: MountInfo,
+    pub(crate) name: Option<String>,
+}
+
+impl Place {
+    /// Finds the mount at or above a path. The rest of the path is the name.
+    pub(crate) async fn find(session: &Session, path: &str) -> Result<Option<Self>, Failure> {
+        let place = |mount: MountInfo| {
+            let name = match path.strip_prefix(&mount.path)? {
+                "" | "/" => None,
+                rest => Some(rest.strip_prefix('/')?.to_owned()),
+            };
+            Some(Self { mount, name })
+        };
+        Ok(session.mounts().await?.into_iter().find_map(place))
+    }
+
+    /// Reads up to `limit` rows of each table.
+    pub(crate) async fn tables(
+        &self,
+        session: &Session,
+        limit: u32,
+    ) -> Result<Vec<Table>, Failure> {
+        let top = &self.mount.path;
+        let name = self.name.clone().map(QueueName::parse).transpose();
+        let name = name.map_err(|error| Failure::new(REFUSED, &error.code, &error.message))?;
+        let children = session.children_page(top, None, limit.max(100)).await?;
+        let (directories, values): (Vec<_>, _) = read(session, top, children.names)
+            .await?
+            .into_iter()
+            .partition(|row| row.data.is_empty() && row.stat.ephemeral_owner.is_none());
+        let mut tables = Vec::new();
+        for Row {
+            node, path, stat, ..
+        } in directories
+        {
+            let names = match &name {
+                None => names_after(session, &path, None, limit).await?,
+                Some(name) => {
+                    let prefix = format!("{name}#");
+                    let mut names = names_after(session, &path, Some(&prefix), limit).await?;
+                    names.retain(|node| node.starts_with(&prefix));
+                    names.insert(0, name.to_string());
+                    names
+                }
+            };
+            let rows = read(session, &path, names).await?;
+            let total = name.is_none().then_some(stat.num_children);
+            tables.push(Table::new(node, rows, total));
+        }
+        let is_named = |row: &Row| name.is_none() || QueueName::of_path(&row.node) == name;
+        let values = values.into_iter().filter(is_named).collect();
+        tables.push(Table::new(String::new(), values, None));
+        tables.retain(|table| !table.rows.is_empty());
+        // Holders come before those who wait for them.
+        tables.sort_by_key(Table::is_queue);
+        Ok(tables)
+    }
+}
+
+/// The nodes of one directory.
+pub(crate) struct Table {
+    /// Empty for the mount itself.
+    directory: String,
+    pub(crate) rows: Vec<Row>,
+    /// The number of nodes, including those that were not read.
+    total: u64,
+}
+
+pub(crate) struct Row {
+    node: String,
+    pub(crate) path: String,
+    data: Vec<u8>,
+    pub(crate) stat: Stat,
+}
+
+impl Table {
+    fn new(directory: String, rows: Vec<Row>, total: Option<u64>) -> Self {
+        let total = total.unwrap_or(0).max(rows.len() as u64);
+        Self {
+            directory,
+            rows,
+            total,
+        }
+    }
+
+    pub(crate) fn is_queue(&self) -> bool {
+        self.directory == QUEUE
+    }
+
+    fn title(&self) -> String {
+        match self.directory.as_str() {
+            "" => "Values".to_owned(),
+            QUEUE => "Waiting".to_owned(),
+            directory => {
+                let mut letters = directory.chars();
+                let first = letters.next().into_iter().flat_map(char::to_uppercase);
+                first.chain(letters).collect()
+            }
+        }
+    }
+}
+
+async fn names_after(
+    session: &Session,
+    directory: &str,
+    after: Option<&str>,
+    limit: u32,
+) -> Result<Vec<String>, Failure> {
+    let children = unless_missing(session.children_page(directory, after, limit).await)?;
+    Ok(children.map(|children| children.names).unwrap_or_default())
+}
+
+/// Reads the nodes that still exist, all at the same time.
+async fn read(session: &Session, parent: &str, names: Vec<String>) -> Result<Vec<Row>, Failure> {
+    let mut reads = JoinSet::new();
+    for node in names {
+        let (session, path) = (session.clone(), format!("{parent}/{node}"));
+        reads.spawn(async move {
+            let found = unless_missing(session.get(&path).await)?;
+            let row = found.map(|folkmoot_client::Node { data, stat, .. }| Row {
+                node,
+                path,
+                data,
+                stat,
+            });
+            Ok::<_, ReadError>(row)
+        });
+    }
+    let rows = reads.join_all().await.into_iter();
+    let mut rows: Vec<_> = rows
+        .filter_map(Result::transpose)
+        .collect::<Result<_, _>>()?;
+    rows.sort_by(|one, other| one.node.cmp(&other.node));
+    Ok(rows)
+}
+
+fn unless_missing<T>(result: Result<T, ReadError>) -> Result<Option<T>, ReadError> {
+    match result {
+        Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Describes the sessions that are still open. A server of an earlier release describes none.
+pub(crate) async fn describe(
+    session: &Session,
+    ids: impl Iterator<Item = SessionId>,
+) -> Result<BTreeMap<SessionId, SessionInfo>, Failure> {
+    let mut reads = JoinSet::new();
+    for id in ids.collect::<BTreeSet<_>>() {
+        let session = session.clone();
+        reads.spawn(async move { unless_missing(session.session_info(id).await) });
+    }
+    let mut sessions = BTreeMap::new();
+    for info in reads.join_all().await {
+        sessions.extend(info?.flatten().map(|info| (info.id, info)));
+    }
+    Ok(sessions)
+}
+
+/// The part of a plugin's description that arranges its tables.
+#[derive(Default, serde::Deserialize)]
+struct Described {
+    views: Vec<View>,
+}
+
+#[derive(serde::Deserialize)]
+struct View {
+    title: String,
+    /// The directory, a slash, and the pattern of the names.
+    nodes: String,
+}
+
+/// Divides the name of a node into the columns of a pattern such as `{name}#{permits}-{number}`.
+/// Returns `None` if it does not match.
+fn columns(pattern: &str, node: &str) -> Option<Map<String, Value>> {
+    let mut parts = pattern.split('{');
+    let mut rest = node.strip_prefix(parts.next()?)?;
+    let mut columns = Map::new();
+    for part in parts {
+        let (column, separator) = part.split_once('}')?;
+        // A name with slashes begins with `#`, which is no separator there.
+        let from = usize::from(rest.starts_with('#'));
+        let end = match separator {
+            "" => rest.len(),
+            _ => from + rest.get(from..)?.find(separator)?,
+        };
+        let (text, after) = rest.split_at(end);
+        rest = after.strip_prefix(separator)?;
+        let name = QueueName::of_path(text).filter(|name| name.as_str() == text);
+        let value = match (column, text.parse::<u64>()) {
+            ("number", _) => continue,
+            ("name", _) | (_, Err(_)) => json!(name.map_or(text.into(), |of| json!(of))),
+            (_, Ok(number)) => json!(number),
+        };
+        columns.insert(column.to_owned(), value);
+    }
+    Some(columns)
+}
+
+/// Returns the columns of a row that its name and its value give.
+fn fields(row: &Row, pattern: Option<&str>, is_queue: bool) -> Map<String, Value> {
+    let mut fields = match serde_json::from_slice(&row.data) {
+        Ok(Value::Object(mut entry)) if is_queue => match entry.remove("request") {
+            Some(Value::Object(request)) => request,
+            request => Map::from_iter(request.map(|of| ("request".to_owned(), of))),
+        },
+        Ok(Value::Object(fields)) => fields,
+        Ok(value) => Map::from_iter([("value".to_owned(), value)]),
+        Err(_) if row.data.is_empty() => Map::new(),
+        Err(_) => Map::from_iter([(
+            "value".to_owned(),
+            json!(String::from_utf8_lossy(&row.data)),
+        )]),
+    };
+    if row.stat.num_children > 0 {
+        fields.insert("children".to_owned(), json!(row.stat.num_children));
+    }
+    let patterns = pattern.into_iter().chain(["{name}#{number}", "{name}"]);
+    fields.extend(
+        patterns
+            .filter_map(|of| columns(of, &row.node))
+            .take(1)
+            .flatten(),
+    );
+    fields
+}
+
+/// A row as it is shown.
+struct Shown<'a> {
+    row: &'a Row,
+    fields: Map<String, Value>,
+    owner: Option<SessionId>,
+}
+
+impl<'a> Shown<'a> {
+    fn new(row: &'a Row, pattern: Option<&str>, is_queue: bool) -> Self {
+        let mut fields = fields(row, pattern, is_queue);
+        // The name of a persistent node can contain its session, as with a delivered item.
+        let names_session = pattern.is_some_and(|of| of.contains("{session}"));
+        let named = names_session.then(|| fields.remove("session")?.as_u64());
+        let named = named.flatten().filter(|id| *id > 0).map(SessionId);
+        let owner = row.stat.ephemeral_owner.or(named);
+        Self { row, fields, owner }
+    }
+
+    fn document(&self, info: Option<&SessionInfo>) -> Value {
+        let Row { path, stat, .. } = self.row;
+        json!({
+            "path": path,
+            "name": self.fields.get("name"),
+            "token": stat.czxid,
+            "ctime_ms": stat.ctime,
+            "session": self.owner,
+            "process": info.map(|info| &info.process),
+            "revoked": info.is_some_and(|info| state_of(info, Some(path)).is_some()),
+            "fields": self.fields,
+        })
+    }
+
+    /// Returns the headings and the cells, without the empty ones.
+    fn cells(&self, info: Option<&SessionInfo>) -> Vec<(String, String)> {
+        let Row { path, stat, .. } = self.row;
+        let text = |value: &Value| value.as_str().map_or(value.to_string(), str::to_owned);
+        let fixed = [
+            ("name", self.fields.get("name").map(text)),
+            ("token", self.owner.map(|_| stat.czxid.to_string())),
+            ("since", Some(time(stat.ctime))),
+            ("session", self.owner.map(|owner| owner.to_string())),
+            ("host", info.and_then(host)),
+            (
+                "pid",
+                info.and_then(|of| of.process.pid)
+                    .map(|pid| pid.to_string()),
+            ),
+            ("program", info.and_then(|of| of.process.program.clone())),
+            (
+                "state",
+                info.and_then(|of| state_of(of, Some(path)))
+                    .map(str::to_owned),
+            ),
+        ];
+        let fixed = fixed.into_iter();
+        let fixed = fixed.filter_map(|(heading, cell)| Some((heading, shortened(&cell?, 255))));
+        let others = self
+            .fields
+            .iter()
+            .filter(|(key, of)| *key != "name" && !of.is_null());
+        let others = others.map(|(key, value)| (key.as_str(), shortened(&text(value), 60)));
+        let mut cells: Vec<(String, String)> = Vec::new();
+        for (heading, cell) in fixed.chain(others) {
+            let mut heading = shortened(heading, 30).to_uppercase();
+            // A field of the value must not pass for a fact of the kernel.
+            if cells.iter().any(|(other, _)| *other == heading) {
+                heading.insert_str(0, "VALUE.");
+            }
+            cells.push((heading, cell));
+        }
+        cells
+    }
+}
+
+/// Prints the tables of a mount, or their rows with one name.
+pub(crate) async fn show(
+    session: &Session,
+    path: &str,
+    limit: u32,
+    out: Output,
+) -> Result<(), Failure> {
+    let Some(place) = Place::find(session, path).await? else {
+        let text = match standard::mount_of(path).map(str::to_owned) {
+            Some(mount) => Refusal::UnknownMount { mount }.to_string(),
+            None => format!("nothing is mounted at or above {path}: see `folkmoot mount list`"),
+        };
+        return Err(Failure::new(REFUSED, "unknown-mount", text));
+    };
+    let mut plugins = session.plugins().await?.into_iter();
+    let plugin = plugins.find(|plugin| plugin.digest == place.mount.digest);
+    let description = plugin.as_ref().map_or("", |plugin| &plugin.description);
+    let described: Described = serde_json::from_str(description).unwrap_or_default();
+    let plugin = plugin.as_ref().map(label).unwrap_or_default();
+    let tables = place.tables(session, limit).await?;
+    let mut documents = Vec::new();
+    let is_text = out.format == Format::Text;
+    if is_text {
+        let empty = if tables.is_empty() {
+            ", nothing held or stored"
+        } else {
+            ""
+        };
+        out.print(
+            &format!("{path}: {}{empty}", shortened(&plugin, 255)),
+            &Value::Null,
+        )?;
+    }
+    for table in &tables {
+        let view = described.views.iter().find_map(|view| {
+            let (directory, pattern) = view.nodes.split_once('/')?;
+            (directory == table.directory).then_some((view.title.clone(), Some(pattern)))
+        });
+        let (title, pattern) = view.unwrap_or_else(|| (table.title(), None));
+        let rows = table.rows.iter();
+        let rows: Vec<_> = rows
+            .map(|row| Shown::new(row, pattern, table.is_queue()))
+            .collect();
+        let sessions = describe(session, rows.iter().filter_map(|row| row.owner)).await?;
+        let rows = rows
+            .iter()
+            .map(|row| (row, row.owner.and_then(|id| sessions.get(&id))));
+        if is_text {
+            let cells: Vec<_> = rows.map(|(row, info)| row.cells(info)).collect();
+            print_table(&shortened(&title, 255), table.total, &cells, out)?;
+        } else {
+            let rows: Vec<_> = rows.map(|(row, info)| row.document(info)).collect();
+            let (directory, total) = (&table.directory, table.total);
+            documents.push(json!({
+                "title": title, "directory": directory, "total": total, "rows": rows,
+            }));
+        }
+    }
+    if is_text {
+        return Ok(());
+    }
+    let (mount, name) = (&place.mount.path, &place.name);
+    let document = json!({"mount": mount, "name": name, "plugin": plugin, "tables": documents});
+    out.print("", &document)
+}
+
+fn print_table(
+    title: &str,
+    total: u64,
+    rows: &[Vec<(String, String)>],
+    out: Output,
+) -> Result<(), Failure> {
+    let mut headings: Vec<&str> = Vec::new();
+    // The fullest row decides the order of the columns.
+    let fullest = rows.iter().max_by_key(|row| row.len());
+    for (heading, _) in fullest.into_iter().chain(rows).flatten() {
+        if !headings.contains(&heading.as_str()) {
+            headings.push(heading);
+        }
+    }
+    let cell = |row: &[(String, String)], heading: &str| {
+        let found = row.iter().find(|(of, _)| of == heading);
+        found.map(|(_, cell)| cell.clone()).unwrap_or_default()
+    };
+    let cells = |row: &Vec<_>| headings.iter().map(|heading| cell(row, heading)).collect();
+    let title = match rows.len() as u64 {
+        shown if shown < total => format!("{title} ({shown} of {total}; see --limit)"),
+        _ => title.to_owned(),
+    };
+    out.print_lines(["", &title], &Value::Null)?;
+    out.table(&headings, &rows.iter().map(cells).collect::<Vec<_>>(), &[])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_divides_the_name_of_a_node() {
+        let of = |node| columns("{name}#{permits}-{number}", node).map(Value::Object);
+        assert_eq!(
+            of("7-up#2-0005"),
+            Some(json!({"name": "7-up", "permits": 2}))
+        );
+        assert_eq!(of("12#2-0005"), Some(json!({"name": "12", "permits": 2})));
+        assert_eq!(
+            of("#db~ü#1-0005"),
+            Some(json!({"name": "db/ü", "permits": 1}))
+        );
+        assert_eq!(of("other"), None);
+        assert_eq!(columns("{broken", "a"), None);
+    }
+}

@@ -1,0 +1,164 @@
+//! `folkmoot mount upgrade`.
+
+use std::path::Path;
+
+use folkmoot_client::{Digest, PluginInfo, Refusal, Session};
+use serde_json::{Value, json};
+
+use crate::args;
+use crate::commands::plugin::standard::{self, Standard};
+use crate::commands::plugin::{find_or_install, label, read, remove_unless_in};
+use crate::failure::{Failure, REFUSED};
+use crate::ui::Output;
+use crate::ui::progress;
+
+pub(crate) async fn upgrade(
+    session: &Session,
+    arguments: args::Upgrade,
+    out: Output,
+) -> Result<(), Failure> {
+    let path = &arguments.path;
+    let mut mounts = session.mounts().await?.into_iter();
+    let Some(mount) = mounts.find(|mount| mount.path == *path) else {
+        let mount = path.clone();
+        let text = match standard::mount_of(path) == Some(path) {
+            true => Refusal::UnknownMount { mount }.to_string(),
+            false => format!("nothing is mounted at {path}: see `folkmoot mount list`"),
+        };
+        return Err(Failure::new(REFUSED, "unknown-mount", text));
+    };
+    let installed = session.plugins().await?;
+    let present = with_digest(&installed, mount.digest)?;
+    let file = Path::new(&arguments.plugin);
+    let digest = if arguments.standard {
+        let plugin = Standard::required(&arguments.plugin)?;
+        progress::install(session, plugin.component, plugin.name).await?
+    } else if file.is_file() {
+        progress::install(session, &read(file)?, &present.name).await?
+    } else {
+        find_or_install(session, &arguments.plugin).await?
+    };
+    let plugins = session.plugins().await?;
+    let change = Change {
+        from: present,
+        to: with_digest(&plugins, digest)?,
+    };
+    if arguments.dry_run {
+        let checked = session.check_mount(path, digest, mount.config).await;
+        remove_unless_in(&installed, session, digest).await;
+        let nodes = checked?;
+        let (created, changed, deleted) = (nodes.created, nodes.changed, nodes.deleted);
+        let mut lines = change.lines(format!("would upgrade {path}"));
+        lines.push(format!(
+            "  nodes: {created} created, {changed} changed, {deleted} deleted"
+        ));
+        if !change.has_way_back() {
+            lines.push(format!("  no way back: {}", change.obstacle()));
+        }
+        let nodes = json!({"created": created, "changed": changed, "deleted": deleted});
+        return out.print_lines(lines, &change.document(path, "nodes", &nodes));
+    }
+    if !change.has_way_back() && !arguments.no_way_back {
+        let text = format!(
+            "there is no way back from this upgrade, because {}: add --no-way-back to upgrade \
+             anyway, or --dry-run to see what would change",
+            change.obstacle()
+        );
+        return Err(Failure::new(REFUSED, "no-way-back", text));
+    }
+    let zxid = session.mount(path, digest, mount.config).await?;
+    let document = change.document(path, "zxid", &json!(zxid));
+    out.print_lines(change.lines(format!("upgraded {path}")), &document)
+}
+
+/// The change of a mount from one plugin to another.
+struct Change<'a> {
+    from: &'a PluginInfo,
+    to: &'a PluginInfo,
+}
+
+impl Change<'_> {
+    /// Returns whether the previous plugin can be mounted again. After a return to an earlier state
+    /// version it can, because it has migrated the nodes before.
+    fn has_way_back(&self) -> bool {
+        let before = self.from.state_version();
+        self.to.state_version() <= before || self.to.migrates_back_to() == Some(before)
+    }
+
+    /// Returns the change as JSON, with another field.
+    fn document(&self, path: &str, field: &str, value: &Value) -> Value {
+        json!({
+            "path": path,
+            "from": described(self.from),
+            "to": described(self.to),
+            "way_back": self.has_way_back(),
+            field: value,
+        })
+    }
+
+    /// Returns why there is no way back.
+    fn obstacle(&self) -> String {
+        let (to, before) = (label(self.to), self.from.state_version());
+        format!("{to} cannot convert its nodes back to state version {before}")
+    }
+
+    /// Returns the title, and a line for each plugin.
+    fn lines(&self, title: String) -> Vec<String> {
+        let plugins = [("from", self.from), ("to  ", self.to)].map(|(which, plugin)| {
+            let (label, digest) = (label(plugin), plugin.digest.to_string());
+            let state_version = plugin.state_version();
+            format!("  {which} {label}, digest {digest:.12}, state version {state_version}")
+        });
+        [title].into_iter().chain(plugins).collect()
+    }
+}
+
+fn with_digest(plugins: &[PluginInfo], digest: Digest) -> Result<&PluginInfo, Failure> {
+    let mut plugins = plugins.iter();
+    plugins
+        .find(|plugin| plugin.digest == digest)
+        .ok_or_else(|| {
+            let text = format!("the plugin {digest} was replaced or removed meanwhile: try again");
+            Failure::new(REFUSED, "unknown-component", text)
+        })
+}
+
+fn described(plugin: &PluginInfo) -> Value {
+    json!({
+        "name": plugin.name,
+        "version": plugin.version(),
+        "digest": plugin.digest,
+        "state_version": plugin.state_version(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_later_state_version_can_have_no_way_back() {
+        let plugin = |description: Value| PluginInfo {
+            digest: Digest::of(b""),
+            name: "counter".to_owned(),
+            size: 1,
+            description: description.to_string(),
+        };
+        let one = plugin(json!({"version": "1", "state_version": 1}));
+        let two = plugin(json!({"version": "2", "state_version": 2}));
+        let both = plugin(json!({"version": "3", "state_version": 2, "migrates_back_to": 1}));
+        let three = plugin(json!({"version": "4", "state_version": 3, "migrates_back_to": 2}));
+        for (from, to, has_way_back) in [
+            (&one, &one, true),
+            (&one, &two, false),
+            (&one, &both, true),
+            (&one, &three, false),
+            (&two, &both, true),
+            (&two, &three, true),
+            (&two, &one, true),
+        ] {
+            let change = Change { from, to };
+            assert_eq!(change.has_way_back(), has_way_back, "{from:?} to {to:?}");
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! `folkmoot partition simulate`: compares rebalancers offline.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use folkmoot_client::Digest;
+use folkmoot_core::policy::{PolicyAnswer, PolicyCall, PolicyWorld, Table};
+use folkmoot_host::{Components, Policies, PolicyLimits, Sandbox};
+use folkmoot_proto::limits::Limits;
+use folkmoot_trials::rebalancing::{
+    HEADINGS, Measures, Options, POLICIES, Policy, TRACES, Trace, component, draw, run,
+};
+use serde_json::{Value, json};
+
+use super::args::Simulate;
+use crate::args::Format;
+use crate::commands::plugin;
+use crate::failure::{Failure, REFUSED};
+use crate::ui::Output;
+
+pub(crate) fn simulate(arguments: &Simulate, out: Output) -> Result<(), Failure> {
+    let options = Options {
+        members: arguments.members,
+        partitions: arguments.partitions,
+        seed: arguments.seed,
+    };
+    let traces = chosen(&arguments.churn, &TRACES, "trace")?;
+    let (policies, files) = named(&arguments.policy)?;
+    if files.is_empty() && arguments.config.is_some() {
+        return Err(Failure::configuration(
+            "--config needs the file of a component: name it with --policy",
+        ));
+    }
+    let configuration = arguments.config.as_deref().unwrap_or_default();
+    let mut components = load(&files, configuration.as_bytes())?;
+    let mut all = Vec::new();
+    for churn in traces {
+        let trace = Trace::new(churn, &options);
+        let mut results = Vec::new();
+        for &(name, policy) in &policies {
+            let mut time = Duration::ZERO;
+            let measures = run(&trace, name, &mut |input| {
+                timed(&mut time, || policy(input))
+            });
+            results.push((measures, time));
+        }
+        for own in &mut components {
+            let mut time = Duration::ZERO;
+            let name = own.name.clone();
+            let ask = |tables| timed(&mut time, || own.ask(Some(tables)));
+            let measures = run(&trace, &name, &mut component(ask));
+            results.push((measures, time));
+        }
+        if let Some(directory) = &arguments.svg {
+            let file = directory.join(format!("{}.svg", trace.name));
+            let measures: Vec<Measures> = results.iter().map(|(of, _)| of.clone()).collect();
+            fs::create_dir_all(directory).map_err(|error| Failure::file(directory, &error))?;
+            fs::write(&file, draw(&measures)).map_err(|error| Failure::file(&file, &error))?;
+        }
+        all.extend(results);
+    }
+    let headings = [HEADINGS.as_slice(), &["ms per plan"]].concat();
+    let documents: Vec<Value> = all.iter().map(document).collect();
+    out.table(
+        &headings,
+        &all.iter().map(row).collect::<Vec<_>>(),
+        &documents,
+    )?;
+    let refusals: Vec<_> = all.iter().filter_map(|(of, _)| refusal(of)).collect();
+    match out.format {
+        Format::Text if !refusals.is_empty() => {
+            out.print_lines([String::new()].into_iter().chain(refusals), &Value::Null)
+        }
+        Format::Text | Format::Json => Ok(()),
+    }
+}
+
+fn timed<T>(time: &mut Duration, call: impl FnOnce() -> T) -> T {
+    let start = Instant::now();
+    let result = call();
+    *time += start.elapsed();
+    result
+}
+
+fn ms_per_plan((measures, time): &(Measures, Duration)) -> f64 {
+    time.as_secs_f64() * 1e3 / measures.plans as f64
+}
+
+fn row(result: &(Measures, Duration)) -> Vec<String> {
+    let mut cells = result.0.cells();
+    cells.push(format!("{:.2}", ms_per_plan(result)));
+    cells
+}
+
+fn document(result: &(Measures, Duration)) -> Value {
+    let measures = &result.0;
+    json!({
+        "trace": measures.trace,
+        "policy": measures.policy,
+        "moves": measures.moves,
+        "to_bound": measures.to_bound(),
+        "taken_back": measures.taken_back,
+        "worst_imbalance": measures.imbalance,
+        "imbalance_at_end": measures.imbalance_at_end,
+        "zone_violations": measures.zone_violations,
+        "unowned_seconds": measures.unowned_s,
+        "plans": measures.plans,
+        "ms_per_plan": ms_per_plan(result),
+        "refused_plans": measures.refused,
+        "first_refusal": measures.refusal.as_ref().map(|(_, reason)| reason),
+    })
+}
+
+/// Explains the first plan that the kernel would refuse.
+fn refusal(of: &Measures) -> Option<String> {
+    let (at_s, reason) = of.refusal.as_ref()?;
+    Some(format!(
+        "{} on {}: the kernel would refuse {} of {} plans, the first one after {at_s} s: {reason}",
+        of.policy, of.trace, of.refused, of.plans
+    ))
+}
+
+type Known = (&'static str, Policy);
+
+/// Returns the known policies and the files that are named. Files alone are compared with all known
+/// policies.
+fn named(given: &[String]) -> Result<(Vec<Known>, Vec<PathBuf>), Failure> {
+    let (mut policies, mut files) = (Vec::new(), Vec::new());
+    for name in given {
+        match chosen(name, &POLICIES, "policy") {
+            Ok(known) => policies.extend(known),
+            Err(_) if Path::new(name).is_file() => files.push(PathBuf::from(name)),
+            Err(mut unknown) => {
+                unknown.message += ", or the file of a component";
+                return Err(unknown);
+            }
+        }
+    }
+    if policies.is_empty() {
+        policies = POLICIES.to_vec();
+    }
+    Ok((policies, files))
+}
+
+/// An author's component.
+struct Own {
+    /// The name of its file, which differs from the names of the known policies.
+    name: String,
+    digest: Digest,
+    configuration: Vec<u8>,
+    policies: Policies,
+}
+
+/// Compiles the components, and checks that they accept the configuration.
+fn load(files: &[PathBuf], configuration: &[u8]) -> Result<Vec<Own>, Failure> {
+    if files.is_empty() {
+        return Ok(Vec::new());
+    }
+    let sandbox = Sandbox::new().map_err(|error| Failure::new(REFUSED, "sandbox", error))?;
+    let components = Arc::new(Components::in_memory(sandbox));
+    let load = |file: &PathBuf| {
+        let refused = |reason: String| {
+            let text = format!("{}: {reason}", file.display());
+            Failure::new(REFUSED, "component-refused", text)
+        };
+        let bytes = plugin::read(file)?;
+        let digest = Digest::of(&bytes);
+        let bytes_max = Limits::default().component_bytes_max as usize;
+        components
+            .examine(digest, &bytes, bytes_max, &|| false)
+            .map_err(|error| refused(error.to_string()))?;
+        let name = file.file_name().unwrap_or_default();
+        let mut own = Own {
+            name: name.to_string_lossy().into_owned(),
+            digest,
+            configuration: configuration.to_vec(),
+            policies: Policies::new(
+                Arc::clone(&components),
+                PolicyLimits::default(),
+                Arc::default(),
+            ),
+        };
+        own.ask(None)
+            .map_err(|failure| refused(failure.to_string()))?;
+        Ok(own)
+    };
+    files.iter().map(load).collect()
+}
+
+impl Own {
+    /// Calls the component as a server does. Without tables, it is only configured.
+    fn ask(&mut self, tables: Option<Vec<Table>>) -> PolicyAnswer {
+        self.policies.ask(PolicyCall {
+            world: PolicyWorld::Rebalancer,
+            digest: self.digest,
+            configuration: self.configuration.clone(),
+            tables,
+            for_operator: true,
+        })
+    }
+}
+
+/// Returns the known item with the given name, or all of them for `all`.
+fn chosen<T: Copy>(
+    given: &str,
+    known: &[(&'static str, T)],
+    what: &str,
+) -> Result<Vec<(&'static str, T)>, Failure> {
+    let items = known.iter().copied();
+    let chosen: Vec<_> = items
+        .filter(|(name, _)| given == "all" || *name == given)
+        .collect();
+    if chosen.is_empty() {
+        let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
+        let names = names.join(", ");
+        let message = format!("unknown {what} {given}: use one of all, {names}");
+        return Err(Failure::configuration(message));
+    }
+    Ok(chosen)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_name_is_refused_with_a_list_of_names() {
+        let known = [("a", 1), ("b", 2)];
+        assert_eq!(chosen("all", &known, "trace"), Ok(known.to_vec()));
+        assert_eq!(chosen("b", &known, "trace"), Ok(vec![("b", 2)]));
+        let failure = chosen("c", &known, "trace").unwrap_err();
+        assert_eq!(failure.message, "unknown trace c: use one of all, a, b");
+    }
+}

@@ -1,0 +1,355 @@
+//! `folkmoot plugin` and `folkmoot mount`.
+
+pub(crate) mod project;
+pub(crate) mod record;
+pub(crate) mod shadow;
+pub(crate) mod standard;
+pub(crate) mod top;
+
+use std::path::Path;
+
+use folkmoot_client::{Digest, PluginInfo, PolicyConfig, Session, Zxid};
+use serde_json::json;
+use wasmparser::{Parser, Payload};
+use wit_component::ComponentEncoder;
+
+use crate::args;
+use crate::commands::mount::upgrade::upgrade;
+use crate::failure::{Failure, REFUSED};
+use crate::ui::progress;
+use crate::ui::{Output, note};
+use standard::Standard;
+
+/// The beginning of the names of the sections in which wit-bindgen records a module's interfaces.
+const TYPE_SECTION: &str = "component-type";
+
+pub(crate) async fn plugin(
+    session: &Session,
+    command: args::Plugin,
+    out: Output,
+) -> Result<(), Failure> {
+    match command {
+        // These commands need no session.
+        args::Plugin::Project(_) => Ok(()),
+        args::Plugin::Install { file: None, .. } => standard::run(session, out).await,
+        args::Plugin::Install {
+            file: Some(file),
+            name,
+            standard: _,
+        } => {
+            let (name, digest) = install(session, &file, name).await?;
+            out.print(
+                &digest.to_string(),
+                &json!({ "name": name, "digest": digest }),
+            )
+        }
+        args::Plugin::Remove { plugin } => {
+            let digest = find(&session.plugins().await?, &plugin)?;
+            let zxid = session.remove_plugin(digest).await?;
+            out.print(
+                &format!("removed the plugin {plugin}"),
+                &json!({ "digest": digest, "zxid": zxid }),
+            )
+        }
+        args::Plugin::Check { plugin, config } => {
+            let digest = find_or_install(session, &plugin).await?;
+            let choice = PolicyConfig {
+                digest,
+                configuration: config,
+            };
+            session.check_policy(choice).await?;
+            out.print(
+                &format!("{plugin} accepts the configuration"),
+                &json!({ "plugin": plugin, "digest": digest }),
+            )
+        }
+        // `main` runs these: the first also asks the servers for their status, and the others handle
+        // interrupts.
+        args::Plugin::Top(_) | args::Plugin::Shadow(_) | args::Plugin::Record(_) => Ok(()),
+        args::Plugin::List => {
+            let (plugins, mounts) = (session.plugins().await?, session.mounts().await?);
+            if plugins.is_empty() && out.format == args::Format::Text {
+                note("no plugin is installed yet: see `folkmoot plugin install --help`");
+            }
+            let mounted_at = |plugin: &PluginInfo| -> Vec<&str> {
+                let mounted = mounts.iter().filter(|mount| mount.digest == plugin.digest);
+                mounted.map(|mount| mount.path.as_str()).collect()
+            };
+            let rows: Vec<_> = plugins
+                .iter()
+                .map(|plugin| {
+                    vec![
+                        plugin.name.clone(),
+                        plugin.world(),
+                        plugin.version().unwrap_or_else(|| "-".to_owned()),
+                        plugin.size.to_string(),
+                        mounted_at(plugin).join(" "),
+                        plugin.digest.to_string(),
+                    ]
+                })
+                .collect();
+            let documents: Vec<_> = plugins
+                .iter()
+                .map(|plugin| {
+                    let mut document = json!(plugin);
+                    if let Some(fields) = document.as_object_mut() {
+                        fields.insert("world".to_owned(), json!(plugin.world()));
+                        fields.insert("mounts".to_owned(), json!(mounted_at(plugin)));
+                    }
+                    document
+                })
+                .collect();
+            let head = ["NAME", "WORLD", "VERSION", "BYTES", "MOUNTED AT", "DIGEST"];
+            out.table(&head, &rows, &documents)
+        }
+    }
+}
+
+/// Installs a file or a standard plugin, and returns its name and its digest.
+async fn install(
+    session: &Session,
+    file: &Path,
+    name: Option<String>,
+) -> Result<(String, Digest), Failure> {
+    if let (Some(plugin), None) = (standard_instead_of(file), &name) {
+        let (name, digest) = (
+            plugin.name,
+            find_or_install(session, &file.to_string_lossy()).await?,
+        );
+        if digest != Digest::of(plugin.component) {
+            note(format!(
+                "the cluster keeps its own plugin {name}: add --name NAME to install the one of \
+                 this program beside it"
+            ));
+        }
+        return Ok((name.to_owned(), digest));
+    }
+    let name = name.unwrap_or_else(|| stem(file));
+    let digest = progress::install(session, &read(file)?, &name).await?;
+    Ok((name, digest))
+}
+
+/// Returns the standard plugin that a path names, unless there is such a file.
+fn standard_instead_of(file: &Path) -> Option<Standard> {
+    Standard::named(file.to_str()?).filter(|_| !file.is_file())
+}
+
+/// Reads a component, a standard plugin, or a core module from `cargo build`, which it encodes as a
+/// component. The cluster examines the result, except for an empty file, which would not be sent.
+pub(crate) fn read(file: &Path) -> Result<Vec<u8>, Failure> {
+    if let Some(plugin) = standard_instead_of(file) {
+        return Ok(plugin.component.to_vec());
+    }
+    let bytes = std::fs::read(file).map_err(|error| Failure::file(file, &error))?;
+    let component = if bytes.is_empty() {
+        Err("is empty: it is not a component".to_owned())
+    } else if Parser::is_core_wasm(&bytes) {
+        encode(&bytes)
+    } else {
+        Ok(bytes)
+    };
+    component.map_err(|reason| {
+        let text = format!("{} {reason}", file.display());
+        Failure::new(REFUSED, "component-refused", text)
+    })
+}
+
+/// Encodes a core module as a component, or returns the end of a sentence about the module.
+fn encode(module: &[u8]) -> Result<Vec<u8>, String> {
+    let mut has_types = false;
+    for payload in Parser::new(0).parse_all(module) {
+        let payload = payload.map_err(|error| format!("is damaged: {error}"))?;
+        if let Payload::CustomSection(section) = payload {
+            has_types |= section.name().starts_with(TYPE_SECTION);
+        }
+    }
+    if !has_types {
+        let reason = "is a core module without the interfaces of a plugin: export the plugin, for \
+                      example with `folkmoot_sdk::export!`, and keep the module's custom sections";
+        return Err(reason.to_owned());
+    }
+    let encoder = ComponentEncoder::default().module(module);
+    let component = encoder.and_then(|mut encoder| encoder.encode());
+    component.map_err(|error| {
+        format!(
+            "cannot be encoded as a component ({error:#}): build it for wasm32-unknown-unknown, \
+             with imports from folkmoot:plugin only"
+        )
+    })
+}
+
+/// Returns the name of a file without its extension.
+pub(crate) fn stem(file: &Path) -> String {
+    file.file_stem()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .into_owned()
+}
+
+pub(crate) async fn mount(
+    session: &Session,
+    command: args::Mount,
+    out: Output,
+) -> Result<(), Failure> {
+    match command {
+        args::Mount::Add {
+            path,
+            plugin,
+            config,
+        } => {
+            let digest = find_or_install(session, &plugin).await?;
+            let zxid = mount_at(session, &path, digest, config).await?;
+            let document = json!({ "path": path, "digest": digest, "zxid": zxid });
+            out.print(&format!("mounted {plugin} at {path}"), &document)
+        }
+        args::Mount::Upgrade(arguments) => upgrade(session, arguments, out).await,
+        args::Mount::Remove { path } => {
+            let zxid = session.unmount(&path).await?;
+            out.print(
+                &format!("removed the mount at {path}"),
+                &json!({ "path": path, "zxid": zxid }),
+            )
+        }
+        args::Mount::Show { path, limit } => {
+            crate::commands::mount::show::show(session, &path, limit, out).await
+        }
+        args::Mount::List => {
+            let (mounts, plugins) = (session.mounts().await?, session.plugins().await?);
+            let name = |digest: Digest| {
+                let plugin = plugins.iter().find(|plugin| plugin.digest == digest);
+                plugin.map_or_else(String::new, label)
+            };
+            let rows: Vec<_> = mounts
+                .iter()
+                .map(|mount| {
+                    let digest = mount.digest.to_string();
+                    vec![
+                        mount.path.clone(),
+                        name(mount.digest),
+                        digest,
+                        mount.config.clone(),
+                    ]
+                })
+                .collect();
+            let documents: Vec<_> = mounts.iter().map(|mount| json!(mount)).collect();
+            out.table(&["PATH", "PLUGIN", "DIGEST", "CONFIG"], &rows, &documents)
+        }
+    }
+}
+
+/// Removes a plugin that was not installed before. This is refused if somebody else uses it by now.
+pub(crate) async fn remove_unless_in(before: &[PluginInfo], session: &Session, digest: Digest) {
+    if before.iter().all(|plugin| plugin.digest != digest) {
+        let _ = session.remove_plugin(digest).await;
+    }
+}
+
+/// Mounts a plugin. Without a new configuration, an existing mount keeps its own.
+pub(crate) async fn mount_at(
+    session: &Session,
+    path: &str,
+    digest: Digest,
+    config: Option<String>,
+) -> Result<Zxid, Failure> {
+    let mount = async |session: &Session| {
+        let config = match config {
+            Some(config) => config,
+            None => {
+                let mut mounts = session.mounts().await?.into_iter();
+                let present = mounts.find(|mount| mount.path == path);
+                present.map(|mount| mount.config).unwrap_or_default()
+            }
+        };
+        Ok(session.mount(path, digest, config).await?)
+    };
+    standard::without_rivals(session, path, mount).await
+}
+
+/// Returns the name of a plugin with its version, as [`find`] accepts it.
+pub(crate) fn label(plugin: &PluginInfo) -> String {
+    match plugin.version() {
+        Some(version) => format!("{}@{version}", plugin.name),
+        None => plugin.name.clone(),
+    }
+}
+
+/// Finds a plugin as [`find`] does. A standard plugin is installed first, if the cluster has none of
+/// its name.
+pub(crate) async fn find_or_install(session: &Session, wanted: &str) -> Result<Digest, Failure> {
+    let Some(plugin) = Standard::named(wanted) else {
+        return find(&session.plugins().await?, wanted);
+    };
+    let installed = plugin.install(session).await?;
+    match plugin.among(&installed).as_slice() {
+        [renamed] if renamed.name != plugin.name => Ok(renamed.digest),
+        _ => find(&installed, wanted),
+    }
+}
+
+/// Finds a plugin by its name, by its name and version, or by the first digits of its digest.
+fn find(plugins: &[PluginInfo], wanted: &str) -> Result<Digest, Failure> {
+    let matches: [fn(&PluginInfo, &str) -> bool; 3] = [
+        |plugin, wanted| plugin.name == wanted,
+        |plugin, wanted| label(plugin) == wanted,
+        |plugin, wanted| plugin.digest.to_string().starts_with(wanted),
+    ];
+    let matching = matches.map(|matches| {
+        let found = plugins.iter().filter(|plugin| matches(plugin, wanted));
+        found.collect::<Vec<_>>()
+    });
+    let matching = matching.into_iter().find(|found| !found.is_empty());
+    match matching.unwrap_or_default().as_slice() {
+        [one] => Ok(one.digest),
+        [] => {
+            let text = format!("no plugin {wanted:?} is installed: see `folkmoot plugin list`");
+            Err(Failure::new(REFUSED, "unknown-component", text).and(Standard::listed()))
+        }
+        several => {
+            let several = several.iter();
+            let choices = several.map(|plugin| format!("  {}  {}", plugin.digest, label(plugin)));
+            Err(Failure::configuration(format!(
+                "several plugins match {wanted:?}: choose one by its version or its digest:"
+            ))
+            .and_all(choices))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plugin_is_found_by_its_name_its_version_or_its_digest() {
+        let plugin = |name: &str, version: u32, bytes: &[u8]| PluginInfo {
+            digest: Digest::of(bytes),
+            name: name.to_owned(),
+            size: 1,
+            description: json!({ "version": version.to_string() }).to_string(),
+        };
+        let plugins = [
+            plugin("lock", 1, b"1"),
+            plugin("lock", 2, b"2"),
+            plugin("lock", 2, b"3"),
+            plugin("counter", 1, b"4"),
+        ];
+        let digits = Digest::of(b"3").to_string();
+        for (wanted, found) in [
+            ("counter", b"4"),
+            ("counter@1", b"4"),
+            ("lock@1", b"1"),
+            (&digits[..12], b"3"),
+        ] {
+            assert_eq!(find(&plugins, wanted), Ok(Digest::of(found)), "{wanted}");
+        }
+        for (wanted, choices) in [("lock", 3), ("lock@2", 2)] {
+            let message = find(&plugins, wanted).unwrap_err().to_string();
+            assert_eq!(message.matches("  lock@").count(), choices, "{message}");
+            assert!(message.contains(&format!("{digits}  lock@2")), "{message}");
+        }
+        for unknown in ["barrier", "lock@3"] {
+            let failure = find(&plugins, unknown).unwrap_err();
+            assert_eq!(failure.code, "unknown-component");
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! `folkmoot plugin dev`: builds a plugin and replaces it in a local cluster after every change.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use clap::Args;
+use folkmoot_client::{
+    Digest, MapError, PartitionMap, PluginInfo, PolicyConfig, ReadError, ReadRefusal, Session,
+};
+use folkmoot_proto::group::GROUPS;
+
+use super::component::{self, Component};
+use crate::args::{self, Global};
+use crate::commands::plugin::mount_at;
+use crate::commands::server::dev;
+use crate::connect::{Interrupts, with_session};
+use crate::failure::Failure;
+use crate::ui::note;
+use crate::ui::progress;
+
+/// The time between two looks at the files of the project.
+const LOOK_EVERY: Duration = Duration::from_millis(300);
+/// Directories that contain results or dependencies, and no sources. Hidden ones are skipped too.
+const NOT_SOURCES: [&str; 5] = [
+    "target",
+    "node_modules",
+    "bindings",
+    "__pycache__",
+    "folkmoot-data",
+];
+/// Files that the first build creates. They would cause a second build.
+const LOCK_FILES: [&str; 2] = ["Cargo.lock", "package-lock.json"];
+
+#[derive(Debug, Args)]
+pub(crate) struct Dev {
+    #[command(flatten)]
+    project: super::Directory,
+    /// Path at which to mount a recipe. [default: / and the name of the plugin]
+    #[arg(long, value_name = "PATH")]
+    at: Option<String>,
+    /// Configuration of the plugin. [default: that of the existing mount, or empty]
+    #[arg(long, value_parser = args::plugin_text)]
+    config: Option<String>,
+    #[command(flatten, next_help_heading = "Options of the server, if none runs")]
+    server: args::Dev,
+}
+
+pub(super) async fn run(global: &Global, arguments: &Dev) -> Result<(), Failure> {
+    super::Language::of(&arguments.project.directory)?;
+    let chosen = global.context.is_some() || !global.endpoints.is_empty();
+    if chosen || dev::is_running() {
+        note("The server's own output shows what the plugin logs.");
+        return tokio::select! {
+            never = replace_after_changes(global, arguments) => never,
+            () = crate::connect::interrupt() => Ok(()),
+        };
+    }
+    dev::serve(&arguments.server, async |context| {
+        let global = Global {
+            context: Some(context),
+            ..global.clone()
+        };
+        replace_after_changes(&global, arguments).await
+    })
+    .await
+}
+
+/// Builds and installs the plugin, now and after every change. Errors are printed, because the next
+/// change can repair them.
+async fn replace_after_changes(global: &Global, arguments: &Dev) -> Result<(), Failure> {
+    let directory = &arguments.project.directory;
+    loop {
+        let sources = last_change(directory);
+        if let Err(failure) = replace(global, arguments).await {
+            failure.report(args::Format::Text);
+        }
+        note("Waiting for changes. Press Ctrl-C to stop.");
+        while last_change(directory) == sources {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+}
+
+async fn replace(global: &Global, arguments: &Dev) -> Result<(), Failure> {
+    let directory = arguments.project.directory.clone();
+    let built = tokio::task::spawn_blocking(move || component::build(&directory)).await;
+    let component = built.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
+    // A session for each change, because a session can expire while the machine is asleep.
+    let body = async |session: &_| install(session, &component, arguments).await;
+    with_session(global, Interrupts::HandledByCommand, body).await
+}
+
+/// Installs the component, and puts it in the place of the former one.
+async fn install(session: &Session, component: &Component, arguments: &Dev) -> Result<(), Failure> {
+    let Component { name, bytes, .. } = component;
+    let digest = progress::install(session, bytes, name).await?;
+    let plugins = session.plugins().await?;
+    let Some(plugin) = plugins.iter().find(|plugin| plugin.digest == digest) else {
+        let text = format!("{name} was removed by somebody else");
+        return Err(Failure::new(
+            crate::failure::REFUSED,
+            "unknown-component",
+            text,
+        ));
+    };
+    let is_former = |of: &&PluginInfo| of.name == *name && of.digest != digest;
+    let former: Vec<_> = plugins
+        .iter()
+        .filter(is_former)
+        .map(|of| of.digest)
+        .collect();
+    let place = match plugin.world().as_str() {
+        "recipe" => mount(session, plugin, arguments).await?,
+        "rebalancer" => use_in_maps(session, plugin, &former, arguments).await?,
+        _ => use_as_detector(session, plugin, &former, arguments).await?,
+    };
+    for digest in former {
+        // It remains if something else uses it.
+        let _ = session.remove_plugin(digest).await;
+    }
+    let (version, size) = (
+        plugin.version().unwrap_or_default(),
+        bytes.len().div_ceil(1000),
+    );
+    note(format!("{name} {version} ({size} kB) {place}"));
+    Ok(())
+}
+
+async fn mount(session: &Session, plugin: &PluginInfo, arguments: &Dev) -> Result<String, Failure> {
+    let path = match &arguments.at {
+        Some(path) => path.clone(),
+        None => format!("/{}", plugin.name),
+    };
+    mount_at(session, &path, plugin.digest, arguments.config.clone()).await?;
+    Ok(format!(
+        "is mounted at {path}: call it with `folkmoot call {path} OPERATION ARGUMENTS`"
+    ))
+}
+
+/// Chooses a rebalancer for the partition maps that use a former version.
+async fn use_in_maps(
+    session: &Session,
+    plugin: &PluginInfo,
+    former: &[Digest],
+    arguments: &Dev,
+) -> Result<String, Failure> {
+    let groups = match session.children(GROUPS).await {
+        Ok(children) => children.names,
+        Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => Vec::new(),
+        Err(error) => return Err(error.into()),
+    };
+    let mut users = Vec::new();
+    for group in groups {
+        let map = PartitionMap::new(session, &group);
+        let mut config = match map.view().await {
+            Ok(view) => view.config,
+            Err(MapError::NoMap { .. }) => continue,
+            Err(error) => return Err(error.into()),
+        };
+        let Some(policy) = &mut config.policy else {
+            continue;
+        };
+        if policy.digest == plugin.digest || former.contains(&policy.digest) {
+            *policy = choice(plugin.digest, &policy.configuration, arguments);
+            session.check_policy(policy.clone()).await?;
+            map.configure(config).await?;
+            users.push(group);
+        }
+    }
+    Ok(match users.as_slice() {
+        [] => {
+            format!(
+                "is installed: use it with `folkmoot partition create GROUP --policy {}`",
+                plugin.name
+            )
+        }
+        users => format!("plans the partitions of {}", users.join(", ")),
+    })
+}
+
+/// Chooses a failure detector for the groups that use a former version.
+async fn use_as_detector(
+    session: &Session,
+    plugin: &PluginInfo,
+    former: &[Digest],
+    arguments: &Dev,
+) -> Result<String, Failure> {
+    let mut users = Vec::new();
+    for detector in session.detectors().await? {
+        if detector.digest == plugin.digest || former.contains(&detector.digest) {
+            let choice = choice(plugin.digest, &detector.configuration, arguments);
+            session.set_detector(&detector.group, Some(choice)).await?;
+            users.push(match detector.group.as_str() {
+                "" => "all other groups".to_owned(),
+                group => group.to_owned(),
+            });
+        }
+    }
+    Ok(match users.as_slice() {
+        [] => format!(
+            "is installed: use it with `folkmoot detector set GROUP {}`",
+            plugin.name
+        ),
+        users => format!("watches {}", users.join(", ")),
+    })
+}
+
+fn choice(digest: Digest, present: &str, arguments: &Dev) -> PolicyConfig {
+    PolicyConfig {
+        digest,
+        configuration: arguments
+            .config
+            .clone()
+            .unwrap_or_else(|| present.to_owned()),
+    }
+}
+
+/// Returns the number of source files, and the time of the last change to one.
+fn last_change(directory: &Path) -> (usize, Option<SystemTime>) {
+    let mut directories = vec![PathBuf::from(directory)];
+    let mut found = (0, None);
+    while let Some(directory) = directories.pop() {
+        // A file can disappear while this runs. The next look then finds the change.
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+            let name = entry.file_name();
+            let name = name.to_string_lossy();
+            let Ok(metadata) = entry.metadata() else {
+                continue;
+            };
+            if metadata.is_file() && !LOCK_FILES.contains(&&*name) {
+                found = (found.0 + 1, found.1.max(metadata.modified().ok()));
+            } else if metadata.is_dir() && !name.starts_with('.') && !NOT_SOURCES.contains(&&*name)
+            {
+                directories.push(entry.path());
+            }
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_results_of_a_build_are_no_change() {
+        let project = tempfile::tempdir().unwrap();
+        let project = project.path();
+        let before = last_change(project);
+        fs::create_dir(project.join("target")).unwrap();
+        for result in ["Cargo.lock", "package-lock.json", "target/stock.wasm"] {
+            fs::write(project.join(result), "").unwrap();
+        }
+        assert_eq!(last_change(project), before);
+        fs::write(project.join("Cargo.toml"), "").unwrap();
+        assert_ne!(last_change(project), before);
+    }
+}

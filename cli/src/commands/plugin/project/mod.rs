@@ -1,0 +1,178 @@
+//! `folkmoot plugin new`, `build`, `test`, `dev` and `replay`: the projects of plugin authors.
+
+mod component;
+mod dev;
+mod packed;
+mod replay;
+mod scenarios;
+mod template;
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus, Stdio};
+
+use clap::{Args, Subcommand, ValueEnum};
+use serde_json::json;
+
+use crate::args::Global;
+use crate::failure::{CONFIGURATION, Failure, REFUSED};
+use crate::ui::Output;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Project {
+    /// Create a project for a new plugin.
+    ///
+    /// It is complete: it builds, has a test, and its README.md describes the next steps.
+    New(New),
+    /// Build the component of a project.
+    Build(Directory),
+    /// Run the tests of a project.
+    ///
+    /// These are `cargo test` in Rust, and the files in the directory `scenarios`. They run the
+    /// component on the kernel in memory. docs/extend/plugins.md describes them.
+    Test(Directory),
+    /// Build a plugin and run it in a local cluster, again after every change.
+    ///
+    /// The mount keeps its nodes and its configuration, unless --config changes it. A policy takes
+    /// the place of its former version wherever that is in use. Former versions are removed.
+    ///
+    /// Uses the cluster of `folkmoot dev`, or another one that is given with --context. If none
+    /// runs, this command starts a server, and also prints what the plugin logs, and its faults.
+    Dev(dev::Dev),
+    /// Make recorded calls with a component, without a cluster, and report different decisions.
+    ///
+    /// Each call is made alone, on the state that the recorded plugin had left. The result is the
+    /// same on each run and machine. The exit code is 5 if something differs, and 1 if the recording
+    /// contains no calls.
+    Replay(replay::Replay),
+    /// Print the interfaces of plugins as one WIT file, for tools that create components.
+    Wit,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct New {
+    /// Name of the plugin, and of the directory to create.
+    #[arg(value_parser = template::name)]
+    pub(crate) name: String,
+    /// Kind of plugin.
+    #[arg(long, value_enum, default_value_t = Kind::Recipe)]
+    pub(crate) kind: Kind,
+    /// Programming language.
+    #[arg(long, value_enum, default_value_t = Language::Rust)]
+    pub(crate) language: Language,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Directory {
+    /// Directory of the project.
+    #[arg(value_name = "DIR", default_value = ".")]
+    pub(crate) directory: PathBuf,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Kind {
+    /// Operations that clients call, such as those of a lock.
+    Recipe,
+    /// A policy that decides which members hold which partitions.
+    Rebalancer,
+    /// A policy that decides which silent members are suspect.
+    FailureDetector,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Language {
+    Rust,
+    Python,
+    Javascript,
+}
+
+impl Language {
+    /// Returns the language of the project in a directory.
+    fn of(directory: &Path) -> Result<Self, Failure> {
+        let sources = [
+            ("Cargo.toml", Self::Rust),
+            ("plugin.py", Self::Python),
+            ("plugin.js", Self::Javascript),
+        ];
+        let mut present = sources.into_iter();
+        let present = present.find(|(file, _)| directory.join(file).is_file());
+        present.map(|(_, language)| language).ok_or_else(|| {
+            Failure::configuration(format!(
+                "{} is not the directory of a plugin: it has no Cargo.toml, plugin.py or \
+                 plugin.js. Create a project with `folkmoot plugin new NAME`",
+                directory.display()
+            ))
+        })
+    }
+}
+
+pub(crate) async fn run(global: &Global, command: &Project, out: Output) -> Result<(), Failure> {
+    match command {
+        Project::New(arguments) => template::create(arguments, out),
+        Project::Build(Directory { directory }) => {
+            let component = component::build(directory)?;
+            component.examine()?.print(out)
+        }
+        Project::Test(Directory { directory }) => test(directory, out),
+        Project::Dev(arguments) => dev::run(global, arguments).await,
+        Project::Replay(options) => replay::run(options, out),
+        Project::Wit => {
+            let interfaces = packed::interfaces();
+            out.print_lines(interfaces.trim_end().lines(), &json!({ "wit": interfaces }))
+        }
+    }
+}
+
+/// The directory of a project's scenarios.
+const SCENARIOS: &str = "scenarios";
+
+/// Runs the tests of the language, and then the scenarios.
+fn test(directory: &Path, out: Output) -> Result<(), Failure> {
+    if Language::of(directory)? == Language::Rust {
+        packed::unpack_crates(directory)?;
+        execute(Command::new("cargo").arg("test").current_dir(directory))?;
+    }
+    let scenarios = directory.join(SCENARIOS);
+    let count = match scenarios.is_dir() {
+        true => component::build(directory)?.examine()?.test(&scenarios)?,
+        false => 0,
+    };
+    out.print("all tests passed", &json!({ "scenarios": count }))
+}
+
+/// Runs a tool that must succeed, with its output on stderr.
+fn execute(command: &mut Command) -> Result<(), Failure> {
+    let ran = command.stdout(std::io::stderr()).status();
+    let status = ran.map_err(|error| not_started(command, &error))?;
+    succeeded(command, status)
+}
+
+/// Returns the output of a tool that must succeed.
+fn output_of(command: &mut Command) -> Result<Vec<u8>, Failure> {
+    let ran = command.stderr(Stdio::inherit()).output();
+    let output = ran.map_err(|error| not_started(command, &error))?;
+    succeeded(command, output.status)?;
+    Ok(output.stdout)
+}
+
+fn succeeded(command: &Command, status: ExitStatus) -> Result<(), Failure> {
+    if status.success() {
+        return Ok(());
+    }
+    // The first argument is the subcommand. The tool has already printed the reason.
+    let subcommand = command.get_args().next().unwrap_or_default();
+    let (program, subcommand) = (command.get_program().display(), subcommand.display());
+    let text = format!("`{program} {subcommand}` failed ({status})");
+    Err(Failure::new(REFUSED, "tool-failed", text))
+}
+
+fn not_started(command: &Command, error: &std::io::Error) -> Failure {
+    let program = command.get_program().to_string_lossy();
+    let advice = match &*program {
+        "cargo" | "rustc" | "rustup" => "install Rust from https://rustup.rs",
+        "componentize-py" => "install it with `pip install componentize-py`",
+        "npm" => "install Node.js from https://nodejs.org",
+        _ => "install it",
+    };
+    let text = format!("{program} cannot be started ({error}): {advice}");
+    Failure::new(CONFIGURATION, "missing-tool", text)
+}

@@ -1,0 +1,162 @@
+//! Runs the scenarios of a plugin on its component and on the kernel, without a cluster.
+//!
+//! A scenario is a text file. A line changes something, or is `=>` with the expected result.
+//! `docs/extend/plugins.md` describes the lines for each kind of plugin.
+
+mod policy;
+mod recipe;
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use folkmoot_host::{Components, World};
+use folkmoot_io::text;
+
+use crate::failure::{Failure, REFUSED};
+use crate::ui::note;
+
+/// The plugin of a scenario, and its surroundings.
+trait Stage {
+    /// Executes a line, in the session with the given name.
+    fn act(&mut self, session: &str, line: &str) -> Result<(), String>;
+
+    /// Compares the present result with the expected one.
+    fn check(&mut self, session: &str, expected: &str) -> Result<(), String>;
+}
+
+/// Runs all scenarios in a directory, and returns their number.
+pub(super) fn run(
+    directory: &Path,
+    world: World,
+    component: &[u8],
+    components: &Arc<Components>,
+) -> Result<usize, Failure> {
+    let failed = |error: std::io::Error| Failure::file(directory, &error);
+    let mut count = 0;
+    let files = fs::read_dir(directory)
+        .map_err(failed)?
+        .map(|entry| Ok(entry?.path()));
+    let mut files = files.collect::<Result<Vec<_>, _>>().map_err(failed)?;
+    files.sort();
+    for file in files.into_iter().filter(|file| !is_left_by_tools(file)) {
+        let text = text::read(&file).map_err(|error| Failure::file(&file, &error))?;
+        let stage: Result<Box<dyn Stage>, String> = match world {
+            World::Recipe => {
+                recipe::Calls::start(component, components).map(|it| Box::new(it) as _)
+            }
+            World::Rebalancer => Ok(Box::new(policy::Plans::start(component, components))),
+            World::FailureDetector => Ok(Box::new(policy::Verdicts::start(component, components))),
+        };
+        let played = stage
+            .map_err(|reason| (0, reason))
+            .and_then(|mut stage| play(&text, &mut *stage));
+        played.map_err(|(line, reason)| {
+            let text = format!("{}:{line}: {reason}", file.display());
+            Failure::new(REFUSED, "scenario-failed", text)
+        })?;
+        note(format!("{}: ok", file.display()));
+        count += 1;
+    }
+    Ok(count)
+}
+
+/// Returns whether a file is one of those that editors and file managers leave in a directory.
+fn is_left_by_tools(file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    let ends = ["~", ".bak", ".orig", ".swp", ":Zone.Identifier"];
+    name.starts_with(['.', '#'])
+        || ends.iter().any(|end| name.ends_with(end))
+        || ["Thumbs.db", "desktop.ini", "__MACOSX"].contains(&&*name)
+}
+
+/// Divides a line into its first word and the rest.
+fn first_word(line: &str) -> (&str, &str) {
+    let (word, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
+    (word, rest.trim())
+}
+
+/// Plays a scenario. Returns the number of the line that failed, and the reason.
+fn play(text: &str, stage: &mut dyn Stage) -> Result<(), (usize, String)> {
+    let mut checks = 0;
+    for (number, line) in (1..).zip(text.lines()) {
+        let line = line.trim();
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        let (word, rest) = first_word(line);
+        let (session, line) = match word.strip_suffix(':') {
+            Some(name) if is_name(name) && !rest.is_empty() => (name, rest),
+            _ => ("", line),
+        };
+        let played = match line.strip_prefix("=>") {
+            Some(expected) => {
+                checks += 1;
+                stage.check(session, expected.trim())
+            }
+            None => stage.act(session, line),
+        };
+        played.map_err(|reason| (number, reason + &text::hint(line)))?;
+    }
+    if checks == 0 {
+        let reason = "the scenario checks nothing: add a line with => and the expected result";
+        return Err((text.lines().count(), reason.to_owned()));
+    }
+    Ok(())
+}
+
+/// Returns whether the text before a colon is the name of a session, and not a part of JSON.
+fn is_name(text: &str) -> bool {
+    !text.starts_with("=>") && !text.contains(['{', '"'])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Records the checks, which all succeed.
+    #[derive(Default)]
+    struct Checks(Vec<(String, String)>);
+
+    impl Stage for Checks {
+        fn act(&mut self, _session: &str, _line: &str) -> Result<(), String> {
+            Ok(())
+        }
+
+        fn check(&mut self, session: &str, expected: &str) -> Result<(), String> {
+            self.0.push((session.to_owned(), expected.to_owned()));
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn sessions_can_have_any_name() {
+        let mut checks = Checks::default();
+        let text = "bob-2: take {\"amount\": 6}\nbob-2: => too-few\n=> {\"a\": 1}\n";
+        assert_eq!(play(text, &mut checks), Ok(()));
+        let expected = [("bob-2", "too-few"), ("", "{\"a\": 1}")];
+        assert_eq!(checks.0, expected.map(|(of, it)| (of.into(), it.into())));
+    }
+
+    #[test]
+    fn tabs_separate_words_like_spaces() {
+        let mut checks = Checks::default();
+        assert_eq!(play("\tbob:\t=>\t5 \n", &mut checks), Ok(()));
+        assert_eq!(checks.0, [("bob".into(), "5".into())]);
+        assert_eq!(first_word("take\t{ }"), ("take", "{ }"));
+    }
+
+    #[test]
+    fn the_files_of_editors_are_no_scenarios() {
+        for name in [".DS_Store", ".a.txt.swp", "a.txt~", "#a.txt#"] {
+            assert!(is_left_by_tools(Path::new(name)), "{name}");
+        }
+        assert!(!is_left_by_tools(Path::new("./scenarios/a.txt")));
+    }
+
+    #[test]
+    fn a_scenario_without_checks_fails() {
+        let played = play("add {}\n", &mut Checks::default());
+        assert!(played.is_err_and(|(line, _)| line == 1));
+    }
+}

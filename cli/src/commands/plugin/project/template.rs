@@ -1,0 +1,83 @@
+//! `folkmoot plugin new`: creates a project from a template in `cli/templates`.
+
+use std::path::Path;
+
+use clap::ValueEnum;
+use serde_json::json;
+
+use super::{Kind, Language, New, packed};
+use crate::failure::{Failure, REFUSED};
+use crate::ui::Output;
+
+/// The name of the plugin in the templates.
+const NAME: &str = "my-plugin";
+/// The limit of the kernel for the name of a plugin.
+const NAME_BYTES_MAX: usize = 64;
+
+/// Checks the name of a plugin, which is also that of its package in all languages.
+pub(super) fn name(text: &str) -> Result<String, String> {
+    let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+    if text.starts_with(|c: char| c.is_ascii_lowercase())
+        && text.chars().all(allowed)
+        && text.len() <= NAME_BYTES_MAX
+    {
+        return Ok(text.to_owned());
+    }
+    Err(format!(
+        "expected a letter, and then up to {} letters, digits and hyphens, all in lower case",
+        NAME_BYTES_MAX - 1
+    ))
+}
+
+pub(super) fn create(arguments: &New, out: Output) -> Result<(), Failure> {
+    let New {
+        name,
+        kind,
+        language,
+    } = arguments;
+    let directory = Path::new(name);
+    if directory.exists() {
+        let text = format!("{name} exists already: choose another name, or remove it");
+        return Err(Failure::new(REFUSED, "exists", text));
+    }
+    let is_policy = *kind != Kind::Recipe;
+    let (kind, common) = (value_name(kind), value_name(language));
+    let mut templates = vec![common.clone(), format!("{common}-{kind}")];
+    if is_policy {
+        templates.push(format!("{common}-policy"));
+    }
+    for template in templates {
+        for (path, text) in packed::template(&template) {
+            packed::write(&directory.join(path), &text.replace(NAME, name))?;
+        }
+    }
+    if *language == Language::Rust {
+        packed::unpack_crates(directory)?;
+    }
+    out.print(
+        &format!(
+            "created {name}; run `folkmoot plugin dev {name}` to try it, and read {name}/README.md"
+        ),
+        &json!({ "name": name, "kind": kind, "language": common }),
+    )
+}
+
+fn value_name(of: &impl ValueEnum) -> String {
+    let value = of.to_possible_value();
+    value.map_or_else(String::new, |value| value.get_name().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_valid_in_all_languages() {
+        for valid in ["lock", "rate-limit-2", &"x".repeat(64)] {
+            assert_eq!(name(valid), Ok(valid.to_owned()));
+        }
+        for invalid in ["", "2", "-a", "a_b", "Lock", "a/b", "..", &"x".repeat(65)] {
+            assert!(name(invalid).is_err(), "{invalid}");
+        }
+    }
+}

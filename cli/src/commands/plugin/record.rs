@@ -1,0 +1,119 @@
+//! `folkmoot plugin record`: writes the live calls of a mount to a file, for `plugin replay`.
+
+use std::fs::{File, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use folkmoot_client::{Recording, Session};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::args::seconds;
+use crate::connect::interrupt;
+use crate::failure::Failure;
+use crate::ui::{Output, note};
+
+/// The pause after a read that returned nothing.
+const PAUSE: Duration = Duration::from_millis(50);
+/// The time between two notes about the progress.
+const NOTE_EVERY: Duration = Duration::from_secs(5);
+/// Only the owner can read the file, because it contains the data of users.
+const PRIVATE: u32 = 0o600;
+
+#[derive(Debug, Args)]
+pub(crate) struct Record {
+    /// Path of the mount.
+    mount: String,
+    /// File to create. [default: the last name in MOUNT, with the extension `recording`]
+    #[arg(long)]
+    file: Option<PathBuf>,
+    /// Duration in seconds. Ctrl-C ends the recording earlier.
+    #[arg(long, default_value_t = 10.0, value_parser = seconds)]
+    seconds: f64,
+}
+
+pub(crate) async fn run(session: &Session, options: &Record, out: Output) -> Result<(), Failure> {
+    let name = options.mount.rsplit('/').next().unwrap_or_default();
+    let path = options.file.clone();
+    let path = path.unwrap_or_else(|| PathBuf::from(format!("{name}.recording")));
+    let mut recording = session.record(&options.mount);
+    // This fails if the mount cannot be recorded, and then no file is created.
+    let begin = recording.read().await?;
+    let mut file = create(&path)?;
+    write(&path, &mut file, &begin)?;
+    note(format!(
+        "recording the calls of {} to {}: the file contains the data of users, so protect it \
+         accordingly",
+        options.mount,
+        path.display()
+    ));
+    let duration = Duration::from_secs_f64(options.seconds);
+    let mut ended = tokio::select! {
+        ended = copy(&mut recording, &path, &mut file) => ended,
+        () = sleep(duration) => Ok(()),
+        () = interrupt() => Ok(()),
+    };
+    if ended.is_ok() {
+        ended = copy_rest(&mut recording, &path, &mut file).await;
+    }
+    let calls = recording.calls();
+    let file = path.display();
+    if let Err(failure) = ended {
+        // The last ones were perhaps not read.
+        note(format!(
+            "recorded up to {calls} calls in {file}, until an error"
+        ));
+        return Err(failure);
+    }
+    let text = format!("recorded {calls} calls in {file}");
+    out.print(&text, &json!({ "file": path, "calls": calls }))
+}
+
+/// Appends the recording to the file until there is an error.
+async fn copy(recording: &mut Recording, path: &Path, file: &mut File) -> Result<(), Failure> {
+    let mut noted = Instant::now();
+    loop {
+        if copy_part(recording, path, file).await? == 0 {
+            sleep(PAUSE).await;
+        }
+        if noted.elapsed() >= NOTE_EVERY {
+            noted = Instant::now();
+            note(format!("{} calls so far", recording.calls()));
+        }
+    }
+}
+
+/// Appends everything that the leader has recorded until now.
+async fn copy_rest(recording: &mut Recording, path: &Path, file: &mut File) -> Result<(), Failure> {
+    copy_part(recording, path, file).await?;
+    while recording.has_more() {
+        copy_part(recording, path, file).await?;
+    }
+    Ok(())
+}
+
+/// Appends the next part of the recording to the file, and returns its size.
+async fn copy_part(
+    recording: &mut Recording,
+    path: &Path,
+    file: &mut File,
+) -> Result<usize, Failure> {
+    let part = recording.read().await?;
+    write(path, file, &part)?;
+    Ok(part.len())
+}
+
+fn create(path: &Path) -> Result<File, Failure> {
+    let mut options = OpenOptions::new();
+    options.write(true).create_new(true).mode(PRIVATE);
+    let created = options.open(path);
+    created.map_err(|error| Failure::file(path, &error))
+}
+
+fn write(path: &Path, file: &mut File, part: &[u8]) -> Result<(), Failure> {
+    let written = file.write_all(part);
+    written.map_err(|error| Failure::file(path, &error))
+}

@@ -1,0 +1,139 @@
+//! `folkmoot plugin shadow`: compares a candidate with the recipe of a mount or the policy of a
+//! group, on live calls.
+
+mod policies;
+
+use std::path::Path;
+use std::time::Duration;
+
+use clap::Args;
+use folkmoot_client::{Digest, Refusal, Session, WriteError};
+use serde_json::Value;
+
+use crate::args::seconds;
+use crate::commands::plugin;
+use crate::connect::interrupt;
+use crate::failure::{Failure, REFUSED};
+use crate::ui::Output;
+use crate::ui::progress;
+
+/// The number of differences in the output for people.
+const SHOWN: usize = 3;
+/// The two sides of a comparison, as the report names them.
+const SIDES: [&str; 2] = ["active", "candidate"];
+
+#[derive(Debug, Args)]
+pub(crate) struct Shadow {
+    /// Path of a mount, or name of a group. `@default` stands for the default failure detector.
+    #[arg(value_name = "PATH|GROUP")]
+    path: String,
+    /// The candidate: a file, which is installed for the comparison, or a standard or installed
+    /// plugin: NAME, NAME@VERSION, or the first digits of its digest.
+    plugin: String,
+    /// Duration in seconds, at most 600.
+    #[arg(long, default_value_t = 10.0, value_parser = seconds)]
+    seconds: f64,
+}
+
+/// Compares the candidate until the time is over or the command is interrupted. Removes a file's
+/// component afterwards, if it was not installed before.
+pub(crate) async fn run(session: &Session, options: &Shadow, out: Output) -> Result<(), Failure> {
+    let file = Path::new(&options.plugin);
+    let component = match file.is_file() {
+        true => Some(plugin::read(file)?),
+        false => None,
+    };
+    let candidate = match &component {
+        Some(component) => Digest::of(component),
+        None => tokio::select! {
+            found = plugin::find_or_install(session, &options.plugin) => found?,
+            () = interrupt() => return Err(Failure::interrupted()),
+        },
+    };
+    let installed = session.plugins().await?;
+    let compared = async {
+        if let Some(component) = &component {
+            progress::install(session, component, &plugin::stem(file)).await?;
+        }
+        compare(session, options, candidate).await
+    };
+    let compared = tokio::select! {
+        compared = compared => compared,
+        () = interrupt() => Err(Failure::interrupted()),
+    };
+    plugin::remove_unless_in(&installed, session, candidate).await;
+    let report = compared?;
+    out.print_lines(text(&report, options), &report)
+}
+
+/// Returns the report of the leader.
+async fn compare(session: &Session, options: &Shadow, candidate: Digest) -> Result<Value, Failure> {
+    let duration = Duration::from_secs_f64(options.seconds);
+    let report = match session.shadow(&options.path, candidate, duration).await {
+        Err(WriteError::Refused(Refusal::DeadlineExceeded)) => {
+            let text = "the leader has changed, and the comparison ended with its term: try again";
+            return Err(Failure::new(REFUSED, "leader-changed", text));
+        }
+        report => report?,
+    };
+    serde_json::from_slice(&report).map_err(Failure::configuration)
+}
+
+fn text(report: &Value, options: &Shadow) -> Vec<String> {
+    let count = |name: &str| report.get(name).and_then(Value::as_u64).unwrap_or(0);
+    let (compared, different) = (count("compared"), count("different"));
+    let policy = policy_call(report);
+    let call = policy.unwrap_or("call");
+    let mut lines = vec![format!(
+        "{} beside {}, without effect: {compared} of {} {call}s compared, {different} different",
+        options.plugin,
+        options.path,
+        count("calls"),
+    )];
+    for of in SIDES.into_iter().filter(|_| compared > 0) {
+        let each = |what: &str| {
+            let cost = report.get(of).and_then(|cost| cost.get(what));
+            cost.and_then(Value::as_u64).unwrap_or(0) as f64 / compared as f64
+        };
+        let micros = each("nanos") / 1000.0;
+        let cost = match policy {
+            None => format!("{micros:.1} µs and {:.0} fuel per call", each("fuel")),
+            Some(_) if micros == 0.0 => "the kernel itself".to_owned(),
+            Some(call) => format!("{micros:.0} µs per {call}"),
+        };
+        lines.push(format!("  {of:<9}  {cost}"));
+    }
+    lines.extend(differences(report));
+    lines
+}
+
+/// Returns the name of a policy's calls, or none if the report is about recipes.
+fn policy_call(report: &Value) -> Option<&'static str> {
+    match report.get("kind").and_then(Value::as_str) {
+        Some("rebalancer") => Some("plan"),
+        Some("failure-detector") => Some("assessment"),
+        _ => None,
+    }
+}
+
+/// Describes the first differences of a report.
+pub(crate) fn differences(report: &Value) -> Vec<String> {
+    let mut lines = Vec::new();
+    let differences = report.get("differences").and_then(Value::as_array);
+    let differences = differences.map(Vec::as_slice).unwrap_or_default();
+    for difference in differences.iter().take(SHOWN) {
+        if policy_call(report).is_some() {
+            lines.extend(policies::difference(difference));
+            continue;
+        }
+        let part = |name: &str| difference.get(name).cloned().unwrap_or_default();
+        lines.push(format!("difference in {}", part("call")));
+        for of in SIDES {
+            lines.push(format!("  {of:<9}  {}", part(of)));
+        }
+    }
+    if differences.len() > SHOWN {
+        lines.push("`--output json` shows more differences".to_owned());
+    }
+    lines
+}

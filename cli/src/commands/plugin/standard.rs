@@ -1,0 +1,362 @@
+//! The standard plugins, which `build.rs` packs into this program. A command installs one when it
+//! first needs it (decision 36).
+
+use std::time::Duration;
+
+use folkmoot_client::{Digest, Guard, NodeKind, PluginInfo, Refusal, Session, WriteError, Zxid};
+use folkmoot_proto::reply::STANDARD_MOUNTS;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::connect::retry_transient;
+use crate::failure::{Failure, REFUSED};
+use crate::ui::{Output, note};
+
+include!(concat!(env!("OUT_DIR"), "/standard.rs"));
+
+/// The beginning of the path of the ephemeral node that a command holds while it installs or mounts
+/// a standard plugin. The plugin's name follows.
+const TURN: &str = "/folkmoot-installing-";
+/// The time limit for the wait for another command. The cluster ends an installation after 300 s.
+const TURN_WITHIN: Duration = Duration::from_secs(360);
+/// The time between two checks whether the other command has finished.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// The time for which a new leader can load a plugin before its mount fails.
+const LOADED_WITHIN: Duration = Duration::from_secs(60);
+
+/// A standard plugin.
+#[derive(Clone, Copy)]
+pub(crate) struct Standard {
+    pub(crate) name: &'static str,
+    pub(crate) component: &'static [u8],
+}
+
+/// Returns the standard mount that `path` is at or below: `/locks` for `/locks/db/migrate`.
+pub(crate) fn mount_of(path: &str) -> Option<&'static str> {
+    let mut mounts = STANDARD_MOUNTS.iter().map(|(_, mount)| *mount);
+    mounts.find(|mount| {
+        let rest = path.strip_prefix(mount);
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    })
+}
+
+/// Mounts the standard recipe of `path`, if this is a standard mount and has no node.
+pub(crate) async fn mount_if_unused(session: &Session, path: &str) -> Result<(), Failure> {
+    match Standard::at(path) {
+        Some(recipe) => recipe.mount(session, path).await.map(|_| ()),
+        None => Ok(()),
+    }
+}
+
+/// Runs `mount` while no other command mounts a standard recipe at or above `path`. The kernel has
+/// no conditional mount, so that the later of two would replace the earlier one.
+pub(super) async fn without_rivals(
+    session: &Session,
+    path: &str,
+    mount: impl AsyncFnOnce(&Session) -> Result<Zxid, Failure>,
+) -> Result<Zxid, Failure> {
+    // The node of a mount outlasts it, and no command mounts a recipe on a node by itself.
+    if let Some(standard) = mount_of(path)
+        && let Some(recipe) = Standard::at(standard)
+        && !is_mounted(session, standard).await?
+    {
+        return recipe.in_turn(session, mount).await;
+    }
+    mount(session).await
+}
+
+/// Installs all standard plugins that the cluster lacks, and mounts the recipes at those of their
+/// paths that are unused.
+pub(crate) async fn install_all(session: &Session) -> Result<Vec<Provided>, Failure> {
+    let before = session.linearizable().plugins().await?;
+    let mut all = Vec::new();
+    for plugin in Standard::all() {
+        let mut mount = None;
+        if let Some(path) = plugin.path() {
+            mount = Some((path, plugin.mount(session, path).await?));
+        }
+        plugin.install(session).await?;
+        all.push(Provided {
+            name: plugin.name,
+            is_new: !plugin.is_among(&before),
+            mount,
+        });
+    }
+    Ok(all)
+}
+
+/// The result of [`install_all`] for one plugin.
+pub(crate) struct Provided {
+    name: &'static str,
+    is_new: bool,
+    mount: Option<(&'static str, Mounted)>,
+}
+
+/// The result of an attempt to mount a recipe at its standard path.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mounted {
+    Now,
+    /// The path has a mount already, of any plugin.
+    Before,
+    /// The path has a node without a mount.
+    PathUsed,
+    /// The name belongs to another plugin in this cluster, or to several.
+    NameUsed,
+}
+
+impl Mounted {
+    fn word(self) -> &'static str {
+        match self {
+            Self::Now => "mounted",
+            Self::Before => "kept",
+            Self::PathUsed => "path-in-use",
+            Self::NameUsed => "name-in-use",
+        }
+    }
+}
+
+impl Provided {
+    /// Returns why the recipe's path has no mount.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        let (name, (path, mounted)) = (self.name, self.mount?);
+        let reason = match mounted {
+            Mounted::Now | Mounted::Before => return None,
+            Mounted::PathUsed => "a node exists there",
+            Mounted::NameUsed => "the cluster has other plugins of this name",
+        };
+        Some(format!(
+            "{name} was not mounted at {path}, because {reason}: use `folkmoot mount add`"
+        ))
+    }
+}
+
+/// Runs `folkmoot plugin install --standard`.
+pub(super) async fn run(session: &Session, out: Output) -> Result<(), Failure> {
+    let (mut rows, mut documents) = (Vec::new(), Vec::new());
+    for provided in install_all(session).await? {
+        provided.obstacle().into_iter().for_each(note);
+        let plugin = if provided.is_new { "installed" } else { "kept" };
+        let (path, mount) = provided.mount.unzip();
+        let mount = mount.map(Mounted::word);
+        let row = [Some(provided.name), Some(plugin), path, mount];
+        rows.push(row.map(|cell| cell.unwrap_or("-").to_owned()).to_vec());
+        documents
+            .push(json!({ "name": provided.name, "plugin": plugin, "path": path, "mount": mount }));
+    }
+    out.table(&["NAME", "PLUGIN", "PATH", "MOUNT"], &rows, &documents)
+}
+
+impl Standard {
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        let components = COMPONENTS.iter();
+        components.map(|&(name, component)| Self { name, component })
+    }
+
+    /// Returns the plugin that `wanted` names, as NAME or as NAME@VERSION.
+    pub(crate) fn named(wanted: &str) -> Option<Self> {
+        // The plugins have the version of the workspace, like this program.
+        let name = wanted.strip_suffix(concat!("@", env!("CARGO_PKG_VERSION")));
+        Self::all().find(|plugin| plugin.name == name.unwrap_or(wanted))
+    }
+
+    /// Returns the plugin that `wanted` names, or an error that lists all.
+    pub(crate) fn required(wanted: &str) -> Result<Self, Failure> {
+        Self::named(wanted).ok_or_else(|| {
+            let text = format!("{wanted:?} is not a standard plugin");
+            Failure::new(REFUSED, "unknown-component", text).and(Self::listed())
+        })
+    }
+
+    /// Returns a sentence with all names.
+    pub(super) fn listed() -> String {
+        let names: Vec<_> = Self::all().map(|plugin| plugin.name).collect();
+        format!("The standard plugins are: {}", names.join(", "))
+    }
+
+    fn at(path: &str) -> Option<Self> {
+        Self::all().find(|plugin| plugin.path() == Some(path))
+    }
+
+    fn path(self) -> Option<&'static str> {
+        let mut mounts = STANDARD_MOUNTS.iter();
+        mounts.find_map(|(name, path)| (*name == self.name).then_some(*path))
+    }
+
+    /// Returns the installed plugins that the name stands for: those of this name, or else this
+    /// component under another name. The cluster stores a component only once.
+    pub(super) fn among(self, installed: &[PluginInfo]) -> Vec<&PluginInfo> {
+        let named: Vec<_> = installed.iter().filter(|of| of.name == self.name).collect();
+        if !named.is_empty() {
+            return named;
+        }
+        let digest = Digest::of(self.component);
+        installed.iter().filter(|of| of.digest == digest).collect()
+    }
+
+    fn is_among(self, installed: &[PluginInfo]) -> bool {
+        !self.among(installed).is_empty()
+    }
+
+    /// Installs the plugin, unless the cluster has one of this name. Returns all installed plugins.
+    pub(super) async fn install(self, session: &Session) -> Result<Vec<PluginInfo>, Failure> {
+        let installed = session.plugins().await?;
+        if self.is_among(&installed) {
+            return Ok(installed);
+        }
+        let install = async |session: &Session| {
+            if !self.is_among(&session.plugins().await?) {
+                note(format!("installing the standard plugin {}", self.name));
+                session.install(self.component, self.name).await?;
+            }
+            Ok(session.plugins().await?)
+        };
+        self.in_turn(session, install).await
+    }
+
+    /// Mounts the recipe at `path` if no node is there, and installs it first if necessary.
+    async fn mount(self, session: &Session, path: &str) -> Result<Mounted, Failure> {
+        if is_mounted(session, path).await? {
+            return Ok(Mounted::Before);
+        }
+        let mount = async |session: &Session| {
+            if session.exists(path).await?.is_some() {
+                return occupant(session, path).await;
+            }
+            let (name, installed) = (self.name, session.plugins().await?);
+            let digest = match self.among(&installed).as_slice() {
+                [] => {
+                    note(format!(
+                        "installing the standard plugin {name}, and mounting it at {path}"
+                    ));
+                    session.install(self.component, name).await?
+                }
+                [one] if self.has_as_version(one) => {
+                    note(format!("mounting the installed plugin {name} at {path}"));
+                    one.digest
+                }
+                _ => return Ok(Mounted::NameUsed),
+            };
+            mount_on_new_node(session, path, digest).await
+        };
+        self.in_turn(session, mount).await
+    }
+
+    /// Returns whether an installed plugin describes itself as this one. Its digest can differ: it
+    /// can come from another release.
+    fn has_as_version(self, plugin: &PluginInfo) -> bool {
+        let description = serde_json::from_str::<Value>(&plugin.description).unwrap_or_default();
+        description.get("name").and_then(Value::as_str) == Some(self.name)
+    }
+
+    /// Runs `work` while no other command installs or mounts this plugin. Its writes are guarded, and
+    /// its reads follow a write of this session, so that they include the work of earlier turns.
+    async fn in_turn<T>(
+        self,
+        session: &Session,
+        work: impl AsyncFnOnce(&Session) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let path = format!("{TURN}{}", self.name);
+        let until = Instant::now() + TURN_WITHIN;
+        let token = loop {
+            match session.create(&path, "", NodeKind::EPHEMERAL).await {
+                Err(WriteError::Refused(Refusal::NodeExists { .. })) => {}
+                created => break created?.zxid,
+            }
+            while let Some(stat) = session.exists(&path).await? {
+                if stat.ephemeral_owner.is_none() || Instant::now() > until {
+                    let text = format!(
+                        "the node {path} blocks the installation of {}: delete it, and try again",
+                        self.name
+                    );
+                    return Err(Failure::new(REFUSED, "node-exists", text));
+                }
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+        };
+        let guarded = session.guarded_by(Guard {
+            path: path.clone(),
+            token,
+        });
+        let result = work(&guarded).await;
+        // If this fails, the node ends with the session.
+        let _ = guarded.delete(&path, None).await;
+        result
+    }
+}
+
+/// Mounts a plugin on a node that this function creates. A mount alone would adopt a node that
+/// another client has created meanwhile.
+async fn mount_on_new_node(
+    session: &Session,
+    path: &str,
+    digest: Digest,
+) -> Result<Mounted, Failure> {
+    // An interrupt between the node and its mount would leave the path used. So wait here, not there.
+    let check = async || session.check_mount(path, digest, "").await;
+    let checked = retry_transient(LOADED_WITHIN, WriteError::is_retryable, check).await;
+    if session.exists(path).await?.is_some() {
+        return occupant(session, path).await;
+    }
+    checked?;
+    let token = match session.create(path, "", NodeKind::PERSISTENT).await {
+        Err(WriteError::Refused(Refusal::NodeExists { .. })) => {
+            return occupant(session, path).await;
+        }
+        created => created?.zxid,
+    };
+    let guarded = session.guarded_by(Guard {
+        path: path.to_owned(),
+        token,
+    });
+    let mount = async || guarded.mount(path, digest, "").await;
+    let mounted = retry_transient(LOADED_WITHIN, WriteError::is_retryable, mount).await;
+    if let Err(WriteError::Refused(_)) = mounted {
+        // The kernel refuses this if another client uses the node by now.
+        let _ = guarded.delete(path, Some(0)).await;
+    }
+    mounted?;
+    Ok(Mounted::Now)
+}
+
+async fn is_mounted(session: &Session, path: &str) -> Result<bool, Failure> {
+    let mounts = session.mounts().await?;
+    Ok(mounts.iter().any(|mount| mount.path == path))
+}
+
+/// Returns the result for a path that has a node.
+async fn occupant(session: &Session, path: &str) -> Result<Mounted, Failure> {
+    Ok(match is_mounted(session, path).await? {
+        true => Mounted::Before,
+        false => Mounted::PathUsed,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_belongs_to_the_mount_at_or_above_it() {
+        for (path, mount) in [
+            ("/locks", Some("/locks")),
+            ("/locks/db/migrate", Some("/locks")),
+            ("/rate-limits/a", Some("/rate-limits")),
+            ("/locksmith", None),
+            ("/counters", None),
+            ("/zk/locks", None),
+            ("locks", None),
+            ("", None),
+        ] {
+            assert_eq!(mount_of(path), mount, "{path}");
+        }
+    }
+
+    #[test]
+    fn the_program_contains_the_recipe_of_each_standard_mount() {
+        for (name, path) in STANDARD_MOUNTS {
+            let recipe = Standard::at(path).unwrap();
+            assert_eq!(recipe.name, *name);
+            assert!(wasmparser::Parser::is_component(recipe.component), "{name}");
+        }
+    }
+}

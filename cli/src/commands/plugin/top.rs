@@ -1,0 +1,236 @@
+//! `folkmoot plugin top`: the calls of plugins, and what they use.
+
+use std::time::Duration;
+
+use clap::Args;
+use folkmoot_client::{
+    CalledPlugin, ClientConfig, Digest, MountInfo, PluginInfo, PluginUsage, ServerId, Session,
+    Term, cluster_status,
+};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::args::Format;
+use crate::failure::{Failure, NO_CLUSTER};
+use crate::ui::Output;
+
+/// The time between two refreshes.
+const REFRESH_EVERY: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Args)]
+pub(crate) struct Top {
+    /// Print the totals since the election of the leader, and exit.
+    #[arg(long)]
+    once: bool,
+}
+
+/// The leader's figures at one time. They start from zero with each leader.
+struct Sample {
+    leader: ServerId,
+    term: Term,
+    at: Instant,
+    plugins: Vec<PluginUsage>,
+}
+
+/// The period that a table covers.
+#[derive(Clone, Copy)]
+enum Period {
+    SinceElection,
+    Seconds(f64),
+}
+
+pub(crate) async fn run(
+    session: &Session,
+    config: &ClientConfig,
+    options: &Top,
+    out: Output,
+) -> Result<(), Failure> {
+    let mut before: Option<Sample> = None;
+    loop {
+        let now = sample(config).await?;
+        let names = Names {
+            mounts: session.mounts().await?,
+            plugins: session.plugins().await?,
+        };
+        if out.format == Format::Json {
+            out.print("", &document(&now, &names))?;
+        } else {
+            if before.is_some() {
+                out.clear()?;
+            }
+            let same_term = before.as_ref().filter(|before| before.term == now.term);
+            show(&now, same_term, &names, out)?;
+        }
+        if options.once {
+            return Ok(());
+        }
+        before = Some(now);
+        tokio::time::sleep(REFRESH_EVERY).await;
+    }
+}
+
+async fn sample(config: &ClientConfig) -> Result<Sample, Failure> {
+    let endpoints = cluster_status(config.clone()).await?;
+    let answered = endpoints.into_iter().filter_map(|of| of.status.ok());
+    let leaders = answered.filter(|status| status.role == "leader");
+    // A deposed leader may not have noticed it yet.
+    let Some(leader) = leaders.max_by_key(|status| status.term) else {
+        let text = "the leader cannot be reached: only it has the figures of plugins";
+        return Err(Failure::new(NO_CLUSTER, "no-leader", text));
+    };
+    let Some(plugins) = leader.plugins else {
+        let text = format!(
+            "server {} leads, and its release does not report the use of plugins: upgrade it",
+            leader.server
+        );
+        return Err(Failure::new(NO_CLUSTER, "old-release", text));
+    };
+    Ok(Sample {
+        leader: leader.server,
+        term: leader.term,
+        at: Instant::now(),
+        plugins,
+    })
+}
+
+/// Prints the use since `before`, or since the election.
+fn show(now: &Sample, before: Option<&Sample>, names: &Names, out: Output) -> Result<(), Failure> {
+    let (period, title) = match before {
+        Some(before) => {
+            let seconds = (now.at - before.at).as_secs_f64();
+            let title = format!("plugins in the last {seconds:.1} s");
+            (Period::Seconds(seconds), title)
+        }
+        None => {
+            let (leader, term) = (now.leader, now.term);
+            let title = format!("plugins since the election of server {leader} in term {term}");
+            (Period::SinceElection, title)
+        }
+    };
+    let earlier = |plugin: CalledPlugin| {
+        let mut plugins = before.iter().flat_map(|before| &before.plugins);
+        plugins.find(|usage| usage.plugin == plugin)
+    };
+    let usages = now.plugins.iter();
+    let mut usages: Vec<_> = usages
+        .map(|usage| earlier(usage.plugin).map_or(*usage, |earlier| difference(usage, earlier)))
+        .collect();
+    usages.sort_by_key(|usage| std::cmp::Reverse(usage.nanos));
+    let rows: Vec<_> = usages
+        .iter()
+        .filter_map(|usage| Some(row(usage, names.of(usage.plugin)?, period)))
+        .collect();
+    let headings = match period {
+        Period::SinceElection => [
+            "MOUNT",
+            "PLUGIN",
+            "CALLS",
+            "EVENTS",
+            "REJECTED",
+            "FAULTS",
+            "FUEL EACH",
+            "µs EACH",
+            "SECONDS",
+            "STATE",
+        ],
+        Period::Seconds(_) => [
+            "MOUNT",
+            "PLUGIN",
+            "CALLS/s",
+            "EVENTS/s",
+            "REJECTED/s",
+            "FAULTS/s",
+            "FUEL EACH",
+            "µs EACH",
+            "TIME %",
+            "STATE",
+        ],
+    };
+    out.print(&title, &Value::Null)?;
+    out.table(&headings, &rows, &[])
+}
+
+fn difference(now: &PluginUsage, before: &PluginUsage) -> PluginUsage {
+    PluginUsage {
+        plugin: now.plugin,
+        calls: now.calls.saturating_sub(before.calls),
+        events: now.events.saturating_sub(before.events),
+        rejections: now.rejections.saturating_sub(before.rejections),
+        faults: now.faults.saturating_sub(before.faults),
+        fuel: now.fuel.saturating_sub(before.fuel),
+        nanos: now.nanos.saturating_sub(before.nanos),
+        throttled: now.throttled,
+    }
+}
+
+fn row(usage: &PluginUsage, (mount, plugin): (String, String), period: Period) -> Vec<String> {
+    let count = |count: u64| match period {
+        Period::SinceElection => count.to_string(),
+        Period::Seconds(seconds) => format!("{:.1}", count as f64 / seconds),
+    };
+    let calls = (usage.calls + usage.events).max(1);
+    let seconds = usage.nanos as f64 / 1e9;
+    let fuel = match usage.plugin {
+        CalledPlugin::Mount(_) => (usage.fuel / calls).to_string(),
+        CalledPlugin::Policy(_) => "-".to_owned(),
+    };
+    vec![
+        mount,
+        plugin,
+        count(usage.calls),
+        count(usage.events),
+        count(usage.rejections),
+        count(usage.faults),
+        fuel,
+        format!("{:.1}", usage.nanos as f64 / calls as f64 / 1000.0),
+        match period {
+            Period::SinceElection => format!("{seconds:.3}"),
+            Period::Seconds(period) => format!("{:.1}", 100.0 * seconds / period),
+        },
+        if usage.throttled { "throttled" } else { "" }.to_owned(),
+    ]
+}
+
+fn document(sample: &Sample, names: &Names) -> Value {
+    let plugins = sample.plugins.iter().filter_map(|usage| {
+        let (mount, plugin) = names.of(usage.plugin)?;
+        let mount = matches!(usage.plugin, CalledPlugin::Mount(_)).then_some(mount);
+        Some(json!({
+            "mount": mount,
+            "plugin": plugin,
+            "calls": usage.calls,
+            "events": usage.events,
+            "rejections": usage.rejections,
+            "faults": usage.faults,
+            "fuel": usage.fuel,
+            "nanos": usage.nanos,
+            "throttled": usage.throttled,
+        }))
+    });
+    let plugins: Vec<_> = plugins.collect();
+    json!({ "leader": sample.leader, "term": sample.term, "plugins": plugins })
+}
+
+struct Names {
+    mounts: Vec<MountInfo>,
+    plugins: Vec<PluginInfo>,
+}
+
+impl Names {
+    /// Returns the path of the mount, or the kind of the policy, and the name of the plugin. Returns
+    /// `None` if the mount was removed in the meantime.
+    fn of(&self, called: CalledPlugin) -> Option<(String, String)> {
+        let plugin = |digest: Digest| self.plugins.iter().find(|of| of.digest == digest);
+        let name = |digest| plugin(digest).map_or_else(String::new, |of| of.name.clone());
+        match called {
+            CalledPlugin::Mount(id) => {
+                let mount = self.mounts.iter().find(|mount| mount.id == id)?;
+                Some((mount.path.clone(), name(mount.digest)))
+            }
+            CalledPlugin::Policy(digest) => {
+                let world = plugin(digest).map_or_else(String::new, PluginInfo::world);
+                Some((format!("({world})"), name(digest)))
+            }
+        }
+    }
+}

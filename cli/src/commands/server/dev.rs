@@ -1,0 +1,259 @@
+//! `folkmoot dev`: runs a cluster of one server that the command finds from any directory.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::net::UdpSocket;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use folkmoot_client::{Client, Context, ContextChoice, PluginInfo, Session, default_context};
+use folkmoot_proto::ServerId;
+use folkmoot_proto::limits::Limits;
+use folkmoot_proto::reply::STANDARD_MOUNTS;
+use folkmoot_server::ServerConfig;
+use folkmoot_server::config::{SEGMENT_BYTES_MIN, ZooKeeper};
+
+use crate::args::Dev;
+use crate::commands::cluster::addresses::Addresses;
+use crate::commands::cluster::init::{self, Plan, ServerSpec};
+use crate::commands::plugin::{self, standard, stem};
+use crate::commands::server;
+use crate::connect::{CLOSE_WITHIN, interrupt};
+use crate::failure::Failure;
+use crate::renamed::dev_config;
+use crate::ui::note;
+use crate::ui::progress;
+
+/// The subdirectory of the plugins that are installed but not mounted.
+const POLICIES: &str = "policies";
+
+/// The first line of a context file that `dev` has written, and can therefore overwrite.
+const CONTEXT_MARK: &str = "# Written by `folkmoot dev`, which writes it again at each start.";
+
+/// The time limit for the election and for each request during the setup.
+const READY_WITHIN: Duration = Duration::from_secs(20);
+
+pub(crate) async fn run(arguments: Dev) -> Result<(), Failure> {
+    serve(&arguments, async |_| {
+        if !arguments.standard && arguments.plugins.is_none() {
+            note(
+                "Commands install the standard plugins that they need. For your own programs, run \
+                 `folkmoot plugin install --standard`.",
+            );
+        }
+        note(
+            "Try `folkmoot lock /locks/nightly -- date` in another terminal. Press Ctrl-C to stop.",
+        );
+        std::future::pending().await
+    })
+    .await
+}
+
+/// Runs the server until the process is interrupted. Once the server is ready, runs `work` with the
+/// path of the context file, and stops when it ends.
+pub(crate) async fn serve(
+    arguments: &Dev,
+    work: impl AsyncFnOnce(PathBuf) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let directory = prepare(arguments)?;
+    let mut config =
+        ServerConfig::from_file(&dev_config(&directory)).map_err(Failure::configuration)?;
+    let zookeeper = arguments.zookeeper.map(ZooKeeper::at);
+    config.zookeeper = zookeeper.or(config.zookeeper);
+    let zookeeper = config.zookeeper.as_ref().and_then(|of| of.listen);
+    // No other server can have belonged to this cluster, so its first start waits for none.
+    let first_server = vec![config.id];
+    let server = server::start(config, first_server).await?;
+    let address = server.client_address();
+    let context = write_context(&directory)?;
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+    let serving = server.run(async {
+        let _ = stopped.await;
+    });
+    let interrupted = interrupt();
+    tokio::pin!(serving, interrupted);
+    let working = async {
+        if !set_up(&directory, arguments, &mut interrupted).await? {
+            return Ok(());
+        }
+        note(format!(
+            "The server is ready on {address}. Its data directory is {}.",
+            arguments.data.display()
+        ));
+        note(&context);
+        if let Some(address) = zookeeper {
+            note(format!("ZooKeeper's clients can connect to {address}."));
+        }
+        tokio::select! {
+            () = interrupted => Ok(()),
+            worked = work(directory.join("context.toml")) => worked,
+        }
+    };
+    let worked = tokio::select! {
+        ended = &mut serving => return ended.map_err(server::ended),
+        worked = working => worked,
+    };
+    drop(stop);
+    let ended = serving.await.map_err(server::ended);
+    worked.and(ended)
+}
+
+/// Returns whether `folkmoot dev` is running: whether the user's context file is one that it has
+/// written, and a server uses the port.
+pub(crate) fn is_running() -> bool {
+    let Some(file) = default_context() else {
+        return false;
+    };
+    let is_ours = folkmoot_io::text::read(&file).is_ok_and(|text| text.starts_with(CONTEXT_MARK));
+    let in_use = |address: &String| {
+        let bound = UdpSocket::bind(address.as_str());
+        bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+    };
+    let context = Context::load(Some(&file));
+    is_ours && context.is_ok_and(|context| context.endpoints.iter().any(in_use))
+}
+
+/// Creates the data directory at the first start, and returns its absolute path.
+fn prepare(arguments: &Dev) -> Result<PathBuf, Failure> {
+    let directory = std::path::absolute(&arguments.data)
+        .map_err(|error| Failure::file(&arguments.data, &error))?;
+    if !dev_config(&directory).exists() {
+        let addresses = Addresses::new("127.0.0.1", arguments.peer_port, arguments.client_port);
+        let server = ServerSpec {
+            id: ServerId(1),
+            addresses: addresses.map_err(Failure::configuration)?,
+        };
+        let plan = Plan {
+            servers: &[server],
+            segment_bytes: SEGMENT_BYTES_MIN,
+            limits: Limits::default(),
+            authority: None,
+            restored: None,
+        };
+        init::create(&plan, &directory, |_| Ok(()))?;
+        note(format!("created a new cluster in {}", directory.display()));
+    }
+    Ok(directory)
+}
+
+/// Writes the user's context file, unless the existing one was not written by `dev`. Returns a note
+/// on how to connect to this cluster.
+fn write_context(directory: &Path) -> Result<String, Failure> {
+    let own = directory.join("context.toml");
+    let by_name = format!("Connect with `folkmoot --context {}`.", own.display());
+    let Some(user) = default_context() else {
+        return Ok(by_name);
+    };
+    if fs::read(&user).is_ok_and(|bytes| !bytes.starts_with(CONTEXT_MARK.as_bytes())) {
+        return Ok(format!(
+            "{} belongs to another cluster and was not changed. {by_name}",
+            user.display()
+        ));
+    }
+    let context = Context::load(Some(&own))?;
+    let text = toml::to_string(&context).map_err(Failure::configuration)?;
+    let parent = user.parent().unwrap_or(Path::new("/"));
+    fs::create_dir_all(parent).map_err(|error| Failure::file(parent, &error))?;
+    // Replace the file atomically, so that a concurrent command never reads half of it.
+    let partial = user.with_extension(format!("partial-{}", std::process::id()));
+    fs::write(&partial, format!("{CONTEXT_MARK}\n{text}"))
+        .and_then(|()| fs::rename(&partial, &user))
+        .map_err(|error| Failure::file(&user, &error))?;
+    Ok(format!(
+        "The `folkmoot` command finds it from any directory, through {}.",
+        user.display()
+    ))
+}
+
+/// Waits until the cluster is ready, and installs and mounts the plugins. Returns false if it was
+/// interrupted.
+async fn set_up(
+    directory: &Path,
+    arguments: &Dev,
+    mut interrupted: impl Future<Output = ()> + Unpin,
+) -> Result<bool, Failure> {
+    let choice = ContextChoice {
+        context: Some(directory.join("context.toml")),
+        ..Default::default()
+    };
+    let mut config = choice.resolve()?.request_timeout(READY_WITHIN);
+    config.connect_timeout = READY_WITHIN;
+    let opened = async {
+        let client = Client::connect(config).await?;
+        let session = client.open_session().await?;
+        Ok::<_, Failure>((client, session))
+    };
+    let (client, session) = tokio::select! {
+        opened = opened => opened?,
+        () = &mut interrupted => return Ok(false),
+    };
+    let installed = async {
+        if let Some(plugins) = &arguments.plugins {
+            install_directory(&session, plugins).await?;
+        }
+        if arguments.standard {
+            let all = standard::install_all(&session).await?;
+            all.iter()
+                .filter_map(standard::Provided::obstacle)
+                .for_each(note);
+        }
+        Ok::<_, Failure>(())
+    };
+    let result = tokio::select! {
+        installed = installed => installed.map(|()| true),
+        () = &mut interrupted => Ok(false),
+    };
+    // An unfinished upload ends with its session. While it exists, the next start cannot install
+    // the same component.
+    let _ = tokio::time::timeout(CLOSE_WITHIN, session.close()).await;
+    client.close().await;
+    result
+}
+
+async fn install_directory(session: &Session, plugins: &Path) -> Result<(), Failure> {
+    let mut files = components_in(plugins)?;
+    let policies = plugins.join(POLICIES);
+    if policies.is_dir() {
+        files.extend(components_in(&policies)?);
+    }
+    if files.is_empty() {
+        let text = format!("{} contains no components (*.wasm)", plugins.display());
+        return Err(Failure::configuration(text));
+    }
+    let mounts = session.mounts().await?;
+    for file in files {
+        let name = stem(&file);
+        let digest = progress::install(session, &plugin::read(&file)?, &name).await?;
+        let Some((_, path)) = STANDARD_MOUNTS.iter().find(|(plugin, _)| *plugin == name) else {
+            let plugins = session.plugins().await?;
+            let world = plugins.iter().find(|plugin| plugin.digest == digest);
+            note(match world.map(PluginInfo::world).as_deref() {
+                None | Some("recipe") => {
+                    format!("installed {name}; mount it with `folkmoot mount add PATH {name}`")
+                }
+                Some(world) => format!("installed {name}, a {world}"),
+            });
+            continue;
+        };
+        if mounts
+            .iter()
+            .any(|mount| mount.path == *path && mount.digest == digest)
+        {
+            continue;
+        }
+        session.mount(path, digest, "").await?;
+        note(format!("installed {name}, mounted at {path}"));
+    }
+    Ok(())
+}
+
+/// Returns the components in a directory, sorted by name.
+fn components_in(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let entries = fs::read_dir(directory).map_err(|error| Failure::file(directory, &error))?;
+    let mut files: Vec<_> = entries
+        .filter_map(|entry| Some(entry.ok()?.path()))
+        .filter(|path| path.extension().is_some_and(|ending| ending == "wasm"))
+        .collect();
+    files.sort();
+    Ok(files)
+}

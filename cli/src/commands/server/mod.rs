@@ -1,0 +1,146 @@
+//! `folkmoot server`: runs a server.
+
+pub(crate) mod dev;
+pub(crate) mod join;
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+
+use folkmoot_proto::ServerId;
+use folkmoot_server::tls::CertificateError;
+use folkmoot_server::{Compiler, RunError, Server, ServerConfig, ServerOptions, StartError};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::connect::interrupt;
+use crate::failure::{CONFIGURATION, Failure, REFUSED};
+use crate::ui::log;
+use crate::ui::note;
+
+/// The signals that would end a server by default. Tools for logs and reloads send the first three,
+/// and a file that reaches its limit causes the last.
+const IGNORED_SIGNALS: [i32; 4] = [libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2, libc::SIGXFSZ];
+/// This program, even after an upgrade has replaced or removed its file.
+const OWN_PROGRAM: &str = "/proc/self/exe";
+
+pub(crate) async fn run(config: &Path, never_started: Vec<u64>) -> Result<(), Failure> {
+    IGNORED_SIGNALS.into_iter().for_each(ignore);
+    let mut interrupted = pin!(interrupt());
+    let starting = async {
+        let config = ServerConfig::from_file(config).map_err(Failure::configuration)?;
+        start(config, never_started.into_iter().map(ServerId).collect()).await
+    };
+    // The handlers come first: process 1 of a container receives no signal without one. The data
+    // directory survives an end at any moment of the start.
+    let server = tokio::select! {
+        biased;
+        () = &mut interrupted => return Ok(()),
+        server = starting => server?,
+    };
+    note(format!(
+        "server {} serves clients on {} and other servers on {}",
+        server.server(),
+        server.client_address(),
+        server.peer_address()
+    ));
+    notify("READY=1");
+    let stopped = async {
+        interrupted.await;
+        tracing::info!("a signal stops the server");
+        notify("STOPPING=1");
+    };
+    server.run(stopped).await.map_err(ended)
+}
+
+fn ignore(number: i32) {
+    let Ok(mut signals) = signal(SignalKind::from_raw(number)) else {
+        return;
+    };
+    tokio::spawn(async move {
+        // A line about SIGXFSZ could cause the next one.
+        while signals.recv().await.is_some() && number != libc::SIGXFSZ {
+            tracing::info!("ignored signal {number}: a change of server.toml needs a restart");
+        }
+    });
+}
+
+/// Tells systemd the state of the server, if systemd has started it.
+fn notify(state: &str) {
+    let send = |name: &OsStr| -> io::Result<usize> {
+        let address = match name.as_bytes().strip_prefix(b"@") {
+            Some(name) => SocketAddr::from_abstract_name(name),
+            None => SocketAddr::from_pathname(name),
+        };
+        let socket = UnixDatagram::unbound()?;
+        socket.set_nonblocking(true)?;
+        socket.send_to_addr(format!("{state}\n").as_bytes(), &address?)
+    };
+    if let Some(Err(error)) = std::env::var_os("NOTIFY_SOCKET").as_deref().map(send) {
+        tracing::warn!("cannot send {state} to NOTIFY_SOCKET: {error}");
+    }
+}
+
+/// Starts a server, and returns once it has loaded its data.
+pub(crate) async fn start(
+    config: ServerConfig,
+    never_started: Vec<ServerId>,
+) -> Result<Server, Failure> {
+    tokio::spawn(log::watch_writes());
+    // Components are compiled in a child process of low priority, which runs this same program.
+    let program = PathBuf::from(OWN_PROGRAM);
+    let arguments = vec!["compile-component".into()];
+    let options = ServerOptions {
+        compiler: Some(Compiler::Child { program, arguments }),
+        never_started,
+        problems: log::PROBLEMS.clone(),
+        ..ServerOptions::default()
+    };
+    let started = tokio::task::spawn_blocking(move || Server::start(config, options)).await;
+    started
+        .map_err(|error| Failure::new(REFUSED, "panicked", error))?
+        .map_err(not_started)
+}
+
+/// Converts the error of a start. systemd does not restart a server after [`CONFIGURATION`], so that
+/// code is only for causes that cannot pass by themselves.
+pub(crate) fn not_started(error: StartError) -> Failure {
+    let (exit, code) = match &error {
+        StartError::PortTaken { .. } => (REFUSED, "port-taken"),
+        StartError::DataDirInUse { .. } => (REFUSED, "data-dir-in-use"),
+        // An address, a mount, or the time may be missing shortly after a boot.
+        StartError::Listen { .. }
+        | StartError::DataDir { .. }
+        | StartError::Mark { .. }
+        | StartError::Certificate(CertificateError::NotTrusted { .. }) => {
+            (REFUSED, "configuration")
+        }
+        StartError::Permission { .. } => (REFUSED, "permission"),
+        StartError::Refused { .. } => (CONFIGURATION, "refused"),
+        StartError::OtherCluster { .. } => (CONFIGURATION, "other-cluster"),
+        StartError::OtherServer { .. } => (CONFIGURATION, "other-server"),
+        StartError::LaterFormat { .. } => (CONFIGURATION, "later-format"),
+        StartError::Damaged { .. } => (REFUSED, "damaged"),
+        StartError::DiskFull { .. } => (REFUSED, "disk-full"),
+        StartError::Thread { .. } | StartError::PluginHost { .. } => (REFUSED, "not-started"),
+        _ => (CONFIGURATION, "configuration"),
+    };
+    Failure::new(exit, code, error)
+}
+
+/// Converts the error with which a server stopped.
+pub(crate) fn ended(error: RunError) -> Failure {
+    let (exit, code) = match &error {
+        // Another start would end in the same way.
+        RunError::Removed => (CONFIGURATION, "removed"),
+        RunError::Replaced => (CONFIGURATION, "replaced"),
+        RunError::DataLost { .. } => (CONFIGURATION, "data-lost"),
+        RunError::Outdated { .. } => (CONFIGURATION, "server-ended"),
+        RunError::Copied { .. } => (CONFIGURATION, "copied-data"),
+        _ => (REFUSED, "server-ended"),
+    };
+    Failure::new(exit, code, error)
+}

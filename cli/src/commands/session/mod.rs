@@ -1,0 +1,162 @@
+//! `folkmoot session`: the sessions of all clients.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use folkmoot_client::{ReadError, ReadRefusal, Session, SessionId, SessionInfo, WallTime};
+use folkmoot_proto::session::Revocations;
+use serde_json::json;
+
+use crate::args::seconds;
+use crate::commands::job::revoke::{of_kernel, until_gone, upgrade_needed};
+use crate::failure::{Failure, REFUSED};
+use crate::ui::{Output, note};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SessionCommand {
+    /// List the open sessions, except that of this command.
+    List,
+    /// Print the process of a session, and its ephemeral nodes, which include its grants.
+    Show {
+        /// Id of the session.
+        id: u64,
+    },
+    /// End a session, which releases its grants and deletes its ephemeral nodes.
+    ///
+    /// The cluster stops extending the session, and ends it once its client's lease has certainly
+    /// ended. That takes about one session timeout, for which this command waits.
+    Expire {
+        /// Id of the session.
+        id: u64,
+        /// End it immediately. Its client may work on while others get its locks and partitions:
+        /// only guarded writes are then safe.
+        #[arg(long)]
+        now: bool,
+        /// Seconds to wait for the end, which follows even after that. [default: no limit]
+        #[arg(long, value_name = "SECONDS", value_parser = seconds, conflicts_with = "now")]
+        wait: Option<f64>,
+    },
+}
+
+pub(crate) async fn run(
+    session: &Session,
+    command: SessionCommand,
+    out: Output,
+) -> Result<(), Failure> {
+    match command {
+        SessionCommand::List => list(session, out).await,
+        SessionCommand::Show { id } => show(session, SessionId(id), out).await,
+        SessionCommand::Expire { id, now, wait } => {
+            let id = SessionId(id);
+            if now {
+                session.expire_session_now(id).await.map_err(of_kernel)?;
+            } else {
+                session.expire_session(id).await.map_err(of_kernel)?;
+                note(format!("waiting until the lease of session {id} has ended"));
+                let wait = wait.map(Duration::from_secs_f64);
+                let pending = format!("session {id} is still open, and expires later");
+                until_gone(session, &[(Revocations::path(id), None)], wait, &pending).await?;
+            }
+            out.print(
+                &format!("session {id} has ended"),
+                &json!({ "session": id }),
+            )
+        }
+    }
+}
+
+async fn list(session: &Session, out: Output) -> Result<(), Failure> {
+    let mut sessions = session.sessions().await.map_err(of_read)?;
+    sessions.retain(|info| info.id != session.id());
+    let rows = sessions
+        .iter()
+        .map(|info| facts(info).map(|(_, fact)| fact).to_vec());
+    let headings = facts(&SessionInfo::default()).map(|(name, _)| name.to_uppercase());
+    let documents: Vec<_> = sessions.iter().map(|info| json!(info)).collect();
+    let headings = headings.each_ref().map(String::as_str);
+    out.table(&headings, &rows.collect::<Vec<_>>(), &documents)
+}
+
+async fn show(session: &Session, id: SessionId, out: Output) -> Result<(), Failure> {
+    let Some(info) = session.session_with_paths(id).await.map_err(of_read)? else {
+        let text = format!("session {id} is not open: see `folkmoot session list`");
+        return Err(Failure::new(REFUSED, "unknown-session", text));
+    };
+    let address = info.process.address.clone().unwrap_or_default();
+    let paths = info
+        .paths
+        .iter()
+        .flatten()
+        .map(|path| match info.revoked.contains(path) {
+            true => ("node", format!("{path} (revoked)")),
+            false => ("node", path.clone()),
+        });
+    let facts = facts(&info)
+        .into_iter()
+        .chain([("address", address)])
+        .chain(paths);
+    let facts = facts.filter(|(_, fact)| !fact.is_empty());
+    let lines: Vec<_> = facts
+        .map(|(name, fact)| format!("{name:<12}{fact}"))
+        .collect();
+    out.print_lines(lines, &json!(info))
+}
+
+fn facts(info: &SessionInfo) -> [(&'static str, String); 10] {
+    let process = &info.process;
+    [
+        ("session", info.id.to_string()),
+        ("host", host(info).unwrap_or_default()),
+        (
+            "pid",
+            process.pid.map(|pid| pid.to_string()).unwrap_or_default(),
+        ),
+        ("program", process.program.clone().unwrap_or_default()),
+        ("opened", info.opened.map(time).unwrap_or_default()),
+        (
+            "timeout",
+            format!("{} s", f64::from(info.timeout_ms) / 1000.0),
+        ),
+        ("server", info.server.to_string()),
+        ("ephemerals", info.ephemerals.to_string()),
+        ("waits", info.waits.to_string()),
+        ("state", state_of(info, None).unwrap_or_default().to_owned()),
+    ]
+}
+
+fn of_read(error: ReadError) -> Failure {
+    match error {
+        ReadError::Refused(ReadRefusal::NoNode { .. }) => upgrade_needed(),
+        error => error.into(),
+    }
+}
+
+/// Returns the host of a session's process, or else the address from which it connected.
+pub(crate) fn host(info: &SessionInfo) -> Option<String> {
+    let process = &info.process;
+    process.host.clone().or_else(|| process.address.clone())
+}
+
+/// Returns what an operator has demanded of a session, for one of its grants or for any.
+pub(crate) fn state_of(info: &SessionInfo, grant: Option<&String>) -> Option<&'static str> {
+    let is_revoked = grant.map_or(!info.revoked.is_empty(), |of| info.revoked.contains(of));
+    match info.expiring {
+        true => Some("expiring"),
+        false => is_revoked.then_some("revoked"),
+    }
+}
+
+/// Formats a time in UTC, to the second.
+pub(crate) fn time(time: WallTime) -> String {
+    let time = i64::try_from(time.0).ok();
+    let time = time.and_then(chrono::DateTime::from_timestamp_millis);
+    time.map_or_else(String::new, |of| {
+        of.to_rfc3339_opts(chrono::SecondsFormat::Secs, true)
+    })
+}
+
+/// Shortens a text of a client or a plugin.
+pub(crate) fn shortened(text: &str, chars_max: usize) -> String {
+    let more = text.chars().nth(chars_max).map(|_| '…');
+    text.chars().take(chars_max).chain(more).collect()
+}
