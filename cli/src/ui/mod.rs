@@ -10,6 +10,7 @@ use std::io::{IsTerminal as _, Write};
 
 use folkmoot_client::{Change, ChangeKind, Stat};
 use folkmoot_io::escape;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::args::Format;
@@ -22,7 +23,7 @@ pub(crate) struct Output {
 
 impl Output {
     /// Prints one line or the JSON document, depending on the format.
-    pub(crate) fn print(self, line: &str, document: &Value) -> Result<(), Failure> {
+    pub(crate) fn print(self, line: &str, document: &impl Serialize) -> Result<(), Failure> {
         self.print_lines([line], document)
     }
 
@@ -30,7 +31,7 @@ impl Output {
     pub(crate) fn print_lines(
         self,
         lines: impl IntoIterator<Item = impl AsRef<str>>,
-        document: &Value,
+        document: &impl Serialize,
     ) -> Result<(), Failure> {
         let text: String = match self.format {
             Format::Text => {
@@ -39,7 +40,7 @@ impl Output {
                     .map(|line| format!("{}\n", escape::line(line.as_ref())))
                     .collect()
             }
-            Format::Json => escape::json(&document.to_string()) + "\n",
+            Format::Json => escape::json(&json(document)) + "\n",
         };
         self.bytes(text.as_bytes())
     }
@@ -83,11 +84,16 @@ impl Output {
         self,
         headings: &[&str],
         rows: &[Vec<String>],
-        documents: &[Value],
+        documents: &[impl Serialize],
     ) -> Result<(), Failure> {
         if self.format == Format::Json {
-            return self.print("", &json!(documents));
+            return self.print("", &documents);
         }
+        self.text_table(headings, rows)
+    }
+
+    /// Prints the rows as a table, whatever the format.
+    pub(crate) fn text_table(self, headings: &[&str], rows: &[Vec<String>]) -> Result<(), Failure> {
         let mut table = comfy_table::Table::new();
         table
             .load_preset(comfy_table::presets::NOTHING)
@@ -102,6 +108,12 @@ impl Output {
             .collect();
         self.bytes(format!("{}\n", lines.join("\n")).as_bytes())
     }
+}
+
+/// Returns a document as one line of JSON.
+pub(crate) fn json(document: &impl Serialize) -> String {
+    // Only a path that is not UTF-8, or a key that is neither text nor a number, can fail.
+    serde_json::to_string(document).unwrap_or_else(|error| panic!("invalid document: {error}"))
 }
 
 fn for_terminal(data: &[u8]) -> String {

@@ -417,7 +417,7 @@ fn print_table(
         _ => title.to_owned(),
     };
     out.print_lines(["", &title], &Value::Null)?;
-    out.table(&headings, &rows.iter().map(cells).collect::<Vec<_>>(), &[])
+    out.text_table(&headings, &rows.iter().map(cells).collect::<Vec<_>>())
 }
 
 #[cfg(test)]

@@ -147,7 +147,7 @@ fn show(now: &Sample, before: Option<&Sample>, names: &Names, out: Output) -> Re
         ],
     };
     out.print(&title, &Value::Null)?;
-    out.table(&headings, &rows, &[])
+    out.text_table(&headings, &rows)
 }
 
 fn difference(now: &PluginUsage, before: &PluginUsage) -> PluginUsage {
