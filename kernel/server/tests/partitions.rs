@@ -9,9 +9,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use folkmoot_client::{
-    Client, ClientConfig, Digest, Grant, Group, Layout, MapChanges, MapConfig, MapView, MemberSpec,
-    NodeKind, PartitionHandler, PartitionId, PartitionMap, PartitionOwner, PolicyConfig,
-    ServerRecord, Session,
+    Client, ClientConfig, Digest, Grant, Group, Layout, MapChanges, MapConfig, MapView, Member,
+    MemberSpec, NodeKind, PartitionHandler, PartitionId, PartitionMap, PartitionOwner,
+    PolicyConfig, Session,
 };
 use support::client::within;
 use support::cluster::Cluster;
@@ -82,7 +82,7 @@ impl PartitionHandler for Worker {
 
 /// A member of the group that serves its partitions.
 struct Working {
-    member: ServerRecord,
+    member: Member,
     _owner: PartitionOwner,
 }
 
