@@ -26,7 +26,7 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
   upgrade [--old FILE]   Upgrade three servers from the last release to the working tree, under load
   compat [SUITES]        Install the test suites of ZooKeeper's clients, and run them against the
                          gateway: kazoo, zk-shell, tooz, tools
-  soak [--hours H]       Run the simulator on new seeds, and add a line to `docs/internals/testing.md`
+  soak [--hours H]       Run the simulator on new seeds, and print the result
   mutants                Remove each rule of the kernel once, find a check that fails, and write
                          `docs/internals/mutants.md`
   bench [ARGUMENTS]      Measure three servers with fsync on, and print ratios within the run

@@ -57,7 +57,7 @@ enum Command {
         #[command(flatten)]
         world: WorldArguments,
     },
-    /// Run new seeds, and add a line to `docs/internals/testing.md`.
+    /// Run seeds that no earlier run has tried, and print the result.
     Soak {
         /// Longest time to run, in hours.
         #[arg(long, default_value_t = 1.0, value_parser = parse_hours)]
