@@ -31,14 +31,6 @@ macro_rules! mutations {
                     $(Self::$name => stringify!($name),)+
                 }
             }
-
-            /// Returns the wrong behaviour, as a sentence. `docs/internals/mutants.md` lists it.
-            #[must_use]
-            pub const fn description(self) -> &'static str {
-                match self {
-                    $(Self::$name => concat!($($doc),+).trim_ascii(),)+
-                }
-            }
         }
     };
 }

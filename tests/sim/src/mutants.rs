@@ -195,27 +195,21 @@ fn rule_number(mutation: Mutation) -> u32 {
 
 fn page(rows: &[(Mutation, Option<Found>)]) -> String {
     let mut page = String::from(
-        "# Rules, and the checks that fail without them\n\n\
-         Written by `cargo xtask mutants`; do not edit. Each row is a rule, or a part of one, \
-         that a test build of the simulator can switch off. The check is the first one that fails \
-         without the rule, and it passes with the rule in place. *Seeds* counts the simulated \
-         worlds, of 60 s each, until it fails. A *scenario* is a short script of a single state \
-         machine; the scenarios of a rule run before the worlds. A row shows that some check \
-         guards the rule, not that every violation would be noticed. If a mutation is no longer \
-         found, the command fails and leaves this page unchanged.\n\n\
-         | rule | mutation | check that found it | seeds (or scenario) |\n|---|---|---|---|\n",
+        "# Mutants\n\n\
+         `cargo xtask mutants` writes this page; do not edit it. A mutation switches off a \
+         [rule](rules.md), or a part of one, in a test build. [Its \
+         comment](../../kernel/mutation/src/lib.rs) describes the wrong behaviour. The check is \
+         the first one that fails with the mutation, and passes without it.\n\n\
+         A *scenario* is a short script of one state machine. If none of the rule's scenarios \
+         fails, the last column counts the simulated worlds until one does. A row shows that some \
+         check guards the rule, not that it notices every violation. If no check finds a \
+         mutation, the command fails and leaves this page unchanged.\n\n\
+         | rule | mutation | check | scenario, or worlds |\n|---|---|---|---|\n",
     );
-    let describe = |mutation: &Mutation| {
-        let description = mutation.description().trim_end_matches('.').to_owned();
-        format!(
-            "{} | {description} (`{}`)",
-            mutation.rule(),
-            mutation.name()
-        )
-    };
     for (mutation, found) in rows {
         if let Some(Found { check, effort }) = found {
-            let _ = writeln!(page, "| {} | `{check}` | {effort} |", describe(mutation));
+            let (rule, name) = (mutation.rule(), mutation.name());
+            let _ = writeln!(page, "| {rule} | `{name}` | `{check}` | {effort} |");
         }
     }
     page
