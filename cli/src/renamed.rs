@@ -1,4 +1,4 @@
-//! The names of files and the keys of JSON that the first release used (decision 37).
+//! The names of files and the keys of JSON that the first release used.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! A release build with profile-guided optimisation (decision 34).
+//! A release build with profile-guided optimisation (`docs/internals/design-interfaces.md`).
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

@@ -1,4 +1,5 @@
-//! Runs a job while this process has a grant or a membership (decision 38).
+//! Runs a job while this process has a grant or a membership
+//! (`docs/internals/design-interfaces.md`).
 //!
 //! A job is a command and all its descendants. Three processes stand above it:
 //!

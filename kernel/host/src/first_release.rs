@@ -1,4 +1,5 @@
-//! Runs the recipes that were compiled for the first release (decision 37).
+//! Runs the recipes that were compiled for the first release
+//! (`docs/internals/design-interfaces.md`).
 //!
 //! A case of `tree-error` had another name there, and wasmtime compares the names of cases. So
 //! these components get a linker of their own, which has the same functions with the former type.

@@ -75,7 +75,7 @@ impl Bootstrap {
     }
 
     /// Returns whether a bootstrap file is that of a cluster that the first release has created.
-    /// Only that release called the servers `members` (decision 37).
+    /// Only that release called the servers `members`.
     #[must_use]
     pub fn is_of_first_release(bytes: &[u8]) -> bool {
         serde_json::from_slice::<serde_json::Value>(bytes)

@@ -2,7 +2,7 @@
 //! names of the protocols and their versions (ALPN).
 //!
 //! Each side offers every version that it supports, and the handshake selects the newest common
-//! one, before the first frame. Decision 23 describes how to add a version.
+//! one, before the first frame. `docs/internals/design-interfaces.md` shows how to add a version.
 
 use core::fmt;
 

@@ -27,7 +27,7 @@ pub struct StateMeta {
     pub log_time: LogTime,
     /// The hash of the state (rule R27), by which a checkpoint is verified when it is loaded.
     pub state_hash: u64,
-    /// The level of the encodings that the records can contain (decision 23).
+    /// The level of the encodings that the records can contain (rule R5).
     pub feature_level: u32,
     /// The bootstrap entry's payload (rule R21).
     pub bootstrap: Bytes,

@@ -1,4 +1,4 @@
-//! The names that the first release used (decision 37).
+//! The names that the first release used.
 #![allow(non_upper_case_globals, reason = "the constants stand for variants")]
 
 use crate::WallTime;

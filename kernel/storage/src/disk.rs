@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Writes run on the caller's thread, with `O_DIRECT | O_DSYNC`. They are durable when they return,
-//! without the page cache in between (13 % faster than `fdatasync`, and `/proc/PID/io` is exact).
+//! without the page cache in between (faster than `fdatasync`, and `/proc/PID/io` is exact).
 //! If the file system does not support `O_DIRECT`, `fdatasync` follows each write. Creating,
 //! renaming and removing files can take long, so a separate worker thread does it.
 

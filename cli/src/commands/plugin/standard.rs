@@ -1,5 +1,5 @@
 //! The standard plugins, which `build.rs` packs into this program. A command installs one when it
-//! first needs it (decision 36).
+//! first needs it (`docs/internals/design-interfaces.md`).
 
 use std::time::Duration;
 

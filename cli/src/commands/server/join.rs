@@ -1,4 +1,4 @@
-//! Join tokens, and `folkmoot join` (decision 30).
+//! Join tokens, and `folkmoot join` (`docs/internals/design-consensus.md`).
 //!
 //! A token is a file that contains the new server's key in encrypted form, and a client certificate
 //! that expires. The secret that decrypts the key is a node in the cluster. `folkmoot join` reads

@@ -69,7 +69,7 @@ impl ExecutionConfig {
             queue_requests_max: 64 * 1024,
             touch_round_ms: 50,
             hash_interval: 1024,
-            // Eight times the size at which a checkpoint begins.
+            // Far above the size at which a checkpoint begins.
             dirty_bytes_max: 256 * 1024 * 1024,
             turn_inputs_max: 4096,
             turn_bytes_max: 1024 * 1024,

@@ -1,4 +1,5 @@
-//! Converts the state of a cluster that the first release has created (decision 37).
+//! Converts the state of a cluster that the first release has created
+//! (`docs/internals/design-interfaces.md`).
 //!
 //! The conversion happens in memory, after the checkpoint was verified as it is. The next delta
 //! writes the result in its one atomic batch, so that a crash leaves either form. The result is the

@@ -239,7 +239,7 @@ mod tests {
         assert!(some <= none + 8 * 100, "{some}");
     }
 
-    /// `docs/decisions/0016-maps-are-records.md` quotes these sizes.
+    /// A large map logs a promotion for each partition, so these sizes must not grow unnoticed.
     #[test]
     fn a_promotion_takes_few_bytes_in_the_log() {
         let zxid = Zxid(1 << 30);

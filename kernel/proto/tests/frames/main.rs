@@ -46,8 +46,8 @@ use clients::*;
 use peers::*;
 
 /// A changed line breaks connections to servers and clients of the same protocol version. If a
-/// frame has to change, add a version; decision 23 describes how. A new line is a frame that
-/// servers and clients of this version do not know yet.
+/// frame has to change, add a version (`docs/internals/design-interfaces.md`). A new line is a frame
+/// that servers and clients of this version do not know yet.
 #[test]
 fn golden_frames() {
     for version in [Version::V1, Version::V2, Version::V3] {
