@@ -1,5 +1,6 @@
 //! Upgrades three servers from the last release to the working tree, under load from old and new
-//! clients, as `docs/operate/operations.md` describes it. One server goes back before the last is upgraded.
+//! clients, as `docs/operate/upgrade.md` describes it. One server goes back before the last is
+//! upgraded.
 
 mod load;
 mod release;
