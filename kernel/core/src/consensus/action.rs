@@ -1,7 +1,5 @@
 //! Inputs, actions and errors of consensus.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use folkmoot_proto::bootstrap::BootstrapError;
 use folkmoot_proto::entry::Entry;
@@ -9,12 +7,8 @@ use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
 use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Zxid};
 
-use crate::log::LogRecord;
+use crate::log::{LogRecord, PersistId, RecoveredLog};
 use crate::state::FEATURE_LEVEL;
-
-/// The id of a `Persist` action; increases by 1.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct PersistId(pub u64);
 
 /// The id of a [`LogReadRequest`]; increases by 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -65,101 +59,30 @@ impl ConsensusConfig {
     }
 }
 
-/// The content of the log when a server starts.
-#[derive(Clone, Debug)]
-pub struct RecoveredLog {
-    /// Set if nothing was ever written to the log. A log that has lost all its records is not new:
-    /// its server may have voted, and must not create the cluster a second time.
-    pub is_new: bool,
-    /// The term in the last durable hard state.
-    pub term: Term,
-    /// The vote in that hard state.
-    pub vote: Option<ServerId>,
-    /// The state that the log continues: the installed snapshot, or the checkpoint if the log was
-    /// recycled up to it. None while the log begins with entry 1.
-    pub base: Option<StateMeta>,
-    /// The bootstrap entry's payload.
-    pub bootstrap: Bytes,
-    /// The last entry that the checkpoint contains. Later entries are delivered again as
-    /// `Committed` once they are known to be committed.
-    pub applied: LogIndex,
-    /// The most recent entries after `base`, up to `cache_bytes_max`.
-    pub recent: Vec<Entry>,
-    /// The terms of all entries after `base`, in ascending order, as (first index of the run,
-    /// term). Entries that are not in `recent` are read with `ReadLog` when they are needed.
-    pub term_runs: Vec<(LogIndex, Term)>,
-    /// The last entry, or the index of `base` if no entry follows it.
-    pub last_index: LogIndex,
-    /// The last zxid in the log.
-    pub last_zxid: Zxid,
-    /// The entries after `base` with servers, in order (rule R45).
-    pub members: Vec<Entry>,
-    /// Set if data below the durable mark was lost: entries up to this index may differ from those
-    /// that were acknowledged. The server neither votes nor acknowledges until the log is repaired
-    /// (rule R23). Recovery has already raised `term` above every term in which this server may
-    /// have voted or acknowledged, because a lost vote cannot be repaired. This is why the log
-    /// stores its term in several places (rule R24).
-    pub damaged_up_to: Option<LogIndex>,
-    /// Set if the cluster existed before this data directory: the server has lost its data, or was
-    /// added later. It does not write entry 1 itself, so `bootstrap` is empty until that entry
-    /// arrives.
-    pub wiped: bool,
-    /// Set once the other servers have confirmed that this is the server's first data directory
-    /// (rule R21), or once the committed servers name the directory (rule R46). Until then, the
-    /// server neither votes nor counts for a quorum: a former directory may have voted.
-    pub admitted: bool,
-    /// The first incarnation that each peer has reported.
-    pub known_incarnations: BTreeMap<ServerId, Incarnation>,
-}
-
-impl RecoveredLog {
-    /// Returns the log of a new data directory.
-    #[must_use]
-    pub fn empty() -> Self {
-        Self {
-            is_new: true,
-            term: Term::ZERO,
-            vote: None,
-            base: None,
-            bootstrap: Bytes::new(),
-            applied: LogIndex::ZERO,
-            recent: Vec::new(),
-            term_runs: Vec::new(),
-            last_index: LogIndex::ZERO,
-            last_zxid: Zxid::ZERO,
-            members: Vec::new(),
-            damaged_up_to: None,
-            wiped: false,
-            admitted: false,
-            known_incarnations: BTreeMap::new(),
-        }
+/// Uses the bootstrap file as the payload of entry 1 if the log does not have that entry.
+/// Returns whether entry 1 must be appended.
+pub(super) fn use_bootstrap(log: &mut RecoveredLog, payload: &Bytes) -> Result<bool, RecoverError> {
+    if log.wiped {
+        return Ok(false);
     }
-
-    /// Uses the bootstrap file as the payload of entry 1 if the log does not have that entry.
-    /// Returns whether entry 1 must be appended.
-    pub(super) fn bootstrap(&mut self, payload: &Bytes) -> Result<bool, RecoverError> {
-        if self.wiped {
-            return Ok(false);
-        }
-        if self.is_new {
-            assert!(
-                self.last_index == LogIndex::ZERO
-                    && (self.term, self.vote) == (Term::ZERO, None)
-                    && self.damaged_up_to.is_none(),
-                "a log that is marked as new has term {}, vote {:?}, last entry {}, damage up to {:?}",
-                self.term,
-                self.vote,
-                self.last_index,
-                self.damaged_up_to,
-            );
-        } else if !self.bootstrap.is_empty() {
-            return Ok(false);
-        } else if self.damaged_up_to.is_none() {
-            return Err(RecoverError::BeginningLost { term: self.term });
-        }
-        self.bootstrap = payload.clone();
-        Ok(self.is_new)
+    if log.is_new {
+        assert!(
+            log.last_index == LogIndex::ZERO
+                && (log.term, log.vote) == (Term::ZERO, None)
+                && log.damaged_up_to.is_none(),
+            "a log that is marked as new has term {}, vote {:?}, last entry {}, damage up to {:?}",
+            log.term,
+            log.vote,
+            log.last_index,
+            log.damaged_up_to,
+        );
+    } else if !log.bootstrap.is_empty() {
+        return Ok(false);
+    } else if log.damaged_up_to.is_none() {
+        return Err(RecoverError::BeginningLost { term: log.term });
     }
+    log.bootstrap = payload.clone();
+    Ok(log.is_new)
 }
 
 /// The reason consensus cannot continue a log. The server must not start.

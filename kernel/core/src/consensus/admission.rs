@@ -13,178 +13,208 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::peer::ConsensusMessage;
-use folkmoot_proto::{Incarnation, ServerId, Tick};
+use folkmoot_proto::servers::Servers;
+use folkmoot_proto::{Incarnation, ServerId, Term, Tick};
 
-use super::{Action, Consensus};
-use crate::log::LogRecord;
+use super::outbox::Outbox;
+use super::{Action, ConsensusConfig};
+use crate::log::{LogRecord, RecoveredLog};
 use crate::mutation::{self, Mutation};
 
 /// Election timeouts between the requests of a server that is admitted already.
 const ADMITTED_TIMEOUTS: u64 = 2;
 
-/// The state of this server's own admission, and the incarnations of its peers.
+/// The state of this server's own admission, and the incarnations of its peers. The caller writes
+/// the records that the methods return, and reports when they are on disk.
 #[derive(Debug)]
 pub(super) struct Admission {
-    pub(super) is_admitted: bool,
+    config: ConsensusConfig,
+    /// The voters of the bootstrap entry. Only these are admitted by the others' confirmations,
+    /// however the cluster has changed since.
+    founders: Vec<ServerId>,
+    /// Set if the cluster existed before this data directory.
+    wiped: bool,
+    is_admitted: bool,
     /// Set once the record of the admission is being written.
-    pub(super) is_recorded: bool,
+    is_recorded: bool,
     /// The peers that have recorded this incarnation, and no earlier one. After the admission, all
     /// that have answered.
     confirmed_by: BTreeSet<ServerId>,
     /// The voters that have never started, as the operator has stated.
     never_started: BTreeSet<ServerId>,
-    identity_request_due: Tick,
+    request_due: Tick,
     /// The first incarnation of each peer, and whether it is on disk.
     known_incarnations: BTreeMap<ServerId, (Incarnation, bool)>,
 }
 
 impl Admission {
     pub(super) fn new(
-        is_admitted: bool,
-        known_incarnations: BTreeMap<ServerId, Incarnation>,
+        config: &ConsensusConfig,
+        log: &RecoveredLog,
+        founders: Vec<ServerId>,
         now: Tick,
     ) -> Self {
-        let durable = |(server, incarnation)| (server, (incarnation, true));
+        // No other server depends on the votes of a cluster's only server.
+        let is_alone = !log.wiped && founders == [config.server];
+        let known = log.known_incarnations.iter();
+        let durable = known.map(|(server, incarnation)| (*server, (*incarnation, true)));
         Self {
-            is_admitted,
+            config: config.clone(),
+            founders,
+            wiped: log.wiped,
+            is_admitted: log.admitted || is_alone,
             is_recorded: false,
             confirmed_by: BTreeSet::new(),
             never_started: BTreeSet::new(),
-            identity_request_due: now,
-            known_incarnations: known_incarnations.into_iter().map(durable).collect(),
+            request_due: now,
+            known_incarnations: durable.collect(),
         }
     }
-}
 
-impl Consensus {
+    pub(super) fn is_admitted(&self) -> bool {
+        self.is_admitted
+    }
+
+    /// Records the voters of the bootstrap entry, which a wiped server receives from the leader.
+    pub(super) fn set_founders(&mut self, founders: Vec<ServerId>) {
+        self.founders = founders;
+    }
+
     /// Returns when to send this server's incarnation again; none if no further answer can matter.
-    pub(super) fn identity_request_due(&self) -> Option<Tick> {
-        let asks = match self.admission.is_admitted {
-            true => !self.members().has_changed() && self.unanswered().next().is_some(),
+    pub(super) fn request_due(&self, servers: &Servers) -> Option<Tick> {
+        let asks = match self.is_admitted {
+            true => !servers.has_changed() && self.unanswered().next().is_some(),
             false => !self.wiped,
         };
-        asks.then_some(self.admission.identity_request_due)
+        asks.then_some(self.request_due)
     }
 
     /// Sends this server's incarnation to the peers that have not confirmed it.
-    pub(super) fn request_identity(&mut self) {
-        if self.identity_request_due().is_none_or(|due| due > self.now) {
+    pub(super) fn request(&mut self, now: Tick, servers: &Servers, out: &mut Outbox) {
+        if self.request_due(servers).is_none_or(|due| due > now) {
             return;
         }
-        let interval_ms = match self.admission.is_admitted {
+        let interval_ms = match self.is_admitted {
             true => ADMITTED_TIMEOUTS * self.config.election_timeout_ms,
             false => self.config.heartbeat_ms,
         };
-        self.admission.identity_request_due = self.now.plus_millis(interval_ms);
+        self.request_due = now.plus_millis(interval_ms);
         let incarnation = self.config.incarnation;
-        for to in self.unanswered().collect::<Vec<_>>() {
-            self.out
-                .send(to, ConsensusMessage::IdentityRequest { incarnation });
+        for to in self.unanswered() {
+            out.send(to, ConsensusMessage::IdentityRequest { incarnation });
         }
     }
 
     /// Returns the other founders that have not answered since this process began.
     fn unanswered(&self) -> impl Iterator<Item = ServerId> {
-        let founders = self.founders.iter().copied();
-        founders.filter(|id| *id != self.config.server && !self.admission.confirmed_by.contains(id))
+        let others = self.other_founders();
+        others.filter(|id| !self.confirmed_by.contains(id))
     }
 
-    /// Returns the voters of the bootstrap entry except this server. Only these are admitted in
-    /// this way, however the cluster has changed since.
-    fn other_founders(&self) -> Vec<ServerId> {
+    fn other_founders(&self) -> impl Iterator<Item = ServerId> {
         let founders = self.founders.iter().copied();
-        founders.filter(|id| *id != self.config.server).collect()
+        founders.filter(|id| *id != self.config.server)
     }
 
     /// Answers a new peer with the first incarnation recorded for it. The answer waits until the
     /// record is on disk: if a crash lost the record, another incarnation could be accepted. Once
     /// the servers have changed, a new peer joins the cluster instead (rule R46).
-    pub(super) fn handle_identity_request(&mut self, from: ServerId, incarnation: Incarnation) {
-        if !self.founders.contains(&from) {
-            return;
+    pub(super) fn handle_request(
+        &mut self,
+        (server, incarnation): (ServerId, Incarnation),
+        servers: &Servers,
+        out: &mut Outbox,
+    ) -> Option<LogRecord> {
+        if !self.founders.contains(&server) {
+            return None;
         }
-        match self.admission.known_incarnations.get(&from) {
-            Some((_, true)) => self.send_identity_reply(from),
+        match self.known_incarnations.get(&server) {
+            Some(&(known, true)) => out.send(server, ConsensusMessage::IdentityReply { known }),
             Some((_, false)) => {}
             // This server may have lost such a record with its data, or joined after it was made.
-            None if self.wiped || self.members().has_changed() => {}
+            None if self.wiped || servers.has_changed() => {}
             None => {
-                self.admission
-                    .known_incarnations
-                    .insert(from, (incarnation, false));
-                self.persist(vec![LogRecord::PeerIncarnation {
-                    server: from,
+                self.known_incarnations.insert(server, (incarnation, false));
+                return Some(LogRecord::PeerIncarnation {
+                    server,
                     incarnation,
-                }]);
+                });
             }
         }
+        None
     }
 
     /// Answers the peer, whose incarnation is now on disk.
-    pub(super) fn finish_peer_incarnation(&mut self, peer: ServerId) {
-        if let Some((_, is_durable)) = self.admission.known_incarnations.get_mut(&peer) {
+    pub(super) fn finish_peer(&mut self, peer: ServerId, out: &mut Outbox) {
+        if let Some((known, is_durable)) = self.known_incarnations.get_mut(&peer) {
             *is_durable = true;
-        }
-        self.send_identity_reply(peer);
-    }
-
-    fn send_identity_reply(&mut self, peer: ServerId) {
-        if let Some((known, true)) = self.admission.known_incarnations.get(&peer) {
-            let known = *known;
-            self.out
-                .send(peer, ConsensusMessage::IdentityReply { known });
+            out.send(peer, ConsensusMessage::IdentityReply { known: *known });
         }
     }
 
-    pub(super) fn handle_identity_reply(&mut self, from: ServerId, known: Incarnation) {
-        if self.identity_request_due().is_none() {
-            return;
-        }
-        if self.admission.is_admitted {
+    /// Counts the answer of a peer, with the first incarnation of this server that it has recorded.
+    pub(super) fn handle_reply(
+        &mut self,
+        (from, known): (ServerId, Incarnation),
+        servers: &Servers,
+        out: &mut Outbox,
+    ) -> Option<LogRecord> {
+        self.request_due(servers)?;
+        if self.is_admitted {
             // An incarnation that differs from this one was never admitted.
-            self.admission.confirmed_by.insert(from);
-            return;
+            self.confirmed_by.insert(from);
+            return None;
         }
         if known != self.config.incarnation {
             self.wiped = true;
-            self.out.push(Action::NotAdmitted { by: from });
-            return;
+            out.push(Action::NotAdmitted { by: from });
+            return None;
         }
-        let others = self.other_founders();
-        let is_new = others.contains(&from) && self.admission.confirmed_by.insert(from);
+        let others: Vec<_> = self.other_founders().collect();
+        let is_new = others.contains(&from) && self.confirmed_by.insert(from);
         let fewer = usize::from(mutation::is_on(Mutation::AdmittedByFewer));
         let majority = others.len() / 2 + 1;
         // An operator's statement leaves no record. Another incarnation must still meet a server
         // that has one, so enough others have to confirm this one themselves.
-        let recorded = self.admission.confirmed_by.len();
-        let never_started = self.admission.never_started.iter();
-        let absent = never_started.filter(|id| !self.admission.confirmed_by.contains(id));
+        let recorded = self.confirmed_by.len();
+        let absent = self.never_started.difference(&self.confirmed_by).count();
         let is_met =
             recorded > others.len() - majority || mutation::is_on(Mutation::NeverStartedSuffices);
-        let is_enough = recorded + absent.count() >= majority - fewer && is_met;
-        if is_new && is_enough && !self.admission.is_recorded {
-            self.admission.is_recorded = true;
-            self.persist(vec![LogRecord::Admitted]);
-        }
+        self.admit_if(is_new && recorded + absent >= majority - fewer && is_met)
     }
 
-    /// Counts voters of a new cluster that have never started as if they had confirmed this server,
-    /// so that the first start need not wait for them. The operator must be right: such a server
-    /// has no record of an earlier incarnation.
-    pub fn count_never_started(&mut self, servers: &[ServerId]) {
-        let others = self.other_founders();
+    /// Counts voters that have never started as if they had confirmed this server.
+    pub(super) fn count_never_started(&mut self, servers: &[ServerId]) {
+        let others: Vec<_> = self.other_founders().collect();
         let known = servers.iter().filter(|server| others.contains(server));
-        self.admission.never_started.extend(known);
+        self.never_started.extend(known);
     }
 
-    /// Makes this server's answers count. Entries that it has already acknowledged are acknowledged
-    /// again, since the first time did not count.
-    pub(super) fn finish_admission(&mut self) {
-        if self.admission.is_admitted {
-            return;
+    /// Asks the leader to make this server a part of the cluster, until its answers count.
+    pub(super) fn ask_to_join(&self, leader: ServerId, term: Term, out: &mut Outbox) {
+        if !self.is_admitted {
+            let incarnation = self.config.incarnation;
+            out.send(leader, ConsensusMessage::Join { term, incarnation });
         }
-        self.admission.is_admitted = true;
-        self.postpone_election();
-        self.following.acknowledged = folkmoot_proto::LogIndex::ZERO;
+    }
+
+    /// Admits this server once committed servers name its data directory (rule R46).
+    pub(super) fn handle_committed(&mut self, committed: &Servers) -> Option<LogRecord> {
+        if self.is_admitted {
+            return None;
+        }
+        let own = committed.get(self.config.server)?;
+        let is_named = own.incarnation == Some(self.config.incarnation);
+        self.admit_if(is_named && (own.role.is_voter() || !own.role.was_voter()))
+    }
+
+    fn admit_if(&mut self, condition: bool) -> Option<LogRecord> {
+        let is_first = condition && !core::mem::replace(&mut self.is_recorded, true);
+        is_first.then_some(LogRecord::Admitted)
+    }
+
+    /// Completes the admission, whose record is now on disk. Returns whether it is new.
+    pub(super) fn finish(&mut self) -> bool {
+        !core::mem::replace(&mut self.is_admitted, true)
     }
 }

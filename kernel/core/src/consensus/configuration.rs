@@ -13,7 +13,7 @@ use crate::mutation::{self, Mutation};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Configuration {
     /// Empty while a server with a new data directory lacks entry 1.
-    members: Servers,
+    servers: Servers,
     voters: Vec<ServerId>,
     /// The voters from before a change that is in progress; otherwise equal to `voters`.
     former_voters: Vec<ServerId>,
@@ -24,11 +24,11 @@ pub(super) struct Configuration {
 pub(super) struct BadServers;
 
 impl Configuration {
-    pub(super) fn new(members: Servers) -> Self {
+    pub(super) fn new(servers: Servers) -> Self {
         Self {
-            voters: members.voters(),
-            former_voters: members.former_voters(),
-            members,
+            voters: servers.voters(),
+            former_voters: servers.former_voters(),
+            servers,
         }
     }
 
@@ -44,7 +44,7 @@ impl Configuration {
                 Err(_) => Err(BadServers),
             },
             EntryKind::Servers => match Servers::from_bytes(&entry.payload) {
-                Ok(members) => Ok(Some(Self::new(members))),
+                Ok(servers) => Ok(Some(Self::new(servers))),
                 Err(_) => Err(BadServers),
             },
             EntryKind::NoOp | EntryKind::Batch => Ok(None),
@@ -54,15 +54,15 @@ impl Configuration {
     /// Returns the servers of a checkpoint or snapshot.
     pub(super) fn of_state(meta: &StateMeta) -> Result<Self, BadServers> {
         if !meta.members.is_empty() {
-            let members = Servers::from_bytes(&meta.members).map_err(|_| BadServers)?;
-            return Ok(Self::new(members));
+            let servers = Servers::from_bytes(&meta.members).map_err(|_| BadServers)?;
+            return Ok(Self::new(servers));
         }
         let bootstrap = Bootstrap::from_bytes(&meta.bootstrap).map_err(|_| BadServers)?;
         Ok(Self::from_bootstrap(&bootstrap))
     }
 
-    pub(super) fn members(&self) -> &Servers {
-        &self.members
+    pub(super) fn servers(&self) -> &Servers {
+        &self.servers
     }
 
     pub(super) fn voters(&self) -> &[ServerId] {
@@ -203,7 +203,7 @@ mod tests {
     use crate::consensus::{ConsensusConfig, Leader};
 
     fn of_roles(roles: &[ServerRole]) -> Configuration {
-        let member = |(id, role): (u64, &ServerRole)| ServerRecord {
+        let record = |(id, role): (u64, &ServerRole)| ServerRecord {
             id: ServerId(id),
             peer_address: String::new(),
             client_address: String::new(),
@@ -213,7 +213,7 @@ mod tests {
         };
         Configuration::new(Servers {
             last_id: ServerId(roles.len() as u64),
-            servers: (1..).zip(roles).map(member).collect(),
+            servers: (1..).zip(roles).map(record).collect(),
             feature_level: None,
         })
     }

@@ -136,4 +136,17 @@ impl Consensus {
         }
         self.send_appends(to);
     }
+
+    /// Passes a new commit index to admission and membership.
+    pub(super) fn commit_servers(&mut self) {
+        let commit = match mutation::is_on(Mutation::JoinUncommitted) {
+            true => self.log.last_index(),
+            false => self.commit,
+        };
+        let committed = self.membership.committed(commit);
+        let record = committed.and_then(|servers| self.admission.handle_committed(servers));
+        self.persist_any(record);
+        let votes = self.admission.is_admitted() && self.damage.is_none();
+        self.membership.commit(self.commit, votes, &mut self.out);
+    }
 }

@@ -6,7 +6,7 @@ use folkmoot_proto::{LogIndex, ServerId, Term, Tick};
 use rand_core::Rng as _;
 
 use super::replication::Leader;
-use super::role_change::{Cause, Change};
+use super::role_change::{Cause, Change, RoleChange};
 use super::{Consensus, ConsensusEvent, RoleState};
 use crate::mutation::{self, Mutation};
 
@@ -16,7 +16,7 @@ const DISK_TIMEOUTS_MAX: u64 = 10;
 
 impl Consensus {
     pub(super) fn is_electable(&self) -> bool {
-        self.may_vote() && self.configurations.latest().is_voter(self.config.server)
+        self.may_vote() && self.membership.latest().is_voter(self.config.server)
     }
 
     /// Restarts the election timer with a random timeout between one and two election timeouts
@@ -66,11 +66,11 @@ impl Consensus {
     /// term, which slow disks may have delayed.
     fn become_pre_candidate(&mut self) {
         let me = self.config.server;
-        if self.configurations.latest().is_single_voter(me) {
+        if self.membership.latest().is_single_voter(me) {
             self.note(Change::SeeksElection(Cause::OnlyVoter));
             return self.become_candidate(false);
         }
-        self.note_election();
+        self.role_changes.note_election(self.term);
         if let RoleState::Candidate { next_term, .. } = &mut self.role {
             *next_term = vec![me];
             self.postpone_election();
@@ -127,8 +127,8 @@ impl Consensus {
     fn ask_for_votes(&mut self, pre: bool, transfer: bool, granted: &[ServerId]) {
         self.votes_asked_at = self.now;
         let term = if pre { self.term.next() } else { self.term };
-        for to in self.peers() {
-            if !self.configurations.latest().is_voter(to) || granted.contains(&to) {
+        for to in self.membership.peers() {
+            if !self.membership.latest().is_voter(to) || granted.contains(&to) {
                 continue;
             }
             self.out.send(
@@ -142,14 +142,6 @@ impl Consensus {
                 },
             );
         }
-    }
-
-    /// Returns all servers except this one, with or without a vote.
-    pub(super) fn peers(&self) -> Vec<ServerId> {
-        let servers = self.members().servers.iter().map(|server| server.id);
-        servers
-            .filter(|server| *server != self.config.server)
-            .collect()
     }
 
     /// Returns whether a log with this last entry is at least as up to date as this server's (Raft
@@ -255,7 +247,7 @@ impl Consensus {
                 add(votes, from);
                 let votes = votes.clone();
                 if self
-                    .configurations
+                    .membership
                     .latest()
                     .has_quorum_unless(Mutation::ElectedByOneMajority, |voter| {
                         votes.contains(&voter)
@@ -289,7 +281,7 @@ impl Consensus {
             return;
         };
         if self
-            .configurations
+            .membership
             .latest()
             .has_quorum_unless(Mutation::ElectedByOneMajority, |voter| {
                 votes.contains(&voter)
@@ -303,7 +295,12 @@ impl Consensus {
     /// together with one of the new term (Raft §5.4.2, §8). The no-op uses no zxid (rule R3).
     fn become_leader(&mut self) {
         let first_index = self.log.last_index().next();
-        let leader = Leader::new(&self.config, first_index, &self.peers(), self.now);
+        let leader = Leader::new(
+            &self.config,
+            first_index,
+            &self.membership.peers(),
+            self.now,
+        );
         self.role = RoleState::Leader(Box::new(leader));
         self.note(Change::Elected);
         self.out.push(ConsensusEvent::Elected {
@@ -398,10 +395,29 @@ impl Consensus {
             return;
         }
         if let RoleState::Leader(leader) = &self.role
-            && !leader.has_contact(&self.config, self.configurations.latest(), self.now)
+            && !leader.has_contact(&self.config, self.membership.latest(), self.now)
         {
             self.note_end_of_leader(Cause::NoQuorum);
             self.become_follower(self.term, None);
+        }
+    }
+
+    /// Returns the changes of this server's role since the last call, oldest first, and at most the
+    /// last 64. They have no effect on consensus.
+    pub fn take_role_changes(&mut self) -> Vec<RoleChange> {
+        self.role_changes.take()
+    }
+
+    pub(super) fn note(&mut self, change: Change) {
+        self.role_changes.note(self.term, change);
+    }
+
+    /// Records that the present leader, which can be this server, is about to be given up.
+    pub(super) fn note_end_of_leader(&mut self, cause: Cause) {
+        match self.leader() {
+            Some(_) if self.leads() => self.note(Change::StepsDown(cause)),
+            Some(leader) => self.note(Change::LostLeader(leader, cause)),
+            None => {}
         }
     }
 }

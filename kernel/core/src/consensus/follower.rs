@@ -110,8 +110,12 @@ impl Consensus {
                 applied: Some(self.applied),
             },
         );
-        self.send_no_room(from);
-        self.ask_to_join(from);
+        if !self.has_room {
+            // The leader forgets the report after one election timeout.
+            let term = self.term;
+            self.out.send(from, ConsensusMessage::NoRoom { term });
+        }
+        self.admission.ask_to_join(from, self.term, &mut self.out);
     }
 
     pub(super) fn handle_append(
@@ -223,9 +227,7 @@ impl Consensus {
         let last = super::log_view::before(index);
         self.log.truncate(last);
         self.out.truncated(last);
-        if self.configurations.truncate(last) {
-            self.out.push(Action::ServersChanged);
-        }
+        self.membership.truncate(last, &mut self.out);
         LogRecord::Truncate { last }
     }
 
@@ -238,7 +240,7 @@ impl Consensus {
             self.following.verified
         };
         self.commit = self.commit.max(commit.min(known));
-        self.members_committed();
+        self.commit_servers();
         self.deliver();
     }
 
@@ -326,5 +328,47 @@ impl Consensus {
         self.damage = None;
         self.postpone_election();
         self.following.acknowledged = LogIndex::ZERO;
+    }
+
+    pub(super) fn leader_check_due(&self) -> Option<Tick> {
+        self.leader().filter(|_| !self.leads())?;
+        let last = self.following.last_contact?;
+        Some(self.leader_checks.due(last, self.config.heartbeat_ms))
+    }
+
+    pub(super) fn check_leader(&mut self) {
+        if self.leader_check_due().is_some_and(|due| due <= self.now)
+            && let Some(leader) = self.leader()
+        {
+            self.leader_checks.begin_check(self.now);
+            let term = self.term;
+            self.out.push(Action::CheckLeader { leader, term });
+        }
+    }
+
+    /// Reports that the process that led `term` has ended. It cannot lead this term again, since a
+    /// server starts as a follower. So the election need not wait for the timeout.
+    ///
+    /// The report needs no [`Action::CheckLeader`] before it. If it is false, the servers that are in
+    /// contact with the leader refuse their pre-votes, and the next heartbeat ends the attempt.
+    pub fn handle_leader_ended(&mut self, now: Tick, term: Term) {
+        self.begin(now);
+        let follows = term == self.term && !self.leads() && self.leader().is_some();
+        if !follows || !self.leader_checks.trust_report(term, self.now) {
+            return;
+        }
+        self.note_end_of_leader(Cause::LeaderEnded);
+        self.following.last_contact = None;
+        self.set_leader(None);
+        self.hasten_election();
+    }
+
+    /// Makes this server's answers count. Entries that it has already acknowledged are acknowledged
+    /// again, since the first time did not count.
+    pub(super) fn finish_admission(&mut self) {
+        if self.admission.finish() {
+            self.postpone_election();
+            self.following.acknowledged = LogIndex::ZERO;
+        }
     }
 }

@@ -5,17 +5,19 @@
 //! ends the phase in which two majorities decide. A new leader continues where the last one
 //! stopped.
 
-use folkmoot_proto::entry::{Entry, EntryKind};
-use folkmoot_proto::peer::ConsensusMessage;
-use folkmoot_proto::servers::{ChangeRefused, ServerChange, ServerRole, Servers};
-use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Tick};
+use std::collections::BTreeMap;
 
-use super::configuration::Configuration;
+use folkmoot_proto::bootstrap::Bootstrap;
+use folkmoot_proto::peer::ConsensusMessage;
+use folkmoot_proto::servers::{ChangeRefused, ServerChange, ServerRecord, ServerRole, Servers};
+use folkmoot_proto::{Incarnation, LogIndex, ServerId, Tick};
+
+use super::configuration::{Configuration, Configurations};
+use super::outbox::Outbox;
 use super::progress::Progress;
 use super::replication::Leader;
-use super::role_change::Cause;
-use super::{Action, Consensus, RoleState};
-use crate::log::LogRecord;
+use super::{Action, ConsensusConfig, RecoverError};
+use crate::log::RecoveredLog;
 use crate::mutation::{self, Mutation};
 
 /// Election timeouts for which a server must be silent before another data directory can take its
@@ -26,23 +28,170 @@ const SILENT_TIMEOUTS: u64 = 2;
 /// certificate is then worthless.
 const FIRST_START_MS: u64 = 3_600_000;
 
-impl Consensus {
-    /// Begins a change of the servers. Returns the servers as of the new entry. The leader
-    /// completes the change by itself.
-    ///
-    /// # Errors
-    ///
-    /// Returns the reason why the change is refused; the log is unchanged.
-    pub fn change_members(
-        &mut self,
-        now: Tick,
-        change: &ServerChange,
-    ) -> Result<Servers, ChangeRefused> {
-        self.begin(now);
-        let RoleState::Leader(leader) = &self.role else {
-            let leader = self.leader();
-            return Err(ChangeRefused::NotLeading { leader });
+/// The servers as the log lists them, and the decisions of a leader to change them.
+#[derive(Debug)]
+pub(super) struct Membership {
+    config: ConsensusConfig,
+    configurations: Configurations,
+    /// The highest feature level that each peer supports.
+    feature_levels: BTreeMap<ServerId, u32>,
+}
+
+/// The facts on which a leader decides about a change.
+#[derive(Clone, Copy)]
+pub(super) struct Leading<'a> {
+    pub(super) leader: &'a Leader,
+    pub(super) now: Tick,
+    pub(super) commit: LogIndex,
+}
+
+/// The next step of a change.
+pub(super) enum Step {
+    Append(Servers),
+    /// The leader leaves the cluster, and could not commit its last entry. The next leader ends the
+    /// change.
+    Transfer,
+}
+
+impl Membership {
+    /// Returns the servers as of a recovered log, and the voters of its bootstrap entry. This
+    /// server must be one of those voters, unless it has joined the cluster later.
+    pub(super) fn recover(
+        config: &ConsensusConfig,
+        log: &RecoveredLog,
+    ) -> Result<(Self, Vec<ServerId>), RecoverError> {
+        let mut membership = Self {
+            config: config.clone(),
+            configurations: Configurations::default(),
+            feature_levels: BTreeMap::new(),
         };
+        if log.bootstrap.is_empty() && log.wiped {
+            return Ok((membership, Vec::new()));
+        }
+        let bootstrap = Configuration::from_bootstrap(&Bootstrap::from_bytes(&log.bootstrap)?);
+        let founders = bootstrap.voters().to_vec();
+        if !founders.contains(&config.server) && !log.wiped {
+            return Err(RecoverError::UnknownServer {
+                server: config.server,
+                voters: founders,
+            });
+        }
+        let bad = |_| RecoverError::Inconsistent {
+            what: "an entry does not list the servers",
+        };
+        let configurations = &mut membership.configurations;
+        match &log.base {
+            Some(meta) => {
+                configurations.append(meta.index, Configuration::of_state(meta).map_err(bad)?)
+            }
+            None => configurations.append(LogIndex(1), bootstrap),
+        }
+        for entry in &log.members {
+            if let Some(configuration) = Configuration::of_entry(entry).map_err(bad)? {
+                configurations.append(entry.index, configuration);
+            }
+        }
+        Ok((membership, founders))
+    }
+
+    /// Returns the majorities as of the end of the log (rule R45).
+    pub(super) fn latest(&self) -> &Configuration {
+        self.configurations.latest()
+    }
+
+    /// Returns the servers as of the end of the log.
+    pub(super) fn servers(&self) -> &Servers {
+        self.latest().servers()
+    }
+
+    /// Returns the last servers that an entry up to `commit` lists.
+    pub(super) fn committed(&self, commit: LogIndex) -> Option<&Servers> {
+        let committed = self.configurations.committed(commit);
+        committed.map(Configuration::servers)
+    }
+
+    /// Returns all servers except this one, with or without a vote.
+    pub(super) fn peers(&self) -> Vec<ServerId> {
+        let ids = self.servers().servers.iter().map(|server| server.id);
+        ids.filter(|id| *id != self.config.server).collect()
+    }
+
+    /// Records the servers of an entry that is appended to the log.
+    pub(super) fn append(&mut self, at: LogIndex, servers: Configuration, out: &mut Outbox) {
+        self.configurations.append(at, servers);
+        out.push(Action::ServersChanged);
+    }
+
+    /// Continues with the servers of a snapshot, whose last entry is at `at`.
+    pub(super) fn install(&mut self, at: LogIndex, servers: Configuration, out: &mut Outbox) {
+        if !mutation::is_on(Mutation::SnapshotKeepsServers) {
+            self.configurations.restart(at, servers);
+        }
+        out.push(Action::ServersChanged);
+    }
+
+    /// Returns to the servers as of the entry `last`, after which the log was truncated.
+    pub(super) fn truncate(&mut self, last: LogIndex, out: &mut Outbox) {
+        if self.configurations.truncate(last) {
+            out.push(Action::ServersChanged);
+        }
+    }
+
+    /// Handles a new commit index. `votes` is set if this server is admitted and undamaged; it must
+    /// then stop once the committed servers name another data directory (rule R46).
+    pub(super) fn commit(&mut self, commit: LogIndex, votes: bool, out: &mut Outbox) {
+        if self.configurations.forget(commit) {
+            out.push(Action::ServersChanged);
+        }
+        let is_latest = self.configurations.latest_at() <= commit;
+        if votes && is_latest && self.is_replaced(self.config.server, self.config.incarnation) {
+            out.push(Action::Replaced);
+        }
+    }
+
+    /// Returns whether another data directory has taken the place of this one (rule R46).
+    pub(super) fn is_replaced(&self, server: ServerId, incarnation: Incarnation) -> bool {
+        let record = self.servers().get(server);
+        let known = record.and_then(|record| record.incarnation);
+        known.is_some_and(|known| known != incarnation) && !mutation::is_on(Mutation::ReplacedVotes)
+    }
+
+    /// Returns what counts of a message. The votes and acknowledgements of a replaced data
+    /// directory do not (rule R46).
+    pub(super) fn discount(
+        &self,
+        (from, incarnation): (ServerId, Incarnation),
+        mut message: ConsensusMessage,
+    ) -> Option<ConsensusMessage> {
+        if self.is_replaced(from, incarnation) {
+            match &mut message {
+                // As a refusal, the reply to a pre-vote would raise this server's term.
+                ConsensusMessage::VoteReply { granted: true, .. } => return None,
+                ConsensusMessage::AppendReply { is_voting, .. }
+                | ConsensusMessage::HeartbeatReply { is_voting, .. } => *is_voting = false,
+                ConsensusMessage::ReadRequest { is_voting, .. } => *is_voting = Some(false),
+                _ => {}
+            }
+        }
+        Some(message)
+    }
+
+    pub(super) fn set_feature_level(&mut self, peer: ServerId, level: u32) {
+        self.feature_levels.insert(peer, level);
+    }
+
+    /// Returns how many further servers can fail before writes stop.
+    pub(super) fn failures_survived(&self, leading: Leading) -> Option<u32> {
+        let is_up = |server| self.is_up(leading, server);
+        self.servers().failures_survived(is_up)
+    }
+
+    /// Returns the servers with which a requested change begins.
+    pub(super) fn changed(
+        &self,
+        change: &ServerChange,
+        leading: Leading,
+    ) -> Result<Servers, ChangeRefused> {
         let leaves = match change {
             ServerChange::Add { replaces, .. } => *replaces,
             ServerChange::Remove { server, .. } => Some(*server),
@@ -52,124 +201,78 @@ impl Consensus {
             return Err(ChangeRefused::Outdated { server });
         }
         let needs_answers = matches!(change, ServerChange::Remove { .. });
-        if !self.may_change_members() || (needs_answers && self.awaits_first_answers(leader)) {
+        if !self.may_change(leading) || (needs_answers && self.awaits_first_answers(leading)) {
             return Err(ChangeRefused::InProgress);
         }
-        let members = self.configurations.latest().members();
-        let members = members.changed(change, |server| self.is_up(leader, server))?;
-        self.append_members(members.clone());
-        Ok(members)
+        let is_up = |server| self.is_up(leading, server);
+        self.servers().changed(change, is_up)
     }
 
-    /// Returns the servers as of the end of the log.
-    #[must_use]
-    pub fn members(&self) -> &Servers {
-        self.configurations.latest().members()
+    /// Names this server's data directory, so that one that is created in its place has no vote.
+    pub(super) fn with_own_directory(&self, servers: Servers) -> Servers {
+        servers.named(self.config.server, self.config.incarnation)
     }
 
-    /// Returns the servers that the last committed entry with servers lists. After a start, there
-    /// are none until something is committed.
-    #[must_use]
-    pub fn committed_members(&self) -> Option<&Servers> {
-        let committed = self.configurations.committed(self.commit);
-        let members = committed.map(Configuration::members);
-        members.filter(|members| !members.servers.is_empty())
-    }
-
-    /// Returns how many further servers can fail before writes stop, or none if this server does
-    /// not lead.
-    #[must_use]
-    pub fn failures_survived(&self) -> Option<u32> {
-        let RoleState::Leader(leader) = &self.role else {
+    /// Returns the step that continues the change in progress, or begins one that is due.
+    pub(super) fn next_step(&self, leading: Leading) -> Option<Step> {
+        if !self.may_change(leading) || self.outdated_peer(None).is_some() {
             return None;
-        };
-        self.members()
-            .failures_survived(|id| self.is_up(leader, id))
+        }
+        let servers = self.servers();
+        let settled = servers.settled();
+        if settled.is_some() && !self.latest().stays_voter(self.config.server) {
+            return Some(Step::Transfer);
+        }
+        settled
+            .or_else(|| self.with_new_directory(leading))
+            .or_else(|| servers.promoted(&self.learners_caught_up(leading)))
+            .or_else(|| self.without_absent(leading))
+            .map(|next| self.with_own_directory(next))
+            // The servers stay the same, so that founders are still admitted by rule R21.
+            .or_else(|| self.with_more_features(leading))
+            .map(Step::Append)
     }
 
     /// Returns whether a server has answered this leader within the last election timeout.
-    fn is_up(&self, leader: &Leader, server: ServerId) -> bool {
-        let is_recent = |at| self.now.millis_since(at) < self.config.election_timeout_ms;
-        let contact = leader.peers.get(&server).and_then(|of| of.contact);
+    fn is_up(&self, Leading { leader, now, .. }: Leading, server: ServerId) -> bool {
+        let is_recent = |at| now.millis_since(at) < self.config.election_timeout_ms;
+        let contact = leader.peers.get(&server).and_then(|peer| peer.contact);
         server == self.config.server || contact.is_some_and(is_recent)
     }
 
     /// Returns whether the leader is too new to tell a voter that is down from one that is slow.
-    fn awaits_first_answers(&self, leader: &Leader) -> bool {
-        let voters = self.configurations.latest().voters();
-        self.now.millis_since(leader.since) < self.config.election_timeout_ms
-            && voters.iter().any(|voter| !self.is_up(leader, *voter))
-    }
-
-    /// Handles a message from a peer with this data directory, like [`Consensus::handle_message`].
-    /// If another directory has taken its place, its votes and acknowledgements do not count (rule
-    /// R46). The peer still receives entries, and thus learns that it was replaced.
-    pub fn handle_message_of(
-        &mut self,
-        now: Tick,
-        (from, incarnation): (ServerId, Incarnation),
-        mut message: ConsensusMessage,
-    ) {
-        if self.is_replaced(from, incarnation) {
-            match &mut message {
-                // As a refusal, the reply to a pre-vote would raise this server's term.
-                ConsensusMessage::VoteReply { granted: true, .. } => return,
-                ConsensusMessage::AppendReply { is_voting, .. }
-                | ConsensusMessage::HeartbeatReply { is_voting, .. } => *is_voting = false,
-                ConsensusMessage::ReadRequest { is_voting, .. } => *is_voting = Some(false),
-                _ => {}
-            }
-        }
-        self.handle_message(now, from, message);
-    }
-
-    /// Returns whether another data directory has taken the place of this one (rule R46).
-    #[must_use]
-    pub fn is_replaced(&self, server: ServerId, incarnation: Incarnation) -> bool {
-        let member = self.members().get(server);
-        let known = member.and_then(|member| member.incarnation);
-        known.is_some_and(|known| known != incarnation) && !mutation::is_on(Mutation::ReplacedVotes)
-    }
-
-    /// Records the highest feature level that a peer supports; `None` if it cannot even read entries
-    /// with servers. The servers then do not change before it is upgraded.
-    pub fn set_feature_level(&mut self, peer: ServerId, level: Option<u32>) {
-        self.feature_levels.insert(peer, level.unwrap_or(0));
+    fn awaits_first_answers(&self, leading: Leading) -> bool {
+        let mut voters = self.latest().voters().iter();
+        leading.now.millis_since(leading.leader.since) < self.config.election_timeout_ms
+            && voters.any(|voter| !self.is_up(leading, *voter))
     }
 
     /// Returns the servers with a higher feature level, if all of them work and support it (rule
     /// R5). A server that is down could come back with its former version.
-    fn with_more_features(&self) -> Option<Servers> {
-        let RoleState::Leader(leader) = &self.role else {
-            return None;
+    fn with_more_features(&self, leading: Leading) -> Option<Servers> {
+        let supported = |server| match self.is_up(leading, server) {
+            true => self.feature_levels.get(&server).copied().unwrap_or(0),
+            false => 0,
         };
-        let members = self.members();
-        let others = members.servers.iter().map(|member| member.id);
-        let supported = others
-            .filter(|server| *server != self.config.server)
-            .map(|server| match self.is_up(leader, server) {
-                true => self.feature_levels.get(&server).copied().unwrap_or(0),
-                false => 0,
-            });
         let own = self.config.feature_level;
         let level = match mutation::is_on(Mutation::RaiseLevelAlone) {
             true => own,
-            false => supported.min().unwrap_or(own).min(own),
+            false => self.peers().into_iter().map(supported).fold(own, u32::min),
         };
-        (level > members.feature_level()).then(|| Servers {
+        (level > self.servers().feature_level()).then(|| Servers {
             feature_level: Some(level),
-            ..members.clone()
+            ..self.servers().clone()
         })
     }
 
     /// Returns a server, other than the one that `leaves`, that could not read the first entry with
     /// servers. After this entry, it cannot follow anyway.
     fn outdated_peer(&self, leaves: Option<ServerId>) -> Option<ServerId> {
-        let members = self.members();
+        let servers = self.servers();
         let levels = self.feature_levels.iter();
         let mut outdated = levels.filter_map(|(peer, level)| (*level == 0).then_some(*peer));
         outdated.find(|peer| {
-            !members.has_changed() && members.get(*peer).is_some() && Some(*peer) != leaves
+            !servers.has_changed() && servers.get(*peer).is_some() && Some(*peer) != leaves
         })
     }
 
@@ -177,125 +280,47 @@ impl Consensus {
     /// an entry of this term. Otherwise, the log of a later leader could have neither of two
     /// successive changes, and decide with voters that have no majority in common with the present
     /// ones.
-    fn may_change_members(&self) -> bool {
-        let RoleState::Leader(leader) = &self.role else {
-            return false;
-        };
-        let is_committed = self.configurations.latest_at() <= self.commit
+    fn may_change(&self, Leading { leader, commit, .. }: Leading) -> bool {
+        let is_committed = self.configurations.latest_at() <= commit
             || mutation::is_on(Mutation::ChangeBeforeCommit);
         let has_own_entry =
-            self.commit >= leader.first_index || mutation::is_on(Mutation::ChangeBeforeOwnEntry);
+            commit >= leader.first_index || mutation::is_on(Mutation::ChangeBeforeOwnEntry);
         is_committed && has_own_entry && leader.transfer.is_none()
     }
 
-    fn append_members(&mut self, members: Servers) {
-        // From now on, a directory that is created in place of the leader's own has no vote.
-        self.append_servers(&members.named(self.config.server, self.config.incarnation));
-    }
-
-    fn append_servers(&mut self, members: &Servers) {
-        self.append_own(Entry {
-            index: self.log.last_index().next(),
-            term: self.term,
-            last_zxid: self.log.last_zxid(),
-            kind: EntryKind::Servers,
-            payload: members.to_bytes().into(),
-        });
-        // A server that leaves does not receive this entry. If it alone had it, it could not be
-        // elected, and would refuse its vote to the others.
-        self.update_peers();
-        self.send_appends_to_all();
-    }
-
-    /// Records the servers of an entry that is appended to the log.
-    pub(super) fn follow_members(&mut self, at: LogIndex, configuration: Configuration) {
-        if at == LogIndex(1) {
-            self.founders = configuration.voters().to_vec();
-        }
-        self.configurations.append(at, configuration);
-        self.out.push(Action::ServersChanged);
-    }
-
-    /// Makes the leader send to exactly the present servers.
-    pub(super) fn update_peers(&mut self) {
-        let peers = self.peers();
-        let next = self.log.last_index().next();
-        if let RoleState::Leader(leader) = &mut self.role {
-            leader.peers.retain(|peer, _| peers.contains(peer));
-            for peer in peers {
-                let new = || Progress::new(next, self.now);
-                leader.peers.entry(peer).or_insert_with(new);
+    /// Returns the servers with the new data directory of one that asks to join, and whose former
+    /// directory is not used any more.
+    fn with_new_directory(&self, Leading { leader, now, .. }: Leading) -> Option<Servers> {
+        let silent_ms = SILENT_TIMEOUTS * self.config.election_timeout_ms;
+        let (server, incarnation) = leader.peers.iter().find_map(|(server, progress)| {
+            let (incarnation, asked_at) = progress.joins?;
+            let is_recent = now.millis_since(asked_at) < self.config.election_timeout_ms;
+            let record = self.servers().get(*server)?;
+            let may_join = is_new(record) || progress.is_silent(leader.since, now, silent_ms);
+            let is_other = record.incarnation != Some(incarnation);
+            (is_recent && may_join && is_other).then_some((*server, incarnation))
+        })?;
+        let mut servers = self.servers().started_anew(server, incarnation)?;
+        for record in &mut servers.servers {
+            if record.role == ServerRole::Demoted && mutation::is_on(Mutation::JoinWithoutDemotion)
+            {
+                record.role = ServerRole::Voter;
             }
         }
-    }
-
-    /// Continues the change that is in progress, or begins one that is due.
-    pub(super) fn continue_change(&mut self) {
-        let caught_up = self.learners_caught_up();
-        if !self.may_change_members() || self.outdated_peer(None).is_some() {
-            return;
-        }
-        let members = self.members();
-        if let Some(settled) = members.settled() {
-            let stays = self.configurations.latest().stays_voter(self.config.server);
-            return match stays {
-                true => self.append_members(settled),
-                // The next leader ends the change. This one could not commit its last entry.
-                false => self.begin_transfer(None, Cause::Leaves),
-            };
-        }
-        let started_anew = self.started_anew();
-        let next = started_anew
-            .and_then(|(server, incarnation)| members.started_anew(server, incarnation))
-            .map(without_demotion_if_mutated)
-            .or_else(|| members.promoted(&caught_up))
-            .or_else(|| self.without_absent());
-        if let Some(next) = next {
-            self.append_members(next);
-        } else if let Some(raised) = self.with_more_features() {
-            // The servers stay the same, so that founders are still admitted by rule R21.
-            self.append_servers(&raised);
-        }
-    }
-
-    /// Returns a server that asks to join with a new data directory, and whose former one is not
-    /// used any more.
-    fn started_anew(&self) -> Option<(ServerId, Incarnation)> {
-        let RoleState::Leader(leader) = &self.role else {
-            return None;
-        };
-        let silent_ms = SILENT_TIMEOUTS * self.config.election_timeout_ms;
-        leader.peers.iter().find_map(|(server, progress)| {
-            let (incarnation, asked_at) = progress.joins?;
-            let is_recent = self.now.millis_since(asked_at) < self.config.election_timeout_ms;
-            let member = self.members().get(*server)?;
-            let is_new = member.incarnation.is_none() && !member.role.was_voter();
-            let may_join = is_new || progress.is_silent(leader.since, self.now, silent_ms);
-            let is_other = member.incarnation != Some(incarnation);
-            (is_recent && may_join && is_other).then_some((*server, incarnation))
-        })
+        Some(servers)
     }
 
     /// Returns the learners that work, and have all entries on disk that were committed at most one
     /// election timeout ago (rule R46).
-    fn learners_caught_up(&mut self) -> Vec<ServerId> {
-        let timeout_ms = self.config.election_timeout_ms;
-        let RoleState::Leader(leader) = &mut self.role else {
-            return Vec::new();
-        };
-        if self.now.millis_since(leader.committed_before.0) >= timeout_ms {
-            leader.committed_before = (self.now, self.commit);
-        }
-        let (since, now, committed) = (leader.since, self.now, leader.committed_before.1);
-        let first_index = leader.first_index;
-        let members = self.configurations.latest().members();
+    fn learners_caught_up(&self, Leading { leader, now, .. }: Leading) -> Vec<ServerId> {
         let is_learner = |server: &ServerId| {
-            let member = members.get(*server);
-            member.is_some_and(|member| member.role == ServerRole::Learner)
+            let record = self.servers().get(*server);
+            record.is_some_and(|record| record.role == ServerRole::Learner)
         };
+        let needed = leader.committed_before.1.max(leader.first_index);
         let caught_up = |progress: &Progress| {
-            let has_all = progress.counted_index >= committed.max(first_index)
-                && !progress.is_silent(since, now, timeout_ms);
+            let has_all = progress.counted_index >= needed
+                && !progress.is_silent(leader.since, now, self.config.election_timeout_ms);
             has_all || mutation::is_on(Mutation::LearnerVotesEarly)
         };
         let peers = leader.peers.iter();
@@ -306,76 +331,20 @@ impl Consensus {
     }
 
     /// Returns the servers without one that was added long ago and has never started.
-    fn without_absent(&self) -> Option<Servers> {
-        let RoleState::Leader(leader) = &self.role else {
-            return None;
+    fn without_absent(&self, Leading { leader, now, .. }: Leading) -> Option<Servers> {
+        let is_absent = |record: &&ServerRecord| {
+            let progress = leader.peers.get(&record.id);
+            is_new(record)
+                && progress.is_some_and(|peer| now.millis_since(peer.since) >= FIRST_START_MS)
         };
-        let is_absent = |server: ServerId| {
-            let progress = leader.peers.get(&server);
-            progress.is_some_and(|of| self.now.millis_since(of.since) >= FIRST_START_MS)
-        };
-        let members = self.members();
-        let is_new = |of: &folkmoot_proto::servers::ServerRecord| {
-            of.incarnation.is_none() && !of.role.was_voter() && is_absent(of.id)
-        };
-        let absent = members.servers.iter().find(|member| is_new(member))?.id;
-        let mut remaining = members.clone();
-        remaining.servers.retain(|member| member.id != absent);
+        let absent = self.servers().servers.iter().find(is_absent)?.id;
+        let mut remaining = self.servers().clone();
+        remaining.servers.retain(|record| record.id != absent);
         Some(remaining)
-    }
-
-    /// Asks the leader to make this server a part of the cluster, until its answers count.
-    pub(super) fn ask_to_join(&mut self, leader: ServerId) {
-        if !self.admission.is_admitted {
-            let (term, incarnation) = (self.term, self.config.incarnation);
-            self.out
-                .send(leader, ConsensusMessage::Join { term, incarnation });
-        }
-    }
-
-    pub(super) fn handle_join(&mut self, from: ServerId, term: Term, incarnation: Incarnation) {
-        if let RoleState::Leader(leader) = &mut self.role
-            && term == self.term
-            && let Some(progress) = leader.peers.get_mut(&from)
-        {
-            progress.joins = Some((incarnation, self.now));
-        }
-    }
-
-    /// Handles a new commit index: makes this server's answers count once committed servers name
-    /// its data directory (rule R46).
-    pub(super) fn members_committed(&mut self) {
-        let commit = match mutation::is_on(Mutation::JoinUncommitted) {
-            true => self.log.last_index(),
-            false => self.commit,
-        };
-        if !self.admission.is_admitted
-            && !self.admission.is_recorded
-            && let Some(committed) = self.configurations.committed(commit)
-            && let Some(own) = committed.members().get(self.config.server)
-            && own.incarnation == Some(self.config.incarnation)
-            && (own.role.is_voter() || !own.role.was_voter())
-        {
-            self.admission.is_recorded = true;
-            self.persist(vec![LogRecord::Admitted]);
-        }
-        if self.configurations.forget(self.commit) {
-            self.out.push(Action::ServersChanged);
-        }
-        let is_latest = self.configurations.latest_at() <= self.commit;
-        let (server, incarnation) = (self.config.server, self.config.incarnation);
-        let votes = self.admission.is_admitted && self.damage.is_none();
-        if votes && is_latest && self.is_replaced(server, incarnation) {
-            self.out.push(Action::Replaced);
-        }
     }
 }
 
-fn without_demotion_if_mutated(mut members: Servers) -> Servers {
-    for member in &mut members.servers {
-        if member.role == ServerRole::Demoted && mutation::is_on(Mutation::JoinWithoutDemotion) {
-            member.role = ServerRole::Voter;
-        }
-    }
-    members
+/// Returns whether a server was added, and has not started yet.
+fn is_new(record: &ServerRecord) -> bool {
+    record.incarnation.is_none() && !record.role.was_voter()
 }

@@ -18,18 +18,22 @@
 //! committed before. It then writes [`LogRecord::Repaired`], and its answers count again. A wiped
 //! server asks the leader to join the cluster again, as a new server would.
 //!
-//! - `admission`: proof that a server with an empty log has never voted.
-//! - `membership`: changes of the servers.
-//! - `election`: timeouts, votes, becoming leader and stepping down; `role_change`: their reasons.
-//! - `replication`: sending entries and committing them; `progress`: the leader's record of one
-//!   peer.
+//! [`Consensus`] has its methods in:
+//!
+//! - `election`: timeouts, votes, becoming leader and stepping down.
+//! - `replication`: sending entries and committing them.
 //! - `follower`: appending and acknowledging entries, and repairing a damaged log.
 //! - `delivery`: passing committed entries to execution, and reading old entries from disk.
 //! - `snapshot`: catching up from a snapshot when the log no longer has the entries.
-//! - `reads`: read barriers; `transfer`: leadership transfer; `space`: full disks; `silence`: a
-//!   leader whose process has ended.
-//! - `outbox`: messages and writes that wait for the disk; `log_view`: terms and recent entries;
-//!   `configuration`: the servers and their majorities; `backlog`: entries in progress, with their size.
+//! - `reads`: read barriers; `leadership`: changes of the servers, transfers and full disks.
+//!
+//! Its parts own their state:
+//!
+//! - `admission`: proof that a server with an empty log has never voted.
+//! - `membership`: the servers and their changes; `configuration`: their majorities.
+//! - `outbox`: messages and writes that wait for the disk; `log_view`: terms and recent entries.
+//! - `progress`: the leader's record of one peer; `backlog`: entries in progress, with their size.
+//! - `silence`: checks of the leader's process; `role_change`: reasons for the operator's log.
 
 mod action;
 mod admission;
@@ -38,6 +42,7 @@ mod configuration;
 mod delivery;
 mod election;
 mod follower;
+mod leadership;
 mod log_view;
 mod membership;
 mod outbox;
@@ -47,36 +52,35 @@ mod replication;
 mod role_change;
 mod silence;
 mod snapshot;
-mod space;
-mod transfer;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
-use folkmoot_proto::{LogIndex, ServerId, Term, Tick, Zxid};
+use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Tick, Zxid};
 use rand_core::SeedableRng as _;
 use rand_pcg::Pcg64Mcg;
 
 pub use action::{
     Action, ConsensusConfig, ConsensusEvent, ConsensusStatus, LogRead, LogReadId, LogReadRequest,
-    PeerProgress, PersistId, ProposeRefused, ProposedBatch, RecoverError, RecoveredLog, Role,
+    PeerProgress, ProposeRefused, ProposedBatch, RecoverError, Role,
 };
 pub use reads::READS_PENDING_MAX;
 pub use role_change::RoleChange;
 
 use self::admission::Admission;
 use self::backlog::Backlog;
-use self::configuration::{Configuration, Configurations};
+use self::configuration::Configuration;
 use self::follower::{Damage, FollowerState};
 use self::log_view::LogView;
+use self::membership::Membership;
 use self::outbox::{DurableEvent, Outbox};
 use self::replication::Leader;
 use self::role_change::RoleChanges;
 use self::silence::LeaderChecks;
 use crate::log::LogRecord;
+pub use crate::log::{PersistId, RecoveredLog};
 use crate::mutation::{self, Mutation};
 
 /// Returns entry 1 of every log; its payload is the bootstrap file (rule R21). No leader appended
@@ -98,9 +102,7 @@ pub struct Consensus {
     rng: Pcg64Mcg,
     /// The time of the newest input.
     now: Tick,
-    configurations: Configurations,
-    /// The voters of the bootstrap entry (rule R21).
-    founders: Vec<ServerId>,
+    membership: Membership,
     term: Term,
     vote: Option<ServerId>,
     role: RoleState,
@@ -130,11 +132,8 @@ pub struct Consensus {
     kept_after: Option<LogIndex>,
     /// Set while this server's disk has room for client writes.
     has_room: bool,
-    wiped: bool,
     admission: Admission,
     damage: Option<Damage>,
-    /// The highest feature level that each peer supports.
-    feature_levels: BTreeMap<ServerId, u32>,
 }
 
 #[derive(Debug)]
@@ -174,13 +173,13 @@ impl Consensus {
         seed: u64,
         now: Tick,
     ) -> Result<Self, RecoverError> {
-        let begins = log.bootstrap(&bootstrap)?;
+        let begins = action::use_bootstrap(&mut log, &bootstrap)?;
         let was_admitted = log.admitted;
         let mut consensus = Self::recover(config, log, seed, now)?;
         if begins {
             consensus.append_own(bootstrap_entry(bootstrap));
         }
-        if consensus.admission.is_admitted && !was_admitted {
+        if consensus.admission.is_admitted() && !was_admitted {
             // A cluster's only server needs no confirmation. The record still counts when the
             // cluster has grown.
             consensus.persist(vec![LogRecord::Admitted]);
@@ -199,10 +198,8 @@ impl Consensus {
         seed: u64,
         now: Tick,
     ) -> Result<Self, RecoverError> {
-        let (founders, configurations) = configurations_of(&config, &log)?;
-        // No other server depends on the votes of a cluster's only server.
-        let is_alone = !log.wiped && founders == [config.server];
-        let is_admitted = log.admitted || is_alone;
+        let (membership, founders) = Membership::recover(&config, &log)?;
+        let admission = Admission::new(&config, &log, founders, now);
         let base = log
             .base
             .map_or((LogIndex::ZERO, Term::ZERO), |meta| (meta.index, meta.term));
@@ -227,8 +224,7 @@ impl Consensus {
         let mut consensus = Self {
             rng: Pcg64Mcg::seed_from_u64(seed),
             now,
-            configurations,
-            founders,
+            membership,
             term: log.term,
             vote: log.vote,
             role: RoleState::Follower,
@@ -249,13 +245,11 @@ impl Consensus {
             forwarded_reads: BTreeMap::new(),
             kept_after: None,
             has_room: true,
-            wiped: log.wiped,
-            admission: Admission::new(is_admitted, log.known_incarnations, now),
+            admission,
             damage,
-            feature_levels: BTreeMap::new(),
             config,
         };
-        let latest = consensus.configurations.latest();
+        let latest = consensus.membership.latest();
         if !latest.is_single_voter(consensus.config.server) {
             consensus.postpone_election();
         }
@@ -329,9 +323,17 @@ impl Consensus {
                 }
             }
             ConsensusMessage::TimeoutNow { term } => self.handle_timeout_now(from, term),
-            ConsensusMessage::NoRoom { term } => self.handle_no_room(from, term),
+            ConsensusMessage::NoRoom { term } => {
+                let now = self.now;
+                if let Some(progress) = self.progress_in_term(from, term) {
+                    progress.no_room_at = Some(now);
+                }
+            }
             ConsensusMessage::Join { term, incarnation } => {
-                self.handle_join(from, term, incarnation);
+                let now = self.now;
+                if let Some(progress) = self.progress_in_term(from, term) {
+                    progress.joins = Some((incarnation, now));
+                }
             }
             ConsensusMessage::ReadRequest {
                 term,
@@ -346,9 +348,31 @@ impl Consensus {
                 index,
             } => self.handle_read_reply(from, term, context, index),
             ConsensusMessage::IdentityRequest { incarnation } => {
-                self.handle_identity_request(from, incarnation)
+                let (servers, out) = (self.membership.servers(), &mut self.out);
+                let record = self
+                    .admission
+                    .handle_request((from, incarnation), servers, out);
+                self.persist_any(record);
             }
-            ConsensusMessage::IdentityReply { known } => self.handle_identity_reply(from, known),
+            ConsensusMessage::IdentityReply { known } => {
+                let (servers, out) = (self.membership.servers(), &mut self.out);
+                let record = self.admission.handle_reply((from, known), servers, out);
+                self.persist_any(record);
+            }
+        }
+    }
+
+    /// Handles a message from a peer with this data directory, like [`Consensus::handle_message`].
+    /// If another directory has taken its place, its votes and acknowledgements do not count (rule
+    /// R46). The peer still receives entries, and thus learns that it was replaced.
+    pub fn handle_message_of(
+        &mut self,
+        now: Tick,
+        from: (ServerId, Incarnation),
+        message: ConsensusMessage,
+    ) {
+        if let Some(message) = self.membership.discount(from, message) {
+            self.handle_message(now, from.0, message);
         }
     }
 
@@ -361,7 +385,9 @@ impl Consensus {
                 DurableEvent::SnapshotInstalled(meta) => self.finish_install(meta),
                 DurableEvent::Repaired => self.finish_repair(),
                 DurableEvent::Admitted => self.finish_admission(),
-                DurableEvent::PeerIncarnation(peer) => self.finish_peer_incarnation(peer),
+                DurableEvent::PeerIncarnation(peer) => {
+                    self.admission.finish_peer(peer, &mut self.out)
+                }
             }
         }
         self.count_own_vote();
@@ -413,7 +439,8 @@ impl Consensus {
     /// Handles the timeouts that are due. Call it when `poll_timeout` has been reached.
     pub fn handle_timeout(&mut self, now: Tick) {
         self.begin(now);
-        self.request_identity();
+        self.admission
+            .request(self.now, self.membership.servers(), &mut self.out);
         if matches!(self.role, RoleState::Leader(_)) {
             self.tick_leader();
         } else {
@@ -433,7 +460,7 @@ impl Consensus {
             return Some(leader.heartbeat_due());
         }
         let others = [
-            self.identity_request_due(),
+            self.admission.request_due(self.membership.servers()),
             self.next_read_retry(),
             self.vote_requests_due(),
             self.leader_check_due(),
@@ -465,7 +492,7 @@ impl Consensus {
             durable_index: self.out.durable(),
             commit_index: self.commit,
             may_vote: self.may_vote(),
-            voters: self.configurations.latest().voters().to_vec(),
+            voters: self.membership.latest().voters().to_vec(),
             peers,
         }
     }
@@ -504,7 +531,7 @@ impl Consensus {
 
     /// Returns whether this server's votes and acknowledgements count (rules R21, R23, R46).
     fn may_vote(&self) -> bool {
-        let lost_all = !self.admission.is_admitted && !mutation::is_on(Mutation::WipedVotes);
+        let lost_all = !self.admission.is_admitted() && !mutation::is_on(Mutation::WipedVotes);
         let lost_some = self.damage.is_some() && !mutation::is_on(Mutation::DamagedVotes);
         let is_replaced = self.is_replaced(self.config.server, self.config.incarnation);
         !lost_all && !lost_some && !is_replaced
@@ -513,6 +540,12 @@ impl Consensus {
     /// Writes records to the log, in order.
     fn persist(&mut self, records: Vec<LogRecord>) {
         self.out.persist(self.now, records, self.log.last_index());
+    }
+
+    fn persist_any(&mut self, record: Option<LogRecord>) {
+        if let Some(record) = record {
+            self.persist(vec![record]);
+        }
     }
 
     fn persist_hard_state(&mut self) {
@@ -533,46 +566,15 @@ impl Consensus {
 
     fn append_to_log(&mut self, entry: Entry) {
         match Configuration::of_entry(&entry) {
-            Ok(Some(configuration)) => self.follow_members(entry.index, configuration),
+            Ok(Some(servers)) => {
+                if entry.index == LogIndex(1) {
+                    self.admission.set_founders(servers.voters().to_vec());
+                }
+                self.membership.append(entry.index, servers, &mut self.out);
+            }
             Ok(None) => {}
             Err(_) => panic!("entry {} does not list the servers", entry.index),
         }
         self.log.append(entry);
     }
-}
-
-/// Returns the voters of the bootstrap entry, and the servers as of the recovered log. This server
-/// must be one of those voters, unless it has joined the cluster later.
-fn configurations_of(
-    config: &ConsensusConfig,
-    log: &RecoveredLog,
-) -> Result<(Vec<ServerId>, Configurations), RecoverError> {
-    let mut configurations = Configurations::default();
-    if log.bootstrap.is_empty() && log.wiped {
-        return Ok((Vec::new(), configurations));
-    }
-    let bootstrap = Configuration::from_bootstrap(&Bootstrap::from_bytes(&log.bootstrap)?);
-    let founders = bootstrap.voters().to_vec();
-    if !founders.contains(&config.server) && !log.wiped {
-        return Err(RecoverError::UnknownServer {
-            server: config.server,
-            voters: founders,
-        });
-    }
-    let bad = |_| RecoverError::Inconsistent {
-        what: "an entry does not list the servers",
-    };
-    match &log.base {
-        Some(meta) => {
-            let of_state = Configuration::of_state(meta).map_err(bad)?;
-            configurations.append(meta.index, of_state);
-        }
-        None => configurations.append(LogIndex(1), bootstrap),
-    }
-    for entry in &log.members {
-        if let Some(configuration) = Configuration::of_entry(entry).map_err(bad)? {
-            configurations.append(entry.index, configuration);
-        }
-    }
-    Ok((founders, configurations))
 }

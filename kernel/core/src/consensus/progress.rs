@@ -292,6 +292,14 @@ impl Progress {
             ProgressState::Snapshot(_) => Resend::No,
         }
     }
+
+    /// Returns whether the peer has answered within `timeout_ms`, and has not reported a full disk
+    /// in that time. Clients can write while a quorum has room. Otherwise, the remaining space is
+    /// kept for votes and sessions.
+    pub(super) fn has_room(&self, leader_since: Tick, now: Tick, timeout_ms: u64) -> bool {
+        let is_recent = |at: Tick| now.millis_since(at) < timeout_ms;
+        is_recent(self.last_contact(leader_since)) && !self.no_room_at.is_some_and(is_recent)
+    }
 }
 
 /// Returns the entry to send next after a conflict. It skips the leader's entries with a higher

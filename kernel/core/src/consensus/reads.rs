@@ -113,7 +113,7 @@ impl Consensus {
         let confirms = |server| {
             server == self.config.server || (server == from && is_voting && term == self.term)
         };
-        let latest = self.configurations.latest();
+        let latest = self.membership.latest();
         let is_confirmed = latest.has_quorum_unless(Mutation::ReadByOneMajority, confirms)
             || (mutation::is_on(Mutation::ReadWithoutQuorum) && confirms(from));
         let is_confirmed = is_confirmed && self.commit >= leader.first_index;
@@ -174,7 +174,7 @@ impl Consensus {
             return self.answer_read(from, context, None);
         }
         let mut round = leader.round + 1;
-        let in_progress = leader.quorum_round(self.configurations.latest()) < leader.round;
+        let in_progress = leader.quorum_round(self.membership.latest()) < leader.round;
         if in_progress && mutation::is_on(Mutation::ReadJoinsRound) {
             round = leader.round;
         }
@@ -197,7 +197,7 @@ impl Consensus {
             return;
         };
         let is_wanted = leader.reads.iter().any(|read| read.round > leader.round);
-        if is_wanted && leader.quorum_round(self.configurations.latest()) >= leader.round {
+        if is_wanted && leader.quorum_round(self.membership.latest()) >= leader.round {
             self.broadcast_heartbeat();
         }
     }
@@ -208,7 +208,7 @@ impl Consensus {
         let RoleState::Leader(leader) = &mut self.role else {
             return;
         };
-        let answered = leader.quorum_round(self.configurations.latest());
+        let answered = leader.quorum_round(self.membership.latest());
         let commit = self.commit;
         let ready = |read: &mut PendingRead| read.round <= answered && read.index <= commit;
         let reads: Vec<PendingRead> = leader.reads.extract_if(.., ready).collect();

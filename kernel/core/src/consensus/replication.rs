@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use folkmoot_proto::entry::Entry;
 use folkmoot_proto::peer::{AppendConflict, ConsensusMessage};
-use folkmoot_proto::{LogIndex, ServerId, Tick};
+use folkmoot_proto::{LogIndex, ServerId, Term, Tick};
 
 use super::backlog::Backlog;
 use super::configuration::Configuration;
+use super::leadership::Transfer;
 use super::log_view::{before, entry_bytes};
 use super::progress::{Progress, ProgressState, Resend};
 use super::reads::PendingRead;
-use super::transfer::Transfer;
 use super::{
     Action, Consensus, ConsensusConfig, LogReadId, LogReadRequest, PeerProgress, RoleState,
 };
@@ -117,6 +117,19 @@ impl Leader {
         })
     }
 
+    /// Returns the peer with the longest log, among the `eligible` ones that stay voters.
+    pub(super) fn most_advanced(
+        &self,
+        configuration: &Configuration,
+        eligible: impl Fn(&Progress) -> bool,
+    ) -> Option<ServerId> {
+        let peers = self.peers.iter();
+        peers
+            .filter(|(peer, progress)| configuration.stays_voter(**peer) && eligible(progress))
+            .max_by_key(|(_, progress)| progress.counted_index)
+            .map(|(peer, _)| *peer)
+    }
+
     /// Returns the newest round that a quorum has answered.
     pub(super) fn quorum_round(&self, configuration: &Configuration) -> u64 {
         self.quorum_value(configuration, self.round, |progress| progress.acked_round)
@@ -137,13 +150,13 @@ impl Leader {
     }
 
     pub(super) fn peers_at(&self, now: Tick) -> Vec<PeerProgress> {
-        let of = |(server, progress): (&ServerId, &Progress)| PeerProgress {
+        let describe = |(server, progress): (&ServerId, &Progress)| PeerProgress {
             server: *server,
             match_index: progress.match_index,
             last_contact_ms: progress.contact.map(|contact| now.millis_since(contact)),
             applied_index: progress.applied,
         };
-        self.peers.iter().map(of).collect()
+        self.peers.iter().map(describe).collect()
     }
 
     fn sending_time(&self, round: u64) -> Option<Tick> {
@@ -174,6 +187,9 @@ impl Consensus {
             && self.now >= leader.heartbeat_due
         {
             leader.heartbeat_due = self.now.plus_millis(self.config.heartbeat_ms);
+            if self.now.millis_since(leader.committed_before.0) >= self.config.election_timeout_ms {
+                leader.committed_before = (self.now, self.commit);
+            }
             self.continue_change();
             self.broadcast_heartbeat();
         }
@@ -410,7 +426,7 @@ impl Consensus {
         } else {
             self.out.durable()
         };
-        let latest = self.configurations.latest();
+        let latest = self.membership.latest();
         let on_quorum = leader.quorum_value(latest, own, |progress| progress.counted_index);
         let Some(commit) = on_quorum.filter(|index| *index > self.commit) else {
             return;
@@ -421,7 +437,7 @@ impl Consensus {
         }
         self.commit = commit;
         self.out.committed(self.now, commit);
-        self.members_committed();
+        self.commit_servers();
         self.deliver();
         self.send_appends_to_all();
         self.broadcast_commit();
@@ -444,7 +460,7 @@ impl Consensus {
         };
         let is_quorum = |peer: ServerId| {
             let both = |server| server == peer || server == self.config.server;
-            let latest = self.configurations.latest();
+            let latest = self.membership.latest();
             latest.has_quorum_unless(Mutation::AnnounceToOneMajority, both)
                 || mutation::is_on(Mutation::AnnounceWithoutQuorum)
         };
@@ -471,6 +487,14 @@ impl Consensus {
                     },
                 );
             }
+        }
+    }
+
+    /// Returns the record of a peer, if this server leads `term`.
+    pub(super) fn progress_in_term(&mut self, peer: ServerId, term: Term) -> Option<&mut Progress> {
+        match &mut self.role {
+            RoleState::Leader(leader) if term == self.term => leader.peers.get_mut(&peer),
+            _ => None,
         }
     }
 }

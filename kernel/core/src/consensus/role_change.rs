@@ -5,8 +5,6 @@ use std::fmt;
 
 use folkmoot_proto::{ServerId, Term};
 
-use super::Consensus;
-
 /// Maximum number of changes that wait to be taken. A further one displaces the oldest.
 const CHANGES_MAX: usize = 64;
 
@@ -98,48 +96,35 @@ pub(super) struct RoleChanges {
     last: Option<RoleChange>,
 }
 
-impl Consensus {
-    /// Returns the changes of this server's role since the last call, oldest first, and at most the
-    /// last 64. They have no effect on consensus.
-    pub fn take_role_changes(&mut self) -> Vec<RoleChange> {
-        self.role_changes.waiting.drain(..).collect()
+impl RoleChanges {
+    pub(super) fn take(&mut self) -> Vec<RoleChange> {
+        self.waiting.drain(..).collect()
     }
 
     /// Records a change, unless it only repeats the last one: an election or a transfer that has no
     /// result begins again after each timeout.
-    pub(super) fn note(&mut self, change: Change) {
-        let term = self.term;
+    pub(super) fn note(&mut self, term: Term, change: Change) {
         let new = RoleChange { term, change };
-        let RoleChanges { waiting, last } = &mut self.role_changes;
-        let is_repeated = last.is_some_and(|last| match (last.change, change) {
+        let is_repeated = self.last.is_some_and(|last| match (last.change, change) {
             (Change::SeeksElection(_), Change::SeeksElection(_)) => true,
             _ => last == new,
         });
         if is_repeated {
             return;
         }
-        if waiting.len() == CHANGES_MAX {
-            waiting.pop_front();
+        if self.waiting.len() == CHANGES_MAX {
+            self.waiting.pop_front();
         }
-        waiting.push_back(new);
-        *last = Some(new);
-    }
-
-    /// Records that the present leader, which can be this server, is about to be given up.
-    pub(super) fn note_end_of_leader(&mut self, cause: Cause) {
-        match self.leader() {
-            Some(_) if self.leads() => self.note(Change::StepsDown(cause)),
-            Some(leader) => self.note(Change::LostLeader(leader, cause)),
-            None => {}
-        }
+        self.waiting.push_back(new);
+        self.last = Some(new);
     }
 
     /// Records an election that the timer begins. The end of the leader may have hastened it.
-    pub(super) fn note_election(&mut self) {
-        let cause = match self.role_changes.last.map(|last| last.change) {
+    pub(super) fn note_election(&mut self, term: Term) {
+        let cause = match self.last.map(|last| last.change) {
             Some(Change::LostLeader(_, Cause::LeaderEnded)) => Cause::LeaderEnded,
             _ => Cause::Timeout,
         };
-        self.note(Change::SeeksElection(cause));
+        self.note(term, Change::SeeksElection(cause));
     }
 }

@@ -11,7 +11,6 @@ use super::log_view::LogView;
 use super::progress::{Progress, ProgressState};
 use super::{Action, Consensus, ConsensusEvent, RoleState};
 use crate::log::LogRecord;
-use crate::mutation::{self, Mutation};
 
 /// Election timeouts for which the log is kept for a peer that is catching up and has stopped
 /// answering.
@@ -56,13 +55,11 @@ impl Consensus {
         self.commit = meta.index;
         self.delivery_read = None;
         self.following.verified = self.following.verified.max(meta.index);
-        self.founders = bootstrap.voters();
-        if !mutation::is_on(Mutation::SnapshotKeepsServers) {
-            self.configurations.restart(meta.index, configuration);
-        }
-        self.out.push(Action::ServersChanged);
+        self.admission.set_founders(bootstrap.voters());
+        self.membership
+            .install(meta.index, configuration, &mut self.out);
         self.persist(vec![LogRecord::SnapshotInstalled { meta }]);
-        self.members_committed();
+        self.commit_servers();
     }
 
     /// Makes execution continue on the snapshot, whose log record is now durable.

@@ -20,6 +20,7 @@ mod index;
 mod read;
 mod record;
 mod recover_error;
+mod recovered_log;
 mod recovery;
 mod segments;
 mod tail;
@@ -34,11 +35,11 @@ pub use disk::{
     BLOCK_BYTES, Disk, DiskError, DiskOp, DiskOpKind, LogFile, LogReader, OpId, SegmentNumber,
 };
 pub use read::LogReadError;
-pub use record::LogRecord;
+pub use record::{LogRecord, PersistId};
 pub use recover_error::RecoverError;
+pub use recovered_log::RecoveredLog;
 pub use recovery::{Recovered, SnapshotStep};
 
-use crate::consensus::{PersistId, RecoveredLog};
 use format::{DurableMark, SegmentHeader, StoredRecord, WriteGroup};
 use index::{RunIndex, RunSpan};
 use segments::Segments;

@@ -4,6 +4,10 @@ use folkmoot_proto::entry::Entry;
 use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term};
 
+/// The id of a request to write records; increases by 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct PersistId(pub u64);
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogRecord {
     HardState {

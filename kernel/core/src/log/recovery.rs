@@ -32,7 +32,7 @@ use super::{
     BLOCK_BYTES, DiskError, DiskOpKind, Log, LogConfig, LogFile, LogReadError, LogReader,
     LogRecord, RecoverError, SegmentNumber,
 };
-use crate::consensus::RecoveredLog;
+use crate::log::RecoveredLog;
 use crate::mutation::{self, Mutation};
 
 /// The action for the checkpoint store's prepared snapshot, to be taken once the log is started.

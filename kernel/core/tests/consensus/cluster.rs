@@ -207,7 +207,9 @@ impl Cluster {
         let leader = self
             .leader()
             .and_then(|id| self.nodes[&id].machine.as_ref());
-        leader.map(|of| of.members().clone()).unwrap_or_default()
+        leader
+            .map(|machine| machine.members().clone())
+            .unwrap_or_default()
     }
 
     /// Starts a server on its disk.

@@ -214,9 +214,12 @@ impl Schedule {
             };
             self.cluster.pass(1000);
             let members = self.cluster.members();
-            let is_complete = |of: &ServerRecord| {
-                let node = &self.cluster.nodes[&of.id];
-                let may_vote = node.machine.as_ref().is_some_and(|of| of.status().may_vote);
+            let is_complete = |server: &ServerRecord| {
+                let node = &self.cluster.nodes[&server.id];
+                let may_vote = node
+                    .machine
+                    .as_ref()
+                    .is_some_and(|machine| machine.status().may_vote);
                 node.applied >= index && may_vote
             };
             if !members.is_joint() && members.servers.iter().all(is_complete) {

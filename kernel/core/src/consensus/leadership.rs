@@ -1,0 +1,277 @@
+//! The decisions of a leader about the cluster: changes of the servers, which `membership` decides,
+//! and leadership transfer (thesis §3.10), requested by an operator or caused by a stall or a full
+//! disk of the leader (rule R19).
+
+use folkmoot_proto::entry::{Entry, EntryKind};
+use folkmoot_proto::peer::ConsensusMessage;
+use folkmoot_proto::servers::{ChangeRefused, ServerChange, Servers};
+use folkmoot_proto::{Incarnation, ServerId, Term, Tick};
+
+use super::membership::{Leading, Step};
+use super::progress::Progress;
+use super::role_change::{Cause, Change};
+use super::{Consensus, ConsensusEvent, RoleState};
+
+/// Election timeouts for which a server must have led before a stall makes it transfer its
+/// leadership. If all servers stall, for example on a machine with too few cores, leadership would
+/// otherwise move around without end, and no work would be done.
+const LEADERSHIP_TIMEOUTS_MIN: u64 = 4;
+
+/// The factor by which a leader's disk must be slower than those of a quorum of the others before
+/// leadership moves. Equal disks differ by up to a factor of two, because a write may have to wait
+/// for the previous one.
+const DISK_FACTOR_MIN: u64 = 4;
+
+/// A transfer in progress. The leader appends no entries until it ends.
+#[derive(Debug)]
+pub(super) struct Transfer {
+    target: ServerId,
+    /// The time at which the transfer is abandoned.
+    deadline: Tick,
+    is_requested: bool,
+}
+
+impl Consensus {
+    /// Begins a change of the servers. Returns the servers as of the new entry. The leader
+    /// completes the change by itself.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason why the change is refused; the log is unchanged.
+    pub fn change_members(
+        &mut self,
+        now: Tick,
+        change: &ServerChange,
+    ) -> Result<Servers, ChangeRefused> {
+        self.begin(now);
+        let leader = self.leader();
+        let leading = self.leading().ok_or(ChangeRefused::NotLeading { leader })?;
+        let servers = self.membership.changed(change, leading)?;
+        self.append_servers(&self.membership.with_own_directory(servers.clone()));
+        Ok(servers)
+    }
+
+    /// Returns how many further servers can fail before writes stop, or none if this server does
+    /// not lead.
+    #[must_use]
+    pub fn failures_survived(&self) -> Option<u32> {
+        self.membership.failures_survived(self.leading()?)
+    }
+
+    fn leading(&self) -> Option<Leading<'_>> {
+        let RoleState::Leader(leader) = &self.role else {
+            return None;
+        };
+        let (now, commit) = (self.now, self.commit);
+        Some(Leading {
+            leader,
+            now,
+            commit,
+        })
+    }
+
+    /// Continues the change that is in progress, or begins one that is due.
+    pub(super) fn continue_change(&mut self) {
+        let leading = self.leading();
+        match leading.and_then(|leading| self.membership.next_step(leading)) {
+            Some(Step::Append(servers)) => self.append_servers(&servers),
+            Some(Step::Transfer) => self.begin_transfer(None, Cause::Leaves),
+            None => {}
+        }
+    }
+
+    fn append_servers(&mut self, servers: &Servers) {
+        self.append_own(Entry {
+            index: self.log.last_index().next(),
+            term: self.term,
+            last_zxid: self.log.last_zxid(),
+            kind: EntryKind::Servers,
+            payload: servers.to_bytes().into(),
+        });
+        // A server that leaves does not receive this entry. If it alone had it, it could not be
+        // elected, and would refuse its vote to the others.
+        let (peers, next) = (self.membership.peers(), self.log.last_index().next());
+        if let RoleState::Leader(leader) = &mut self.role {
+            leader.peers.retain(|peer, _| peers.contains(peer));
+            for peer in peers {
+                let new = || Progress::new(next, self.now);
+                leader.peers.entry(peer).or_insert_with(new);
+            }
+        }
+        self.send_appends_to_all();
+    }
+
+    /// Reports whether the disk of this server has room for client writes.
+    pub fn report_room(&mut self, now: Tick, has_room: bool) {
+        self.begin(now);
+        self.has_room = has_room;
+        self.check_room();
+    }
+
+    /// Decides whether client writes are allowed. A leader with a full disk transfers leadership to
+    /// a peer that has room, if a quorum has room, and only once it has led for a few election
+    /// timeouts (rule R19).
+    pub(super) fn check_room(&mut self) {
+        let RoleState::Leader(leader) = &mut self.role else {
+            return;
+        };
+        let (latest, timeout_ms) = (self.membership.latest(), self.config.election_timeout_ms);
+        let has_room = |peer: &Progress| peer.has_room(leader.since, self.now, timeout_ms);
+        let allowed = leader.quorum_value(latest, self.has_room, has_room) == Some(true);
+        let is_settled =
+            self.now.millis_since(leader.since) >= LEADERSHIP_TIMEOUTS_MIN * timeout_ms;
+        let leaves = !self.has_room && allowed && is_settled;
+        let target = leaves.then(|| leader.most_advanced(latest, has_room));
+        if core::mem::replace(&mut leader.takes_writes, allowed) != allowed {
+            let term = self.term;
+            self.out
+                .push(ConsensusEvent::WritesAllowed { term, allowed });
+        }
+        if let Some(Some(target)) = target {
+            self.begin_transfer(Some(target), Cause::FullDisk);
+        }
+    }
+
+    /// Transfers leadership to `target`, or to the most up-to-date peer. Proposals are refused
+    /// until the transfer ends; it is abandoned after one election timeout. Does nothing if this
+    /// server does not lead, or is already transferring its leadership.
+    pub fn transfer_leadership(&mut self, now: Tick, target: Option<ServerId>) {
+        self.begin(now);
+        self.begin_transfer(target, Cause::Requested);
+    }
+
+    /// Reports that execution has stalled. A leader then transfers its leadership (rule R19), if it
+    /// has led for four election timeouts. A slow disk needs no report, because consensus measures
+    /// its own writes.
+    pub fn report_stall(&mut self, now: Tick) {
+        self.begin(now);
+        self.transfer_on_stall(Cause::Stall);
+    }
+
+    /// Transfers leadership if this leader's writes take longer than an election timeout, and those
+    /// of the others are faster. If all disks are slow, an election takes several slow writes, and
+    /// the next leader would be no better.
+    pub(super) fn watch_own_disk(&mut self) {
+        let timeout_ms = self.config.election_timeout_ms;
+        if self.out.is_outpaced(self.now, timeout_ms, DISK_FACTOR_MIN) {
+            self.transfer_on_stall(Cause::SlowDisk);
+        }
+    }
+
+    fn transfer_on_stall(&mut self, cause: Cause) {
+        let patience_ms = LEADERSHIP_TIMEOUTS_MIN * self.config.election_timeout_ms;
+        let is_settled = |since| self.now.millis_since(since) >= patience_ms;
+        if let RoleState::Leader(leader) = &self.role
+            && is_settled(leader.since)
+        {
+            self.begin_transfer(None, cause);
+        }
+    }
+
+    pub(super) fn begin_transfer(&mut self, target: Option<ServerId>, cause: Cause) {
+        let Some(target) = target.or_else(|| self.most_up_to_date_peer()) else {
+            return;
+        };
+        let deadline = self.now.plus_millis(self.config.election_timeout_ms);
+        if let RoleState::Leader(leader) = &mut self.role
+            && leader.transfer.is_none()
+            && leader.peers.contains_key(&target)
+            && self.membership.latest().stays_voter(target)
+        {
+            leader.transfer = Some(Transfer {
+                target,
+                deadline,
+                is_requested: false,
+            });
+            self.note(Change::Transfers(target, cause));
+            self.send_appends(target);
+            self.finish_transfer();
+        }
+    }
+
+    /// Returns the voter with the longest log, among those that have answered within one election
+    /// timeout.
+    fn most_up_to_date_peer(&self) -> Option<ServerId> {
+        let RoleState::Leader(leader) = &self.role else {
+            return None;
+        };
+        let is_reachable =
+            |contact| self.now.millis_since(contact) < self.config.election_timeout_ms;
+        leader.most_advanced(self.membership.latest(), |peer| {
+            peer.contact.is_some_and(is_reachable)
+        })
+    }
+
+    /// Requests the target to start an election, once it has the whole log.
+    pub(super) fn finish_transfer(&mut self) {
+        let RoleState::Leader(leader) = &mut self.role else {
+            return;
+        };
+        let Some(transfer) = &mut leader.transfer else {
+            return;
+        };
+        let counted = leader
+            .peers
+            .get(&transfer.target)
+            .map(|progress| progress.counted_index);
+        if !transfer.is_requested && counted == Some(self.log.last_index()) {
+            transfer.is_requested = true;
+            self.out.send(
+                transfer.target,
+                ConsensusMessage::TimeoutNow { term: self.term },
+            );
+        }
+    }
+
+    /// Abandons a transfer if the target was not elected in time.
+    pub(super) fn end_overdue_transfer(&mut self) {
+        if let RoleState::Leader(leader) = &mut self.role
+            && let Some(transfer) = &leader.transfer
+            && self.now >= transfer.deadline
+        {
+            leader.transfer = None;
+        }
+    }
+
+    /// Starts an election immediately, because the leader requests it.
+    pub(super) fn handle_timeout_now(&mut self, from: ServerId, term: Term) {
+        let is_from_leader = term == self.term && self.leader() == Some(from);
+        if is_from_leader && !self.leads() && self.is_electable() {
+            self.note(Change::SeeksElection(Cause::Transfer));
+            self.become_candidate(true);
+        }
+    }
+
+    /// Returns the servers as of the end of the log.
+    #[must_use]
+    pub fn members(&self) -> &Servers {
+        self.membership.servers()
+    }
+
+    /// Returns the servers that the last committed entry with servers lists. After a start, there
+    /// are none until something is committed.
+    #[must_use]
+    pub fn committed_members(&self) -> Option<&Servers> {
+        let committed = self.membership.committed(self.commit);
+        committed.filter(|committed| !committed.servers.is_empty())
+    }
+
+    /// Returns whether another data directory has taken the place of this one (rule R46).
+    #[must_use]
+    pub fn is_replaced(&self, server: ServerId, incarnation: Incarnation) -> bool {
+        self.membership.is_replaced(server, incarnation)
+    }
+
+    /// Records the highest feature level that a peer supports; `None` if it cannot even read entries
+    /// with servers. The servers then do not change before it is upgraded.
+    pub fn set_feature_level(&mut self, peer: ServerId, level: Option<u32>) {
+        self.membership.set_feature_level(peer, level.unwrap_or(0));
+    }
+
+    /// Counts voters of a new cluster that have never started as if they had confirmed this server,
+    /// so that the first start need not wait for them. The operator must be right: such a server
+    /// has no record of an earlier incarnation.
+    pub fn count_never_started(&mut self, servers: &[ServerId]) {
+        self.admission.count_never_started(servers);
+    }
+}
