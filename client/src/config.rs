@@ -180,9 +180,9 @@ impl ContextChoice {
         } else {
             Some(Context::load(self.context.as_deref())?)
         };
-        let from_context = |explicit: Option<PathBuf>, of: fn(&Context) -> &PathBuf| {
+        let from_context = |explicit: Option<PathBuf>, field: fn(&Context) -> &PathBuf| {
             explicit
-                .or_else(|| context.as_ref().map(|context| of(context).clone()))
+                .or_else(|| context.as_ref().map(|context| field(context).clone()))
                 .unwrap_or_default()
         };
         let endpoints = match &context {

@@ -129,7 +129,11 @@ impl Connector {
             state.learn(greeted.1.servers.clone());
         }
         // The name server may be gone by the time at which the other servers are needed.
-        for other in self.known(state).into_iter().filter(|of| *of != endpoint) {
+        for other in self
+            .known(state)
+            .into_iter()
+            .filter(|known| *known != endpoint)
+        {
             let names = self.names.clone();
             tokio::spawn(async move { names.look_up(&other).await });
         }

@@ -620,12 +620,12 @@ impl Driver {
     }
 
     fn notify_map(&mut self, map: &MapKey, event: &MapEvent) {
-        let followers = self.maps.values().filter(|(of, _)| of == map);
+        let followers = self.maps.values().filter(|(followed, _)| followed == map);
         for updates in followers.filter_map(|(_, updates)| updates.as_ref()) {
             updates.send_modify(|state| state.apply(map, event));
         }
         if !matches!(event, MapEvent::Through(_)) {
-            self.maps.retain(|_, (of, _)| of != map);
+            self.maps.retain(|_, (followed, _)| followed != map);
         }
     }
 

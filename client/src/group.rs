@@ -74,12 +74,12 @@ impl MemberInfo {
     /// Returns whether the member's metadata contains all these keys with these values.
     #[must_use]
     pub fn has(&self, facts: &BTreeMap<String, String>) -> bool {
-        let of = |spec: &MemberSpec| {
+        let matches = |spec: &MemberSpec| {
             facts
                 .iter()
                 .all(|(key, value)| spec.meta.get(key) == Some(value))
         };
-        self.spec.as_ref().map_or(facts.is_empty(), of)
+        self.spec.as_ref().map_or(facts.is_empty(), matches)
     }
 }
 

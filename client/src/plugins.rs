@@ -264,7 +264,7 @@ impl Session {
     /// Runs an installed plugin beside the active one, without effect, and returns a report as JSON:
     /// how many calls were compared, what they cost, and the first differences in full.
     ///
-    /// `of` is the path of a mount for a recipe, and the name of a group for a rebalancer or a failure
+    /// `mount` is the path of a mount for a recipe, and the name of a group for a rebalancer or a failure
     /// detector. `@default` stands for the default failure detector. The cluster runs one comparison
     /// at a time.
     ///
@@ -276,12 +276,12 @@ impl Session {
     ///   and the comparison was lost.
     pub async fn shadow(
         &self,
-        of: &str,
+        mount: &str,
         candidate: Digest,
         duration: Duration,
     ) -> Result<Vec<u8>, WriteError> {
         let shadow = Operation::Shadow {
-            mount: of.to_owned(),
+            mount: mount.to_owned(),
             digest: candidate,
             millis: u32::try_from(duration.as_millis()).unwrap_or(u32::MAX),
         };

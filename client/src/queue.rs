@@ -218,7 +218,9 @@ impl Queue {
         let mut call = self.session.submit_call(operation, Some(give_back)).await?;
         let reply: Deliveries = parse(&call.reply().await?)?;
         let deliveries = reply.deliveries.into_iter();
-        Ok(deliveries.map(|of| Delivery::new(self, of)).collect())
+        Ok(deliveries
+            .map(|delivery| Delivery::new(self, delivery))
+            .collect())
     }
 }
 
@@ -416,7 +418,7 @@ impl Delivery {
     /// Waits until a request can be repeated after a temporary error. Returns any other one.
     async fn pause_after(&self, error: CallError, begun: Instant) -> Result<(), CallError> {
         let bound = self.queue.session.request_timeout();
-        if !may_be_released_later(&error) || bound.is_some_and(|of| begun.elapsed() >= of) {
+        if !may_be_released_later(&error) || bound.is_some_and(|limit| begun.elapsed() >= limit) {
             return Err(error);
         }
         tokio::time::sleep(RELEASE_PAUSE).await;

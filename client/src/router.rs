@@ -100,8 +100,12 @@ impl Router {
     /// Returns the routes for all partitions, ordered by partition id.
     #[must_use]
     pub fn routes(&self) -> Vec<Route> {
-        self.with_map(|map| map.partitions().map(|of| route(map, of)).collect())
-            .unwrap_or_default()
+        self.with_map(|map| {
+            map.partitions()
+                .map(|partition| route(map, partition))
+                .collect()
+        })
+        .unwrap_or_default()
     }
 
     /// Returns the zxid of the map's layout, or zero if the group has no map.

@@ -108,7 +108,7 @@ pub(crate) fn this_process() -> ClientProcess {
     static HOST: LazyLock<Option<String>> = LazyLock::new(|| {
         let of_linux = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
         let mut variables = ["COMPUTERNAME", "HOSTNAME"].into_iter();
-        of_linux.or_else(|| variables.find_map(|of| std::env::var(of).ok()))
+        of_linux.or_else(|| variables.find_map(|name| std::env::var(name).ok()))
     });
     let path = std::env::args_os().next().map(std::path::PathBuf::from);
     let program = path.and_then(|path| Some(path.file_name()?.to_string_lossy().into_owned()));

@@ -269,7 +269,7 @@ impl ConnectError {
         match self {
             Self::Config(_) => false,
             Self::NoServerReachable { attempts } => {
-                attempts.is_empty() || attempts.iter().any(|of| of.error.is_retryable())
+                attempts.is_empty() || attempts.iter().any(|attempt| attempt.error.is_retryable())
             }
             Self::NoLeader { .. } => true,
             Self::Refused(refused) => match refused {

@@ -156,7 +156,10 @@ fn an_expired_certificate_is_named_as_such() {
 
 #[test]
 fn errors_of_writes_calls_and_locks_report_retries_and_unknown_outcomes() {
-    let mut codes: Vec<_> = refusals().iter().map(|(of, _)| of.code()).collect();
+    let mut codes: Vec<_> = refusals()
+        .iter()
+        .map(|(refusal, _)| refusal.code())
+        .collect();
     codes.sort_unstable();
     codes.dedup();
     assert_eq!(codes.len(), 32, "each refusal is in the table once");
@@ -218,7 +221,8 @@ fn errors_of_reads_and_watches_report_retries() {
         (ReadRefusal::NoLeader, true),
     ];
     let refused = reads.map(|(refusal, retryable)| (ReadError::from(refusal), retryable));
-    let unanswered = unanswered().map(|(of, _, retryable)| (ReadError::from(of), retryable));
+    let unanswered =
+        unanswered().map(|(reason, _, retryable)| (ReadError::from(reason), retryable));
     for (read, retryable) in refused.into_iter().chain(unanswered) {
         assert_eq!(read.is_retryable(), retryable, "{read:?}");
         assert!(!read.outcome_is_unknown(), "{read:?}");

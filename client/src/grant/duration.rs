@@ -37,7 +37,7 @@ impl TimedReplies {
     pub(super) fn duration_of(&self, reply: &[u8]) -> Option<(Tick, u64)> {
         let millis = millis_of(reply)?;
         let replies = self.replies();
-        let same = replies.iter().filter(|(of, _)| of == reply);
+        let same = replies.iter().filter(|(recorded, _)| recorded == reply);
         let asked = same.map(|(_, asked)| *asked).min();
         Some(asked.map_or((Tick::ZERO, 0), |asked| (asked, millis)))
     }

@@ -58,8 +58,8 @@ impl Drop for OnDrop {
 }
 
 impl PartitionHandler for Arc<Handler> {
-    async fn prepare(&self, of: PartitionId, _: &PartitionKey) -> Result<(), PrepareError> {
-        self.step("prepare", of).await;
+    async fn prepare(&self, partition: PartitionId, _: &PartitionKey) -> Result<(), PrepareError> {
+        self.step("prepare", partition).await;
         Ok(())
     }
 

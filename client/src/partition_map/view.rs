@@ -170,7 +170,7 @@ impl MapView {
     pub fn partition(&self, partition: PartitionId) -> Option<&PartitionView> {
         let place = self
             .partitions
-            .binary_search_by_key(&partition, |of| of.partition);
+            .binary_search_by_key(&partition, |view| view.partition);
         self.partitions.get(place.ok()?)
     }
 
@@ -180,7 +180,10 @@ impl MapView {
         let partition = self.partition(partition)?.clone();
         Some(Explanation {
             layout: self.layout,
-            members: members.iter().map(|of| candidate(&partition, of)).collect(),
+            members: members
+                .iter()
+                .map(|member| candidate(&partition, member))
+                .collect(),
             partition,
         })
     }
@@ -260,12 +263,17 @@ impl PartitionView {
 
 fn candidate(partition: &PartitionView, member: &MemberInfo) -> Candidate {
     let id = &member.id;
-    let owns = partition.owner.as_ref().is_some_and(|of| of.member == *id);
+    let owns = partition
+        .owner
+        .as_ref()
+        .is_some_and(|owner| owner.member == *id);
     let has = match owns {
         true => Some("owner"),
         false => {
             let mut replicas = partition.replicas.iter();
-            replicas.any(|of| of.member == *id).then_some("replica")
+            replicas
+                .any(|replica| replica.member == *id)
+                .then_some("replica")
         }
     };
     let record = &member.record;
@@ -369,7 +377,11 @@ mod tests {
     #[test]
     fn a_view_names_members_and_shows_which_are_alive() {
         let view = MapView::of(&full()).expect("a map");
-        let ids: Vec<_> = view.members.iter().map(|of| of.id.as_str()).collect();
+        let ids: Vec<_> = view
+            .members
+            .iter()
+            .map(|member| member.id.as_str())
+            .collect();
         assert_eq!(ids, ["w1", "w2", "w3"]);
         let partition = view.partition(PartitionId(4)).expect("it exists");
         assert_eq!(view.partition(PartitionId(3)), None);
@@ -410,7 +422,13 @@ mod tests {
         let reasons: Vec<_> = explained
             .members
             .iter()
-            .map(|of| (of.member.as_str(), of.has, of.reasons_against.join("; ")))
+            .map(|candidate| {
+                (
+                    candidate.member.as_str(),
+                    candidate.has,
+                    candidate.reasons_against.join("; "),
+                )
+            })
             .collect();
         let pinned = "the partition is pinned to w2";
         assert_eq!(
