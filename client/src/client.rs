@@ -11,11 +11,11 @@ use folkmoot_proto::{LogIndex, ServerId, SessionSecret, Tick};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::ClientConfig;
-use crate::connector::{Connector, secure_bytes};
-use crate::driver::Driver;
 use crate::error::{AttemptError, BackupError, ChangeError, ConfigError, ConnectError, RenewError};
-use crate::link;
 use crate::session::Session;
+use crate::session::driver::Driver;
+use crate::transport::connector::{Connector, secure_bytes};
+use crate::transport::link;
 
 /// A client of one cluster. Cheap to clone. Its sessions share one connection, and move to another
 /// server when that connection is lost.

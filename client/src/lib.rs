@@ -45,54 +45,23 @@
 
 #![warn(missing_docs)]
 
-mod barrier;
-mod call;
-mod check;
 mod client;
-mod clock;
 mod config;
-mod connector;
-mod counter;
-mod detectors;
-mod driver;
-mod election;
 mod error;
-mod grant;
-mod group;
-mod latch;
-mod link;
-mod lock;
-mod map_watch;
-mod multi;
-mod owner;
-mod partition_map;
-mod pending;
+mod groups;
+mod partitions;
 mod plugins;
-mod queue;
-mod rate_limit;
-mod recording;
+mod recipes;
 mod renamed;
-mod router;
-mod semaphore;
 mod session;
-mod sessions;
-mod silence;
-mod state;
-mod stream;
-mod tls;
+mod transport;
 mod watch;
-mod zookeeper;
 
-pub use barrier::{Barrier, Participant};
-pub use call::{Call, CancelOutcome};
 pub use client::{
     Client, EndpointReport, EndpointStatus, back_up, change_servers, cluster_report,
     cluster_status, renew_certificate, transfer_leadership,
 };
 pub use config::{ClientConfig, Context, ContextChoice, default_context, split_endpoints};
-pub use counter::Counter;
-pub use detectors::DetectorInfo;
-pub use election::{Election, Leader, Leaders};
 pub use error::{
     Attempt, AttemptError, BackupError, CallError, ChangeError, ConfigError, ConnectError,
     InstallError, MapError, NoResponse, ReadError, RenewError, WriteError,
@@ -116,23 +85,28 @@ pub use folkmoot_proto::{
     ClusterId, Digest, LogIndex, LogTime, MountId, NodePath, ServerId, SessionId, Term, WallTime,
     Zxid,
 };
-pub use grant::{GrantError, GrantGuard, GrantRequest};
-pub use group::{Discovery, Group, GroupView, Member, MemberInfo};
-pub use latch::Latch;
-pub use lock::Lock;
-pub use multi::{Multi, MultiResult};
-pub use owner::{PartitionHandler, PartitionOwner, PrepareError};
-pub use partition_map::{
+pub use groups::detectors::DetectorInfo;
+pub use groups::group::{Discovery, Group, GroupView, Member, MemberInfo};
+pub use partitions::owner::{PartitionHandler, PartitionOwner, PrepareError};
+pub use partitions::partition_map::{
     Candidate, Explanation, MapChanges, MapMember, MapView, MoveView, OwnerView, PartitionMap,
     PartitionView, ReplicaView, StopPermit,
 };
+pub use partitions::router::{Route, RouteMember, Router};
+pub use plugins::call::{Call, CancelOutcome};
+pub use plugins::recording::Recording;
 pub use plugins::{MountInfo, PluginInfo};
-pub use queue::{Delivery, PutOptions, Queue};
-pub use rate_limit::RateLimit;
-pub use recording::Recording;
+pub use recipes::barrier::{Barrier, Participant};
+pub use recipes::counter::Counter;
+pub use recipes::election::{Election, Leader, Leaders};
+pub use recipes::grant::{GrantError, GrantGuard, GrantRequest};
+pub use recipes::latch::Latch;
+pub use recipes::lock::Lock;
+pub use recipes::queue::{Delivery, PutOptions, Queue};
+pub use recipes::rate_limit::RateLimit;
+pub use recipes::semaphore::Semaphore;
 pub use renamed::*;
-pub use router::{Route, RouteMember, Router};
-pub use semaphore::Semaphore;
+pub use session::multi::{Multi, MultiResult};
+pub use session::state::StateChanges;
 pub use session::{Children, Created, Node, Session, SetResult};
-pub use state::StateChanges;
 pub use watch::{Snapshot, Transaction, Watch, WatchOptions};

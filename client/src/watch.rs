@@ -11,9 +11,9 @@ use folkmoot_proto::{WatchId, Zxid};
 use futures_core::Stream;
 use tokio::sync::mpsc;
 
-use crate::check;
-use crate::driver::{Command, Key, WatchSink, event_bytes};
 use crate::session::Session;
+use crate::session::check;
+use crate::session::driver::{Command, Key, WatchSink, event_bytes};
 
 /// The path to watch, and the changes to report.
 ///

@@ -1,0 +1,110 @@
+//! Watches of partition maps. The session's task keeps the copies up to date.
+
+use folkmoot_client_core::{MapEvent, MapKey, SharedCopy};
+use folkmoot_proto::Zxid;
+use folkmoot_proto::partition::MapDetail;
+use tokio::sync::watch;
+
+use crate::error::MapError;
+use crate::session::Session;
+use crate::session::driver::{Command, Key};
+
+/// The state of a watched map.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MapState {
+    pub(crate) copy: Option<SharedCopy>,
+    /// The last transaction that the copy reflects. `None` until the map has arrived.
+    pub(crate) through: Option<Zxid>,
+    /// The reason the watch ended.
+    pub(crate) end: Option<MapError>,
+}
+
+impl MapState {
+    pub(crate) fn apply(&mut self, map: &MapKey, event: &MapEvent) {
+        match event {
+            MapEvent::Through(zxid) => self.through = Some(*zxid),
+            MapEvent::Refused { reason } => {
+                self.end = Some(MapError::Refused {
+                    group: map.group.clone(),
+                    reason: reason.clone(),
+                });
+            }
+            MapEvent::SessionEnded { expired } => {
+                self.end = Some(MapError::SessionEnded { expired: *expired });
+            }
+        }
+    }
+}
+
+/// A watch of a map, which ends when this is dropped.
+#[derive(Debug)]
+pub(crate) struct MapWatch {
+    session: Session,
+    key: Key,
+    updates: watch::Receiver<MapState>,
+}
+
+impl MapWatch {
+    /// Starts to watch a map, and returns when it has arrived.
+    pub(crate) async fn begin(
+        session: &Session,
+        group: &str,
+        detail: MapDetail,
+    ) -> Result<(Self, SharedCopy), MapError> {
+        let (sender, updates) = watch::channel(MapState::default());
+        let key = session.key();
+        session.command(Command::WatchMap {
+            key,
+            map: MapKey {
+                group: group.to_owned(),
+                detail,
+            },
+            updates: sender,
+        })?;
+        let mut watch = Self {
+            session: session.clone(),
+            key,
+            updates,
+        };
+        let first = watch.first();
+        let copy = match session.request_timeout() {
+            None => first.await?,
+            Some(after) => tokio::time::timeout(after, first)
+                .await
+                .map_err(|_| MapError::TimedOut { after })??,
+        };
+        Ok((watch, copy))
+    }
+
+    async fn first(&mut self) -> Result<SharedCopy, MapError> {
+        loop {
+            let state = self.updates.borrow_and_update().clone();
+            match (state.end, state.copy, state.through) {
+                (Some(error), _, _) => return Err(error),
+                (None, Some(copy), Some(_)) => return Ok(copy),
+                _ => self
+                    .updates
+                    .changed()
+                    .await
+                    .map_err(|_| MapError::RuntimeStopped)?,
+            }
+        }
+    }
+
+    /// Waits until the copy has changed since the last call. Cancel safe.
+    pub(crate) async fn changed(&mut self) -> Result<(), MapError> {
+        let changed = self.updates.changed().await;
+        match (&self.updates.borrow_and_update().end, changed) {
+            (Some(error), _) => Err(error.clone()),
+            (None, Err(_)) => Err(MapError::RuntimeStopped),
+            (None, Ok(())) => Ok(()),
+        }
+    }
+}
+
+impl Drop for MapWatch {
+    fn drop(&mut self) {
+        // This fails only if the session, and with it the watch, has ended.
+        let _ = self.session.command(Command::EndMap { key: self.key });
+    }
+}

@@ -1,0 +1,299 @@
+//! Ownership of partitions by a member of a group.
+
+mod engine;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use folkmoot_client_core::{Grant, LeaseView, SessionState, SharedTable};
+use folkmoot_proto::client::Guard;
+use folkmoot_proto::partition::{PartitionId, PartitionKey};
+use folkmoot_proto::{Tick, Zxid};
+use tokio::sync::{mpsc, watch};
+use tokio::task::AbortHandle;
+
+use self::engine::Engine;
+use crate::error::MapError;
+use crate::groups::group::Member;
+use crate::session::Session;
+use crate::session::clock;
+use crate::session::driver::{Command, Holding, Key};
+
+/// The reason a replica is not up to date yet.
+pub type PrepareError = Box<dyn std::error::Error + Send + Sync>;
+
+/// The callbacks of a program that owns partitions.
+///
+/// The callbacks of one partition run one after the other. Those of different partitions run
+/// concurrently, each in its own task. If a callback panics, other partitions are not affected:
+/// `prepare` is called again, and any other callback counts as finished.
+///
+/// A replica is prepared first, if the map requires that. Then the partition is assigned, and later
+/// revoked or lost. After either, it can be assigned again.
+pub trait PartitionHandler: Send + Sync + 'static {
+    /// Brings a replica up to date. After `Ok`, the member can be promoted to owner. After an
+    /// error, this is called again, with pauses from 100 ms to 10 s. If the replica is no longer
+    /// needed, the future is dropped.
+    fn prepare(
+        &self,
+        partition: PartitionId,
+        key: &PartitionKey,
+    ) -> impl Future<Output = Result<(), PrepareError>> + Send {
+        let _ = (partition, key);
+        async { Ok(()) }
+    }
+
+    /// The member now owns the partition. Serve it, and use [`PartitionOwner::guard`] for its
+    /// writes.
+    ///
+    /// You must implement this. The default calls the method by its former name.
+    fn assigned(&self, grant: &Grant) -> impl Future<Output = ()> + Send {
+        #[allow(deprecated, reason = "handlers of the first release implement it")]
+        self.gain(grant)
+    }
+
+    /// The partition will move to another member. Finish or reject the requests in progress, and
+    /// hand over the data. The partition is released when this returns, and
+    /// [`PartitionOwner::owns`] is false from then on. The time for this is limited by the map's
+    /// `revoke_timeout_ms` and by the lease.
+    ///
+    /// You must implement this. The default calls the method by its former name.
+    fn revoked(&self, partition: PartitionId) -> impl Future<Output = ()> + Send {
+        #[allow(deprecated, reason = "handlers of the first release implement it")]
+        self.revoke(partition)
+    }
+
+    /// The lease has expired, or another member owns the partition. Stop serving it immediately. A
+    /// running `assigned` or `revoked` is aborted before this is called.
+    fn lost(&self, partition: PartitionId) -> impl Future<Output = ()> + Send;
+
+    #[doc(hidden)]
+    #[deprecated(note = "implement `assigned`")]
+    fn gain(&self, grant: &Grant) -> impl Future<Output = ()> + Send {
+        let _ = grant;
+        async { panic!("the partition handler does not implement `assigned`") }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "implement `revoked`")]
+    fn revoke(&self, partition: PartitionId) -> impl Future<Output = ()> + Send {
+        let _ = partition;
+        async { panic!("the partition handler does not implement `revoked`") }
+    }
+}
+
+/// The partitions that this member owns, by its own clock. Cheap to clone.
+///
+/// When the last clone is dropped, running callbacks are aborted, and this process owns no
+/// partitions from then on. The cluster assigns them to other members only once this member is
+/// drained, leaves the group, or its session ends.
+///
+/// ```no_run
+/// use folkmoot_client::{Grant, Group, MemberSpec, PartitionHandler, PartitionId};
+///
+/// struct Shards;
+///
+/// impl PartitionHandler for Shards {
+///     async fn assigned(&self, grant: &Grant) {
+///         println!("serving {} with token {}", grant.partition, grant.token);
+///     }
+///     async fn revoked(&self, partition: PartitionId) {
+///         println!("flushing {partition}");
+///     }
+///     async fn lost(&self, partition: PartitionId) {
+///         println!("dropping {partition}");
+///     }
+/// }
+///
+/// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
+/// let me = Group::new(&session, "shards").join("w-1", MemberSpec::at("10.0.0.7:9000")).await?;
+/// let owner = me.partitions(Shards).await?;
+/// // When a request for a key arrives:
+/// if let Some(grant) = owner.owns_key("user:17") {
+///     session.guarded_by(grant.guard()).set("/users/17", "fenced", None).await?;
+/// }
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug)]
+pub struct PartitionOwner {
+    inner: Arc<Inner>,
+}
+
+#[derive(Debug)]
+struct Inner {
+    session: Session,
+    key: Key,
+    table: SharedTable,
+    lease: watch::Receiver<LeaseView>,
+    state: watch::Receiver<State>,
+    engine: AbortHandle,
+}
+
+/// The state of the engine.
+#[derive(Clone, Debug, Default)]
+struct State {
+    began: bool,
+    end: Option<MapError>,
+}
+
+impl Member {
+    /// Tracks the partitions that this member owns, and calls `handler` when one is assigned,
+    /// revoked or lost. Returns once the server has sent the group's map, or has reported that
+    /// there is none yet.
+    ///
+    /// A member that joins again with a new session is a new incarnation: call this again for it.
+    ///
+    /// # Errors
+    ///
+    /// The server refused to send the map, it did not arrive within
+    /// [`ClientConfig::request_timeout`](crate::ClientConfig::request_timeout), the member has left
+    /// the group, or the session ended.
+    pub async fn partitions(
+        &self,
+        handler: impl PartitionHandler,
+    ) -> Result<PartitionOwner, MapError> {
+        let session = self.group().session().clone();
+        let (table, key) = (SharedTable::default(), session.key());
+        let (sender, events) = mpsc::unbounded_channel();
+        session.command(Command::Hold {
+            key,
+            holding: Holding {
+                group: self.group().name().to_owned(),
+                member: self.id().to_owned(),
+                incarnation: self.incarnation(),
+                table: table.clone(),
+                events: sender,
+            },
+        })?;
+        let (published, mut state) = watch::channel(State::default());
+        let engine = Engine::new(handler, self, table.clone(), published);
+        let engine = tokio::spawn(engine.run(events)).abort_handle();
+        let lease = session.lease();
+        let owner = PartitionOwner {
+            inner: Arc::new(Inner {
+                session,
+                key,
+                table,
+                lease,
+                state: state.clone(),
+                engine,
+            }),
+        };
+        let began = state.wait_for(|state| state.began || state.end.is_some());
+        let bound = owner.inner.session.request_timeout();
+        let state = match bound {
+            None => began.await,
+            Some(after) => tokio::time::timeout(after, began)
+                .await
+                .map_err(|_| MapError::TimedOut { after })?,
+        };
+        match state.map_err(|_| MapError::RuntimeStopped)?.end.clone() {
+            Some(error) => Err(error),
+            None => Ok(owner),
+        }
+    }
+}
+
+impl PartitionOwner {
+    /// Returns whether this member owns the partition now. While this is true, no other member owns
+    /// it.
+    ///
+    /// This does not ask the cluster, and is cheap enough to call for every request. The process
+    /// can be paused between this check and a write: use [`PartitionOwner::guard`] for writes.
+    #[must_use]
+    pub fn owns(&self, partition: PartitionId) -> bool {
+        self.grant(partition).is_some()
+    }
+
+    /// Returns this member's grant for a partition, or `None` if it does not own the partition.
+    #[must_use]
+    pub fn grant(&self, partition: PartitionId) -> Option<Grant> {
+        let now = self.safe_now()?;
+        self.inner.table.read().owned(partition, now).cloned()
+    }
+
+    /// Returns the grant for the partition that contains a key, or `None` if this member does not
+    /// own it. In a map of ranges, a key belongs to the range that contains its hash. In a map of
+    /// names, it belongs to the partition with that name.
+    #[must_use]
+    pub fn owns_key(&self, key: impl AsRef<[u8]>) -> Option<Grant> {
+        let now = self.safe_now()?;
+        let table = self.inner.table.read();
+        table.owned_key(key.as_ref(), now).cloned()
+    }
+
+    /// Returns the fencing token of a partition, or `None` if this member does not own it.
+    #[must_use]
+    pub fn token(&self, partition: PartitionId) -> Option<Zxid> {
+        Some(self.grant(partition)?.token)
+    }
+
+    /// Returns a guard for writes, or `None` if this member does not own the partition. The writes
+    /// take effect only while the current promotion lasts (rules R13, R33).
+    #[must_use]
+    pub fn guard(&self, partition: PartitionId) -> Option<Guard> {
+        Some(self.grant(partition)?.guard())
+    }
+
+    /// Returns all partitions that this member owns now, ordered by id.
+    #[must_use]
+    pub fn owned(&self) -> Vec<Grant> {
+        let Some(now) = self.safe_now() else {
+            return Vec::new();
+        };
+        self.inner.table.read().grants(now).cloned().collect()
+    }
+
+    /// Reports the load of a partition: a whole number in a unit that the group chooses, such as
+    /// requests per second. Policies such as `load-aware` distribute partitions by it. If this
+    /// member does not own the partition, the report is ignored.
+    ///
+    /// Call this when the load changes, or at regular intervals, with an average over some seconds.
+    /// The client sends the latest value of each partition every 5 s. Loads are hints: they are not
+    /// logged and can be lost, and they cause a new plan at most every 10 s.
+    ///
+    /// Slicer assigns work by load in a similar way (Adya and others, "Slicer: Auto-Sharding for
+    /// Datacenter Applications", OSDI 2016).
+    pub fn report_load(&self, partition: PartitionId, load: u64) {
+        let Some(now) = self.safe_now() else { return };
+        let is_first = self.inner.table.write().measured(partition, load, now);
+        if is_first {
+            // This fails only if the session has ended.
+            let _ = self.inner.session.command(Command::Wake);
+        }
+    }
+
+    /// Returns the zxid of the map's layout, or zero if the group has no map. Reject requests that
+    /// carry another layout: their key may belong to another partition (rule R39).
+    #[must_use]
+    pub fn layout(&self) -> Zxid {
+        self.inner.table.read().layout
+    }
+
+    /// Waits until this member can no longer own partitions, and returns the reason: the session
+    /// ended or is being closed, the member left or is leaving, or the server stopped sending the
+    /// map. All callbacks have returned by then. Cancel safe.
+    pub async fn ended(&self) -> MapError {
+        let mut state = self.inner.state.clone();
+        match state.wait_for(|state| state.end.is_some()).await {
+            Ok(state) => state.end.clone().unwrap_or(MapError::RuntimeStopped),
+            Err(_) => MapError::RuntimeStopped,
+        }
+    }
+
+    /// Returns the current time, or `None` if the session's lease has expired.
+    fn safe_now(&self) -> Option<Tick> {
+        let now = clock::now();
+        let state = self.inner.lease.borrow().state_at(now);
+        (state < SessionState::LeaseExpired).then_some(now)
+    }
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        self.engine.abort();
+        // This fails only if the session has ended.
+        let _ = self.session.command(Command::EndHold { key: self.key });
+    }
+}

@@ -1,0 +1,163 @@
+//! Finds the owner of a key.
+
+use std::time::Duration;
+
+use folkmoot_client_core::{MapCopy, Routed, RoutingMap, SharedCopy};
+use folkmoot_proto::Zxid;
+use folkmoot_proto::partition::{MapDetail, PartitionId, PartitionKey};
+
+use crate::error::MapError;
+use crate::groups::group::Group;
+use crate::partitions::map_watch::MapWatch;
+use crate::session::Session;
+
+/// A member that has a replica of a partition.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+pub struct RouteMember {
+    /// The id of the member.
+    pub id: String,
+    /// The address that the member has published.
+    pub address: String,
+    /// The zone of the member, or an empty string.
+    pub zone: String,
+}
+
+/// The partition of a key, and the members that have it.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+pub struct Route {
+    /// The id of the partition.
+    pub partition: PartitionId,
+    /// The range of hashes, or the name, that defines the partition.
+    pub key: PartitionKey,
+    /// The owner. `None` while the partition has none.
+    pub owner: Option<RouteMember>,
+    /// The other members that have a ready replica.
+    pub followers: Vec<RouteMember>,
+    /// The zxid of the map's layout. Send it with each request: an owner with another layout can
+    /// then answer that the key has moved (rule R39).
+    pub layout: Zxid,
+}
+
+/// Finds the owner of a key, in a local copy of the group's partition map. The copy is kept up to
+/// date until this is dropped.
+///
+/// While the cluster is unreachable, the router keeps the last copy and reports its age. A route
+/// can always be outdated. The member that receives a request must therefore check that it owns the
+/// partition ([`PartitionOwner::owns`]), and reject the request otherwise.
+///
+/// ```no_run
+/// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
+/// use folkmoot_client::Group;
+/// let router = Group::new(&session, "shards").router().await?;
+/// match router.route("user:17").and_then(|route| route.owner) {
+///     Some(owner) => println!("{} at {}", owner.id, owner.address),
+///     None => println!("no owner at the moment; the map is {:?} old", router.age()),
+/// }
+/// # Ok(()) }
+/// ```
+///
+/// [`PartitionOwner::owns`]: crate::PartitionOwner::owns
+#[derive(Debug)]
+pub struct Router {
+    session: Session,
+    watch: MapWatch,
+    copy: SharedCopy,
+}
+
+impl Group {
+    /// Watches the group's partition map, to find owners of keys. Returns once the server has sent
+    /// the map, or has reported that there is none yet.
+    ///
+    /// # Errors
+    ///
+    /// The server refused to send the map, it did not arrive within
+    /// [`ClientConfig::request_timeout`](crate::ClientConfig::request_timeout), or the session
+    /// ended.
+    pub async fn router(&self) -> Result<Router, MapError> {
+        let (watch, copy) =
+            MapWatch::begin(self.session(), self.name(), MapDetail::Routing).await?;
+        Ok(Router {
+            session: self.session().clone(),
+            watch,
+            copy,
+        })
+    }
+}
+
+impl Router {
+    /// Returns the route for a key, or `None` if no partition contains it. This does not ask the
+    /// cluster.
+    ///
+    /// In a map of ranges, a key belongs to the range that contains its hash
+    /// ([`key_hash`](crate::key_hash)). In a map of names, it belongs to the partition with that
+    /// name.
+    #[must_use]
+    pub fn route(&self, key: impl AsRef<[u8]>) -> Option<Route> {
+        self.with_map(|map| Some(route(map, map.partition_of(key.as_ref())?)))
+            .flatten()
+    }
+
+    /// Returns the routes for all partitions, ordered by partition id.
+    #[must_use]
+    pub fn routes(&self) -> Vec<Route> {
+        self.with_map(|map| {
+            map.partitions()
+                .map(|partition| route(map, partition))
+                .collect()
+        })
+        .unwrap_or_default()
+    }
+
+    /// Returns the zxid of the map's layout, or zero if the group has no map.
+    #[must_use]
+    pub fn layout(&self) -> Zxid {
+        self.with_map(|map| map.layout).unwrap_or_default()
+    }
+
+    /// Returns the last transaction that the copy reflects.
+    #[must_use]
+    pub fn zxid(&self) -> Zxid {
+        self.with_map(|map| map.through).unwrap_or_default()
+    }
+
+    /// Returns how old the copy may be: zero while the session is active, and otherwise the time
+    /// since the last acknowledged heartbeat was sent.
+    #[must_use]
+    pub fn age(&self) -> Duration {
+        self.session.unacknowledged_for()
+    }
+
+    /// Waits until the map has changed since the last call. Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// The session ended, or the server stopped sending the map. The router keeps the last copy.
+    pub async fn changed(&mut self) -> Result<(), MapError> {
+        self.watch.changed().await
+    }
+
+    fn with_map<T>(&self, read: impl FnOnce(&RoutingMap) -> T) -> Option<T> {
+        let copy = self.copy.read();
+        MapCopy::routing(&copy).map(read)
+    }
+}
+
+fn route(map: &RoutingMap, (partition, of): (PartitionId, &Routed)) -> Route {
+    let member = |number| {
+        let member = map.members.get(number)?;
+        // A member without an incarnation has gone, and owns nothing.
+        member.incarnation?;
+        Some(RouteMember {
+            id: member.id.clone(),
+            address: member.address.clone(),
+            zone: member.zone.clone(),
+        })
+    };
+    Route {
+        partition,
+        key: of.key.clone(),
+        owner: of.owner.as_ref().and_then(member),
+        followers: of.followers.iter().filter_map(member).collect(),
+        layout: map.layout,
+    }
+}

@@ -1,0 +1,346 @@
+//! Grants: everything that recipes give to one session at a time, such as locks and permits.
+
+mod duration;
+mod guard;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use folkmoot_proto::Zxid;
+use folkmoot_proto::client::{Guard, Operation};
+use folkmoot_proto::reply::{Outcome, Refusal};
+use serde_json::{Map, Value};
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::time::Instant;
+
+pub(crate) use self::duration::TimedReplies;
+pub use self::guard::GrantGuard;
+use crate::error::{CallError, NoResponse};
+use crate::plugins::call::{Call, json, parse};
+use crate::session::Session;
+use crate::session::pending::{FollowUp, OnAbandoned};
+
+/// The pause before a release is repeated, after a temporary refusal or a plugin fault.
+pub(crate) const RELEASE_PAUSE: Duration = Duration::from_millis(250);
+
+/// A request for something that a recipe grants to a session: a lock, permits, or whatever your own
+/// plugin grants. [`Lock`](crate::Lock), [`Semaphore`](crate::Semaphore) and
+/// [`Election`](crate::Election) are built on it.
+///
+/// The recipe needs two operations: `acquire`, which replies with a token and the path of a guard
+/// node, and `release`, which takes that reply. With `FairQueue` of the SDK, this is the type
+/// `Grant`.
+///
+/// ```no_run
+/// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
+/// use folkmoot_client::GrantRequest;
+///
+/// let room = GrantRequest::new(&session, "/rooms").with("seats", 12);
+/// let guard = room.acquire().await?;
+/// guard.session().set("/meeting", "begins", None).await?;
+/// guard.release().await?;
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug)]
+pub struct GrantRequest {
+    session: Session,
+    mount: String,
+    arguments: Map<String, Value>,
+    turns: Option<Turns>,
+}
+
+/// The turns in which the tasks of a session request the same grant.
+///
+/// They are necessary if a session that asks again gets the same grant again, with the same token.
+/// One task has the turn from before its request until the reply to its release. Otherwise, the
+/// `acquire` of another task could overtake the release, which would then end the new grant.
+pub(crate) type Turns = Arc<Mutex<()>>;
+
+/// The current turn, if there are turns.
+type Turn = Option<Arc<OwnedMutexGuard<()>>>;
+
+/// The reason something was not granted or not released.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum GrantError {
+    /// The session no longer has the grant. The work that relied on it may have overlapped with
+    /// that of the next holder, except for guarded writes.
+    #[error("{path} is no longer held with token {token}: the grant was lost")]
+    NotHeld {
+        /// The path of the grant's node.
+        path: String,
+        /// The fencing token of the lost grant.
+        token: Zxid,
+    },
+    /// The call to the plugin failed, or its outcome is unknown.
+    #[error(transparent)]
+    Call(#[from] CallError),
+}
+
+impl GrantError {
+    /// Returns whether the same call can succeed later.
+    #[must_use]
+    pub fn is_retryable(&self) -> bool {
+        matches!(self, Self::Call(error) if error.is_retryable())
+    }
+
+    /// Returns whether the call may have taken effect.
+    #[must_use]
+    pub fn outcome_is_unknown(&self) -> bool {
+        matches!(self, Self::Call(error) if error.outcome_is_unknown())
+    }
+}
+
+/// A grant as recipes describe it: in the reply to `acquire` or a similar operation, and in the
+/// argument of `release`.
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Grant {
+    pub(crate) token: Zxid,
+    /// The path of the grant's node below the mount.
+    pub(crate) guard: String,
+}
+
+impl Grant {
+    pub(crate) fn guard(&self, mount: &str) -> Guard {
+        Guard {
+            path: format!("{}/{}", mount.trim_end_matches('/'), self.guard),
+            token: self.token,
+        }
+    }
+}
+
+impl GrantRequest {
+    /// Creates a handle, without arguments for `acquire`. This sends nothing to the cluster.
+    #[must_use]
+    pub fn new(session: &Session, mount: &str) -> Self {
+        Self {
+            session: session.clone(),
+            mount: mount.to_owned(),
+            arguments: Map::new(),
+            turns: None,
+        }
+    }
+
+    /// Adds an argument for `acquire`, or replaces it.
+    #[must_use]
+    pub fn with(mut self, argument: &str, value: impl Into<Value>) -> Self {
+        self.arguments.insert(argument.to_owned(), value.into());
+        self
+    }
+
+    /// Lets the tasks of the session take turns.
+    pub(crate) fn in_turns(self, turns: Turns) -> Self {
+        Self {
+            turns: Some(turns),
+            ..self
+        }
+    }
+
+    /// Waits for the grant, without a time limit.
+    ///
+    /// Cancel safe: if the future is dropped, the request is cancelled, and what was granted in the
+    /// meantime is released.
+    ///
+    /// # Errors
+    ///
+    /// The plugin rejected the request, no plugin is mounted there, or the session ended. If the
+    /// cluster does not confirm within
+    /// [`ClientConfig::request_timeout`](crate::ClientConfig::request_timeout) that the request is
+    /// queued, the call fails with [`NoResponse::TimedOut`], and the request is cancelled.
+    pub async fn acquire(&self) -> Result<GrantGuard, GrantError> {
+        let turn = match &self.turns {
+            None => None,
+            Some(turns) => tokio::select! {
+                biased;
+                turn = Arc::clone(turns).lock_owned() => Some(Arc::new(turn)),
+                // An abandoned request keeps its turn until the cluster has answered it.
+                unanswered = self.session.unreachable() => {
+                    return Err(CallError::from(unanswered).into());
+                }
+            },
+        };
+        let mut call = self.ask(None, &turn).await?;
+        let reply = call.reply().await?;
+        Ok(GrantGuard::in_turn(
+            &self.session,
+            &self.mount,
+            &reply,
+            turn,
+        )?)
+    }
+
+    /// Waits for the grant for at most `patience`, rounded down to milliseconds. Returns `None` if
+    /// that time has passed.
+    ///
+    /// The cluster measures the time, so that it never grants anything to a caller that has just
+    /// given up. For this, `acquire` must have the argument `wait_ms`, which is 0 if the request
+    /// cannot wait. It then rejects the request with the code `held`.
+    ///
+    /// If the cluster does not answer because it has no quorum, the call gives up after `patience`
+    /// plus [`ClientConfig::request_timeout`](crate::ClientConfig::request_timeout) (or plus the
+    /// session timeout, if there is no such limit). Cancel safe, like [`GrantRequest::acquire`].
+    ///
+    /// # Errors
+    ///
+    /// See [`GrantRequest::acquire`]. [`NoResponse::TimedOut`] if the call gave up.
+    pub async fn try_acquire_for(
+        &self,
+        patience: Duration,
+    ) -> Result<Option<GrantGuard>, GrantError> {
+        let Some(turns) = &self.turns else {
+            return self.acquire_in_turn(None, patience).await;
+        };
+        let begun = Instant::now();
+        match tokio::time::timeout(patience, Arc::clone(turns).lock_owned()).await {
+            Ok(turn) => {
+                let patience = patience.saturating_sub(begun.elapsed());
+                self.acquire_in_turn(Some(Arc::new(turn)), patience).await
+            }
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// Asks for the grant without waiting. Returns `None` if it is not available now, or if others
+    /// wait for it.
+    ///
+    /// # Errors
+    ///
+    /// See [`GrantRequest::try_acquire_for`].
+    pub async fn try_acquire(&self) -> Result<Option<GrantGuard>, GrantError> {
+        let turn = match self.turns.clone().map(Mutex::try_lock_owned) {
+            None => None,
+            Some(Ok(turn)) => Some(Arc::new(turn)),
+            Some(Err(_)) => return Ok(None),
+        };
+        self.acquire_in_turn(turn, Duration::ZERO).await
+    }
+
+    async fn acquire_in_turn(
+        &self,
+        turn: Turn,
+        patience: Duration,
+    ) -> Result<Option<GrantGuard>, GrantError> {
+        let millis = u64::try_from(patience.as_millis()).unwrap_or(u64::MAX);
+        let mut call = self.ask(Some(millis), &turn).await?;
+        match within(&self.session, patience, call.reply()).await {
+            Ok(reply) => Ok(Some(GrantGuard::in_turn(
+                &self.session,
+                &self.mount,
+                &reply,
+                turn,
+            )?)),
+            Err(CallError::Refused(Refusal::DeadlineExceeded)) => Ok(None),
+            Err(CallError::Rejected { code, .. }) if code == "held" => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Sends the request. If the call is dropped and the request is granted nevertheless, the grant
+    /// is released.
+    async fn ask(&self, wait_ms: Option<u64>, turn: &Turn) -> Result<Call, CallError> {
+        let mut arguments = self.arguments.clone();
+        if let Some(wait_ms) = wait_ms {
+            arguments.insert("wait_ms".to_owned(), wait_ms.into());
+        }
+        let operation = invoke(&self.mount, "acquire", json(&arguments));
+        // This must not hold a handle of the session, which would keep the session's task alive.
+        let (mount, turn) = (self.mount.clone(), turn.clone());
+        let release_grant: OnAbandoned = Box::new(move |result| {
+            let Ok((_, Outcome::Invoked(reply))) = result else {
+                return None;
+            };
+            let grant: Grant = parse(&reply).ok()?;
+            let operation = release_of(&mount, &grant);
+            Some(FollowUp {
+                after: Duration::ZERO,
+                on_abandoned: release_again(operation.clone(), turn),
+                operation,
+            })
+        });
+        self.session
+            .submit_call(operation, Some(release_grant))
+            .await
+    }
+}
+
+/// Waits for a reply that the cluster sends within `patience`. If the cluster does not answer, this
+/// gives up after `patience` plus the request timeout.
+pub(crate) async fn within<T>(
+    session: &Session,
+    patience: Duration,
+    reply: impl Future<Output = Result<T, CallError>>,
+) -> Result<T, CallError> {
+    let grace = session.request_timeout().unwrap_or(session.timeout());
+    let after = patience.saturating_add(grace);
+    let reply = tokio::time::timeout(after, reply).await;
+    reply.unwrap_or(Err(NoResponse::TimedOut { after }.into()))
+}
+
+fn release_of(mount: &str, grant: &Grant) -> Operation {
+    invoke(mount, "release", json(grant))
+}
+
+pub(crate) fn invoke(mount: &str, operation: &str, payload: Vec<u8>) -> Operation {
+    Operation::Invoke {
+        mount: mount.to_owned(),
+        operation: operation.to_owned(),
+        payload,
+    }
+}
+
+/// Returns whether a failed release can succeed later. Until then, the grant still lasts.
+pub(crate) fn may_be_released_later(error: &CallError) -> bool {
+    error.is_retryable() || matches!(error, CallError::Fault { .. })
+}
+
+/// Returns the follow-up to a release whose caller has given up: another release, if the first one
+/// failed temporarily. The turn lasts until the grant is released. Otherwise, a late release could
+/// end the next grant, which can have the same token.
+pub(crate) fn release_again(operation: Operation, turn: Turn) -> OnAbandoned {
+    Box::new(move |result| {
+        let error = result.map_err(CallError::from).err();
+        if !error.as_ref().is_some_and(may_be_released_later) {
+            drop(turn);
+            return None;
+        }
+        Some(FollowUp {
+            after: RELEASE_PAUSE,
+            on_abandoned: release_again(operation.clone(), turn),
+            operation,
+        })
+    })
+}
+
+/// Sends a release, and repeats it while the plugin is throttled, loading or failing. If the future
+/// is dropped, the other operation continues `in_background`. `released` is then true, or else the
+/// caller must still release.
+pub(crate) async fn release(
+    session: &Session,
+    operation: Operation,
+    in_background: (Operation, Turn),
+    released: &mut bool,
+) -> Result<(), CallError> {
+    // Otherwise, the release would fail once another grant of this session has ended.
+    let session = session.unguarded();
+    let begun = Instant::now();
+    loop {
+        let (again, turn) = in_background.clone();
+        let on_abandoned = release_again(again, turn);
+        let mut call = session
+            .submit_call(operation.clone(), Some(on_abandoned))
+            .await?;
+        *released = true;
+        let Err(error) = call.reply().await else {
+            return Ok(());
+        };
+        let again = may_be_released_later(&error);
+        *released = !again;
+        let bound = session.request_timeout();
+        if !again || bound.is_some_and(|bound| begun.elapsed() >= bound) {
+            return Err(error);
+        }
+        tokio::time::sleep(RELEASE_PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,216 @@
+//! A grant while the program holds it.
+
+use std::time::Duration;
+
+use folkmoot_client_core::{LeaseView, SessionState, grant_lease};
+use folkmoot_proto::Zxid;
+use folkmoot_proto::client::{Guard, Operation};
+use tokio::sync::watch;
+
+use super::{Grant, GrantError, Turn, release, release_again, release_of};
+use crate::error::CallError;
+use crate::plugins::call::parse;
+use crate::session::Session;
+use crate::session::clock;
+use crate::session::driver::{Command, Following, Key};
+use crate::session::pending::PendingRequest;
+use crate::session::state::StateChanges;
+
+/// Something that a recipe has granted to this session, such as a lock. If the guard is dropped
+/// without [`GrantGuard::release`], the grant is released in the background.
+///
+/// [`jeopardy`](Self::jeopardy), [`lost`](Self::lost) and [`is_safe`](Self::is_safe) follow the
+/// session and the grant itself:
+///
+/// | cause | jeopardy | lost |
+/// |---|---|---|
+/// | heartbeats are not acknowledged | after two thirds of the session timeout | before the session can expire |
+/// | an operator revokes the grant | at once | one session timeout later |
+/// | the grant has a duration | a third of it before its end, or a third of the session timeout if that is less | before its end |
+/// | a client or the plugin deletes the grant's node | at once | at once |
+///
+/// In the last case the next holder can begin before this one is notified. Only the fencing token
+/// keeps the two apart.
+///
+/// ```no_run
+/// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
+/// use folkmoot_client::{Lock, Multi};
+///
+/// let guard = Lock::new(&session, "/locks", "deploy").acquire().await?;
+/// println!("token {}: higher than that of every earlier holder", guard.token());
+/// // Refused if the lock was granted to another session, however long this process was paused.
+/// let both = Multi::new().guard(guard.guard()).set("/a", "1", None).set("/b", "1", None);
+/// tokio::select! {
+///     done = session.multi(both) => println!("done at {}", done?.zxid),
+///     () = guard.jeopardy() => println!("the lock may soon be granted to another session"),
+/// }
+/// guard.release().await?;
+/// # Ok(()) }
+/// ```
+#[derive(Debug)]
+pub struct GrantGuard {
+    turn: Turn,
+    guard: Guard,
+    session: Session,
+    key: Key,
+    /// The lease of the grant, apart from that of the session.
+    lease: watch::Receiver<LeaseView>,
+    release: Operation,
+    released: bool,
+}
+
+impl GrantGuard {
+    /// Holds what a call of `session` to the plugin at `mount` has returned. Use this for an
+    /// operation that is not named `acquire`; otherwise prefer [`GrantRequest`], which also
+    /// releases what is granted to a dropped future.
+    ///
+    /// A duration in the reply counts from before the call was sent. Create the guard right after
+    /// the reply: if the session has forgotten that call, the grant counts as lost.
+    ///
+    /// # Errors
+    ///
+    /// [`CallError::BadReply`] if the reply contains no token and no guard.
+    pub fn new(session: &Session, mount: &str, reply: &[u8]) -> Result<Self, CallError> {
+        Self::in_turn(session, mount, reply, None)
+    }
+
+    pub(super) fn in_turn(
+        session: &Session,
+        mount: &str,
+        reply: &[u8],
+        turn: Turn,
+    ) -> Result<Self, CallError> {
+        let grant: Grant = parse(reply)?;
+        let guard = grant.guard(mount);
+        let release = release_of(mount, &grant);
+        let timeout_ms = u64::try_from(session.timeout().as_millis()).unwrap_or(u64::MAX);
+        let duration = session.timed_replies().duration_of(reply);
+        let (sender, lease) = watch::channel(grant_lease(clock::now(), timeout_ms, duration));
+        let key = session.key();
+        // This fails only if the session has ended, which its own state shows.
+        let _ = session.command(Command::FollowGrant {
+            key,
+            guard: guard.clone(),
+            following: Following {
+                lease: sender,
+                release: release.clone(),
+            },
+        });
+        Ok(Self {
+            release,
+            session: session.guarded_by(guard.clone()),
+            key,
+            lease,
+            guard,
+            turn,
+            released: false,
+        })
+    }
+
+    /// Returns the fencing token. Each grant of a lock has a higher token than the grants before.
+    /// Pass it to external systems that reject tokens lower than the highest they have seen: this
+    /// protects them from a holder that was paused.
+    #[must_use]
+    pub fn token(&self) -> Zxid {
+        self.guard.token
+    }
+
+    /// Returns a guard for writes and for a [`Multi`](crate::Multi): they take effect only while
+    /// this grant lasts.
+    #[must_use]
+    pub fn guard(&self) -> Guard {
+        self.guard.clone()
+    }
+
+    /// Returns a handle of the session that adds this guard to every write.
+    #[must_use]
+    pub fn session(&self) -> &Session {
+        &self.session
+    }
+
+    /// Returns whether the session is active, and the grant is neither in jeopardy nor lost. This
+    /// reads the clock, and sends nothing.
+    #[must_use]
+    pub fn is_safe(&self) -> bool {
+        self.session.state() == SessionState::Active
+            && self.lease.borrow().state_at(clock::now()) == SessionState::Active
+    }
+
+    /// Returns the time until [`jeopardy`](Self::jeopardy) for [`SessionState::Jeopardy`], and until
+    /// [`lost`](Self::lost) for the worse states. A heartbeat can extend it, and the grant can end
+    /// earlier.
+    #[must_use]
+    pub fn time_until(&self, at_best: SessionState) -> Duration {
+        let of_grant = StateChanges::new(self.lease.clone()).time_until(at_best);
+        of_grant.min(self.session.state_changes().time_until(at_best))
+    }
+
+    /// Waits until the grant may soon be lost, or is lost. Stop the work that relies on it, and
+    /// release it.
+    pub async fn jeopardy(&self) {
+        self.wait_for(SessionState::Jeopardy).await;
+    }
+
+    /// Waits until another session may have the grant. The work that relies on it must have stopped.
+    pub async fn lost(&self) {
+        self.wait_for(SessionState::LeaseExpired).await;
+    }
+
+    async fn wait_for(&self, at_best: SessionState) {
+        let mut of_session = self.session.state_changes();
+        let mut of_grant = StateChanges::new(self.lease.clone());
+        tokio::select! {
+            _ = of_session.wait_for(at_best) => {}
+            _ = of_grant.wait_for(at_best) => {}
+        }
+    }
+
+    /// Stops following the grant, so that its release needs no watch.
+    fn forget(&self) {
+        // This fails only if the session has ended.
+        let _ = self.session.command(Command::ForgetGrant { key: self.key });
+    }
+
+    /// Releases the grant. The cluster then serves the next session in the queue. While the plugin
+    /// is throttled, loading or failing, the release is repeated.
+    ///
+    /// If the future is dropped, or fails while the grant may still last, the release continues in
+    /// the background.
+    ///
+    /// # Errors
+    ///
+    /// - [`GrantError::NotHeld`]: the grant was lost before.
+    /// - [`GrantError::Call`]: no reply arrived, or the release was still refused after
+    ///   [`ClientConfig::request_timeout`](crate::ClientConfig::request_timeout).
+    pub async fn release(mut self) -> Result<(), GrantError> {
+        self.forget();
+        let operation = self.release.clone();
+        let in_background = (operation.clone(), self.turn.clone());
+        let released = &mut self.released;
+        match release(&self.session, operation, in_background, released).await {
+            Err(CallError::Rejected { code, .. }) if code == "not-holder" => {
+                let Guard { path, token } = self.guard();
+                Err(GrantError::NotHeld { path, token })
+            }
+            result => Ok(result?),
+        }
+    }
+}
+
+impl Drop for GrantGuard {
+    fn drop(&mut self) {
+        if self.released {
+            return;
+        }
+        self.forget();
+        let operation = self.release.clone();
+        let on_abandoned = release_again(operation.clone(), self.turn.clone());
+        let command = Command::Request {
+            operation,
+            guards: Vec::new(),
+            pending: PendingRequest::detached(on_abandoned),
+        };
+        // This fails only if the session has ended, which released everything.
+        let _ = self.session.command(command);
+    }
+}

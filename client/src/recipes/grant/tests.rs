@@ -1,0 +1,324 @@
+//! Tests of grants, against the commands that a session sends.
+
+use folkmoot_proto::Digest;
+use tokio::sync::mpsc::UnboundedReceiver;
+
+use super::*;
+use crate::error::{InstallError, WriteError};
+use crate::session::driver::{Command, RequestResult};
+use crate::session::pending::PendingRequest;
+use crate::session::tests::{unattended, without_lease};
+use crate::{Counter, Lock, Semaphore};
+
+const BOUND: Duration = Duration::from_millis(50);
+
+/// Returns the next command that sends something.
+async fn next(inbox: &mut UnboundedReceiver<Command>) -> Command {
+    loop {
+        let command = tokio::time::timeout(Duration::from_secs(5), inbox.recv()).await;
+        match command
+            .expect("a command is sent")
+            .expect("a handle is left")
+        {
+            // Without the task's side, the grant would count as lost.
+            Command::FollowGrant { following, .. } => {
+                tokio::spawn(async move { following.lease.closed().await });
+            }
+            Command::ForgetGrant { .. } => {}
+            command => return command,
+        }
+    }
+}
+
+/// Returns the next request: its text, and the handle for the reply.
+async fn request(inbox: &mut UnboundedReceiver<Command>) -> (String, PendingRequest) {
+    match next(inbox).await {
+        Command::Request {
+            operation, pending, ..
+        } => (text(&operation), pending),
+        _ => panic!("not a request"),
+    }
+}
+
+fn text(operation: &Operation) -> String {
+    match operation {
+        Operation::Invoke {
+            operation, payload, ..
+        } => format!("{operation} {}", String::from_utf8_lossy(payload)),
+        other => format!("{other:?}"),
+    }
+}
+
+fn granted(token: u64) -> RequestResult {
+    let grant = format!("{{\"token\":{token},\"guard\":\"holders/l\"}}");
+    Ok((Zxid(token), Outcome::Invoked(grant.into_bytes())))
+}
+
+fn released() -> RequestResult {
+    Ok((Zxid(100), Outcome::Invoked(b"{}".to_vec())))
+}
+
+fn throttled() -> RequestResult {
+    let mount = "/locks".to_owned();
+    Err(Refusal::MountThrottled { mount }.into())
+}
+
+/// Polls a future until it has sent its command.
+async fn begin<F: Future>(future: &mut std::pin::Pin<Box<F>>) {
+    let polled = tokio::time::timeout(Duration::from_millis(5), future).await;
+    assert!(polled.is_err(), "the future is already complete");
+}
+
+/// Acquires the lock `l` with the token 9.
+async fn acquired(session: &Session, inbox: &mut UnboundedReceiver<Command>) -> GrantGuard {
+    let lock = Lock::new(session, "/locks", "l");
+    let mut acquiring = Box::pin(lock.acquire());
+    begin(&mut acquiring).await;
+    request(inbox).await.1.answer(granted(9));
+    acquiring.await.unwrap()
+}
+
+fn is_timeout(result: Result<(), CallError>) -> bool {
+    matches!(
+        result,
+        Err(CallError::NoResponse(NoResponse::TimedOut { after })) if after == BOUND
+    )
+}
+
+#[tokio::test]
+async fn requests_time_out_without_a_reply() {
+    let (session, _asked) = unattended(Some(BOUND));
+    let digest = Digest::of(b"");
+    let lock = |name| Lock::new(&session, "/locks", name);
+    let of_lock = |error| match error {
+        GrantError::Call(error) => error,
+        error @ GrantError::NotHeld { .. } => panic!("{error}"),
+    };
+    let results = tokio::time::timeout(BOUND * 20, async {
+        [
+            Counter::new(&session, "/counter").add(1).await.map(drop),
+            lock("a").try_acquire().await.map(drop).map_err(of_lock),
+            lock("b").acquire().await.map(drop).map_err(of_lock),
+            session
+                .mount("/m", digest, "")
+                .await
+                .map(drop)
+                .map_err(CallError::from),
+            match session.install(b"", "name").await {
+                Err(InstallError::Write(error)) => Err(error.into()),
+                other => panic!("{other:?}"),
+            },
+        ]
+    });
+    for result in results.await.expect("every request ends") {
+        assert!(is_timeout(result.clone()), "{result:?}");
+    }
+}
+
+/// The first request that timed out keeps its turn until the cluster answers.
+#[tokio::test]
+async fn an_outage_ends_every_acquire_of_a_lock() {
+    let (session, _asked) = without_lease(Some(BOUND));
+    let lock = Lock::new(&session, "/locks", "l");
+    for _ in 0..2 {
+        let acquired = tokio::time::timeout(BOUND * 20, lock.acquire()).await;
+        let error = acquired.expect("it times out").unwrap_err();
+        assert_eq!(
+            error,
+            CallError::from(NoResponse::TimedOut { after: BOUND }).into()
+        );
+    }
+}
+
+/// Rule R13: a paused holder can write after the lock was granted to another session.
+#[tokio::test]
+async fn a_write_through_the_guards_session_carries_the_guard() {
+    let (session, mut inbox) = unattended(None);
+    let guard = acquired(&session, &mut inbox).await;
+    let mut writing = Box::pin(guard.session().set("/a", "1", None));
+    begin(&mut writing).await;
+    let Command::Request { guards, .. } = next(&mut inbox).await else {
+        panic!("not a request");
+    };
+    let path = "/locks/holders/l".to_owned();
+    let token = Zxid(9);
+    assert_eq!(guards, [Guard { path, token }]);
+}
+
+#[tokio::test]
+async fn a_confirmed_wait_has_no_time_limit() {
+    let (session, mut inbox) = unattended(Some(BOUND));
+    let lock = Lock::new(&session, "/locks", "l");
+    let acquiring = tokio::spawn(async move { lock.acquire().await.map(|guard| guard.token()) });
+    let (asks, mut acquire) = request(&mut inbox).await;
+    assert_eq!(asks, "acquire {\"name\":\"l\"}");
+    acquire.wait();
+    tokio::time::sleep(BOUND * 2).await;
+    assert!(acquire.answer(granted(9)).is_none());
+    assert_eq!(acquiring.await.unwrap(), Ok(Zxid(9)));
+}
+
+#[tokio::test]
+async fn try_acquire_for_gives_up_if_the_cluster_does_not_answer() {
+    let (session, mut inbox) = unattended(Some(BOUND));
+    let lock = Lock::new(&session, "/locks", "l");
+    let acquiring = tokio::spawn(async move { lock.try_acquire_for(BOUND).await.map(drop) });
+    let (_, mut acquire) = request(&mut inbox).await;
+    acquire.wait();
+    let acquired = tokio::time::timeout(BOUND * 20, acquiring).await;
+    let error = acquired.expect("it times out").unwrap().unwrap_err();
+    assert!(error.outcome_is_unknown(), "{error}");
+    let cancels = next(&mut inbox).await;
+    assert!(matches!(cancels, Command::Cancel { pending: None, .. }));
+    // The lock is granted after all, and is released.
+    let back = acquire.answer(granted(9)).expect("a release");
+    assert_eq!(
+        text(&back.operation),
+        "release {\"token\":9,\"guard\":\"holders/l\"}"
+    );
+}
+
+#[tokio::test]
+async fn a_dropped_acquire_is_cancelled_and_its_grant_released() {
+    let (session, mut inbox) = unattended(None);
+    let lock = Lock::new(&session, "/locks", "l");
+    let mut acquiring = Box::pin(lock.acquire());
+    begin(&mut acquiring).await;
+    let (_, acquire) = request(&mut inbox).await;
+    assert!(acquire.answer(granted(9)).is_none());
+    // The reply has arrived, but the future is not polled again.
+    drop(acquiring);
+    let Command::Missed(missed) = next(&mut inbox).await else {
+        panic!("the task is not notified of the missed reply");
+    };
+    let back = missed.follow().expect("a release");
+    assert_eq!(
+        text(&back.operation),
+        "release {\"token\":9,\"guard\":\"holders/l\"}"
+    );
+    // The release is repeated until it succeeds.
+    let again = (back.on_abandoned)(throttled()).expect("another");
+    assert_eq!(again.after, RELEASE_PAUSE);
+    assert_eq!(text(&again.operation), text(&back.operation));
+    assert!((again.on_abandoned)(released()).is_none());
+}
+
+#[tokio::test]
+async fn tasks_of_one_session_take_turns() {
+    let (session, mut inbox) = unattended(None);
+    let lock = Lock::new(&session, "/locks", "l");
+    let first = tokio::spawn({
+        let lock = lock.clone();
+        async move { lock.acquire().await }
+    });
+    let (_, acquire) = request(&mut inbox).await;
+    acquire.answer(granted(9));
+    let guard = first.await.unwrap().unwrap();
+    let other = Lock::new(&session, "/locks", "l");
+    assert!(matches!(other.try_acquire().await, Ok(None)));
+    assert!(matches!(other.try_acquire_for(BOUND).await, Ok(None)));
+    let mut second = Box::pin(other.acquire());
+    begin(&mut second).await;
+    drop(guard);
+    begin(&mut second).await;
+    let (asks, release) = request(&mut inbox).await;
+    assert_eq!(asks, "release {\"token\":9,\"guard\":\"holders/l\"}");
+    // Now, the second acquire would get the same token.
+    assert!(inbox.try_recv().is_err(), "it overtakes the release");
+    let again = release.answer(throttled()).expect("another release");
+    begin(&mut second).await;
+    assert!(inbox.try_recv().is_err(), "it overtakes the release");
+    assert!((again.on_abandoned)(released()).is_none());
+    begin(&mut second).await;
+    let (asks, acquire) = request(&mut inbox).await;
+    assert_eq!(asks, "acquire {\"name\":\"l\"}");
+    acquire.answer(granted(11));
+    assert_eq!(second.await.unwrap().token(), Zxid(11));
+}
+
+/// Each of their grants has a node of its own, so that a release cannot end another grant.
+#[tokio::test]
+async fn shared_locks_and_permits_do_not_take_turns() {
+    let (session, mut inbox) = unattended(None);
+    let shared = Lock::shared(&session, "/locks", "l").request;
+    let permits = Semaphore::new(&session, "/semaphores", "l").with_permits(2);
+    let reader = "acquire {\"name\":\"l\",\"shared\":true}";
+    let permits = (permits.request, "acquire {\"name\":\"l\",\"permits\":2}");
+    for (handle, expected) in [(shared, reader), permits] {
+        let mut guards = Vec::new();
+        for token in [9, 10] {
+            let mut acquiring = Box::pin(handle.acquire());
+            begin(&mut acquiring).await;
+            let (asks, acquire) = request(&mut inbox).await;
+            assert_eq!(asks, expected);
+            acquire.answer(granted(token));
+            guards.push(acquiring.await.unwrap());
+        }
+        drop(guards);
+        for _ in 0..2 {
+            let (asks, _) = request(&mut inbox).await;
+            assert!(asks.starts_with("release"), "{asks}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_release_is_repeated_after_a_temporary_refusal() {
+    let (session, mut inbox) = unattended(None);
+    let guard = acquired(&session, &mut inbox).await;
+    let releasing = tokio::spawn(guard.release());
+    request(&mut inbox).await.1.answer(throttled());
+    // Otherwise the lock would stay held after space has been freed.
+    let refused = Err(Refusal::DiskFull.into());
+    request(&mut inbox).await.1.answer(refused);
+    let (asks, release) = request(&mut inbox).await;
+    assert_eq!(asks, "release {\"token\":9,\"guard\":\"holders/l\"}");
+    release.answer(released());
+    assert_eq!(releasing.await.unwrap(), Ok(()));
+    assert!(inbox.try_recv().is_err(), "it is released once");
+}
+
+/// Otherwise, it would fail when the other grant has been released.
+#[tokio::test]
+async fn a_release_does_not_depend_on_another_grant() {
+    let (session, mut inbox) = unattended(None);
+    let other = Guard {
+        path: "/locks/holders/other".to_owned(),
+        token: Zxid(7),
+    };
+    let guard = acquired(&session.guarded_by(other), &mut inbox).await;
+    let mut releasing = Box::pin(guard.release());
+    begin(&mut releasing).await;
+    match next(&mut inbox).await {
+        Command::Request { guards, .. } => assert_eq!(guards, []),
+        _ => panic!("not a request"),
+    }
+}
+
+#[tokio::test]
+async fn a_dropped_release_continues() {
+    let (session, mut inbox) = unattended(None);
+    let guard = acquired(&session, &mut inbox).await;
+    let mut releasing = Box::pin(guard.release());
+    begin(&mut releasing).await;
+    drop(releasing);
+    let (_, release) = request(&mut inbox).await;
+    assert!(release.answer(throttled()).is_some(), "it is repeated");
+}
+
+#[tokio::test]
+async fn a_release_that_is_dropped_between_two_attempts_continues() {
+    let (session, mut inbox) = unattended(None);
+    let guard = acquired(&session, &mut inbox).await;
+    let mut releasing = Box::pin(guard.release());
+    begin(&mut releasing).await;
+    request(&mut inbox).await.1.answer(throttled());
+    begin(&mut releasing).await;
+    assert!(inbox.try_recv().is_err(), "there is no pause");
+    drop(releasing);
+    let (asks, release) = request(&mut inbox).await;
+    assert_eq!(asks, "release {\"token\":9,\"guard\":\"holders/l\"}");
+    assert!(release.answer(throttled()).is_some(), "it is repeated");
+    let ended: WriteError = NoResponse::RuntimeStopped.into();
+    assert!(!may_be_released_later(&ended.into()));
+}

@@ -1,0 +1,129 @@
+//! Locks, which use the standard plugin `lock`.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+
+use crate::recipes::grant::{GrantError, GrantGuard, GrantRequest, Turns};
+use crate::session::Session;
+
+/// A named lock at a mount of the `lock` plugin. It is granted in the order of the requests.
+///
+/// The cluster grants a lock to a *session*. Tasks that share a session take turns: the second
+/// `acquire` waits until the guard of the first is released. A task that acquires a lock that it
+/// already holds therefore waits forever.
+///
+/// ```no_run
+/// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
+/// use std::time::Duration;
+/// use folkmoot_client::Lock;
+///
+/// let lock = Lock::new(&session, "/locks", "nightly-report");
+/// if let Some(guard) = lock.try_acquire_for(Duration::from_secs(5)).await? {
+///     tokio::select! {
+///         () = guard.jeopardy() => println!("stop: the lock may soon be lost"),
+///         written = guard.session().set("/reports/last", "today", None) => { written?; }
+///     }
+///     guard.release().await?;
+/// }
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Lock {
+    pub(crate) request: GrantRequest,
+}
+
+impl Lock {
+    /// Creates a handle that acquires the lock exclusively. This sends nothing to the cluster.
+    #[must_use]
+    pub fn new(session: &Session, mount: &str, name: &str) -> Self {
+        // The plugin returns the same grant to a session that already holds the lock.
+        let turns = session.lock_turns().of(mount, name);
+        let request = GrantRequest::new(session, mount).with("name", name);
+        Self {
+            request: request.in_turns(turns),
+        }
+    }
+
+    /// Creates a handle that shares the lock with others, as readers do: several sessions can hold
+    /// it at the same time, but none of them exclusively. This sends nothing to the cluster.
+    #[must_use]
+    pub fn shared(session: &Session, mount: &str, name: &str) -> Self {
+        let request = GrantRequest::new(session, mount).with("name", name);
+        Self {
+            request: request.with("shared", true),
+        }
+    }
+
+    /// Waits for the lock, without a time limit. Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// See [`GrantRequest::acquire`].
+    pub async fn acquire(&self) -> Result<GrantGuard, GrantError> {
+        self.request.acquire().await
+    }
+
+    /// Waits for the lock for at most `patience`. Returns `None` if that time has passed. Cancel
+    /// safe.
+    ///
+    /// # Errors
+    ///
+    /// See [`GrantRequest::try_acquire_for`].
+    pub async fn try_acquire_for(
+        &self,
+        patience: Duration,
+    ) -> Result<Option<GrantGuard>, GrantError> {
+        self.request.try_acquire_for(patience).await
+    }
+
+    /// Acquires the lock if it is free. Returns `None` if it is held or others wait for it.
+    ///
+    /// # Errors
+    ///
+    /// See [`GrantRequest::try_acquire_for`].
+    pub async fn try_acquire(&self) -> Result<Option<GrantGuard>, GrantError> {
+        self.request.try_acquire().await
+    }
+}
+
+/// The turns for the exclusive locks of a session.
+#[derive(Debug, Default)]
+pub(crate) struct LockTurns {
+    by_lock: HashMap<(String, String), Weak<Mutex<()>>>,
+    prune_at: usize,
+}
+
+impl LockTurns {
+    fn of(&mut self, mount: &str, name: &str) -> Turns {
+        let lock = (mount.to_owned(), name.to_owned());
+        if let Some(turns) = self.by_lock.get(&lock).and_then(Weak::upgrade) {
+            return turns;
+        }
+        if self.by_lock.len() >= self.prune_at {
+            self.by_lock.retain(|_, turns| turns.strong_count() > 0);
+            self.prune_at = (self.by_lock.len() * 2).max(64);
+        }
+        let turns = Arc::default();
+        self.by_lock.insert(lock, Arc::downgrade(&turns));
+        turns
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn turns_of_unused_locks_are_removed() {
+        let mut turns = LockTurns::default();
+        let kept = turns.of("/locks", "kept");
+        for name in 0..1000 {
+            turns.of("/locks", &name.to_string());
+        }
+        assert!(turns.by_lock.len() <= 65, "{}", turns.by_lock.len());
+        assert!(Arc::ptr_eq(&kept, &turns.of("/locks", "kept")));
+    }
+}

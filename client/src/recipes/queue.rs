@@ -1,0 +1,537 @@
+//! Work queues, which use the standard plugin `queue`.
+
+use std::time::Duration;
+
+use folkmoot_proto::Zxid;
+use folkmoot_proto::client::{Guard, Operation};
+use folkmoot_proto::reply::{Outcome, Refusal};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+use tokio::time::Instant;
+
+use crate::error::{CallError, WriteError};
+use crate::plugins::call::{json, parse};
+use crate::recipes::grant::{Grant, RELEASE_PAUSE, invoke, may_be_released_later, within};
+use crate::session::Session;
+use crate::session::driver::Command;
+use crate::session::multi::{Multi, MultiResult};
+use crate::session::pending::{FollowUp, OnAbandoned, PendingRequest};
+
+/// A named work queue at a mount of the `queue` plugin. Each item is delivered to one worker at a
+/// time, and again to another one until a worker has acknowledged it.
+///
+/// ```no_run
+/// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
+/// use folkmoot_client::Queue;
+///
+/// let mail = Queue::new(&session, "/queues", "mail");
+/// mail.put(&"to: ada").await?;
+/// let delivery = mail.take().await?;
+/// println!("send {}", delivery.item::<String>()?);
+/// delivery.ack().await?;
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Queue {
+    session: Session,
+    mount: String,
+    name: String,
+}
+
+/// How items are put into a [`Queue`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PutOptions {
+    /// Items with a higher priority are delivered first.
+    pub priority: u32,
+    /// The time before which the items are not delivered, in whole milliseconds.
+    pub delay: Duration,
+}
+
+#[derive(Serialize)]
+struct Put<'a, T> {
+    name: &'a str,
+    items: &'a [T],
+    priority: u32,
+    delay_ms: u64,
+}
+
+#[derive(Serialize)]
+struct Take<'a> {
+    name: &'a str,
+    max: u32,
+    wait_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ack: Option<&'a Grant>,
+}
+
+#[derive(serde::Deserialize)]
+struct Deliveries {
+    deliveries: Vec<Delivered>,
+}
+
+#[derive(serde::Deserialize)]
+struct Delivered {
+    item: Box<RawValue>,
+    token: Zxid,
+    guard: String,
+    attempt: u32,
+}
+
+impl Queue {
+    /// Creates a handle. This sends nothing to the cluster.
+    #[must_use]
+    pub fn new(session: &Session, mount: &str, name: &str) -> Self {
+        Self {
+            session: session.clone(),
+            mount: mount.to_owned(),
+            name: name.to_owned(),
+        }
+    }
+
+    /// Adds an item to the end of the queue. It can be anything that JSON can represent.
+    ///
+    /// # Errors
+    ///
+    /// A rejection `full` or `too-large`, or no `queue` plugin is mounted there.
+    ///
+    /// # Panics
+    ///
+    /// If JSON cannot represent the item, as a map with keys that are not strings.
+    pub async fn put<T: Serialize>(&self, item: &T) -> Result<(), CallError> {
+        self.put_all(std::slice::from_ref(item), PutOptions::default())
+            .await
+    }
+
+    /// Adds up to 50 items in one transaction.
+    ///
+    /// # Errors
+    ///
+    /// See [`Queue::put`].
+    ///
+    /// # Panics
+    ///
+    /// See [`Queue::put`].
+    pub async fn put_all<T: Serialize>(
+        &self,
+        items: &[T],
+        options: PutOptions,
+    ) -> Result<(), CallError> {
+        let put = json(&Put {
+            name: &self.name,
+            items,
+            priority: options.priority,
+            delay_ms: millis(options.delay),
+        });
+        self.session.call(&self.mount, "put", put).await?;
+        Ok(())
+    }
+
+    /// Waits for an item, without a time limit.
+    ///
+    /// Cancel safe: if the future is dropped, the request is cancelled, and an item that was
+    /// delivered in the meantime is given back.
+    ///
+    /// # Errors
+    ///
+    /// No `queue` plugin is mounted there, the name is not valid, or the session ended.
+    pub async fn take(&self) -> Result<Delivery, CallError> {
+        self.take_after(None).await
+    }
+
+    /// Waits for an item for at most `patience`, in whole milliseconds. Returns `None` if that time
+    /// has passed. Cancel safe, like [`Queue::take`].
+    ///
+    /// # Errors
+    ///
+    /// See [`Queue::take`].
+    pub async fn try_take_for(&self, patience: Duration) -> Result<Option<Delivery>, CallError> {
+        let asking = self.ask(1, Some(millis(patience)), None);
+        match within(&self.session, patience, asking).await {
+            Ok(mut deliveries) => Ok(deliveries.pop()),
+            Err(CallError::Refused(Refusal::DeadlineExceeded)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Takes up to `max` items, and never more than 50. If there are none, this waits for one, like
+    /// [`Queue::take`].
+    ///
+    /// # Errors
+    ///
+    /// See [`Queue::take`].
+    pub async fn take_up_to(&self, max: u32) -> Result<Vec<Delivery>, CallError> {
+        self.ask(max, None, None).await
+    }
+
+    /// Moves all dead letters back to the end of the queue, and returns their number. Dead letters
+    /// are the items of the queue `NAME.dead`.
+    ///
+    /// # Errors
+    ///
+    /// See [`Queue::take`].
+    pub async fn redrive(&self) -> Result<u64, CallError> {
+        #[derive(serde::Deserialize)]
+        struct Moved {
+            moved: u64,
+        }
+        let mut all = 0;
+        loop {
+            let name = json(&serde_json::json!({"name": self.name}));
+            let reply = self.session.call(&self.mount, "redrive", name).await?;
+            match parse::<Moved>(&reply)?.moved {
+                0 => return Ok(all),
+                moved => all += moved,
+            }
+        }
+    }
+
+    /// Acknowledges a delivery, and takes an item.
+    async fn take_after(&self, ack: Option<&Grant>) -> Result<Delivery, CallError> {
+        let delivery = self.ask(1, None, ack).await?.pop();
+        delivery.ok_or_else(|| CallError::BadReply {
+            reason: "there is no delivery".to_owned(),
+        })
+    }
+
+    async fn ask(
+        &self,
+        max: u32,
+        wait_ms: Option<u64>,
+        ack: Option<&Grant>,
+    ) -> Result<Vec<Delivery>, CallError> {
+        let take = json(&Take {
+            name: &self.name,
+            max,
+            wait_ms,
+            ack,
+        });
+        // This must not hold a handle of the session, which would keep the session's task alive.
+        let mount = self.mount.clone();
+        let give_back: OnAbandoned = Box::new(move |result| {
+            let Ok((_, Outcome::Invoked(reply))) = result else {
+                return None;
+            };
+            give_all_back(mount, parse::<Deliveries>(&reply).ok()?.deliveries)
+        });
+        let operation = invoke(&self.mount, "take", take);
+        let mut call = self.session.submit_call(operation, Some(give_back)).await?;
+        let reply: Deliveries = parse(&call.reply().await?)?;
+        let deliveries = reply.deliveries.into_iter();
+        Ok(deliveries
+            .map(|delivery| Delivery::new(self, delivery))
+            .collect())
+    }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn release_of(mount: &str, grant: &Grant) -> Operation {
+    invoke(mount, "release", json(grant))
+}
+
+/// Returns the requests that give back what a dropped future was granted, one after the other. If
+/// one fails, its item is delivered again after its timeout.
+fn give_all_back(mount: String, mut deliveries: Vec<Delivered>) -> Option<FollowUp> {
+    let Delivered { token, guard, .. } = deliveries.pop()?;
+    Some(FollowUp {
+        after: Duration::ZERO,
+        operation: release_of(&mount, &Grant { token, guard }),
+        on_abandoned: Box::new(move |_| give_all_back(mount, deliveries)),
+    })
+}
+
+/// An item that was delivered to this session. If it is dropped without [`Delivery::ack`], it is
+/// given back in the background, and delivered again.
+///
+/// The cluster also delivers it again when the timeout of the mount passes without an extension, and
+/// when the session ends. So an item can be worked on twice. These effects happen exactly once
+/// nevertheless:
+///
+/// - the writes of [`Delivery::ack_with`], which acknowledge the item in the same transaction;
+/// - effects outside the cluster, if the other system rejects tokens that are lower than the highest
+///   it has seen for this item. The first delivery can still have been completed before: compare
+///   the item's own id as well.
+#[derive(Debug)]
+pub struct Delivery {
+    queue: Queue,
+    item: Box<RawValue>,
+    grant: Grant,
+    attempt: u32,
+    ended: bool,
+}
+
+impl Delivery {
+    fn new(queue: &Queue, delivered: Delivered) -> Self {
+        let Delivered {
+            item,
+            token,
+            guard,
+            attempt,
+        } = delivered;
+        Self {
+            queue: queue.clone(),
+            item,
+            grant: Grant { token, guard },
+            attempt,
+            ended: false,
+        }
+    }
+
+    /// Returns the item.
+    ///
+    /// # Errors
+    ///
+    /// [`CallError::BadReply`] if it is of another type.
+    pub fn item<T: DeserializeOwned>(&self) -> Result<T, CallError> {
+        parse(self.item.get().as_bytes())
+    }
+
+    /// Returns the number of deliveries of this item, including this one.
+    #[must_use]
+    pub fn attempt(&self) -> u32 {
+        self.attempt
+    }
+
+    /// Returns the fencing token. It is higher than those of all earlier deliveries of this item.
+    #[must_use]
+    pub fn token(&self) -> Zxid {
+        self.grant.token
+    }
+
+    /// Returns a guard for writes: they take effect only while this delivery is the current one.
+    #[must_use]
+    pub fn guard(&self) -> Guard {
+        self.grant.guard(&self.queue.mount)
+    }
+
+    /// Acknowledges the item, which removes it. While the plugin is throttled, loading or failing,
+    /// this is repeated.
+    ///
+    /// # Errors
+    ///
+    /// A rejection `not-holder`: the delivery has ended, and another worker may have the item. After
+    /// any other error, the item may be delivered again.
+    pub async fn ack(mut self) -> Result<(), CallError> {
+        let payload = json(&self.grant);
+        self.end("ack", payload).await
+    }
+
+    /// Acknowledges the item, and waits for the next one of the queue. That is one request instead
+    /// of two, so that a worker can handle more items.
+    ///
+    /// ```no_run
+    /// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
+    /// # use folkmoot_client::Queue;
+    /// let mut delivery = Queue::new(&session, "/queues", "mail").take().await?;
+    /// loop {
+    ///     println!("send {}", delivery.item::<String>()?);
+    ///     delivery = delivery.next().await?; // acknowledges the item, and waits for the next one
+    /// }
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Delivery::ack`] and [`Queue::take`].
+    pub async fn next(mut self) -> Result<Self, CallError> {
+        let begun = Instant::now();
+        self.ended = true;
+        loop {
+            match self.queue.take_after(Some(&self.grant)).await {
+                Err(error) => self.pause_after(error, begun).await?,
+                next => return next,
+            }
+        }
+    }
+
+    /// Acknowledges the item in the transaction of these writes. So they take effect exactly once,
+    /// however often the item is delivered.
+    ///
+    /// ```no_run
+    /// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
+    /// use folkmoot_client::{Multi, NodeKind, Queue};
+    ///
+    /// let delivery = Queue::new(&session, "/queues", "orders").take().await?;
+    /// let shipped = Multi::new().create("/shipped/7", "", NodeKind::PERSISTENT);
+    /// delivery.ack_with(shipped).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal::GuardFailed`] if the delivery has ended, or the refusal of another write. Then
+    /// nothing takes effect, and the item is given back.
+    pub async fn ack_with(mut self, writes: Multi) -> Result<MultiResult, WriteError> {
+        let guard = self.guard();
+        let writes = writes.delete(&guard.path, None).guard(guard);
+        let result = self.queue.session.multi(writes).await;
+        self.ended = result.is_ok();
+        result
+    }
+
+    /// Extends the delivery: the item is delivered again `timeout` from now, and not earlier.
+    ///
+    /// # Errors
+    ///
+    /// See [`Delivery::ack`].
+    pub async fn extend(&self, timeout: Duration) -> Result<(), CallError> {
+        let extend = json(&serde_json::json!({
+            "token": self.grant.token,
+            "guard": self.grant.guard,
+            "timeout_ms": millis(timeout),
+        }));
+        let queue = &self.queue;
+        queue.session.call(&queue.mount, "extend", extend).await?;
+        Ok(())
+    }
+
+    /// Gives the item back, to be delivered again after `delay`.
+    ///
+    /// # Errors
+    ///
+    /// See [`Delivery::ack`].
+    pub async fn release(mut self, delay: Duration) -> Result<(), CallError> {
+        let payload = json(&serde_json::json!({
+            "token": self.grant.token,
+            "guard": self.grant.guard,
+            "delay_ms": millis(delay),
+        }));
+        self.end("release", payload).await
+    }
+
+    async fn end(&mut self, operation: &str, payload: Vec<u8>) -> Result<(), CallError> {
+        let begun = Instant::now();
+        self.ended = true;
+        loop {
+            let queue = &self.queue;
+            let called = queue.session.call(&queue.mount, operation, payload.clone());
+            match called.await {
+                Err(error) => self.pause_after(error, begun).await?,
+                Ok(_) => return Ok(()),
+            }
+        }
+    }
+
+    /// Waits until a request can be repeated after a temporary error. Returns any other one.
+    async fn pause_after(&self, error: CallError, begun: Instant) -> Result<(), CallError> {
+        let bound = self.queue.session.request_timeout();
+        if !may_be_released_later(&error) || bound.is_some_and(|limit| begun.elapsed() >= limit) {
+            return Err(error);
+        }
+        tokio::time::sleep(RELEASE_PAUSE).await;
+        Ok(())
+    }
+}
+
+impl Drop for Delivery {
+    fn drop(&mut self) {
+        if self.ended {
+            return;
+        }
+        let command = Command::Request {
+            operation: release_of(&self.queue.mount, &self.grant),
+            guards: Vec::new(),
+            pending: PendingRequest::detached(Box::new(|_| None)),
+        };
+        // This fails only if the session has ended, which gives the item back.
+        let _ = self.queue.session.command(command);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::mpsc::UnboundedReceiver;
+
+    use super::*;
+    use crate::session::tests::unattended;
+
+    async fn request(inbox: &mut UnboundedReceiver<Command>) -> (String, PendingRequest) {
+        match inbox.recv().await {
+            Some(Command::Request {
+                operation:
+                    Operation::Invoke {
+                        operation, payload, ..
+                    },
+                pending,
+                ..
+            }) => {
+                let payload = String::from_utf8_lossy(&payload).into_owned();
+                (format!("{operation} {payload}"), pending)
+            }
+            _ => panic!("not a call"),
+        }
+    }
+
+    fn delivered(items: &[u64]) -> crate::session::driver::RequestResult {
+        let deliveries: Vec<_> = items
+            .iter()
+            .map(|item| {
+                let guard = format!("hidden/{item}");
+                serde_json::json!({"item": item, "token": 9, "guard": guard, "attempt": 1})
+            })
+            .collect();
+        let reply = json(&serde_json::json!({"deliveries": deliveries}));
+        Ok((Zxid(9), Outcome::Invoked(reply)))
+    }
+
+    #[tokio::test]
+    async fn a_dropped_delivery_is_given_back() {
+        let (session, mut inbox) = unattended(None);
+        let queue = Queue::new(&session, "/queues/", "mail");
+        let taking = tokio::spawn(async move { queue.take().await });
+        let (asks, take) = request(&mut inbox).await;
+        assert_eq!(asks, r#"take {"name":"mail","max":1,"wait_ms":null}"#);
+        take.answer(delivered(&[7]));
+        let delivery = taking.await.unwrap().unwrap();
+        assert_eq!(delivery.item::<u64>(), Ok(7));
+        assert!(delivery.item::<String>().is_err());
+        assert_eq!(delivery.guard().path, "/queues/hidden/7");
+        drop(delivery);
+        let (asks, _) = request(&mut inbox).await;
+        assert_eq!(asks, r#"release {"token":9,"guard":"hidden/7"}"#);
+    }
+
+    #[tokio::test]
+    async fn an_acknowledged_delivery_is_not_given_back() {
+        let (session, mut inbox) = unattended(None);
+        let queue = Queue::new(&session, "/queues", "mail");
+        let working = tokio::spawn(async move { queue.take().await?.ack().await });
+        request(&mut inbox).await.1.answer(delivered(&[7]));
+        // A temporary refusal is repeated.
+        let (_, ack) = request(&mut inbox).await;
+        ack.answer(Err(Refusal::DiskFull.into()));
+        let (asks, ack) = request(&mut inbox).await;
+        assert_eq!(asks, r#"ack {"token":9,"guard":"hidden/7"}"#);
+        ack.answer(Ok((Zxid(10), Outcome::Invoked(b"{}".to_vec()))));
+        assert_eq!(working.await.unwrap(), Ok(()));
+        assert!(inbox.try_recv().is_err(), "nothing follows");
+    }
+
+    #[tokio::test]
+    async fn the_items_of_a_dropped_take_are_given_back() {
+        let (session, mut inbox) = unattended(None);
+        let queue = Queue::new(&session, "/queues", "mail");
+        let taking = tokio::spawn(async move { queue.take_up_to(2).await });
+        let (_, take) = request(&mut inbox).await;
+        taking.abort();
+        assert!(taking.await.is_err());
+        let first = take.answer(delivered(&[7, 8])).expect("a release");
+        let second = (first.on_abandoned)(Ok((Zxid(10), Outcome::Invoked(b"{}".to_vec()))));
+        let second = second.expect("another release");
+        let payloads = [first.operation, second.operation].map(|operation| match operation {
+            Operation::Invoke { payload, .. } => String::from_utf8_lossy(&payload).into_owned(),
+            other => panic!("{other:?}"),
+        });
+        assert_eq!(
+            payloads,
+            [
+                r#"{"token":9,"guard":"hidden/8"}"#,
+                r#"{"token":9,"guard":"hidden/7"}"#
+            ]
+        );
+        assert!((second.on_abandoned)(delivered(&[])).is_none());
+    }
+}

@@ -1,0 +1,684 @@
+//! The task that runs a session: it connects [`SessionCore`] to the network and to the handles.
+
+mod grants;
+mod sink;
+
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use folkmoot_client_core::{
+    Grants, LeaseView, MapEvent, MapKey, Output, OwnerEvent, OwnershipTracker, SessionCore,
+    SharedTable, WatchEvent,
+};
+use folkmoot_proto::client::{
+    ClientFrame, Guard, Operation, Query, ReadOutcome, ServerFrame, Watch,
+};
+use folkmoot_proto::handshake::Version;
+use folkmoot_proto::reply::Outcome;
+use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, WatchId, Zxid};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+use tokio::time::Instant;
+
+pub(crate) use self::grants::Following;
+pub(crate) use self::sink::{WatchSink, event_bytes};
+use crate::error::{ConnectError, NoResponse, ReadError, WriteError};
+use crate::partitions::map_watch::MapState;
+use crate::session::clock;
+use crate::session::pending::{Answered, FollowUp, PendingRequest};
+use crate::transport::connector::Connector;
+use crate::transport::link::{Link, Notice};
+use crate::transport::stream::{FrameStream, StreamLost};
+
+/// The maximum number of requests and reads without a reply. Handles hold back further ones.
+pub(crate) const BACKLOG_MAX: usize = 8192;
+
+/// The number of bytes in the write buffer at which no more frames are encoded.
+const WRITE_BUFFER_BYTES: usize = 256 * 1024;
+
+/// The maximum number of commands that are handled in one turn. Their frames can share a packet.
+const COMMANDS_PER_TURN: usize = 256;
+
+/// The first and the longest pause between attempts to attach.
+const PAUSE_FIRST: Duration = Duration::from_millis(50);
+const PAUSE_LAST: Duration = Duration::from_secs(1);
+
+/// If an attachment lasted at least this long, the client reconnects without a pause.
+const STEADY: Duration = Duration::from_secs(1);
+
+/// The time that the task has to send the submitted requests after the last handle is dropped.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// The reply to a request.
+pub(crate) type RequestResult = Result<(Zxid, Outcome), WriteError>;
+/// The reply to a read.
+pub(crate) type ReadResult = Result<(Zxid, ReadOutcome), ReadError>;
+
+/// The channel for the reply to a read, and the read's permit.
+pub(crate) type PendingRead = (oneshot::Sender<ReadResult>, OwnedSemaphorePermit);
+
+/// Identifies a call, a watch or a map in the commands from a handle to the task.
+pub(crate) type Key = u64;
+
+/// A command from a handle to the task.
+pub(crate) enum Command {
+    Request {
+        operation: Operation,
+        guards: Vec<Guard>,
+        pending: PendingRequest,
+    },
+    /// Cancels the wait of a call. `pending` is `None` if the caller does not need the result.
+    Cancel {
+        key: Key,
+        pending: Option<PendingRequest>,
+    },
+    /// The reply was sent to a handle that was dropped before it received it.
+    Missed(Answered),
+    Read {
+        linearizable: bool,
+        query: Query,
+        answer: PendingRead,
+    },
+    Watch {
+        key: Key,
+        watch: Watch,
+        sink: WatchSink,
+    },
+    EndWatch {
+        key: Key,
+    },
+    WatchMap {
+        key: Key,
+        map: MapKey,
+        updates: watch::Sender<MapState>,
+    },
+    EndMap {
+        key: Key,
+    },
+    Hold {
+        key: Key,
+        holding: Holding,
+    },
+    EndHold {
+        key: Key,
+    },
+    FollowGrant {
+        key: Key,
+        guard: Guard,
+        following: Following,
+    },
+    ForgetGrant {
+        key: Key,
+    },
+    /// Makes the task check again whether there is something to send.
+    Wake,
+}
+
+/// A member whose partitions are to be tracked.
+pub(crate) struct Holding {
+    pub(crate) group: String,
+    pub(crate) member: String,
+    pub(crate) incarnation: Zxid,
+    pub(crate) table: SharedTable,
+    pub(crate) events: mpsc::UnboundedSender<OwnerEvent>,
+}
+
+/// The result of opening a session.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Opened {
+    pub(crate) session: SessionId,
+    pub(crate) timeout: Duration,
+}
+
+struct Attachment {
+    link: Arc<Link>,
+    stream: FrameStream,
+    registered: Option<(SessionId, ConnEpoch)>,
+    since: Instant,
+}
+
+type Connecting =
+    Pin<Box<dyn Future<Output = Result<(Arc<Link>, FrameStream), ConnectError>> + Send>>;
+
+/// The state of the task.
+pub(crate) struct Driver {
+    core: SessionCore,
+    connector: Arc<Connector>,
+    commands: mpsc::UnboundedReceiver<Command>,
+    inbox: Vec<Command>,
+    attachment: Option<Attachment>,
+    connecting: Option<Connecting>,
+    notices: (
+        mpsc::UnboundedSender<Notice>,
+        mpsc::UnboundedReceiver<Notice>,
+    ),
+    pending: HashMap<RequestId, PendingRequest>,
+    /// Requests that the task itself will submit, with the time for each.
+    later: Vec<(Instant, FollowUp)>,
+    calls: HashMap<Key, RequestId>,
+    reads: HashMap<ReadId, PendingRead>,
+    watches: HashMap<WatchId, (WatchSink, Key)>,
+    watch_keys: HashMap<Key, WatchId>,
+    /// The watched maps by key, each with the channel for its updates, if there is one.
+    maps: HashMap<Key, (MapKey, Option<watch::Sender<MapState>>)>,
+    owners: HashMap<Key, mpsc::UnboundedSender<OwnerEvent>>,
+    grants: Grants,
+    followed: HashMap<Key, Following>,
+    lease: watch::Sender<LeaseView>,
+    opened: Option<oneshot::Sender<Result<Opened, ConnectError>>>,
+    /// The generation of the last connection that failed.
+    avoid: Option<u64>,
+    /// The number of attachments that have failed in a row.
+    failures: u32,
+    /// The deadline for sending the remaining requests. It is set when the last handle is dropped.
+    deadline: Option<Instant>,
+}
+
+impl Driver {
+    /// Creates the task for a new session.
+    pub(crate) fn new(
+        core: SessionCore,
+        connector: Arc<Connector>,
+        commands: mpsc::UnboundedReceiver<Command>,
+        lease: watch::Sender<LeaseView>,
+        opened: oneshot::Sender<Result<Opened, ConnectError>>,
+    ) -> Self {
+        Self {
+            core,
+            connector,
+            commands,
+            inbox: Vec::new(),
+            attachment: None,
+            connecting: None,
+            notices: mpsc::unbounded_channel(),
+            pending: HashMap::new(),
+            later: Vec::new(),
+            calls: HashMap::new(),
+            reads: HashMap::new(),
+            watches: HashMap::new(),
+            watch_keys: HashMap::new(),
+            maps: HashMap::new(),
+            owners: HashMap::new(),
+            grants: Grants::default(),
+            followed: HashMap::new(),
+            lease,
+            opened: Some(opened),
+            avoid: None,
+            failures: 0,
+            deadline: None,
+        }
+    }
+
+    /// Runs until the session has ended or every handle was dropped.
+    pub(crate) async fn run(mut self) {
+        loop {
+            self.carry_out();
+            if self.core.is_over() || self.is_done() {
+                break;
+            }
+            if self.attachment.is_none() && self.connecting.is_none() {
+                self.connecting = Some(self.connect());
+            }
+            if let Err(lost) = self.fill_write_buffer() {
+                self.detach(&lost.to_string());
+                continue;
+            }
+            self.turn().await;
+        }
+        self.leave();
+    }
+
+    /// Waits for the next event, and passes it to [`SessionCore`].
+    async fn turn(&mut self) {
+        let now = clock::now();
+        let due = [self.core.poll_timeout(now), self.grants.poll_timeout()];
+        let wake = due
+            .into_iter()
+            .flatten()
+            .min()
+            .map(|tick| Instant::now() + Duration::from_micros(tick.0.saturating_sub(now.0)));
+        let later = self.later.iter().map(|(at, _)| *at).min();
+        let wake = [wake, self.deadline, later].into_iter().flatten().min();
+        tokio::select! {
+            count = self.commands.recv_many(&mut self.inbox, COMMANDS_PER_TURN), if self.deadline.is_none() => {
+                if count == 0 {
+                    self.deadline = Some(Instant::now() + LINGER);
+                }
+                for command in std::mem::take(&mut self.inbox) {
+                    self.handle_command(command);
+                }
+            }
+            connected = finished(&mut self.connecting) => self.handle_connected(connected).await,
+            progress = progress(&mut self.attachment) => match progress {
+                Ok(()) => self.handle_frames(),
+                Err(lost) => self.detach(&lost.to_string()),
+            },
+            Some(Notice::Renewed { sent, position }) = self.notices.1.recv() => {
+                self.core.handle_heartbeat_ack(clock::now(), sent, position);
+            }
+            () = sleep_until(wake) => {}
+        }
+        let now = clock::now();
+        self.core.handle_timeout(now);
+        self.grants.handle_timeout(now, &mut self.core);
+        let now = Instant::now();
+        for (_, due) in self.later.extract_if(.., |(at, _)| *at <= now) {
+            let id = self.core.submit(due.operation, Vec::new());
+            self.pending
+                .insert(id, PendingRequest::detached(due.on_abandoned));
+        }
+    }
+
+    /// Returns whether the task can end: the caller no longer waits for the session to open; or
+    /// every handle was dropped, and the remaining requests have replies or cannot be sent soon.
+    fn is_done(&self) -> bool {
+        let Some(deadline) = self.deadline else {
+            return self.opened.as_ref().is_some_and(oneshot::Sender::is_closed);
+        };
+        let nothing_left = self.core.backlog() == 0 && self.later.is_empty();
+        nothing_left || self.attachment.is_none() || Instant::now() >= deadline
+    }
+
+    fn connect(&mut self) -> Connecting {
+        let connector = Arc::clone(&self.connector);
+        let avoid = self.avoid;
+        let pause = match self.failures {
+            0 => Duration::ZERO,
+            failures => (PAUSE_FIRST * (1 << failures.min(6)) / 2).min(PAUSE_LAST),
+        };
+        Box::pin(async move {
+            tokio::time::sleep(pause).await;
+            let link = connector.link(avoid).await?;
+            let stream = link.open_stream().await.map_err(|error| {
+                let error = crate::transport::link::connection_error(error);
+                let attempt = crate::error::Attempt {
+                    endpoint: link.endpoint.clone(),
+                    error,
+                };
+                ConnectError::NoServerReachable {
+                    attempts: vec![attempt],
+                }
+            })?;
+            Ok((link, stream))
+        })
+    }
+
+    async fn handle_connected(
+        &mut self,
+        connected: Result<(Arc<Link>, FrameStream), ConnectError>,
+    ) {
+        self.connecting = None;
+        match connected {
+            Ok((link, stream)) => {
+                let here = link.server;
+                let mut servers = vec![here];
+                if self.connector.config().learn_servers {
+                    let all = link.servers().into_iter().map(|(server, _)| server);
+                    servers.extend(all.filter(|server| *server != here));
+                }
+                self.core.handle_connected(clock::now(), servers);
+                let since = Instant::now();
+                self.attachment = Some(Attachment {
+                    link,
+                    stream,
+                    registered: None,
+                    since,
+                });
+            }
+            Err(error) => {
+                tracing::debug!(%error, "no server can be reached");
+                self.failures = self.failures.saturating_add(1);
+                self.avoid = None;
+                if let Some(opened) = self.opened.take() {
+                    let _ = opened.send(Err(error));
+                }
+            }
+        }
+    }
+
+    fn handle_frames(&mut self) {
+        loop {
+            let Some(attachment) = &mut self.attachment else {
+                return;
+            };
+            let server = attachment.link.server;
+            let lost = match attachment.stream.take::<ServerFrame>() {
+                Ok(None) => return,
+                Ok(Some(frame)) => {
+                    // Idle watches get this frame regularly.
+                    if !matches!(frame, ServerFrame::Progress { .. }) {
+                        attachment.link.note_use();
+                    }
+                    match self.core.handle_frame(clock::now(), server, frame) {
+                        Ok(()) => {
+                            self.carry_out();
+                            continue;
+                        }
+                        Err(violation) => violation.to_string(),
+                    }
+                }
+                Err(lost) => lost.to_string(),
+            };
+            self.detach(&lost);
+            return;
+        }
+    }
+
+    /// Encodes the frames that can be sent now.
+    fn fill_write_buffer(&mut self) -> Result<(), StreamLost> {
+        let Some(attachment) = &mut self.attachment else {
+            return Ok(());
+        };
+        let now = clock::now();
+        while attachment.stream.queued() < WRITE_BUFFER_BYTES {
+            match self.core.poll_frame(now) {
+                Some(mut frame) => {
+                    adapt(&mut frame, attachment.stream.version());
+                    attachment.stream.queue(&frame)?;
+                    attachment.link.note_use();
+                }
+                None => break,
+            }
+        }
+        Ok(())
+    }
+
+    /// Closes the stream. The next attempt goes to another server.
+    fn detach(&mut self, reason: &str) {
+        let Some(attachment) = self.attachment.take() else {
+            return;
+        };
+        tracing::debug!(server = %attachment.link.server, reason, "detached");
+        let steady = attachment.since.elapsed() >= STEADY && attachment.registered.is_some();
+        self.failures = if steady {
+            0
+        } else {
+            self.failures.saturating_add(1)
+        };
+        self.avoid = Some(attachment.link.generation);
+        if let Some((session, epoch)) = attachment.registered {
+            attachment.link.unregister(session, epoch);
+        }
+        self.core.handle_disconnected();
+    }
+
+    fn leave(&mut self) {
+        self.detach("the session's task has ended");
+        if let Some(opened) = self.opened.take() {
+            let after = self.connector.config().connect_timeout;
+            let _ = opened.send(Err(ConnectError::NoLeader { after }));
+        }
+    }
+
+    fn handle_command(&mut self, command: Command) {
+        if matches!(command, Command::Request { .. } | Command::Read { .. }) {
+            self.grants.watch_new(clock::now(), &mut self.core);
+        }
+        match command {
+            Command::Request {
+                operation,
+                guards,
+                pending,
+            } => {
+                let id = self.core.submit(operation, guards);
+                if let Some(key) = pending.key {
+                    self.calls.insert(key, id);
+                }
+                self.pending.insert(id, pending);
+            }
+            Command::Cancel { key, pending } => {
+                let call = self.calls.get(&key).copied();
+                match (call, pending) {
+                    (Some(id), None) => self.core.abandon(id),
+                    (None, None) => {}
+                    (call, Some(pending)) => match call.and_then(|id| self.core.cancel(id)) {
+                        Some(cancel) => {
+                            self.pending.insert(cancel, pending);
+                        }
+                        None => {
+                            pending.answer(Ok((Zxid::ZERO, Outcome::AlreadyCompleted)));
+                        }
+                    },
+                }
+            }
+            Command::Missed(answered) => self.follow(answered.follow()),
+            Command::Read {
+                linearizable,
+                query,
+                answer,
+            } => {
+                let id = self.core.submit_read(linearizable, query);
+                self.reads.insert(id, answer);
+            }
+            Command::Watch { key, watch, sink } => {
+                let id = self.core.submit_watch(watch);
+                self.watches.insert(id, (sink, key));
+                self.watch_keys.insert(key, id);
+            }
+            Command::EndWatch { key } => {
+                if let Some(id) = self.watch_keys.remove(&key) {
+                    self.watches.remove(&id);
+                    self.core.end_watch(id);
+                }
+            }
+            Command::WatchMap { key, map, updates } => {
+                let (copy, through) = self.core.submit_map(map.clone());
+                updates.send_replace(MapState {
+                    copy: Some(copy),
+                    through,
+                    end: None,
+                });
+                self.maps.insert(key, (map, Some(updates)));
+            }
+            Command::EndMap { key } => self.end_map(key),
+            Command::Hold { key, holding } => self.hold(key, holding),
+            Command::EndHold { key } => {
+                self.owners.remove(&key);
+                self.core.end_hold(key);
+                self.end_map(key);
+            }
+            Command::FollowGrant {
+                key,
+                guard,
+                following,
+            } => self.follow_grant(key, guard, following),
+            Command::ForgetGrant { key } => self.forget_grant(key),
+            // The frames are sent at the end of this turn.
+            Command::Wake => {}
+        }
+    }
+
+    fn hold(&mut self, key: Key, holding: Holding) {
+        let map = MapKey {
+            group: holding.group.clone(),
+            detail: folkmoot_proto::partition::MapDetail::Full,
+        };
+        self.core.submit_map(map.clone());
+        self.maps.insert(key, (map, None));
+        self.owners.insert(key, holding.events);
+        let Holding {
+            group,
+            member,
+            incarnation,
+            table,
+            ..
+        } = holding;
+        let holder = OwnershipTracker::new(group, member, incarnation, table);
+        self.core.hold(clock::now(), key, holder);
+    }
+
+    fn end_map(&mut self, key: Key) {
+        if let Some((map, _)) = self.maps.remove(&key)
+            && !self.maps.values().any(|(other, _)| *other == map)
+        {
+            self.core.end_map(&map);
+        }
+    }
+
+    /// Carries out the outputs of [`SessionCore`].
+    fn carry_out(&mut self) {
+        self.notify_holders();
+        while let Some(output) = self.core.poll_output() {
+            let Some(output) = self.grants.filter(clock::now(), &mut self.core, output) else {
+                self.notify_holders();
+                continue;
+            };
+            match output {
+                Output::Answer(answer) => {
+                    let zxid = answer.zxid;
+                    let result = answer.reply.map(|outcome| (zxid, outcome));
+                    self.answer(answer.id, result.map_err(WriteError::Refused));
+                }
+                Output::Waits(id) => {
+                    if let Some(pending) = self.pending.get_mut(&id) {
+                        pending.wait();
+                    }
+                }
+                Output::NoResponse { id, sent } => {
+                    let ended = self.ended(sent);
+                    self.answer(id, Err(WriteError::NoResponse(ended)));
+                }
+                Output::ReadAnswer(answer) => {
+                    let zxid = answer.zxid;
+                    let result = answer.result.map(|outcome| (zxid, outcome));
+                    self.answer_read(answer.id, result.map_err(ReadError::Refused));
+                }
+                Output::ReadUnanswered { id, sent } => {
+                    let ended = self.ended(sent);
+                    self.answer_read(id, Err(ReadError::NoResponse(ended)));
+                }
+                Output::Watch(id, event) => self.notify_watch(id, event),
+                Output::Map(map, event) => self.notify_map(&map, &event),
+                Output::Owner(key, event) => {
+                    if let Some(owner) = self.owners.get(&key) {
+                        let _ = owner.send(event);
+                    }
+                }
+                Output::Attached {
+                    session,
+                    epoch,
+                    timeout_ms,
+                } => {
+                    self.handle_attached(session, epoch, timeout_ms);
+                }
+                Output::Lease(view) => {
+                    self.lease.send_replace(view);
+                }
+                Output::Move { reason } => self.detach(&reason),
+                Output::OpenRefused(refused) => {
+                    if let Some(opened) = self.opened.take() {
+                        let _ = opened.send(Err(ConnectError::Refused(refused)));
+                    }
+                }
+                Output::Ended { expired } => tracing::debug!(expired, "the session has ended"),
+            }
+        }
+    }
+
+    fn ended(&self, sent: bool) -> NoResponse {
+        let state = self.lease.borrow().state;
+        let expired = state == crate::SessionState::Ended { expired: true };
+        NoResponse::SessionEnded { expired, sent }
+    }
+
+    fn answer(&mut self, id: RequestId, result: RequestResult) {
+        let Some(pending) = self.pending.remove(&id) else {
+            return;
+        };
+        if let Some(key) = pending.key {
+            self.calls.remove(&key);
+        }
+        let follow_up = pending.answer(result);
+        self.follow(follow_up);
+    }
+
+    fn follow(&mut self, follow_up: Option<FollowUp>) {
+        if let Some(follow_up) = follow_up {
+            let at = Instant::now() + follow_up.after;
+            self.later.push((at, follow_up));
+        }
+    }
+
+    fn answer_read(&mut self, id: ReadId, result: ReadResult) {
+        if let Some((answer, _)) = self.reads.remove(&id) {
+            let _ = answer.send(result);
+        }
+    }
+
+    fn handle_attached(&mut self, session: SessionId, epoch: ConnEpoch, timeout_ms: u32) {
+        if let Some(attachment) = &mut self.attachment {
+            attachment.registered = Some((session, epoch));
+            attachment
+                .link
+                .register(session, epoch, timeout_ms, self.notices.0.clone());
+        }
+        let timeout = Duration::from_millis(u64::from(timeout_ms));
+        if let Some(opened) = self.opened.take() {
+            let _ = opened.send(Ok(Opened { session, timeout }));
+        }
+    }
+
+    fn notify_map(&mut self, map: &MapKey, event: &MapEvent) {
+        let followers = self.maps.values().filter(|(followed, _)| followed == map);
+        for updates in followers.filter_map(|(_, updates)| updates.as_ref()) {
+            updates.send_modify(|state| state.apply(map, event));
+        }
+        if !matches!(event, MapEvent::Through(_)) {
+            self.maps.retain(|_, (followed, _)| followed != map);
+        }
+    }
+
+    fn notify_watch(&mut self, id: WatchId, event: WatchEvent) {
+        let Some((sink, key)) = self.watches.get(&id) else {
+            return;
+        };
+        if !sink.deliver(event) {
+            self.watch_keys.remove(key);
+            self.watches.remove(&id);
+            self.core.end_watch(id);
+        }
+    }
+}
+
+/// Adapts a frame to the version of the server that gets it.
+fn adapt(frame: &mut ClientFrame, version: Version) {
+    match frame {
+        _ if version >= Version::V3 => {
+            frame.name_process(|_| crate::session::sessions::this_process())
+        }
+        // An earlier release would close the connection. It refuses this read instead.
+        ClientFrame::Read(read) if matches!(read.query, Query::Sessions(_)) => {
+            let path = "/folkmoot/sessions".to_owned();
+            read.query = Query::Get { path };
+        }
+        _ => {}
+    }
+}
+
+async fn finished(
+    connecting: &mut Option<Connecting>,
+) -> Result<(Arc<Link>, FrameStream), ConnectError> {
+    match connecting {
+        Some(connecting) => connecting.as_mut().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Sleeps until `instant`, or forever if it is `None`.
+async fn sleep_until(instant: Option<Instant>) {
+    match instant {
+        Some(instant) => tokio::time::sleep_until(instant).await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn progress(attachment: &mut Option<Attachment>) -> Result<(), StreamLost> {
+    match attachment {
+        Some(attachment) => attachment.stream.progress().await,
+        None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests;

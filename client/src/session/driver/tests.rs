@@ -1,0 +1,162 @@
+//! Tests of the task of a session, without a connection.
+
+use std::sync::atomic::AtomicUsize;
+
+use folkmoot_client_core::WatchError;
+use folkmoot_proto::client::{Change, ChangeKind, SnapshotNode, Stat, TreeOperation};
+
+use super::sink::WATCH_BYTES_MAX;
+use super::*;
+use crate::session::pending::OnAbandoned;
+
+fn sink() -> (WatchSink, mpsc::UnboundedReceiver<WatchEvent>) {
+    let (events, taken) = mpsc::unbounded_channel();
+    let unread_bytes = Arc::new(AtomicUsize::new(0));
+    (
+        WatchSink {
+            events,
+            unread_bytes,
+        },
+        taken,
+    )
+}
+
+fn events(zxid: u64, bytes: usize) -> WatchEvent {
+    let change = Change {
+        path: "/a".to_owned(),
+        kind: ChangeKind::Set,
+        data: vec![0; bytes],
+        version: 1,
+    };
+    WatchEvent::Events {
+        zxid: Zxid(zxid),
+        changes: vec![change],
+    }
+}
+
+#[test]
+fn a_snapshot_larger_than_the_budget_does_not_end_its_watch() {
+    let (sink, mut taken) = sink();
+    let node = SnapshotNode {
+        path: "/a".to_owned(),
+        data: vec![0; WATCH_BYTES_MAX + 1],
+        stat: Stat::default(),
+    };
+    let expected = [
+        WatchEvent::Snapshot {
+            zxid: Zxid(7),
+            nodes: vec![node],
+        },
+        WatchEvent::Progress(Zxid(8)),
+        events(9, 1),
+    ];
+    for event in &expected {
+        assert!(sink.deliver(event.clone()));
+    }
+    let delivered: Vec<_> = std::iter::from_fn(|| taken.try_recv().ok()).collect();
+    assert!(delivered == expected, "all three are delivered");
+}
+
+/// A task whose session is attached to a server that the test simulates.
+fn driver() -> Driver {
+    let core = SessionCore::new(folkmoot_proto::SessionSecret([1; 32]), 10_000);
+    let connector = Connector::new(crate::transport::connector::tests::credentials()).unwrap();
+    let (_, commands) = mpsc::unbounded_channel();
+    let (lease, _) = watch::channel(LeaseView {
+        state: crate::SessionState::Active,
+        jeopardy_at: folkmoot_proto::Tick::ZERO,
+        expires_at: folkmoot_proto::Tick::ZERO,
+    });
+    let (opened, _) = oneshot::channel();
+    let mut driver = Driver::new(core, Arc::new(connector), commands, lease, opened);
+    driver.core.handle_connected(clock::now(), Vec::new());
+    receive(
+        &mut driver,
+        ServerFrame::Attached {
+            session: SessionId(7),
+            epoch: ConnEpoch(1),
+            timeout_ms: 10_000,
+            last_id: RequestId::ZERO,
+            zxid: Zxid(7),
+        },
+    );
+    driver
+}
+
+fn receive(driver: &mut Driver, frame: ServerFrame) {
+    let server = folkmoot_proto::ServerId(1);
+    let handled = driver.core.handle_frame(clock::now(), server, frame);
+    assert_eq!(handled, Ok(()));
+    driver.carry_out();
+}
+
+fn sent(driver: &mut Driver) -> Vec<Operation> {
+    let operation = |frame| match frame {
+        folkmoot_proto::client::ClientFrame::Request(request) => Some(request.operation),
+        _ => None,
+    };
+    std::iter::from_fn(|| driver.core.poll_frame(clock::now()))
+        .filter_map(operation)
+        .collect()
+}
+
+#[tokio::test]
+async fn the_follow_up_of_an_abandoned_call_is_sent() {
+    let mut driver = driver();
+    let on_abandoned: OnAbandoned = Box::new(|result| {
+        assert_eq!(result, Ok((Zxid(9), Outcome::Invoked(Vec::new()))));
+        Some(FollowUp {
+            after: Duration::ZERO,
+            operation: TreeOperation::delete("/grant", None).into(),
+            on_abandoned: Box::new(|_| None),
+        })
+    });
+    let (pending, mut handle) = PendingRequest::new(Some(1), Some(on_abandoned));
+    driver.handle_command(Command::Request {
+        operation: Operation::Sync,
+        guards: Vec::new(),
+        pending,
+    });
+    assert_eq!(sent(&mut driver), [Operation::Sync]);
+    let id = RequestId(1);
+    receive(
+        &mut driver,
+        ServerFrame::Reply {
+            id,
+            zxid: Zxid(8),
+            reply: Ok(Outcome::Waiting(folkmoot_proto::Ticket(8))),
+        },
+    );
+    // Once the wait is confirmed, it has no time limit. Then the caller gives up.
+    let waits = tokio::time::timeout(Duration::from_millis(20), async {
+        handle.reply(Some(Duration::from_millis(1))).await
+    });
+    assert!(waits.await.is_err(), "the confirmed wait timed out");
+    assert!(handle.close().is_none());
+    let (key, pending) = (1, None);
+    driver.handle_command(Command::Cancel { key, pending });
+    assert_eq!(sent(&mut driver), [Operation::CancelWait { request: id }]);
+    receive(
+        &mut driver,
+        ServerFrame::Completion {
+            ticket: folkmoot_proto::Ticket(8),
+            id,
+            zxid: Zxid(9),
+            reply: Ok(Outcome::Invoked(Vec::new())),
+        },
+    );
+    driver.turn().await;
+    let deletion = TreeOperation::delete("/grant", None);
+    assert_eq!(sent(&mut driver), [deletion.into()]);
+}
+
+#[test]
+fn a_watch_whose_events_are_not_read_ends() {
+    let (sink, mut taken) = sink();
+    assert!(sink.deliver(events(7, WATCH_BYTES_MAX)));
+    assert!(!sink.deliver(events(8, 1)));
+    assert!(matches!(taken.try_recv(), Ok(WatchEvent::Events { .. })));
+    let limit = WATCH_BYTES_MAX;
+    let over = WatchEvent::Ended(WatchError::ConsumerTooSlow { limit });
+    assert_eq!(taken.try_recv(), Ok(over));
+}

@@ -1,0 +1,675 @@
+//! Sessions and their operations.
+
+pub(crate) mod check;
+pub(crate) mod clock;
+pub(crate) mod driver;
+pub(crate) mod multi;
+pub(crate) mod pending;
+pub(crate) mod sessions;
+pub(crate) mod state;
+pub(crate) mod zookeeper;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use folkmoot_client_core::{Guards, LeaseView, SessionState};
+use folkmoot_proto::client::{Guard, NodeKind, Operation, Query, ReadOutcome, Stat, TreeOperation};
+use folkmoot_proto::reply::{Outcome, TreeOutcome};
+use folkmoot_proto::{SessionId, Zxid};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+
+use crate::error::{CallError, NoResponse, ReadError, WriteError};
+use crate::plugins::call::Call;
+use crate::recipes::grant::TimedReplies;
+use crate::recipes::lock::LockTurns;
+use crate::session::driver::{BACKLOG_MAX, Command, Key, Opened, ReadResult, RequestResult};
+use crate::session::multi::{Multi, MultiResult};
+use crate::session::pending::{OnAbandoned, PendingRequest, ReplyHandle};
+use crate::session::state::StateChanges;
+
+/// A session with the cluster. Cheap to clone: all clones are handles of the same session.
+///
+/// - **Writes**, which include calls to plugins, take effect in the order in which their futures
+///   are first polled. Their replies arrive in the same order, except for calls that wait. Many can
+///   be in flight at the same time. While the session lives, each one is either refused or takes
+///   effect exactly once, even if connections are lost or the leader fails. Dropping a future does
+///   not withdraw its request.
+/// - **Reads** see every write that was submitted before them on any handle, and are never older
+///   than what the session has seen. They do not wait for calls that wait in the cluster, such as
+///   `acquire` on a held lock.
+///
+/// Limits are 1,024 bytes for a path, 16 guards for a request and, by default, 1 MiB for a value
+/// and 4 MiB for a transaction. A larger request is refused with an error that names the limit.
+///
+/// ```no_run
+/// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
+/// use folkmoot_client::NodeKind;
+///
+/// session.create("/config", "", NodeKind::PERSISTENT).await?;
+/// // Both are in flight at the same time, and take effect in this order.
+/// let (first, second) = tokio::join!(
+///     session.set("/config", "old", Some(0)),
+///     session.set("/config", "new", Some(1)),
+/// );
+/// assert!(first?.zxid < second?.zxid);
+/// assert_eq!(session.get("/config").await?.data, b"new");
+/// // Only a linearizable read is certain to see what other sessions have written.
+/// let everything = session.linearizable().children("/").await?;
+/// println!("{:?} as of {}", everything.names, everything.zxid);
+/// session.close().await?; // deletes ephemeral nodes and releases locks immediately
+/// # Ok(()) }
+/// ```
+///
+/// When the last handle is dropped, heartbeats stop, and the session expires after its timeout.
+/// [`Session::close`] ends it immediately.
+#[derive(Clone)]
+pub struct Session {
+    shared: Arc<Shared>,
+    guards: Guards,
+    linearizable: bool,
+}
+
+struct Shared {
+    id: SessionId,
+    timeout: Duration,
+    request_timeout: Option<Duration>,
+    commands: mpsc::UnboundedSender<Command>,
+    permits: Arc<Semaphore>,
+    lease: watch::Receiver<LeaseView>,
+    next_key: AtomicU64,
+    lock_turns: Mutex<LockTurns>,
+    timed_replies: TimedReplies,
+}
+
+/// The value and the metadata of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Node {
+    /// The value.
+    pub data: Vec<u8>,
+    /// The metadata: versions, times and number of children.
+    pub stat: Stat,
+    /// The last transaction that the server had applied when it read the node.
+    pub zxid: Zxid,
+}
+
+/// The children of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Children {
+    /// The names, sorted.
+    pub names: Vec<String>,
+    /// The metadata of the parent.
+    pub stat: Stat,
+    /// The last transaction that the server had applied when it listed the children.
+    pub zxid: Zxid,
+}
+
+/// The result of creating a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Created {
+    /// The path, including the number that was appended to a sequential node.
+    pub path: String,
+    /// The node's `czxid`, which can serve as a fencing token.
+    pub zxid: Zxid,
+}
+
+/// The result of setting a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SetResult {
+    /// The node's new version.
+    pub version: u64,
+    /// The zxid of the transaction.
+    pub zxid: Zxid,
+}
+
+impl Session {
+    pub(crate) fn new(
+        opened: Opened,
+        commands: mpsc::UnboundedSender<Command>,
+        lease: watch::Receiver<LeaseView>,
+        request_timeout: Option<Duration>,
+    ) -> Self {
+        let shared = Shared {
+            id: opened.session,
+            timeout: opened.timeout,
+            request_timeout,
+            commands,
+            permits: Arc::new(Semaphore::new(BACKLOG_MAX)),
+            lease,
+            next_key: AtomicU64::new(1),
+            lock_turns: Mutex::default(),
+            timed_replies: TimedReplies::default(),
+        };
+        Self {
+            shared: Arc::new(shared),
+            guards: Guards::default(),
+            linearizable: false,
+        }
+    }
+
+    /// Returns the session's id, which is the zxid of the transaction that opened it.
+    #[must_use]
+    pub fn id(&self) -> SessionId {
+        self.shared.id
+    }
+
+    /// Returns the timeout that the cluster granted.
+    #[must_use]
+    pub fn timeout(&self) -> Duration {
+        self.shared.timeout
+    }
+
+    /// Returns a handle of the same session that adds the guard to every write. The writes take
+    /// effect only while a node with that `czxid` exists at that path (rule R13); afterwards they
+    /// fail with [`Refusal::GuardFailed`](crate::Refusal::GuardFailed).
+    ///
+    /// ```no_run
+    /// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
+    /// use folkmoot_client::{Guard, NodeKind};
+    /// let leader = session.create("/leader", "me", NodeKind::EPHEMERAL).await?;
+    /// let as_leader = session.guarded_by(Guard { path: leader.path, token: leader.zxid });
+    /// as_leader.set("/config", "new", None).await?; // refused once /leader was replaced
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn guarded_by(&self, guard: Guard) -> Self {
+        Self {
+            guards: self.guards.with(guard),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a handle of the same session without guards.
+    pub(crate) fn unguarded(&self) -> Self {
+        Self {
+            guards: Guards::default(),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a handle of the same session whose reads are linearizable: they reflect every write
+    /// that was acknowledged to any client before the read began. They need a leader and cost a
+    /// round trip to a majority. Other reads are served by the connected server, which can lag
+    /// behind.
+    #[must_use]
+    pub fn linearizable(&self) -> Self {
+        Self {
+            linearizable: true,
+            ..self.clone()
+        }
+    }
+
+    /// Returns the state of the session by this machine's clock, without asking the cluster.
+    #[must_use]
+    pub fn state(&self) -> SessionState {
+        self.shared.lease.borrow().state_at(clock::now())
+    }
+
+    /// Returns zero while the session is active, and otherwise the time since the last acknowledged
+    /// heartbeat was sent.
+    pub(crate) fn unacknowledged_for(&self) -> Duration {
+        let (view, now) = (*self.shared.lease.borrow(), clock::now());
+        if view.state_at(now) == SessionState::Active {
+            return Duration::ZERO;
+        }
+        let part = self.shared.timeout * 2 / 3;
+        let since = Duration::from_micros(view.jeopardy_at.0).saturating_sub(part);
+        Duration::from_micros(now.0).saturating_sub(since)
+    }
+
+    /// Returns a receiver for the lease. Partitions are owned only while it is valid.
+    pub(crate) fn lease(&self) -> watch::Receiver<LeaseView> {
+        self.shared.lease.clone()
+    }
+
+    /// Returns the session's state and all later changes of it. Use it to stop work that relies on
+    /// the session: jeopardy begins after two thirds of the session's timeout without an
+    /// acknowledged heartbeat.
+    ///
+    /// ```no_run
+    /// # async fn example(session: folkmoot_client::Session) {
+    /// let mut changes = session.state_changes();
+    /// while let Some(state) = changes.next().await {
+    ///     println!("now {state:?}");
+    /// }
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn state_changes(&self) -> StateChanges {
+        StateChanges::new(self.shared.lease.clone())
+    }
+
+    /// Reads a node's value and metadata.
+    ///
+    /// # Errors
+    ///
+    /// The node does not exist, or the path is not valid.
+    pub async fn get(&self, path: &str) -> Result<Node, ReadError> {
+        match self
+            .read(Query::Get {
+                path: path.to_owned(),
+            })
+            .await?
+        {
+            (zxid, ReadOutcome::Node { data, stat }) => Ok(Node { data, stat, zxid }),
+            (_, other) => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Reads a node's metadata. Returns `None` if the node does not exist.
+    ///
+    /// # Errors
+    ///
+    /// The path is not valid.
+    pub async fn exists(&self, path: &str) -> Result<Option<Stat>, ReadError> {
+        match self
+            .read(Query::Exists {
+                path: path.to_owned(),
+            })
+            .await?
+        {
+            (_, ReadOutcome::Exists(stat)) => Ok(stat),
+            (_, other) => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Lists all children of a node as of one zxid, however many there are.
+    ///
+    /// # Errors
+    ///
+    /// The node does not exist, or the server has too many listings open at the moment, which can
+    /// be retried.
+    pub async fn children(&self, path: &str) -> Result<Children, ReadError> {
+        self.list(path, None, 0).await
+    }
+
+    /// Lists at most `limit` children whose names sort after `after`. Each page reflects its own
+    /// zxid; use [`Session::children`] for a consistent list.
+    ///
+    /// # Errors
+    ///
+    /// See [`Session::children`].
+    pub async fn children_page(
+        &self,
+        path: &str,
+        after: Option<&str>,
+        limit: u32,
+    ) -> Result<Children, ReadError> {
+        self.list(path, after, limit.max(1)).await
+    }
+
+    async fn list(
+        &self,
+        path: &str,
+        after: Option<&str>,
+        limit: u32,
+    ) -> Result<Children, ReadError> {
+        let (path, after) = (path.to_owned(), after.map(str::to_owned));
+        match self.read(Query::Children { path, after, limit }).await? {
+            (zxid, ReadOutcome::Children { names, stat, .. }) => Ok(Children { names, stat, zxid }),
+            (_, other) => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Creates a node below an existing parent. An ephemeral node is deleted with the session. A
+    /// sequential node gets a number of 20 digits appended to its name, which is higher than that
+    /// of every earlier one below the same parent.
+    ///
+    /// ```no_run
+    /// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
+    /// use folkmoot_client::NodeKind;
+    /// let kind = NodeKind::EPHEMERAL_SEQUENTIAL;
+    /// let worker = session.create("/workers/worker-", "10.0.0.7:80", kind).await?;
+    /// println!("{} with token {}", worker.path, worker.zxid);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The node already exists, the parent is missing or ephemeral, or the value exceeds the
+    /// cluster's limit.
+    pub async fn create(
+        &self,
+        path: &str,
+        data: impl Into<Vec<u8>>,
+        kind: NodeKind,
+    ) -> Result<Created, WriteError> {
+        let operation = TreeOperation::create(path, data, kind);
+        match self.request(operation.into()).await? {
+            (zxid, Outcome::Tree(TreeOutcome::Created { sequence })) => Ok(Created {
+                path: numbered(path, sequence),
+                zxid,
+            }),
+            (_, other) => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Sets a node's value. If `expected` is given, the node must have that version.
+    ///
+    /// # Errors
+    ///
+    /// The node does not exist or has another version, or the value exceeds the cluster's limit.
+    pub async fn set(
+        &self,
+        path: &str,
+        data: impl Into<Vec<u8>>,
+        expected: Option<u64>,
+    ) -> Result<SetResult, WriteError> {
+        let operation = TreeOperation::set(path, data, expected);
+        match self.request(operation.into()).await? {
+            (zxid, Outcome::Tree(TreeOutcome::Set { version })) => Ok(SetResult { version, zxid }),
+            (_, other) => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Deletes a node without children. If `expected` is given, the node must have that version.
+    ///
+    /// # Errors
+    ///
+    /// The node does not exist, has children, or has another version.
+    pub async fn delete(&self, path: &str, expected: Option<u64>) -> Result<Zxid, WriteError> {
+        let operation = TreeOperation::delete(path, expected);
+        match self.request(operation.into()).await? {
+            (zxid, Outcome::Tree(TreeOutcome::Deleted)) => Ok(zxid),
+            (_, other) => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Executes all operations of a [`Multi`] in one transaction, or none of them.
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal::MultiRefused`](crate::Refusal::MultiRefused) names the operation that was
+    /// refused, and [`Refusal::GuardFailed`](crate::Refusal::GuardFailed) the guard that does not
+    /// hold.
+    pub async fn multi(&self, multi: Multi) -> Result<MultiResult, WriteError> {
+        let Multi { operations, guards } = multi;
+        let path = |operation: &TreeOperation| operation.path().to_owned();
+        let paths = operations.iter().map(path).collect();
+        let operation = Operation::Multi(operations);
+        let guards = self.guards.of_write(guards);
+        match self.request_with(operation, guards).await? {
+            (zxid, Outcome::Multi(outcomes)) => Ok(MultiResult {
+                zxid,
+                outcomes,
+                paths,
+            }),
+            (_, other) => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Waits until the connected server has applied everything that the cluster had accepted before
+    /// this call. Later reads of this session reflect it.
+    ///
+    /// # Errors
+    ///
+    /// The session ended, or no reply arrived in time.
+    pub async fn sync(&self) -> Result<Zxid, WriteError> {
+        match self.request(Operation::Sync).await? {
+            (zxid, Outcome::Synced) => Ok(zxid),
+            (_, other) => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Calls a plugin and waits for its reply.
+    ///
+    /// A call can wait in the cluster, for example to acquire a lock that is held. That wait has no
+    /// time limit; [`ClientConfig::request_timeout`](crate::ClientConfig::request_timeout) only
+    /// limits the time until the cluster confirms that the call waits. Dropping the future cancels
+    /// the wait, but does not undo what the plugin has already done. If that matters, use
+    /// [`Session::begin_call`].
+    ///
+    /// ```no_run
+    /// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
+    /// let reply = session.call("/counters", "add", r#"{"name": "visits", "amount": 1}"#).await?;
+    /// println!("{}", String::from_utf8_lossy(&reply));
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The plugin rejected the call or failed, the kernel refused it, or no reply arrived.
+    pub async fn call(
+        &self,
+        mount: &str,
+        operation: &str,
+        payload: impl Into<Vec<u8>>,
+    ) -> Result<Vec<u8>, CallError> {
+        self.begin_call(mount, operation, payload)
+            .await?
+            .reply()
+            .await
+    }
+
+    /// Submits a call to a plugin, and returns before the reply arrives. [`Call::cancel`] reports
+    /// whether the call took effect.
+    ///
+    /// ```no_run
+    /// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
+    /// use std::time::Duration;
+    /// use folkmoot_client::CancelOutcome;
+    ///
+    /// let mut call = session.begin_call("/locks", "acquire", r#"{"name": "deploy"}"#).await?;
+    /// match tokio::time::timeout(Duration::from_secs(5), call.reply()).await {
+    ///     Ok(reply) => println!("{}", String::from_utf8_lossy(&reply?)),
+    ///     Err(_) => match call.cancel().await? {
+    ///         CancelOutcome::Cancelled => println!("cancelled"),
+    ///         CancelOutcome::Completed(reply) => println!("completed: {reply:?}"),
+    ///     },
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The payload exceeds the limit, too many earlier requests have no reply yet, or the session
+    /// ended.
+    pub async fn begin_call(
+        &self,
+        mount: &str,
+        operation: &str,
+        payload: impl Into<Vec<u8>>,
+    ) -> Result<Call, CallError> {
+        let operation = Operation::Invoke {
+            mount: mount.to_owned(),
+            operation: operation.to_owned(),
+            payload: payload.into(),
+        };
+        self.submit_call(operation, None).await
+    }
+
+    /// Closes the session. The cluster deletes its ephemeral nodes in the same transaction.
+    ///
+    /// The lease ends when this is called, before the request is sent: from then on, the session's
+    /// members own no partitions.
+    ///
+    /// # Errors
+    ///
+    /// The session had already expired, or no reply arrived in time.
+    pub async fn close(&self) -> Result<(), WriteError> {
+        // It needs no permit, so that unanswered requests cannot keep a session open.
+        let mut handle = self.submit(Operation::CloseSession, Vec::new())?;
+        match handle.reply(self.request_timeout()).await {
+            Ok(_) => Ok(()),
+            // The reply was lost, and a server has since reported that the session is closed.
+            Err(WriteError::NoResponse(NoResponse::SessionEnded { expired: false, .. })) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Submits a write, and waits for its reply.
+    pub(crate) async fn request(&self, operation: Operation) -> RequestResult {
+        self.request_with(operation, self.guards.of_write(Vec::new()))
+            .await
+    }
+
+    async fn request_with(&self, operation: Operation, guards: Vec<Guard>) -> RequestResult {
+        check::request(&operation, &guards)?;
+        let permit = self.permit().await?;
+        let (pending, mut handle) = PendingRequest::new(None, None);
+        self.command(Command::Request {
+            operation,
+            guards,
+            pending: pending.holding(permit),
+        })?;
+        handle.reply(self.request_timeout()).await
+    }
+
+    /// Waits for a permit. A permit is returned when the reply arrives, not when the caller gives
+    /// up, so that the number of waiting requests stays bounded during an outage.
+    async fn permit(&self) -> Result<OwnedSemaphorePermit, NoResponse> {
+        let permits = Arc::clone(&self.shared.permits).acquire_owned();
+        let permit = match self.request_timeout() {
+            None => permits.await,
+            Some(after) => match tokio::time::timeout(after, permits).await {
+                Ok(permit) => permit,
+                Err(_) => return Err(NoResponse::HeldBack { after }),
+            },
+        };
+        permit.map_err(|_| NoResponse::RuntimeStopped)
+    }
+
+    /// Returns the time limit for a reply, or for the confirmation that a call waits.
+    pub(crate) fn request_timeout(&self) -> Option<Duration> {
+        self.shared.request_timeout
+    }
+
+    /// Submits a write, and returns before the reply arrives.
+    pub(crate) fn submit(
+        &self,
+        operation: Operation,
+        guards: Vec<Guard>,
+    ) -> Result<ReplyHandle, WriteError> {
+        check::request(&operation, &guards)?;
+        let (pending, handle) = PendingRequest::new(None, None);
+        self.command(Command::Request {
+            operation,
+            guards,
+            pending,
+        })?;
+        Ok(handle)
+    }
+
+    /// Submits a call. `on_abandoned` decides what follows if the caller gives up before the reply.
+    pub(crate) async fn submit_call(
+        &self,
+        operation: Operation,
+        on_abandoned: Option<OnAbandoned>,
+    ) -> Result<Call, CallError> {
+        let guards = self.guards.of_write(Vec::new());
+        check::request(&operation, &guards).map_err(WriteError::from)?;
+        let permit = self.permit().await?;
+        let key = self.key();
+        let (pending, handle) = PendingRequest::new(Some(key), on_abandoned);
+        let asked = clock::now();
+        self.command(Command::Request {
+            operation,
+            guards,
+            pending: pending.holding(permit),
+        })?;
+        Ok(Call::new(self.clone(), key, handle, asked))
+    }
+
+    /// Waits until the session has ended, or has had no valid lease for `request_timeout`.
+    pub(crate) async fn unreachable(&self) -> NoResponse {
+        let Some(after) = self.request_timeout() else {
+            return std::future::pending().await;
+        };
+        let mut changes = self.state_changes();
+        loop {
+            if let SessionState::Ended { expired } =
+                changes.wait_for(SessionState::LeaseExpired).await
+            {
+                return NoResponse::SessionEnded {
+                    expired,
+                    sent: false,
+                };
+            }
+            let changed = tokio::time::timeout(after, changes.next()).await;
+            if !matches!(changed, Ok(Some(_))) {
+                return NoResponse::TimedOut { after };
+            }
+        }
+    }
+
+    pub(crate) async fn read(&self, query: Query) -> ReadResult {
+        check::query(&query)?;
+        let permit = self.permit().await?;
+        let (answer, receiver) = oneshot::channel();
+        let linearizable = self.linearizable;
+        self.command(Command::Read {
+            linearizable,
+            query,
+            answer: (answer, permit),
+        })?;
+        self.bounded(receiver).await?
+    }
+
+    /// Waits for a reply for at most `request_timeout`.
+    async fn bounded<T>(&self, answer: oneshot::Receiver<T>) -> Result<T, NoResponse> {
+        let answer = match self.shared.request_timeout {
+            None => answer.await,
+            Some(after) => match tokio::time::timeout(after, answer).await {
+                Ok(answer) => answer,
+                Err(_) => return Err(NoResponse::TimedOut { after }),
+            },
+        };
+        answer.map_err(|_| NoResponse::RuntimeStopped)
+    }
+
+    /// Sends a command to the session's task.
+    pub(crate) fn command(&self, command: Command) -> Result<(), NoResponse> {
+        self.shared
+            .commands
+            .send(command)
+            .map_err(|_| match self.state() {
+                SessionState::Ended { expired } => NoResponse::SessionEnded {
+                    expired,
+                    sent: false,
+                },
+                _ => NoResponse::RuntimeStopped,
+            })
+    }
+
+    /// Returns the turns in which the tasks of this session acquire exclusive locks.
+    pub(crate) fn lock_turns(&self) -> MutexGuard<'_, LockTurns> {
+        self.shared
+            .lock_turns
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn timed_replies(&self) -> &TimedReplies {
+        &self.shared.timed_replies
+    }
+
+    /// Returns a new key for a call or a watch.
+    pub(crate) fn key(&self) -> Key {
+        self.shared.next_key.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+impl std::fmt::Debug for Session {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Session")
+            .field("id", &self.shared.id)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Returns the path of a created node, including the 20 digits of a sequential node.
+pub(crate) fn numbered(path: &str, sequence: Option<u64>) -> String {
+    match sequence {
+        Some(sequence) => format!("{path}{sequence:020}"),
+        None => path.to_owned(),
+    }
+}
+
+pub(crate) fn unexpected_reply(reply: &impl std::fmt::Debug) -> NoResponse {
+    NoResponse::UnexpectedReply {
+        reply: format!("{reply:?}"),
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

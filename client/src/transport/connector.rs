@@ -1,0 +1,528 @@
+//! Finds a server that can be reached, and keeps the connection that a client's sessions share.
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use folkmoot_io::names::Names;
+use folkmoot_proto::handshake::SERVER_NAME;
+use folkmoot_proto::{ClusterId, ServerId};
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+
+use crate::ClientConfig;
+use crate::error::{Attempt, AttemptError, ConfigError, ConnectError};
+use crate::transport::link::{self, Link};
+use crate::transport::silence::Silence;
+use crate::transport::tls;
+
+/// The time limit for connecting to one endpoint, once its name is resolved.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time limit for all addresses of an endpoint. It is shorter than [`ATTEMPT_TIMEOUT`], so that
+/// the error of an address is reported and not the timeout.
+const ADDRESSES_TIMEOUT: Duration = Duration::from_millis(1800);
+
+/// The delay after which the next endpoint, or the next address of a name, is tried in parallel. It
+/// exceeds the round trip to a server on another continent.
+const STAGGER: Duration = Duration::from_millis(200);
+
+/// The size of a socket's buffers: enough for a burst of replies to many sessions.
+const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
+
+/// Creates the connection that the sessions of a client share.
+pub(crate) struct Connector {
+    config: ClientConfig,
+    quic: quinn::ClientConfig,
+    names: Names,
+    /// One socket for each address family, bound on first use.
+    v4: OnceLock<quinn::Endpoint>,
+    v6: OnceLock<quinn::Endpoint>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    current: Option<Arc<Link>>,
+    cluster: Option<ClusterId>,
+    /// The servers that the cluster has reported.
+    learned: Vec<(ServerId, String)>,
+    generation: u64,
+    /// The endpoint at which the next round of attempts starts.
+    turn: usize,
+}
+
+/// Maximum number of servers that a client remembers.
+const LEARNED_MAX: usize = 64;
+
+impl State {
+    /// Returns the endpoint of the shared connection, if it has this generation.
+    fn endpoint_of(&self, generation: u64) -> Option<String> {
+        let link = self.current.as_ref()?;
+        (link.generation == generation).then(|| link.endpoint.clone())
+    }
+
+    /// Remembers the servers that the cluster has reported. Earlier ones stay behind them: a server
+    /// that was removed long ago can report only servers that no longer exist.
+    fn learn(&mut self, mut servers: Vec<(ServerId, String)>) {
+        let earlier = core::mem::take(&mut self.learned).into_iter();
+        let earlier: Vec<_> = earlier.filter(|server| !servers.contains(server)).collect();
+        servers.extend(earlier);
+        servers.truncate(LEARNED_MAX);
+        self.learned = servers;
+    }
+}
+
+impl Connector {
+    pub(crate) fn new(config: ClientConfig) -> Result<Self, ConfigError> {
+        if config.endpoints.is_empty() {
+            return Err(ConfigError::NoEndpoints);
+        }
+        for endpoint in &config.endpoints {
+            check_endpoint(endpoint)?;
+        }
+        let quic = tls::client_config(&config)?;
+        let first = secure_u64() as usize % config.endpoints.len();
+        let state = Mutex::new(State {
+            turn: first,
+            ..State::default()
+        });
+        Ok(Self {
+            config,
+            quic,
+            names: Names::default(),
+            v4: OnceLock::new(),
+            v6: OnceLock::new(),
+            state,
+        })
+    }
+
+    pub(crate) fn config(&self) -> &ClientConfig {
+        &self.config
+    }
+
+    /// Returns the shared connection. If that is closed, or has the generation `avoid`, it connects
+    /// again, preferably to another server.
+    pub(crate) async fn link(
+        self: &Arc<Self>,
+        avoid: Option<u64>,
+    ) -> Result<Arc<Link>, ConnectError> {
+        let mut state = self.state.lock().await;
+        if let Some(current) = &state.current
+            && !current.is_closed()
+            && Some(current.generation) != avoid
+        {
+            return Ok(Arc::clone(current));
+        }
+        let order = self.next_order(&mut state);
+        state.current = None;
+        let connected = self.race(order, state.cluster).await?;
+        Ok(self.adopt(&mut state, connected))
+    }
+
+    /// Makes a new connection the shared one.
+    fn adopt(self: &Arc<Self>, state: &mut State, connected: Connected) -> Arc<Link> {
+        let (endpoint, connection, greeted) = connected;
+        state.cluster = Some(greeted.1.cluster);
+        state.generation += 1;
+        if self.config.learn_servers {
+            state.learn(greeted.1.servers.clone());
+        }
+        // The name server may be gone by the time at which the other servers are needed.
+        for other in self
+            .known(state)
+            .into_iter()
+            .filter(|known| *known != endpoint)
+        {
+            let names = self.names.clone();
+            tokio::spawn(async move { names.look_up(&other).await });
+        }
+        tracing::debug!(endpoint, server = %greeted.1.server, "connected");
+        let (link, silence) = Link::start(state.generation, endpoint, connection, greeted);
+        let (connector, generation) = (Arc::downgrade(self), state.generation);
+        tokio::spawn(async move {
+            tokio::select! {
+                _ = silence.connection.closed() => {}
+                () = Self::leave_when_silent(connector, generation, &silence) => {}
+            }
+        });
+        Arc::clone(state.current.insert(Arc::new(link)))
+    }
+
+    /// Replaces a connection if its server is silent while another one answers. The sessions then
+    /// lose their streams, and resume on the new connection. A pause of this process or a lost
+    /// packet thus costs at most a handshake.
+    async fn leave_when_silent(connector: Weak<Self>, generation: u64, silence: &Silence) {
+        loop {
+            let packets = silence.begins().await;
+            let Some(connector) = connector.upgrade() else {
+                return;
+            };
+            let (others, cluster) = {
+                let mut state = connector.state.lock().await;
+                let Some(left) = state.endpoint_of(generation) else {
+                    return;
+                };
+                let mut order = connector.next_order(&mut state);
+                order.retain(|endpoint| *endpoint != left);
+                (order, state.cluster)
+            };
+            let connected = tokio::select! {
+                connected = connector.race(others, cluster) => connected,
+                () = silence.ends(packets) => continue,
+            };
+            let mut state = connector.state.lock().await;
+            if let Ok(connected) = connected
+                && state.endpoint_of(generation).is_some()
+                && silence.lasts(packets)
+            {
+                connector.adopt(&mut state, connected);
+                let reason = b"the server did not answer";
+                return silence.connection.close(quinn::VarInt::from_u32(0), reason);
+            }
+        }
+    }
+
+    /// Returns the configured endpoints, followed by those that the cluster has reported.
+    pub(crate) async fn endpoints(&self) -> Vec<String> {
+        self.known(&*self.state.lock().await)
+    }
+
+    fn known(&self, state: &State) -> Vec<String> {
+        let mut known = self.config.endpoints.clone();
+        for (_, address) in &state.learned {
+            if !known.contains(address) {
+                known.push(address.clone());
+            }
+        }
+        known
+    }
+
+    /// Returns the endpoints in the order in which to try them instead of the present one.
+    fn next_order(&self, state: &mut State) -> Vec<String> {
+        let former = state.current.clone();
+        if let Some(link) = former.as_ref().filter(|_| self.config.learn_servers) {
+            state.learn(link.servers());
+        }
+        let left = former.as_ref().map(|link| link.endpoint.as_str());
+        let mut order = self.known(state);
+        let turn = state.turn % order.len().max(1);
+        state.turn = state.turn.wrapping_add(1);
+        order.rotate_left(turn);
+        // The server that was left comes last, because it may be the only one.
+        order.sort_by_key(|endpoint| Some(endpoint.as_str()) == left);
+        order
+    }
+
+    async fn race(
+        &self,
+        order: Vec<String>,
+        cluster: Option<ClusterId>,
+    ) -> Result<Connected, ConnectError> {
+        let mut failed = Vec::new();
+        let attempts = order.into_iter().map(|endpoint| {
+            let mut dialler = self.dialler();
+            if cluster.is_some() {
+                // Sessions wait, and known addresses must get their next attempt. The look-up goes on.
+                dialler.resolve_timeout = ATTEMPT_TIMEOUT;
+            }
+            async move {
+                let greet = |connection: quinn::Connection| async move {
+                    let greeted = Link::greet(&connection, cluster).await?;
+                    Ok((connection, greeted))
+                };
+                match dialler.attempt(&endpoint, ATTEMPT_TIMEOUT, greet).await {
+                    Ok((connection, greeted)) => Ok((endpoint, connection, greeted)),
+                    Err(error) => Err(Attempt { endpoint, error }),
+                }
+            }
+        });
+        first_of(attempts, &mut failed)
+            .await
+            .ok_or(ConnectError::NoServerReachable { attempts: failed })
+    }
+
+    fn dialler(&self) -> Dialler {
+        let family = |cell: &OnceLock<quinn::Endpoint>, any: SocketAddr| match cell.get() {
+            Some(endpoint) => Some(endpoint.clone()),
+            None => {
+                let bound = bind(any).ok()?;
+                Some(cell.get_or_init(|| bound).clone())
+            }
+        };
+        Dialler {
+            quic: self.quic.clone(),
+            names: self.names.clone(),
+            resolve_timeout: self.config.connect_timeout,
+            v4: family(&self.v4, (Ipv4Addr::UNSPECIFIED, 0).into()),
+            v6: family(&self.v6, (Ipv6Addr::UNSPECIFIED, 0).into()),
+        }
+    }
+
+    /// Opens a separate connection to an endpoint.
+    pub(crate) async fn connect(&self, endpoint: &str) -> Result<quinn::Connection, AttemptError> {
+        let within = ATTEMPT_TIMEOUT.min(self.config.connect_timeout);
+        let keep = |connection| std::future::ready(Ok(connection));
+        self.dialler().attempt(endpoint, within, keep).await
+    }
+
+    /// Runs `ask` on a separate connection to an endpoint.
+    pub(crate) async fn ask<T>(
+        &self,
+        endpoint: &str,
+        ask: impl AsyncFnOnce(&quinn::Connection) -> Result<T, AttemptError>,
+    ) -> Result<T, AttemptError> {
+        let within = ATTEMPT_TIMEOUT.min(self.config.connect_timeout);
+        let ask = |connection: quinn::Connection| async move {
+            let answer = ask(&connection).await;
+            connection.close(
+                quinn::VarInt::from_u32(0),
+                b"the client closed the connection",
+            );
+            answer
+        };
+        self.dialler().attempt(endpoint, within, ask).await
+    }
+
+    /// Closes all connections, and waits up to 250 ms for the servers to confirm it.
+    pub(crate) async fn close(&self) {
+        for endpoint in [self.v4.get(), self.v6.get()].into_iter().flatten() {
+            endpoint.close(
+                quinn::VarInt::from_u32(0),
+                b"the client closed the connection",
+            );
+            let _ = tokio::time::timeout(Duration::from_millis(250), endpoint.wait_idle()).await;
+        }
+    }
+}
+
+type Connected = (
+    String,
+    quinn::Connection,
+    (crate::transport::stream::FrameStream, link::Welcome),
+);
+
+#[derive(Clone)]
+struct Dialler {
+    quic: quinn::ClientConfig,
+    names: Names,
+    /// The time limit for a name. The second of two name servers is asked only after five seconds.
+    resolve_timeout: Duration,
+    v4: Option<quinn::Endpoint>,
+    v6: Option<quinn::Endpoint>,
+}
+
+impl Dialler {
+    /// Resolves a name. Then connects to the first of its addresses that answers, and passes the
+    /// connection to `then`, both `within` this time.
+    async fn attempt<T, Then: Future<Output = Result<T, AttemptError>>>(
+        &self,
+        endpoint: &str,
+        within: Duration,
+        then: impl FnOnce(quinn::Connection) -> Then,
+    ) -> Result<T, AttemptError> {
+        let found = tokio::time::timeout(self.resolve_timeout, self.names.addresses(endpoint));
+        let found = found
+            .await
+            .unwrap_or_else(|_| Err("no name server answers".to_owned()));
+        let mut addresses = found.map_err(|reason| AttemptError::Unresolved { reason })?;
+        // Try one address of each family first, because often one family has no route.
+        if let Some(first) = addresses.first().map(SocketAddr::is_ipv4)
+            && let Some(other) = addresses.iter().position(|a| a.is_ipv4() != first)
+        {
+            addresses.swap(1, other);
+        }
+        let attempt = async { then(self.connect_any(addresses).await?).await };
+        let result = tokio::time::timeout(within, attempt).await;
+        result.unwrap_or(Err(AttemptError::NoAnswer { after: within }))
+    }
+
+    async fn connect_any(
+        &self,
+        addresses: Vec<SocketAddr>,
+    ) -> Result<quinn::Connection, AttemptError> {
+        let attempts = addresses.into_iter().map(|address| {
+            let dialler = self.clone();
+            async move { dialler.connect_to(address).await }
+        });
+        let mut failed = Vec::new();
+        let first = first_of(attempts, &mut failed);
+        match tokio::time::timeout(ADDRESSES_TIMEOUT, first).await {
+            Ok(Some(connection)) => Ok(connection),
+            // A server's rejection is more helpful than an address that cannot be reached.
+            _ => Err(failed
+                .into_iter()
+                .min_by_key(AttemptError::is_retryable)
+                .unwrap_or(AttemptError::NoAnswer {
+                    after: ADDRESSES_TIMEOUT,
+                })),
+        }
+    }
+
+    async fn connect_to(&self, address: SocketAddr) -> Result<quinn::Connection, AttemptError> {
+        let failed = |reason: String| AttemptError::Failed { reason };
+        let socket = if address.is_ipv4() {
+            &self.v4
+        } else {
+            &self.v6
+        };
+        let Some(socket) = socket else {
+            return Err(failed(format!(
+                "this machine cannot open a socket for {address}"
+            )));
+        };
+        socket
+            .connect_with(self.quic.clone(), address, SERVER_NAME)
+            .map_err(|error| failed(error.to_string()))?
+            .await
+            .map_err(link::connection_error)
+    }
+}
+
+/// Returns the result of the first attempt that succeeds. Attempts start at intervals of
+/// [`STAGGER`]. The errors of attempts that fail before are added to `failed`.
+async fn first_of<T: Send + 'static, E: Send + 'static>(
+    attempts: impl IntoIterator<Item = impl Future<Output = Result<T, E>> + Send + 'static>,
+    failed: &mut Vec<E>,
+) -> Option<T> {
+    let mut running = JoinSet::new();
+    let mut delay = Duration::ZERO;
+    for attempt in attempts {
+        running.spawn(async move {
+            tokio::time::sleep(delay).await;
+            attempt.await
+        });
+        delay += STAGGER;
+    }
+    while let Some(joined) = running.join_next().await {
+        match joined {
+            Ok(Ok(first)) => return Some(first),
+            Ok(Err(error)) => failed.push(error),
+            // The runtime is being shut down.
+            Err(_) => break,
+        }
+    }
+    None
+}
+
+fn bind(any: SocketAddr) -> std::io::Result<quinn::Endpoint> {
+    let domain = socket2::Domain::for_address(any);
+    let socket = socket2::Socket::new(domain, socket2::Type::DGRAM, None)?;
+    // The system may grant smaller buffers, which only reduces the throughput.
+    let _ = socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES);
+    let _ = socket.set_send_buffer_size(SOCKET_BUFFER_BYTES);
+    if any.is_ipv6() {
+        socket.set_only_v6(true)?;
+    }
+    socket.bind(&any.into())?;
+    let socket: UdpSocket = socket.into();
+    let runtime = Arc::new(quinn::TokioRuntime);
+    quinn::Endpoint::new(quinn::EndpointConfig::default(), None, socket, runtime)
+}
+
+fn check_endpoint(endpoint: &str) -> Result<(), ConfigError> {
+    let bad = || ConfigError::BadEndpoint {
+        endpoint: endpoint.to_owned(),
+    };
+    let (host, port) = endpoint.rsplit_once(':').ok_or_else(bad)?;
+    if host.is_empty() || port.parse::<u16>().is_err() {
+        return Err(bad());
+    }
+    Ok(())
+}
+
+/// Returns 32 bytes from the system's secure random number generator.
+pub(crate) fn secure_bytes() -> [u8; 32] {
+    let mut bytes = [0; 32];
+    let filled = rustls::crypto::ring::default_provider()
+        .secure_random
+        .fill(&mut bytes);
+    assert!(
+        filled.is_ok(),
+        "the system provides no secure random numbers for a session's secret"
+    );
+    bytes
+}
+
+fn secure_u64() -> u64 {
+    let bytes = secure_bytes();
+    bytes
+        .first_chunk()
+        .map_or(0, |chunk| u64::from_le_bytes(*chunk))
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use folkmoot_proto::handshake::{Protocol, Version};
+
+    use super::*;
+
+    #[test]
+    fn an_endpoint_is_a_host_and_a_port() {
+        for good in ["localhost:1", "10.0.0.1:7401", "[::1]:7401"] {
+            assert_eq!(check_endpoint(good), Ok(()), "{good}");
+        }
+        for bad in ["", "localhost", ":1", "a:b", "a:70000"] {
+            assert!(check_endpoint(bad).is_err(), "{bad}");
+        }
+    }
+
+    /// A self-signed certificate and its key, in PEM, which also serves as the CA.
+    pub(crate) fn credentials() -> ClientConfig {
+        let names = [SERVER_NAME.to_owned()];
+        let made = rcgen::generate_simple_self_signed(names).unwrap();
+        let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+        ClientConfig::new(["unused:1"], certificate.clone(), certificate, key)
+    }
+
+    /// Starts a server that only completes the handshake.
+    fn listen(credentials: &ClientConfig) -> quinn::Endpoint {
+        use rustls::pki_types::pem::PemObject;
+        use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+        let chain = vec![CertificateDer::from_pem_slice(&credentials.certificate).unwrap()];
+        let key = PrivateKeyDer::from_pem_slice(&credentials.key).unwrap();
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut config = rustls::ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(chain, key)
+            .unwrap();
+        config.alpn_protocols = Protocol::Client.names(Version::NEWEST);
+        let crypto = quinn::crypto::rustls::QuicServerConfig::try_from(config).unwrap();
+        let config = quinn::ServerConfig::with_crypto(Arc::new(crypto));
+        let server = quinn::Endpoint::server(config, (Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let accepting = server.clone();
+        tokio::spawn(async move {
+            while let Some(incoming) = accepting.accept().await {
+                tokio::spawn(async move { incoming.await.unwrap().closed().await });
+            }
+        });
+        server
+    }
+
+    #[tokio::test]
+    async fn an_address_that_does_not_answer_does_not_delay_one_that_does() {
+        let credentials = credentials();
+        let server = listen(&credentials);
+        let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let addresses = vec![silent.local_addr().unwrap(), server.local_addr().unwrap()];
+        let dialler = Connector::new(credentials).unwrap().dialler();
+        let connecting = dialler.connect_any(addresses);
+        let connected = tokio::time::timeout(Duration::from_secs(1), connecting).await;
+        assert!(matches!(connected, Ok(Ok(_))), "{connected:?}");
+    }
+
+    #[tokio::test]
+    async fn an_untrusted_server_is_reported_rather_than_an_address_without_answer() {
+        let server = listen(&credentials());
+        let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let addresses = vec![silent.local_addr().unwrap(), server.local_addr().unwrap()];
+        let dialler = Connector::new(credentials()).unwrap().dialler();
+        let connected = dialler.connect_any(addresses).await;
+        assert!(
+            matches!(connected, Err(AttemptError::NotTrusted { .. })),
+            "{connected:?}"
+        );
+    }
+}

@@ -1,0 +1,7 @@
+//! Connections to servers.
+
+pub(crate) mod connector;
+pub(crate) mod link;
+pub(crate) mod silence;
+pub(crate) mod stream;
+pub(crate) mod tls;
