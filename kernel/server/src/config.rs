@@ -52,7 +52,7 @@ use folkmoot_io::{text, units};
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::Version;
 
-use crate::archive::Place;
+use crate::backups::archive::Place;
 
 /// The minimum size of a log segment. An entry must fit into one segment, and the largest
 /// transaction has 4.75 MiB.

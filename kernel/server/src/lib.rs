@@ -7,47 +7,36 @@
 //! runs the same loop: take all queued events, read the clock, make one step, and send the results
 //! together.
 
-mod archive;
-mod backup;
-mod buffers;
-mod checkpoint;
-mod clock;
+mod backups;
 pub mod config;
 mod data;
-mod data_dir;
 mod error;
 mod execution;
 mod fatal;
 mod host;
-mod incoming;
-mod log;
+mod listeners;
 mod network;
-mod plugins;
-mod policies;
-mod private_file;
+mod peers;
 mod problems;
-mod rescue;
-mod restored;
 mod server;
-mod servers_file;
 mod snapshots;
-mod state_access;
 mod threads;
 pub mod tls;
 mod transport;
-mod zookeeper;
 
-pub use archive::{
+pub use backups::archive::{
     Archives, Place, PlaceError, Restored, Target, first_zxid, last_restore, record_restore,
 };
-pub use backup::{BackupError, BackupFile, BackupWriter, Progress, load_backup, load_backup_from};
+pub use backups::file::{
+    BackupError, BackupFile, BackupWriter, Progress, load_backup, load_backup_from,
+};
+pub use backups::rescue::{Rescued, rescue};
+pub use backups::restored::restored_path;
 pub use config::{ConfigError, ServerConfig};
-pub use data_dir::set_data_aside;
+pub use data::directory::set_data_aside;
+pub use data::servers_file::servers_path;
 pub use error::{RunError, StartError};
 pub use folkmoot_host::Compiler;
 pub use problems::{ProblemKind, Problems};
-pub use rescue::{Rescued, rescue};
-pub use restored::restored_path;
 pub use server::{CheckpointPolicy, Server, ServerOptions};
-pub use servers_file::servers_path;
 pub use transport::EndpointError;

@@ -14,12 +14,14 @@ use folkmoot_proto::servers::{ServerRecord, Servers};
 use tokio::sync::oneshot;
 
 use crate::config::{Endpoint, ServerConfig};
+use crate::data::{self, directory, servers_file};
 use crate::error::{RunError, StartError};
 use crate::fatal::Fatal;
+use crate::listeners::zookeeper;
 use crate::problems::Problems;
 use crate::threads::{self, Threads};
 use crate::tls::Identity;
-use crate::{data, data_dir, host, servers_file, tls, transport, zookeeper};
+use crate::{host, tls, transport};
 
 /// The maximum time for stopping. A thread that takes longer hangs.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -130,7 +132,7 @@ impl Server {
             env!("CARGO_PKG_VERSION")
         );
         host::raise_files_max();
-        data_dir::check_usable(&config.data)?;
+        directory::check_usable(&config.data)?;
         let (bootstrap_bytes, bootstrap) = read_bootstrap(&config)?;
         tls::finish_replacing(&config.tls)?;
         let identity = Identity::load(&config.tls, config.id, config.newest_protocol())?;

@@ -20,31 +20,33 @@ use folkmoot_storage::{LogCommand, LogSpace};
 use quinn::Runtime as _;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::archive::{Keeper, LastBackup, LogFeed};
-use crate::buffers::Buffers;
-use crate::checkpoint::{CheckpointQueue, CheckpointThread};
+use crate::backups::archive::{Keeper, LastBackup, LogFeed};
 use crate::config::{ServerConfig, Tls};
 use crate::data::Data;
-use crate::data_dir::{self, DataDir};
+use crate::data::directory::{self, DataDir};
+use crate::data::log::{self, LogLink};
+use crate::data::servers_file::ServersFile;
+use crate::execution::plugins::Plugins;
+use crate::execution::state_access::StateAccess;
 use crate::execution::{
     ExecutionQueue, ExecutionThread, ExecutionView, OUTPUT_TURNS_MAX, STACK_BYTES, TurnOutput,
 };
 use crate::fatal::Fatal;
-use crate::host::{self, HostThread, StateLimit};
-use crate::log::{self, LogLink};
-use crate::network::{
-    Certificates, ClientsContext, EVENTS_MAX, Founder, Greeting, LocalServer, NetworkThread,
-    OwnCertificate, PeerSocket, PeersContext, snapshot::SnapshotSink,
-};
-use crate::plugins::Plugins;
+use crate::host::{self, HostThread, StateLimit, clock};
+use crate::listeners::buffers::Buffers;
+use crate::listeners::quic::{ClientsContext, Greeting, OwnCertificate};
+use crate::listeners::zookeeper::{self, ZooKeeperParts, ZooKeeperThread};
+use crate::network::{EVENTS_MAX, Founder, NetworkThread};
+use crate::peers::socket::PeerSocket;
+use crate::peers::{LocalServer, PeersContext};
 use crate::problems::Problems;
-use crate::servers_file::ServersFile;
 use crate::snapshots::Snapshots;
-use crate::state_access::StateAccess;
+use crate::snapshots::checkpoint::{CheckpointQueue, CheckpointThread};
+use crate::snapshots::transfer::SnapshotSink;
 use crate::tls::Identity;
+use crate::transport::certificates::Certificates;
 use crate::transport::{self, ResetKeys};
-use crate::zookeeper::{self, ZooKeeperParts, ZooKeeperThread};
-use crate::{CheckpointPolicy, EndpointError, RunError, StartError, clock};
+use crate::{CheckpointPolicy, EndpointError, RunError, StartError};
 
 /// Everything that the threads need.
 pub(crate) struct Parts {
@@ -287,7 +289,7 @@ struct Machines {
 impl Machines {
     fn new(server: ServerId, directory: &DataDir) -> Result<Self, StartError> {
         let random = || {
-            data_dir::random().map_err(|error| StartError::DataDir {
+            directory::random().map_err(|error| StartError::DataDir {
                 path: PathBuf::from("/dev/urandom"),
                 reason: error.to_string(),
             })

@@ -3,7 +3,10 @@
 //! All inputs arrive in one queue, so that committed entries and client requests keep their order.
 
 mod output;
+pub(crate) mod plugins;
+mod policies;
 mod queue;
+pub(crate) mod state_access;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,12 +20,12 @@ use folkmoot_storage::LogPace;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use crate::RunError;
-use crate::checkpoint::CheckpointQueue;
-use crate::clock;
+use crate::execution::plugins::Plugins;
+use crate::execution::state_access::StateRequest;
 use crate::fatal::Fatal;
-use crate::plugins::Plugins;
-use crate::state_access::StateRequest;
-use crate::zookeeper::{self, GatewayLink};
+use crate::host::clock;
+use crate::listeners::zookeeper::{self, GatewayLink};
+use crate::snapshots::checkpoint::CheckpointQueue;
 
 pub(crate) use output::{StreamOutput, TurnOutput};
 pub(crate) use queue::{ExecutionInbox, ExecutionQueue};

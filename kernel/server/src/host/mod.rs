@@ -1,5 +1,6 @@
 //! The limits of the host, and a thread that compares the server with them.
 
+pub(crate) mod clock;
 mod memory;
 
 use std::sync::Arc;
@@ -9,10 +10,10 @@ use std::time::Duration;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use self::memory::Memory;
-use crate::buffers::Buffers;
 use crate::config;
 use crate::execution::ExecutionView;
 use crate::fatal::Fatal;
+use crate::listeners::buffers::Buffers;
 use crate::problems::{ProblemKind, Problems};
 
 /// The time between two looks at the memory.

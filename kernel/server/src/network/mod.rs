@@ -3,19 +3,9 @@
 //! Tasks read and write streams. One loop owns consensus and all shared state: it takes all queued
 //! events, reads the clock, makes one turn, and sends the results together.
 
-mod certificates;
-mod clients;
-mod close;
-mod dial;
 mod handover;
-mod peers;
-mod processes;
-mod room;
-pub(crate) mod snapshot;
-mod socket;
 mod stall;
 mod status;
-pub(crate) mod stream;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -33,21 +23,21 @@ use folkmoot_storage::{LogCommand, LogSpace};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::archive::{LastBackup, LogFeed};
-use crate::clock;
+use crate::backups::archive::{LastBackup, LogFeed};
+use crate::data::log::LogLink;
+use crate::data::servers_file::ServersFile;
 use crate::error::RunError;
 use crate::execution::{ExecutionQueue, ExecutionView, ToExecution, TurnOutput};
 use crate::fatal::Fatal;
 use crate::host::StateLimit;
-use crate::log::LogLink;
+use crate::host::clock;
+use crate::listeners::quic::{self, ClientsContext, ClientsEvent, ServersRequest};
+use crate::peers::socket::PeerSocket;
+use crate::peers::{self, LocalServer, PeersContext, dial, room};
 use crate::problems::Problems;
-use crate::servers_file::ServersFile;
 use crate::snapshots::Snapshots;
-
-pub(crate) use certificates::Certificates;
-pub(crate) use clients::{ClientsContext, ClientsEvent, Greeting, OwnCertificate, ServersRequest};
-pub(crate) use peers::{LocalServer, PeersContext};
-pub(crate) use socket::PeerSocket;
+use crate::transport::certificates::Certificates;
+use crate::transport::close;
 
 /// Maximum number of stream events that wait for the loop. Beyond it, readers wait.
 pub(crate) const EVENTS_MAX: usize = 4096;
@@ -168,7 +158,7 @@ impl NetworkThread {
                 self.peer_endpoint.clone(),
                 self.peers_context.clone(),
             )),
-            self.fatal.spawn(clients::accept(
+            self.fatal.spawn(quic::accept(
                 self.client_endpoint.clone(),
                 self.clients_context.clone(),
             )),
@@ -178,7 +168,7 @@ impl NetworkThread {
             held_until: may_be_outgrown.then(|| Instant::now() + FOUNDER_WAIT),
             room: room::Room::new(self.state_limit.clone()),
             handover: handover::Handover::default(),
-            clients: clients::Clients::new(self.clients_context.buffers.bytes_max() / 2),
+            clients: quic::Clients::new(self.clients_context.buffers.bytes_max() / 2),
             stalls: stall::Stalls::new(self.election_timeout_ms),
             inbox: Vec::new(),
             execution: Vec::new(),
@@ -529,7 +519,7 @@ struct Loop {
     held_until: Option<Instant>,
     room: room::Room,
     handover: handover::Handover,
-    clients: clients::Clients,
+    clients: quic::Clients,
     stalls: stall::Stalls,
     inbox: Vec<ConsensusInput>,
     /// Inputs that are sent to execution at the end of the turn.

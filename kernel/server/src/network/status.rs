@@ -7,8 +7,8 @@ use folkmoot_proto::health::ServerHealth;
 use folkmoot_proto::servers::ServerRecord;
 
 use super::NetworkThread;
-use super::dial::Peers;
-use crate::clock;
+use crate::host::clock;
+use crate::peers::dial::Peers;
 
 impl NetworkThread {
     pub(super) fn server_health(&self) -> ServerHealth {

@@ -163,7 +163,7 @@ struct Servers {
 impl Servers {
     fn start(&mut self, id: u64, version: &Version) {
         let mut logging = version.clone();
-        let filter = "info,folkmoot_server::checkpoint=debug";
+        let filter = "info,folkmoot_server::checkpoint=debug,folkmoot_server::snapshots=debug";
         logging.cli = logging.cli.with("FOLKMOOT_LOG", filter);
         let config = format!("cluster/server-{id}/server.toml");
         let process = logging.start(&["server", "--config", &config]);

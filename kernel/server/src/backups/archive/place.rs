@@ -1,0 +1,246 @@
+//! Where backups are stored: a directory, or a prefix in an object store.
+
+use std::error::Error;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::{fmt, io};
+
+use bytes::Bytes;
+use folkmoot_storage::create_private_dir;
+use url::Url;
+
+use super::s3::Prefix;
+use crate::data::private_file::{PARTIAL, PrivateFile, parent, sync_parent};
+
+/// A directory, or the URL of one in an object store, such as `s3://bucket/backups`.
+#[derive(Clone, Debug)]
+pub struct Place {
+    pub(super) store: Store,
+    /// As the user wrote it.
+    name: String,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Store {
+    Directory(PathBuf),
+    S3(Prefix),
+}
+
+/// The reason a place cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{place}: {}", with_causes(.error))]
+pub struct PlaceError {
+    place: String,
+    error: io::Error,
+}
+
+impl PlaceError {
+    /// Returns whether the file or directory does not exist.
+    pub(crate) fn is_missing(&self) -> bool {
+        self.error.kind() == io::ErrorKind::NotFound
+    }
+
+    /// Returns whether the file was replaced while it was read.
+    pub(super) fn is_replaced(&self) -> bool {
+        self.error.kind() == io::ErrorKind::StaleNetworkFileHandle
+    }
+}
+
+/// Describes an error with all its causes. Libraries for HTTP name the real one last.
+fn with_causes(error: &io::Error) -> String {
+    let mut text = error.to_string();
+    for cause in std::iter::successors(error.source(), |cause| (*cause).source()) {
+        let cause = cause.to_string();
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
+}
+
+/// What a directory contains.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Listing {
+    pub(crate) files: Vec<String>,
+    pub(crate) directories: Vec<String>,
+}
+
+impl Place {
+    /// Returns whether this is a URL and not the path of a local file.
+    #[must_use]
+    pub fn is_url(text: &str) -> bool {
+        text.contains("://")
+    }
+
+    /// Returns the local path that a path or a `file://` URL names; none for other URLs.
+    #[must_use]
+    pub fn local_path(location: &Path) -> Option<PathBuf> {
+        let Some(text) = location.to_str().filter(|text| Self::is_url(text)) else {
+            return Some(location.to_owned());
+        };
+        let url = Url::parse(text).ok().filter(|url| url.scheme() == "file")?;
+        url.to_file_path().ok()
+    }
+
+    /// Opens a place, which need not exist. The credentials for an object store are read from its
+    /// usual environment variables, such as `AWS_ACCESS_KEY_ID`.
+    ///
+    /// # Errors
+    ///
+    /// The URL is not that of a directory or of S3, or the variables are not valid.
+    pub fn open(location: &Path) -> Result<Self, PlaceError> {
+        let text = location.to_string_lossy();
+        let name = text.trim_end_matches('/').to_owned();
+        let store = match Self::local_path(location) {
+            Some(path) => Ok(Store::Directory(path)),
+            None => Prefix::open(&text).map(Store::S3),
+        };
+        match store {
+            Ok(store) => Ok(Self { store, name }),
+            Err(error) => Err(PlaceError { place: name, error }),
+        }
+    }
+
+    /// Opens the place that contains a file.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Place::open`].
+    pub fn of_file(file: &Path) -> Result<Self, PlaceError> {
+        match Self::local_path(file) {
+            Some(path) => Self::open(parent(&path)),
+            None => {
+                let url = file.to_string_lossy();
+                let directory = url.rsplit_once('/').map(|(directory, _)| directory);
+                let directory = directory.filter(|directory| Self::is_url(directory));
+                let directory = directory.ok_or_else(|| PlaceError {
+                    place: url.to_string(),
+                    error: io::Error::other("the URL names no file: use s3://BUCKET/FILE"),
+                })?;
+                Self::open(directory.as_ref())
+            }
+        }
+    }
+
+    /// Returns a directory in this one. It need not exist.
+    pub(crate) fn directory(&self, name: &str) -> Self {
+        let store = match &self.store {
+            Store::Directory(path) => Store::Directory(path.join(name)),
+            Store::S3(prefix) => Store::S3(prefix.directory(name)),
+        };
+        let name = self.name_of(name);
+        Self { store, name }
+    }
+
+    /// Returns the name of a file for messages.
+    pub(super) fn name_of(&self, file: &str) -> String {
+        format!("{}/{file}", self.name)
+    }
+
+    pub(super) fn failed(&self, file: &str) -> impl Fn(io::Error) -> PlaceError + use<> {
+        let place = self.name_of(file);
+        move |error| PlaceError {
+            place: place.clone(),
+            error,
+        }
+    }
+
+    /// Creates the directory of an archive, which only its owner can read.
+    pub(super) async fn create(&self) -> Result<(), PlaceError> {
+        let Store::Directory(path) = self.store.clone() else {
+            return Ok(());
+        };
+        let created = blocking(move || {
+            let missing = path.ancestors().take_while(|path| !path.exists()).count();
+            create_private_dir(&path)?;
+            // Earlier releases created it for everybody. Some network shares have no modes.
+            let mode = fs::metadata(&path)?.permissions().mode();
+            if mode & 0o077 != 0 {
+                let _ = fs::set_permissions(&path, Permissions::from_mode(mode & !0o077));
+            }
+            let created = path.ancestors().take(missing);
+            let mut named = created.filter(|path| *path != Path::new(""));
+            named.try_for_each(sync_parent)
+        });
+        created.await.map_err(self.failed(""))
+    }
+
+    /// Deletes the files that a crash has left incomplete. Nobody may be writing to the directory.
+    pub(super) async fn delete_partial(&self) -> Result<(), PlaceError> {
+        if let Store::Directory(_) = self.store {
+            for file in self.list().await?.files {
+                if Path::new(&file).extension().is_some_and(|of| of == PARTIAL) {
+                    self.delete(&file).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes a small file, or replaces it, in one step.
+    pub(crate) async fn replace(&self, file: &str, content: Bytes) -> Result<(), PlaceError> {
+        let written = match &self.store {
+            Store::Directory(path) => {
+                let path = path.join(file);
+                blocking(move || PrivateFile::replace(&path, &content)).await
+            }
+            Store::S3(prefix) => prefix.put(file, content).await,
+        };
+        written.map_err(self.failed(file))
+    }
+
+    /// Deletes a file, if it exists.
+    pub(crate) async fn delete(&self, file: &str) -> Result<(), PlaceError> {
+        let deleted = match &self.store {
+            Store::Directory(path) => {
+                let path = path.join(file);
+                blocking(move || fs::remove_file(path)).await
+            }
+            Store::S3(prefix) => prefix.delete(file).await,
+        };
+        match deleted.map_err(self.failed(file)) {
+            Err(error) if !error.is_missing() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the names in this directory, in order.
+    pub(crate) async fn list(&self) -> Result<Listing, PlaceError> {
+        let listed = match self.store.clone() {
+            Store::Directory(path) => blocking(move || list_directory(&path)).await,
+            Store::S3(prefix) => prefix.list().await,
+        };
+        let mut listing = listed.map_err(self.failed(""))?;
+        listing.files.sort_unstable();
+        listing.directories.sort_unstable();
+        Ok(listing)
+    }
+}
+
+fn list_directory(path: &Path) -> io::Result<Listing> {
+    let mut listing = Listing::default();
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        // The name of a server's directory can be a link to a disk that is missing.
+        match entry.path().is_dir() || name.starts_with("server-") && !entry.path().exists() {
+            true => listing.directories.push(name),
+            false => listing.files.push(name),
+        }
+    }
+    Ok(listing)
+}
+
+/// Runs a function on another thread, because a directory on another machine can hang.
+pub(super) async fn blocking<T: Send + 'static>(
+    function: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    tokio::task::spawn_blocking(function).await?
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
+}

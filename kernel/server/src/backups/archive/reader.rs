@@ -1,0 +1,239 @@
+//! Finds the archives of a cluster, and reads their files while servers may still write them.
+
+use std::collections::BTreeMap;
+
+use chrono::SecondsFormat;
+use folkmoot_core::state::State;
+use folkmoot_proto::LogIndex;
+use folkmoot_proto::entry::Entry;
+
+use super::files::{BackupName, DecodedLog, LogName, decode_log};
+use super::place::{Listing, Place};
+use crate::backups::file::{BackupError, Progress};
+
+/// The directories below a place that are searched: those of clusters, and of their servers.
+const DEPTH: usize = 2;
+
+/// The archives of the servers of one cluster. They all contain the same committed log.
+pub struct Archives<'a> {
+    pub(super) place: Place,
+    pub(super) archives: Vec<Archive<'a>>,
+    /// The errors of directories that can contain further archives.
+    pub(super) unlisted: Vec<String>,
+}
+
+/// The archive of one server.
+pub(super) struct Archive<'a> {
+    pub(super) place: Place,
+    cluster: String,
+    /// In the order of the log.
+    pub(super) backups: Vec<BackupName>,
+    pub(super) logs: Vec<LogName>,
+    /// The files that were read, by name, and what is wrong with each.
+    pub(super) checked: BTreeMap<String, Option<String>>,
+    /// The file of the log that was read last. It has no content if it is unreadable.
+    current: Option<(LogName, DecodedLog)>,
+    /// The entry for which the files were last listed again.
+    listed_for: Option<LogIndex>,
+    progress: Progress<'a>,
+}
+
+impl<'a> Archives<'a> {
+    /// Finds the archives in `place`: the directory of one server, or one that contains those of
+    /// several servers of the same cluster.
+    ///
+    /// # Errors
+    ///
+    /// The place cannot be listed, or contains the archives of several clusters.
+    pub async fn open(place: &Place, progress: Progress<'a>) -> Result<Self, BackupError> {
+        let mut found = Self {
+            place: place.clone(),
+            archives: Vec::new(),
+            unlisted: Vec::new(),
+        };
+        let mut directories = vec![(place.clone(), String::new(), 0)];
+        while let Some((place, cluster, depth)) = directories.pop() {
+            let listing = match place.list().await {
+                Ok(listing) => listing,
+                Err(error) if depth == 0 => return Err(error.into()),
+                Err(error) => {
+                    found.unlisted.push(error.to_string());
+                    continue;
+                }
+            };
+            let archive = Archive::new(place.clone(), cluster.clone(), &listing, progress);
+            if !archive.backups.is_empty() || !archive.logs.is_empty() {
+                found.archives.push(archive);
+            } else if depth < DEPTH {
+                // Only root can list that directory of a file system.
+                let names = listing.directories.iter().rev();
+                for name in names.filter(|name| *name != "lost+found") {
+                    // The directories of servers are in that of their cluster.
+                    let is_server = name.starts_with("server-");
+                    let cluster = if is_server { &cluster } else { name };
+                    directories.push((place.directory(name), cluster.clone(), depth + 1));
+                }
+            }
+        }
+        found.check_clusters()?;
+        Ok(found)
+    }
+
+    fn check_clusters(&self) -> Result<(), BackupError> {
+        let mut clusters = BTreeMap::<_, Vec<_>>::new();
+        for archive in &self.archives {
+            let times = archive.backups.iter().map(|backup| backup.at);
+            clusters.entry(&archive.cluster).or_default().extend(times);
+        }
+        if clusters.len() <= 1 {
+            return Ok(());
+        }
+        let mut clusters: Vec<_> = clusters.into_iter().collect();
+        clusters.sort_by_key(|(_, times)| times.iter().max().copied());
+        let describe = |(cluster, times): &(&String, Vec<_>)| {
+            let show = |at: &chrono::DateTime<_>| at.to_rfc3339_opts(SecondsFormat::Secs, true);
+            match times.iter().min().zip(times.iter().max()) {
+                Some((first, last)) => {
+                    format!("{cluster} (backups from {} to {})", show(first), show(last))
+                }
+                None => format!("{cluster} (no backup)"),
+            }
+        };
+        Err(BackupError::SeveralClusters {
+            place: self.place.to_string(),
+            clusters: clusters.iter().map(describe).collect(),
+        })
+    }
+
+    /// Returns the directories of the servers.
+    #[must_use]
+    pub fn places(&self) -> Vec<Place> {
+        self.archives.iter().map(|of| of.place.clone()).collect()
+    }
+
+    /// Describes each damaged or unreadable file that was found so far.
+    #[must_use]
+    pub fn flaws(&self) -> Vec<String> {
+        let files = self.archives.iter().flat_map(|of| of.checked.values());
+        let all = self.unlisted.iter().chain(files.flatten());
+        all.cloned().collect()
+    }
+}
+
+impl<'a> Archive<'a> {
+    fn new(place: Place, cluster: String, listing: &Listing, progress: Progress<'a>) -> Self {
+        let mut archive = Self {
+            place,
+            cluster,
+            backups: Vec::new(),
+            logs: Vec::new(),
+            checked: BTreeMap::new(),
+            current: None,
+            listed_for: None,
+            progress,
+        };
+        archive.take(listing);
+        archive
+    }
+
+    fn take(&mut self, listing: &Listing) {
+        let files = listing.files.iter();
+        self.backups = files
+            .clone()
+            .filter_map(|of| BackupName::parse(of))
+            .collect();
+        self.logs = files.filter_map(|name| LogName::parse(name)).collect();
+        self.current = None;
+    }
+
+    /// Lists the files again, which the server may have merged or deleted.
+    async fn list_again(&mut self) {
+        match self.place.list().await {
+            Ok(listing) => self.take(&listing),
+            Err(error) => {
+                self.checked.insert(String::new(), Some(error.to_string()));
+            }
+        }
+    }
+
+    /// Loads a backup. Returns none if it has a flaw, or if the server has deleted it meanwhile.
+    pub(super) async fn load(&mut self, backup: BackupName) -> Option<State> {
+        let name = backup.to_string();
+        let flaw = match self.place.load_backup(&name, self.progress).await {
+            Ok(state) => {
+                let position = state.position();
+                if (position.index, position.zxid) == (backup.index, backup.zxid) {
+                    self.checked.insert(name, None);
+                    return Some(state);
+                }
+                let file = self.place.name_of(&name);
+                format!("{file} is damaged: its content does not match its name")
+            }
+            Err(BackupError::Place(error)) if error.is_missing() => {
+                self.list_again().await;
+                if !self.backups.contains(&backup) {
+                    return None;
+                }
+                error.to_string()
+            }
+            Err(error) => error.to_string(),
+        };
+        self.checked.insert(name, Some(flaw));
+        None
+    }
+
+    /// Reads a file of the log. Returns none if the server has deleted it meanwhile.
+    pub(super) async fn read(&mut self, log: LogName) -> Option<&DecodedLog> {
+        if self.current.as_ref().is_none_or(|(name, _)| *name != log) {
+            let name = log.to_string();
+            let (file, flaw) = match self.place.read_with(&name, self.progress).await {
+                Ok(content) => {
+                    let file = decode_log(log.first, &content);
+                    let flaw = || format!("{} is damaged", self.place.name_of(&name));
+                    let flaw = (!file.is_intact).then(flaw);
+                    (file, flaw)
+                }
+                Err(error) => {
+                    if error.is_missing() {
+                        self.list_again().await;
+                        if !self.logs.contains(&log) {
+                            return None;
+                        }
+                    }
+                    (DecodedLog::default(), Some(error.to_string()))
+                }
+            };
+            self.checked.insert(name, flaw);
+            self.current = Some((log, file));
+        }
+        self.current.as_ref().map(|(_, file)| file)
+    }
+
+    /// Returns the last file that begins at or before an entry.
+    pub(super) fn log_with(&self, index: LogIndex) -> Option<LogName> {
+        let after = self.logs.partition_point(|log| log.first <= index);
+        self.logs.get(after.checked_sub(1)?).copied()
+    }
+
+    /// Returns some successive entries from `next` on; none if this archive lacks that one.
+    pub(super) async fn entries_from(&mut self, next: LogIndex) -> Vec<Entry> {
+        loop {
+            if let Some(log) = self.log_with(next) {
+                let Some(file) = self.read(log).await else {
+                    continue;
+                };
+                let entries: Vec<_> = file.run_from(next).cloned().collect();
+                if !entries.is_empty() {
+                    return entries;
+                }
+            }
+            // A listing is not atomic, so it can have a gap that the archive does not have.
+            let has_later = self.logs.last().is_some_and(|log| log.first > next)
+                || self.backups.last().is_some_and(|of| of.index >= next);
+            if !has_later || self.listed_for.replace(next) == Some(next) {
+                return Vec::new();
+            }
+            self.list_again().await;
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Reading and writing of large files in a place, piece by piece.
+
+use std::io::{self, Read, Write as _};
+use std::path::Path;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use folkmoot_core::state::State;
+use tokio::io::AsyncReadExt as _;
+use tokio::sync::mpsc;
+
+use super::place::{Place, PlaceError, Store, blocking};
+use super::s3::{Object, Parts};
+use crate::backups::file::{BackupError, Progress, load_backup_from};
+use crate::data::private_file::PrivateFile;
+
+/// The size of each read or write of a local file.
+const BLOCK_BYTES: usize = 1024 * 1024;
+/// The size of each part of an object but the last. S3 accepts 10,000 parts of at least 5 MiB.
+const PART_BYTES: usize = 8 * 1024 * 1024;
+/// Maximum number of pieces that wait for the thread that loads a backup.
+const PIECES_MAX: usize = 16;
+
+/// A file that is being read.
+enum Download {
+    File(tokio::fs::File),
+    Object(Object),
+}
+
+impl Download {
+    async fn open(place: &Place, file: &str) -> io::Result<Self> {
+        Ok(match &place.store {
+            Store::Directory(path) => Self::File(tokio::fs::File::open(path.join(file)).await?),
+            Store::S3(prefix) => Self::Object(prefix.get(file).await?),
+        })
+    }
+
+    /// Returns the next bytes; none at the end.
+    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+        match self {
+            Self::File(file) => {
+                let mut block = BytesMut::with_capacity(BLOCK_BYTES);
+                let bytes = file.read_buf(&mut block).await?;
+                Ok((bytes > 0).then(|| block.freeze()))
+            }
+            Self::Object(object) => object.next().await,
+        }
+    }
+}
+
+impl Place {
+    /// Reads a whole file.
+    pub(crate) async fn read(&self, file: &str) -> Result<Vec<u8>, PlaceError> {
+        self.read_with(file, &|_| {}).await
+    }
+
+    pub(super) async fn read_with(
+        &self,
+        file: &str,
+        progress: Progress<'_>,
+    ) -> Result<Vec<u8>, PlaceError> {
+        let read = async || {
+            let mut download = Download::open(self, file).await?;
+            let mut content = Vec::new();
+            while let Some(bytes) = download.next().await? {
+                progress(bytes.len());
+                content.extend_from_slice(&bytes);
+            }
+            Ok(content)
+        };
+        match read().await.map_err(self.failed(file)) {
+            // A merge replaces a file of the log once.
+            Err(error) if error.is_replaced() => read().await.map_err(self.failed(file)),
+            result => result,
+        }
+    }
+
+    /// Loads a backup while it is read, and verifies it.
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be read, or is not a complete backup.
+    pub async fn load_backup(
+        &self,
+        file: &str,
+        progress: Progress<'_>,
+    ) -> Result<State, BackupError> {
+        let failed = self.failed(file);
+        let mut download = Download::open(self, file).await.map_err(&failed)?;
+        let (sender, receiver) = mpsc::channel(PIECES_MAX);
+        let name = self.name_of(file);
+        let loading = tokio::task::spawn_blocking(move || {
+            let current = Bytes::new();
+            load_backup_from(Pieces { receiver, current }, Path::new(&name), &|_| {})
+        });
+        while let Some(bytes) = download.next().await.map_err(&failed)? {
+            progress(bytes.len());
+            if sender.send(bytes).await.is_err() {
+                break;
+            }
+        }
+        drop(sender);
+        loading.await.map_err(|error| failed(error.into()))?
+    }
+
+    /// Writes a file of any size, which appears once it is complete.
+    ///
+    /// # Errors
+    ///
+    /// The place cannot be reached, or refuses the file.
+    pub async fn write(
+        &self,
+        file: &str,
+        content: &[u8],
+        progress: Progress<'_>,
+    ) -> Result<(), PlaceError> {
+        let mut upload = Upload::new(self, file);
+        let written = async {
+            for piece in content.chunks(upload.piece_bytes()) {
+                upload.write(piece).await?;
+                progress(piece.len());
+            }
+            upload.finish().await
+        };
+        let written = written.await;
+        if written.is_err() {
+            upload.abort().await;
+        }
+        written
+    }
+}
+
+/// The bytes of a download, for a thread that blocks.
+struct Pieces {
+    receiver: mpsc::Receiver<Bytes>,
+    current: Bytes,
+}
+
+impl Read for Pieces {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.current.is_empty() {
+            match self.receiver.blocking_recv() {
+                Some(bytes) => self.current = bytes,
+                None => return Ok(0),
+            }
+        }
+        (&mut self.current).reader().read(buffer)
+    }
+}
+
+/// A file that is being written. It appears with [`Upload::finish`].
+pub(super) struct Upload<'a> {
+    place: &'a Place,
+    name: &'a str,
+    buffer: BytesMut,
+    /// None until the content exceeds one piece.
+    begun: Option<Begun>,
+}
+
+enum Begun {
+    File(PrivateFile),
+    Object(Parts),
+}
+
+impl<'a> Upload<'a> {
+    pub(super) fn new(place: &'a Place, name: &'a str) -> Self {
+        Self {
+            place,
+            name,
+            buffer: BytesMut::new(),
+            begun: None,
+        }
+    }
+
+    /// Returns the bytes that are sent at a time.
+    pub(super) fn piece_bytes(&self) -> usize {
+        match self.place.store {
+            Store::Directory(_) => BLOCK_BYTES,
+            Store::S3(_) => PART_BYTES,
+        }
+    }
+
+    pub(super) async fn write(&mut self, bytes: &[u8]) -> Result<(), PlaceError> {
+        self.buffer.extend_from_slice(bytes);
+        while self.buffer.len() > self.piece_bytes() {
+            let piece = self.buffer.split_to(self.piece_bytes()).freeze();
+            let sent = self.send(piece).await;
+            sent.map_err(self.place.failed(self.name))?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn finish(&mut self) -> Result<(), PlaceError> {
+        let rest = self.buffer.split().freeze();
+        if self.begun.is_none() {
+            return self.place.replace(self.name, rest).await;
+        }
+        let finished = async {
+            self.send(rest).await?;
+            match &mut self.begun {
+                Some(Begun::Object(parts)) => parts.complete().await,
+                _ => self.with_file(|file| file.publish()).await,
+            }
+        };
+        finished.await.map_err(self.place.failed(self.name))
+    }
+
+    /// Deletes what was written, after a failure.
+    pub(super) async fn abort(mut self) {
+        match &mut self.begun {
+            Some(Begun::Object(parts)) => parts.abort().await,
+            _ => {
+                let discard = |file: &mut PrivateFile| {
+                    file.discard();
+                    Ok(())
+                };
+                // The caller reports the failure that made the file useless.
+                let _ = self.with_file(discard).await;
+            }
+        }
+    }
+
+    async fn send(&mut self, piece: Bytes) -> io::Result<()> {
+        if self.begun.is_none() {
+            self.begun = Some(match &self.place.store {
+                Store::Directory(path) => {
+                    let path = path.join(self.name);
+                    Begun::File(blocking(move || PrivateFile::create(&path)).await?)
+                }
+                Store::S3(prefix) => Begun::Object(prefix.begin(self.name).await?),
+            });
+        }
+        match &mut self.begun {
+            Some(Begun::Object(parts)) => parts.add(piece).await,
+            _ => self.with_file(move |file| file.write_all(&piece)).await,
+        }
+    }
+
+    /// Lends the local file, if there is one, to a thread that can block.
+    async fn with_file(
+        &mut self,
+        action: impl FnOnce(&mut PrivateFile) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
+        let Some(Begun::File(mut file)) = self.begun.take() else {
+            return Ok(());
+        };
+        let (result, file) = blocking(move || Ok((action(&mut file), file))).await?;
+        self.begun = Some(Begun::File(file));
+        result
+    }
+}

@@ -1,0 +1,101 @@
+//! The first start of a server of a restored cluster (rule R47).
+//!
+//! `folkmoot restore` writes the state as a backup beside the bootstrap file, and no data directory.
+//! Its files can be handed out twice, and each start from them needs a new incarnation (rule R21).
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore as _};
+use folkmoot_core::consensus::PersistId;
+use folkmoot_core::log::LogRecord;
+use folkmoot_core::state::State;
+use folkmoot_storage::{FjallStore, LogCommand, LogDone, LogService};
+
+use crate::StartError;
+use crate::backups::file::{BackupError, Chunks, load_backup};
+use crate::config::ServerConfig;
+use crate::data::directory::DataDir;
+
+/// Returns the file with the state at which a restored cluster begins.
+#[must_use]
+pub fn restored_path(bootstrap: &Path) -> PathBuf {
+    bootstrap.with_file_name("restored.backup")
+}
+
+/// Loads the state at which the cluster with this bootstrap file begins.
+pub(crate) fn load(config: &ServerConfig, bootstrap: &Bytes) -> Result<State, StartError> {
+    let path = restored_path(&config.bootstrap);
+    let reason = match load_backup(&path, &|_| {}) {
+        Ok(state) if state.bootstrap_bytes() == bootstrap => return Ok(state),
+        Ok(_) => "it belongs to another bootstrap file".to_owned(),
+        Err(BackupError::File { source, .. }) => source.to_string(),
+        Err(error) => error.to_string(),
+    };
+    Err(StartError::Restored { path, reason })
+}
+
+/// Fills a data directory that has never been used with the restored state. `open` creates its
+/// checkpoint and its log. After a crash, the directory is still fresh, and this begins again.
+pub(crate) fn import(
+    config: &ServerConfig,
+    bootstrap: &Bytes,
+    directory: &mut DataDir,
+    open: impl FnOnce(&DataDir) -> Result<(FjallStore, LogService), StartError>,
+) -> Result<(), StartError> {
+    assert!(directory.is_fresh(), "a server's data would be replaced");
+    let unusable = |reason: String| StartError::DataDir {
+        path: config.data.clone(),
+        reason,
+    };
+    tracing::info!("creating the data of this server from the restored state");
+    let mut state = load(config, bootstrap)?;
+    for interrupted in [directory.log(), directory.checkpoint()] {
+        match fs::remove_dir_all(interrupted) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(unusable(error.to_string()));
+            }
+            _ => {}
+        }
+    }
+    let (mut store, log) = open(directory)?;
+    prepare(&mut store, &mut state).map_err(|error| match error {
+        CheckpointError::Full => StartError::DiskFull {
+            path: config.data.clone(),
+        },
+        error => unusable(error.to_string()),
+    })?;
+    // The record makes the state valid (rule R25). The next opening of the log installs it.
+    let meta = state.meta();
+    let hard_state = LogRecord::HardState {
+        term: meta.term,
+        vote: None,
+    };
+    let records = vec![hard_state, LogRecord::SnapshotInstalled { meta }];
+    let (commands, inbox) = crossbeam_channel::unbounded();
+    let id = PersistId(1);
+    // The log takes the command, writes it and ends, because there is no sender any more.
+    let _ = commands.send(LogCommand::Append { id, records });
+    drop(commands);
+    let mut is_durable = false;
+    log.run(&inbox, |done| {
+        is_durable |= matches!(done, LogDone::Durable(_));
+    })
+    .map_err(|error| unusable(error.to_string()))?;
+    if !is_durable {
+        let path = config.data.clone();
+        return Err(StartError::DiskFull { path });
+    }
+    directory.log_created()
+}
+
+/// Writes a state as the prepared snapshot of a store.
+fn prepare(store: &mut FjallStore, state: &mut State) -> Result<(), CheckpointError> {
+    let mut full = store.begin_full(state.meta())?;
+    for records in Chunks::of(state) {
+        full.write(records)?;
+    }
+    full.finish()
+}

@@ -1,0 +1,204 @@
+//! Loading of a server's data at the start: the checkpoint and the end of the log, verified.
+
+pub(crate) mod directory;
+pub(crate) mod log;
+pub(crate) mod private_file;
+pub(crate) mod servers_file;
+
+use bytes::Bytes;
+use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore};
+use folkmoot_core::consensus::RecoveredLog;
+use folkmoot_core::log::{DiskError, LogConfig, LogFailed, LogOrigin, RecoverError};
+use folkmoot_core::state::State;
+use folkmoot_proto::bootstrap::Bootstrap;
+use folkmoot_proto::servers::Servers;
+use folkmoot_storage::{FjallStore, LogOpenError, LogService, Reserve};
+
+use crate::backups::restored;
+use crate::config::ServerConfig;
+use crate::data::directory::{DataDir, Origin};
+use crate::error::StartError;
+
+/// Maximum bytes of recent entries to load: as many as consensus keeps in memory.
+const RECENT_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// The loaded data of a server.
+pub(crate) struct Data {
+    pub(crate) directory: DataDir,
+    pub(crate) store: FjallStore,
+    pub(crate) log: LogService,
+    pub(crate) reserve: Reserve,
+    pub(crate) recovered: RecoveredLog,
+    /// The state of the checkpoint, or the empty state.
+    pub(crate) state: State,
+    /// The bootstrap file, or the bootstrap entry if the log has it (rule R21).
+    pub(crate) bootstrap: Bootstrap,
+    pub(crate) bootstrap_bytes: Bytes,
+    /// The servers to connect to at first.
+    pub(crate) servers: Servers,
+}
+
+/// Opens the data directory and loads its content.
+pub(crate) fn open(
+    config: &ServerConfig,
+    bootstrap: &Bootstrap,
+    bootstrap_bytes: &Bytes,
+) -> Result<Data, StartError> {
+    let mut directory = DataDir::open(
+        &config.data,
+        bootstrap.cluster,
+        config.id,
+        (&config.bootstrap, !bootstrap.voters().contains(&config.id)),
+    )?;
+    let servers = servers_file::read(&config.bootstrap);
+    let servers = servers.unwrap_or_else(|| Servers::of_bootstrap(bootstrap));
+    let damaged = |reason: String| StartError::Damaged {
+        path: config.data.clone(),
+        reason,
+    };
+    let is_first_start = directory.is_fresh() && directory.origin() == Origin::Bootstrap;
+    if is_first_start && bootstrap.restored.is_some() {
+        restored::import(config, bootstrap_bytes, &mut directory, |directory| {
+            let (store, log, _) = open_stores(config, bootstrap, directory, &servers)?;
+            Ok((store, log))
+        })?;
+    }
+    // A start writes two segments: a copy of the last one, and the next one.
+    let mut reserve = Reserve::released(&directory.reserve(), 2 * config.log.segment_bytes)
+        .map_err(|error| StartError::DataDir {
+            path: config.data.clone(),
+            reason: error.to_string(),
+        })?;
+    let (store, log, recovered) = match open_stores(config, bootstrap, &directory, &servers) {
+        Ok(opened) => opened,
+        Err(error) => {
+            // The next start needs the space too.
+            let _ = reserve.restore();
+            return Err(error);
+        }
+    };
+    directory.log_created()?;
+    if let Err(error) = reserve.restore() {
+        let bytes = reserve.bytes();
+        tracing::error!(
+            %error,
+            bytes,
+            "the disk is full, so no space can be reserved for a checkpoint, and client writes are refused: free some space"
+        );
+    }
+    log.space().set_reserved(reserve.is_whole());
+    if !recovered.admitted {
+        match directory.origin() {
+            Origin::Bootstrap => {}
+            Origin::Joined => tracing::info!("this server joins the cluster"),
+            Origin::Wiped => tracing::warn!(
+                "the data of this server was lost: it does not vote until it has received all data \
+                 from the others"
+            ),
+        }
+    }
+    let bootstrap_bytes = match recovered.bootstrap.is_empty() {
+        true => bootstrap_bytes.clone(),
+        false => recovered.bootstrap.clone(),
+    };
+    let bootstrap =
+        Bootstrap::from_bytes(&bootstrap_bytes).map_err(|error| damaged(error.to_string()))?;
+    let state = load(&store, &bootstrap_bytes).map_err(damaged)?;
+    Ok(Data {
+        directory,
+        store,
+        log,
+        reserve,
+        recovered,
+        state,
+        bootstrap,
+        bootstrap_bytes,
+        servers,
+    })
+}
+
+/// Opens the checkpoint and the log.
+fn open_stores(
+    config: &ServerConfig,
+    bootstrap: &Bootstrap,
+    directory: &DataDir,
+    servers: &Servers,
+) -> Result<(FjallStore, LogService, RecoveredLog), StartError> {
+    let path = config.data.clone();
+    let mut store = FjallStore::open(&directory.checkpoint()).map_err(|error| match error {
+        CheckpointError::Damaged { reason } => StartError::Damaged { path, reason },
+        CheckpointError::Full => StartError::DiskFull { path },
+        error => StartError::DataDir {
+            path,
+            reason: error.to_string(),
+        },
+    })?;
+    let log_config = LogConfig {
+        cluster: bootstrap.cluster,
+        server: config.id,
+        incarnation: directory.incarnation(),
+        segment_bytes: config.log.segment_bytes,
+        recent_bytes_max: RECENT_BYTES_MAX,
+    };
+    let if_missing = directory.is_fresh().then(|| match directory.origin() {
+        Origin::Bootstrap => LogOrigin::Bootstrap,
+        Origin::Wiped | Origin::Joined => LogOrigin::Wiped,
+    });
+    let is_alone = servers.voters() == [config.id];
+    let (log, recovered) = LogService::open(
+        &directory.log(),
+        log_config,
+        if_missing,
+        is_alone,
+        &mut store,
+    )
+    .map_err(|error| log_error(config, error))?;
+    Ok((store, log, recovered))
+}
+
+fn log_error(config: &ServerConfig, error: LogOpenError) -> StartError {
+    let path = config.data.clone();
+    let reason = error.to_string();
+    match error {
+        LogOpenError::Disk {
+            source: DiskError::Full,
+            ..
+        }
+        | LogOpenError::Failed(LogFailed {
+            error: DiskError::Full,
+            ..
+        })
+        | LogOpenError::Checkpoint(CheckpointError::Full) => StartError::DiskFull { path },
+        // The log is intact, but belongs to another version of the program.
+        LogOpenError::Recover {
+            source: RecoverError::Version { .. },
+            ..
+        }
+        | LogOpenError::Disk { .. }
+        | LogOpenError::Failed(_)
+        | LogOpenError::Checkpoint(_) => StartError::DataDir { path, reason },
+        LogOpenError::Missing { .. }
+        | LogOpenError::Recover { .. }
+        | LogOpenError::DamagedAlone { .. } => StartError::Damaged { path, reason },
+    }
+}
+
+/// Loads the state of the checkpoint, verified by its hash (rule R26).
+pub(crate) fn load(store: &FjallStore, bootstrap: &Bytes) -> Result<State, String> {
+    let Some((meta, records)) = store.load().map_err(|error| error.to_string())? else {
+        return State::new(bootstrap.clone()).map_err(|error| error.to_string());
+    };
+    let mut unreadable = None;
+    let records = records.map_while(|record| match record {
+        Ok(record) => Some((record.key, record.value.unwrap_or_default())),
+        Err(error) => {
+            unreadable = Some(error);
+            None
+        }
+    });
+    let state = State::from_records(&meta, records);
+    match (unreadable, state) {
+        (Some(error), _) => Err(format!("cannot load the checkpoint: {error}")),
+        (None, state) => state.map_err(|error| format!("cannot load the checkpoint: {error}")),
+    }
+}

@@ -1,0 +1,115 @@
+//! The plugin host of a server: recipes run on the execution thread, policies on threads of their
+//! own, and a service examines and compiles components.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use folkmoot_core::driver::ExecutionInput;
+use folkmoot_core::execution::Execution;
+use folkmoot_host::{
+    CallLimits, Compiler, Completion, Components, Failures, PluginService, Retries, Sandbox,
+    WasmRuntime,
+};
+
+use crate::StartError;
+use crate::execution::ExecutionQueue;
+use crate::execution::policies::PolicyThreads;
+use crate::fatal::Fatal;
+use crate::problems::{ProblemKind, Problems};
+
+/// The parts of the plugin host that the execution thread uses.
+#[derive(Debug)]
+pub(crate) struct Plugins {
+    pub(crate) runtime: WasmRuntime,
+    pub(crate) service: PluginService,
+    pub(crate) policies: PolicyThreads,
+    problems: Problems,
+    /// The failures that are reported as problems.
+    reported: Failures,
+}
+
+impl Plugins {
+    /// Starts the plugin host. Compiled components are stored in `directory`. Returns the handles
+    /// of the policy threads too.
+    pub(crate) fn start(
+        directory: &Path,
+        compiler: Compiler,
+        component_bytes_max: usize,
+        queue: ExecutionQueue,
+        fatal: &Fatal,
+        problems: Problems,
+    ) -> Result<(Self, Vec<JoinHandle<()>>), StartError> {
+        let failed = |reason: String| StartError::PluginHost { reason };
+        let sandbox = Sandbox::new().map_err(|error| failed(error.to_string()))?;
+        let components = Components::in_directory(sandbox, compiler, directory)
+            .map_err(|error| failed(error.to_string()))?;
+        let components = Arc::new(components);
+        let (policies, threads) = PolicyThreads::start(&components, &queue, fatal)?;
+        let runtime = WasmRuntime::new(components.clone(), CallLimits::default());
+        // Dropped with the closure, when the service's thread ends.
+        let guard = fatal.guard("plugin-compiler");
+        let on_done = move |completion| {
+            let _guard = &guard;
+            queue.send(input(completion).map(Into::into).into_iter().collect());
+        };
+        let service =
+            PluginService::start(components, component_bytes_max, Retries::default(), on_done)
+                .map_err(|error| failed(error.to_string()))?;
+        let plugins = Self {
+            runtime,
+            service,
+            policies,
+            problems,
+            reported: Failures::new(),
+        };
+        Ok((plugins, threads))
+    }
+
+    /// Reports the components that this server cannot run. Returns whether one of them is in use.
+    pub(crate) fn review(&mut self, execution: &Execution) -> bool {
+        let failures = self.service.failures();
+        for digest in self.reported.keys().filter(|of| !failures.contains_key(of)) {
+            self.problems.end(ProblemKind::Plugin, &digest.to_string());
+        }
+        let mut is_needed = false;
+        for (digest, failure) in &failures {
+            let user = execution.user_of(*digest);
+            is_needed |= user.is_some();
+            if self.reported.get(digest) != Some(failure) {
+                let (subject, (_, error)) = (digest.to_string(), failure);
+                let user = user.map_or(String::new(), |user| format!(" of {user}"));
+                let message = format!(
+                    "cannot run the plugin {subject:.12}{user}, because {error}: check the \
+                     server's memory, and the directory `compiled` in its data directory"
+                );
+                self.problems.begin(ProblemKind::Plugin, &subject, message);
+            }
+        }
+        self.reported = failures;
+        is_needed
+    }
+}
+
+/// Returns the input for execution that a completion causes.
+fn input(completion: Completion) -> Option<ExecutionInput> {
+    match completion {
+        Completion::Examined { digest, result } => {
+            let result = result
+                .map(|manifest| manifest.json)
+                .map_err(|error| error.to_string());
+            Some(ExecutionInput::Examined(digest, result))
+        }
+        Completion::Compiled {
+            digest,
+            result: Ok(()),
+        } => Some(ExecutionInput::ComponentReady(digest)),
+        Completion::Compiled {
+            digest,
+            result: Err(error),
+        } => {
+            tracing::error!(%digest, %error, "could not compile a component: this server cannot run it");
+            None
+        }
+    }
+}

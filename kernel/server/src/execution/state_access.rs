@@ -1,0 +1,169 @@
+//! Access to the state for other threads. They send requests to the execution thread, which answers
+//! between two turns. Views are read in chunks, so that turns are not delayed for long. No other
+//! thread accesses the tree.
+
+use folkmoot_core::execution::Execution;
+use folkmoot_core::state::{Delta, Span, State, View as _, ViewId, ViewRecords};
+use folkmoot_proto::limits::CHUNK_BYTES_MAX;
+use folkmoot_proto::record::{RecordChange, StateMeta};
+use folkmoot_proto::{LogIndex, SessionId};
+use tokio::sync::oneshot;
+
+use crate::execution::{ExecutionQueue, ToExecution};
+use crate::host::clock;
+
+/// A request to the execution thread. If the sender has stopped waiting, the answer is dropped.
+#[derive(Debug)]
+pub(crate) enum StateRequest {
+    /// Take the changes since the last delta.
+    TakeDelta(oneshot::Sender<Delta>),
+    /// Open a consistent view of the whole state. The answer is none if too many views are open.
+    OpenView(oneshot::Sender<Option<(OpenViewId, StateMeta)>>),
+    /// Read the view's next records, in key order; an empty answer means that none are left. There
+    /// is no answer if the state that the view belongs to was replaced.
+    ReadView(OpenViewId, oneshot::Sender<Vec<RecordChange>>),
+    CloseView(OpenViewId),
+    /// List the ephemeral nodes of each session.
+    Ephemerals(oneshot::Sender<Vec<(SessionId, Vec<String>)>>),
+    /// Continue on the state of an installed snapshot.
+    Replace(Box<State>),
+}
+
+/// The id of an open view. It includes the log index, because after a snapshot another view can
+/// have the same number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct OpenViewId {
+    view: ViewId,
+    index: LogIndex,
+}
+
+impl StateRequest {
+    /// Answers the request. Runs on the execution thread.
+    pub(crate) fn serve(self, execution: &mut Execution) {
+        let state = execution.state_mut();
+        match self {
+            Self::Replace(next) => execution.replace_state(clock::now(), *next),
+            Self::TakeDelta(answer) => {
+                // A delta that is dropped would be missing in the next checkpoint.
+                if !answer.is_closed() {
+                    let _ = answer.send(state.take_delta());
+                }
+            }
+            Self::OpenView(answer) => {
+                let opened = state.open_view(Span::Everything).ok().and_then(|view| {
+                    let meta = state.view_meta(view)?.clone();
+                    let index = meta.index;
+                    Some((OpenViewId { view, index }, meta))
+                });
+                if let Err(Some((id, _))) = answer.send(opened) {
+                    state.close_view(id.view);
+                }
+            }
+            Self::ReadView(id, answer) => {
+                if id.is_open(state) {
+                    let read = state.read_view(id.view, CHUNK_BYTES_MAX);
+                    let _ = answer.send(records(read));
+                }
+            }
+            Self::Ephemerals(answer) => {
+                let sessions = state.sessions().into_iter();
+                let _ = answer.send(sessions.map(|id| (id, state.ephemerals(id))).collect());
+            }
+            Self::CloseView(id) => {
+                if id.is_open(state) {
+                    state.close_view(id.view);
+                }
+            }
+        }
+    }
+}
+
+impl OpenViewId {
+    fn is_open(self, state: &State) -> bool {
+        state
+            .view_meta(self.view)
+            .is_some_and(|meta| meta.index == self.index)
+    }
+}
+
+pub(crate) fn records(read: ViewRecords) -> Vec<RecordChange> {
+    let record = |(key, value)| RecordChange {
+        key,
+        value: Some(value),
+    };
+    read.records.into_iter().map(record).collect()
+}
+
+/// The error if a view cannot be opened or read any further.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "cannot read the state: too many views are open, a snapshot has replaced the state, or the \
+     server is stopping"
+)]
+pub(crate) struct ViewLost;
+
+/// Access to the state. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct StateAccess(ExecutionQueue);
+
+impl StateAccess {
+    pub(crate) fn new(queue: ExecutionQueue) -> Self {
+        Self(queue)
+    }
+
+    fn ask(&self, request: StateRequest) {
+        self.0.send(vec![ToExecution::State(request)]);
+    }
+
+    /// Makes execution continue on the state of an installed snapshot. Later requests are for that
+    /// state.
+    pub(crate) fn replace(&self, state: Box<State>) {
+        self.ask(StateRequest::Replace(state));
+    }
+
+    /// Takes the changes since the last delta. Blocks. Returns none if the server stops.
+    pub(crate) fn take_delta(&self) -> Option<Delta> {
+        let (answer, answered) = oneshot::channel();
+        self.ask(StateRequest::TakeDelta(answer));
+        answered.blocking_recv().ok()
+    }
+
+    pub(crate) async fn open_view(&self) -> Result<OpenView, ViewLost> {
+        let (answer, answered) = oneshot::channel();
+        self.ask(StateRequest::OpenView(answer));
+        let (id, meta) = answered.await.ok().flatten().ok_or(ViewLost)?;
+        Ok(OpenView {
+            access: self.clone(),
+            id,
+            meta,
+        })
+    }
+}
+
+/// An open view. It is closed when this value is dropped.
+#[derive(Debug)]
+pub(crate) struct OpenView {
+    access: StateAccess,
+    id: OpenViewId,
+    meta: StateMeta,
+}
+
+impl OpenView {
+    /// Returns the log position of the view.
+    pub(crate) fn meta(&self) -> &StateMeta {
+        &self.meta
+    }
+
+    /// Returns the next records; empty if none are left.
+    pub(crate) async fn read(&mut self) -> Result<Vec<RecordChange>, ViewLost> {
+        let (answer, answered) = oneshot::channel();
+        self.access.ask(StateRequest::ReadView(self.id, answer));
+        answered.await.map_err(|_| ViewLost)
+    }
+}
+
+impl Drop for OpenView {
+    fn drop(&mut self) {
+        self.access.ask(StateRequest::CloseView(self.id));
+    }
+}

@@ -1,0 +1,311 @@
+//! The open connections and streams of clients, as the network thread's loop knows them.
+
+use std::collections::HashMap;
+
+use folkmoot_core::driver::ExecutionInput;
+use folkmoot_core::execution::{ClientEvent, ConnectionId, StreamId};
+use folkmoot_proto::client::{ClientFrame, ControlReply, ServerFrame, ServerStatus};
+use folkmoot_proto::handshake::Version;
+use folkmoot_proto::{ServerId, frame};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::AbortHandle;
+
+use super::{ClientsEvent, Drained};
+use crate::execution::{StreamOutput, ToExecution};
+use crate::listeners::buffers::Meter;
+use crate::transport;
+use crate::transport::close::{Close, close};
+use crate::transport::stream::Outgoing;
+
+/// Maximum bytes that wait for a client that does not read its session's stream. Watches end long
+/// before, by their own limits, and stored replies are limited too, so only a faulty client reaches
+/// this.
+const STREAM_WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Maximum bytes that wait for a client on all streams of a connection, which can carry thousands:
+/// twice the limit of one stream.
+const CONNECTION_WAITING_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// Maximum bytes that wait for a client that does not read its control stream.
+const CONTROL_WAITING_BYTES_MAX: usize = 1024 * 1024;
+
+/// The open connections and streams.
+#[derive(Debug)]
+pub(crate) struct Clients {
+    /// The bytes that the windows of all connections share.
+    windows_bytes: usize,
+    /// The share of each connection.
+    window_bytes: usize,
+    connections: HashMap<ConnectionId, Connection>,
+    streams: HashMap<StreamId, SessionStream>,
+}
+
+#[derive(Debug)]
+struct Connection {
+    handle: quinn::Connection,
+    version: Version,
+    control: Outgoing,
+    /// Bytes that wait for the client on all its streams.
+    unread: Meter,
+}
+
+impl Connection {
+    /// Checks that the client reads the data that it is sent. Otherwise closes the connection and
+    /// returns false.
+    fn check(&self, control_waiting: usize) -> bool {
+        let is_read = control_waiting <= CONTROL_WAITING_BYTES_MAX
+            && self.unread.bytes() <= CONNECTION_WAITING_BYTES_MAX;
+        if !is_read && self.handle.close_reason().is_none() {
+            close(&self.handle, Close::TooSlow);
+        }
+        is_read
+    }
+}
+
+#[derive(Debug)]
+struct SessionStream {
+    connection: ConnectionId,
+    outgoing: Outgoing,
+    tasks: [AbortHandle; 2],
+    /// Whether execution needs to learn what was sent. Otherwise, each reply would wake it again.
+    is_metered: bool,
+}
+
+impl SessionStream {
+    /// Closes the stream once the queued frames are sent, and stops reading from it.
+    fn end(&self) {
+        self.outgoing.finish();
+        let [reading, _] = &self.tasks;
+        reading.abort();
+    }
+
+    /// Closes the stream immediately.
+    fn cut(&self) {
+        self.tasks.iter().for_each(AbortHandle::abort);
+    }
+}
+
+impl Clients {
+    pub(crate) fn new(windows_bytes: usize) -> Self {
+        Self {
+            windows_bytes,
+            window_bytes: 0,
+            connections: HashMap::new(),
+            streams: HashMap::new(),
+        }
+    }
+
+    /// Gives a new connection its share of the windows. The shares of the others change only when
+    /// their number has doubled, or fallen to a quarter.
+    fn share_windows(&mut self, new: &quinn::Connection) {
+        let share = self.windows_bytes / (self.connections.len() + 1).next_power_of_two();
+        if !(self.window_bytes..4 * self.window_bytes).contains(&share) {
+            self.window_bytes = share;
+            for connection in self.connections.values() {
+                transport::set_windows(&connection.handle, share);
+            }
+        }
+        transport::set_windows(new, self.window_bytes);
+    }
+
+    /// Handles an event, and adds inputs for execution to `inputs`. `leader` is sent to new
+    /// connections, and `status` returns the server's status.
+    pub(crate) fn handle(
+        &mut self,
+        event: ClientsEvent,
+        leader: Option<ServerId>,
+        status: impl FnOnce() -> ServerStatus,
+        inputs: &mut Vec<ToExecution>,
+    ) {
+        match event {
+            ClientsEvent::Opened {
+                connection,
+                handle,
+                version,
+                control,
+                unread,
+            } => {
+                let _ = control.push_frame(&ControlReply::Leader { leader }, version);
+                self.share_windows(&handle);
+                let opened = Connection {
+                    handle,
+                    version,
+                    control,
+                    unread,
+                };
+                self.connections.insert(connection, opened);
+            }
+            ClientsEvent::StreamOpened {
+                connection,
+                stream,
+                outgoing,
+                tasks,
+            } => {
+                let opened = SessionStream {
+                    connection,
+                    outgoing,
+                    tasks,
+                    is_metered: false,
+                };
+                self.streams.insert(stream, opened);
+            }
+            ClientsEvent::Frames {
+                connection,
+                stream,
+                frames,
+                permit,
+            } => self.frames(connection, stream, frames, permit, inputs),
+            ClientsEvent::StreamClosed { stream, by_client } => {
+                if let Some(closed) = self.streams.remove(&stream) {
+                    closed.outgoing.finish();
+                    let event = ClientEvent::StreamClosed { stream, by_client };
+                    inputs.push(ExecutionInput::Client(event).into());
+                }
+            }
+            ClientsEvent::Heartbeat {
+                connection,
+                sequence,
+                arrived,
+                rtt_micros,
+                sessions,
+                permit,
+            } => {
+                let event = ClientEvent::Heartbeat {
+                    connection,
+                    sequence,
+                    arrived,
+                    rtt_micros,
+                    sessions,
+                };
+                inputs.push(ToExecution::Input(ExecutionInput::Client(event), permit));
+            }
+            ClientsEvent::Status { connection, turn } => {
+                let reply = ControlReply::Status(Box::new(status()));
+                self.send_on_controls(Some(connection), &reply);
+                drop(turn);
+            }
+            ClientsEvent::Closed {
+                connection,
+                by_client,
+            } => self.closed(connection, by_client, inputs),
+        }
+    }
+
+    fn frames(
+        &self,
+        connection: ConnectionId,
+        stream: StreamId,
+        frames: Vec<ClientFrame>,
+        permit: Option<OwnedSemaphorePermit>,
+        inputs: &mut Vec<ToExecution>,
+    ) {
+        if !self.streams.contains_key(&stream) {
+            return;
+        }
+        // The permit covers all frames, so it is passed on with the last one.
+        let mut frames = frames.into_iter().peekable();
+        let mut permit = permit;
+        while let Some(frame) = frames.next() {
+            let event = ClientEvent::Frame {
+                connection,
+                stream,
+                frame,
+            };
+            let permit = permit.take_if(|_| frames.peek().is_none());
+            inputs.push(ToExecution::Input(ExecutionInput::Client(event), permit));
+        }
+    }
+
+    fn closed(&mut self, connection: ConnectionId, by_client: bool, inputs: &mut Vec<ToExecution>) {
+        self.connections.remove(&connection);
+        self.streams.retain(|&stream, session| {
+            let lost = session.connection == connection;
+            if lost {
+                session.cut();
+                let event = ClientEvent::StreamClosed { stream, by_client };
+                inputs.push(ExecutionInput::Client(event).into());
+            }
+            !lost
+        });
+        let event = ClientEvent::ConnectionClosed { connection };
+        inputs.push(ExecutionInput::Client(event).into());
+    }
+
+    /// Reports the bytes that were sent since the last call to execution.
+    pub(crate) fn drained(&self, drained: &Drained, inputs: &mut Vec<ToExecution>) {
+        for (stream, bytes) in drained.take() {
+            if self
+                .streams
+                .get(&stream)
+                .is_some_and(|session| session.is_metered)
+            {
+                let event = ClientEvent::Drained { stream, bytes };
+                inputs.push(ExecutionInput::Client(event).into());
+            }
+        }
+    }
+
+    pub(crate) fn send_on_stream(&mut self, output: &StreamOutput, inputs: &mut Vec<ToExecution>) {
+        let stream = output.stream;
+        let Some(session) = self.streams.get_mut(&stream) else {
+            return;
+        };
+        session.is_metered |= output.is_metered;
+        let connection = self.connections.get(&session.connection);
+        let waiting = match output.frames.is_empty() {
+            true => 0,
+            false => session.outgoing.push(&output.frames),
+        };
+        let is_read = waiting <= STREAM_WAITING_BYTES_MAX
+            && connection.is_none_or(|connection| connection.check(0));
+        if !is_read {
+            tracing::warn!(
+                stream = stream.0,
+                waiting,
+                "closed the stream of a client that does not read its replies"
+            );
+            session.cut();
+            let event = ClientEvent::StreamClosed {
+                stream,
+                by_client: false,
+            };
+            inputs.push(ExecutionInput::Client(event).into());
+        } else if output.close {
+            session.end();
+        } else {
+            return;
+        }
+        self.streams.remove(&stream);
+    }
+
+    /// Sends a frame on the control stream of one connection, or of all connections.
+    pub(crate) fn send_on_controls(&self, connection: Option<ConnectionId>, reply: &ControlReply) {
+        let one = connection.map(|connection| self.connections.get(&connection));
+        let all = one.is_none().then(|| self.connections.values());
+        for connection in one.flatten().into_iter().chain(all.into_iter().flatten()) {
+            match connection.control.push_frame(reply, connection.version) {
+                Ok(waiting) => _ = connection.check(waiting),
+                Err(error) => tracing::error!(%error, "cannot encode a control frame"),
+            }
+        }
+    }
+
+    /// Closes all streams with a reason, because the server is stopping. The sessions continue to
+    /// exist.
+    pub(crate) fn stop(&mut self, reason: &str) {
+        let frame = ServerFrame::Closing {
+            reason: reason.to_owned(),
+        };
+        let mut frames = Vec::new();
+        let _ = frame::encode_for_all(&frame, &mut frames);
+        for (_, session) in self.streams.drain() {
+            session.outgoing.push(&frames);
+            session.end();
+        }
+        let closing = ControlReply::Closing {
+            reason: reason.to_owned(),
+        };
+        for connection in self.connections.values() {
+            let _ = connection.control.push_frame(&closing, connection.version);
+            connection.control.finish();
+        }
+    }
+}

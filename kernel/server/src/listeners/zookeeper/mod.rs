@@ -1,0 +1,554 @@
+//! The listener for ZooKeeper's clients. It passes their bytes to the gateway, and carries out the
+//! gateway's actions.
+//!
+//! It has a thread of its own. Execution sends it everything that concerns its clients in one
+//! queue, because the gateway relies on the order of changes and replies.
+
+mod sockets;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::{Buf as _, BytesMut};
+use folkmoot_core::driver::ExecutionInput;
+use folkmoot_core::execution::{ClientEvent, ConnectionId, ExecutionAction, StreamId};
+use folkmoot_proto::limits::Limits;
+use folkmoot_proto::{ServerId, Tick};
+use folkmoot_zookeeper::words::{Report, Word};
+use folkmoot_zookeeper::{Action, Gateway, GatewayConfig, WATCH_BYTES_MAX};
+use ring::rand::{SecureRandom as _, SystemRandom};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::time::Instant;
+use tokio_rustls::{Accept, TlsAcceptor};
+
+use crate::config::ZooKeeper;
+use crate::execution::state_access::StateRequest;
+use crate::execution::{ExecutionQueue, ExecutionView, ToExecution};
+use crate::fatal::Fatal;
+use crate::host::clock;
+use crate::listeners::buffers::{Buffers, Meter};
+use crate::transport::stream::Outgoing;
+use crate::{RunError, tls};
+
+use self::sockets::Places;
+pub(crate) use self::sockets::{Listener, listen};
+
+/// The ids of the gateway's streams and of its connection begin here, so that execution can tell
+/// them from those of other clients.
+const FIRST_ID: u64 = 1 << 63;
+/// The number of turns of execution whose results wait for the gateway.
+const TURNS_MAX: usize = 64;
+/// Maximum bytes of a frame, as in ZooKeeper.
+const FRAME_BYTES_MAX: usize = 0xf_ffff;
+/// Minimum and maximum bytes of one read. An idle client keeps a buffer of the minimum.
+const READ_BYTES: (usize, usize) = (256, 64 * 1024);
+/// The number and the size of the requests that a client can wait for, before its next ones are
+/// read.
+const OUTSTANDING_MAX: (usize, usize) = (256, 8 * 1024 * 1024);
+/// Maximum bytes that wait for a client before its next requests are read.
+const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The time for sending the last replies before a connection is closed.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time within which a client must send its hello.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause after a connection could not be accepted, usually because of too many open files.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The time between two warnings about refused connections, so that a flood does not fill the log.
+const WARNING_PAUSE: Duration = Duration::from_secs(10);
+
+/// Returns whether a stream belongs to the gateway.
+pub(crate) fn has_stream(stream: StreamId) -> bool {
+    stream.0 >= FIRST_ID
+}
+
+/// Returns whether a connection is the gateway's.
+pub(crate) fn has_connection(connection: ConnectionId) -> bool {
+    connection.0 >= FIRST_ID
+}
+
+/// The actions of one turn of execution.
+type Turn = Vec<ExecutionAction>;
+
+/// Everything that the gateway needs.
+pub(crate) struct ZooKeeperParts {
+    pub(crate) server: ServerId,
+    pub(crate) config: ZooKeeper,
+    pub(crate) limits: Limits,
+    pub(crate) listeners: Vec<Listener>,
+    pub(crate) buffers: Buffers,
+    pub(crate) queue: ExecutionQueue,
+    pub(crate) view: Arc<ExecutionView>,
+    pub(crate) fatal: Fatal,
+}
+
+pub(crate) struct ZooKeeperThread {
+    shared: Arc<Shared>,
+    listeners: Vec<Listener>,
+    turns: mpsc::Receiver<Turn>,
+    fatal: Fatal,
+}
+
+/// The queue from execution to the gateway.
+pub(crate) struct GatewayLink {
+    shared: Arc<Shared>,
+    turns: mpsc::Sender<Turn>,
+    /// The number of turns that were queued.
+    sent: u64,
+}
+
+impl GatewayLink {
+    /// Passes the actions of a turn to the gateway, after those of all earlier turns.
+    ///
+    /// Most writes come from the clients of other servers, and no client of this one watches them.
+    /// The caller handles these itself if the gateway is idle, which costs less than waking it.
+    pub(crate) fn send(&mut self, turn: Turn) {
+        if let Ok(mut state) = self.shared.state.try_lock()
+            && state.turns == self.sent
+            && turn.iter().all(|action| state.gateway.is_unwatched(action))
+        {
+            return state.handle(turn);
+        }
+        self.sent += 1;
+        // This fails only while the server stops.
+        let _ = self.turns.blocking_send(turn);
+    }
+}
+
+/// Shared by the tasks of all connections, which run on one thread.
+struct Shared {
+    server: ServerId,
+    config: ZooKeeper,
+    buffers: Buffers,
+    state: Mutex<State>,
+    queue: ExecutionQueue,
+    view: Arc<ExecutionView>,
+    next_id: AtomicU64,
+    random: SystemRandom,
+    /// There are inputs for execution, or the gateway has something to do earlier than before.
+    has_work: Notify,
+}
+
+struct State {
+    gateway: Gateway,
+    connections: HashMap<StreamId, Connection>,
+    /// The time until which the thread sleeps.
+    sleeps_until: Option<Tick>,
+    places: Places,
+    /// The number of queued turns that were handled.
+    turns: u64,
+    /// Inputs for execution. They wait until all connections that are ready were read, so that
+    /// execution wakes up once for them, and forwards them in one packet.
+    inputs: Vec<ToExecution>,
+}
+
+impl State {
+    fn handle(&mut self, turn: Turn) {
+        let now = clock::now().tick;
+        for action in turn {
+            self.gateway.handle_execution(now, action);
+        }
+    }
+
+    /// Carries out the actions of the gateway.
+    fn carry_out(&mut self) {
+        while let Some(action) = self.gateway.poll_action() {
+            match action {
+                Action::Send { client, bytes } => {
+                    if let Some(connection) = self.connections.get(&client) {
+                        connection.outgoing.push(&bytes);
+                        connection.sent.notify_one();
+                    }
+                }
+                Action::Close { client } => {
+                    if let Some(connection) = self.connections.get(&client) {
+                        connection.outgoing.finish();
+                        connection.closing.notify_one();
+                    }
+                }
+                Action::Silence { client } => {
+                    if let Some(connection) = self.connections.get(&client)
+                        && connection.unread.bytes() > 0
+                    {
+                        connection.silent.notify_one();
+                    }
+                }
+                Action::ToKernel { client, frame } => {
+                    let event = ClientEvent::Frame {
+                        connection: ConnectionId(FIRST_ID),
+                        stream: client,
+                        frame,
+                    };
+                    self.inputs.push(ExecutionInput::Client(event).into());
+                }
+                Action::TooManyWatches { address } => tracing::warn!(
+                    client = %address,
+                    "disconnected the ZooKeeper client with the most watches: let it watch fewer \
+                     nodes, or raise `watch_bytes_max`"
+                ),
+                Action::Event(event) => self.inputs.push(ExecutionInput::Client(event).into()),
+            }
+        }
+    }
+}
+
+#[derive(Clone)]
+struct Connection {
+    outgoing: Outgoing,
+    /// The bytes that wait in `outgoing`.
+    unread: Meter,
+    /// The bytes of requests that were read, and not yet passed to the gateway.
+    unfinished: Meter,
+    /// The client was sent something, so that its next requests may be read.
+    sent: Arc<Notify>,
+    /// The connection is being closed.
+    closing: Arc<Notify>,
+    /// Bytes for the client may not be sent any more.
+    silent: Arc<Notify>,
+}
+
+impl ZooKeeperThread {
+    pub(crate) fn new(parts: ZooKeeperParts) -> (Self, GatewayLink) {
+        let config = GatewayConfig {
+            connection: ConnectionId(FIRST_ID),
+            timeouts_ms: (parts.config.timeout_min_ms, parts.config.timeout_max_ms),
+            super_digest: parts.config.super_digest.clone(),
+            read_only_mode: parts.config.read_only_mode,
+            watch_bytes_max: match parts.config.watch_bytes_max {
+                // The default would exceed what a small host keeps free (rule R51).
+                WATCH_BYTES_MAX => WATCH_BYTES_MAX.min(parts.buffers.bytes_max()),
+                configured => configured,
+            },
+        };
+        let shared = Arc::new(Shared {
+            server: parts.server,
+            state: Mutex::new(State {
+                gateway: Gateway::new(config.within(&parts.limits), clock::now().tick),
+                connections: HashMap::new(),
+                sleeps_until: None,
+                places: Places::new(&parts.config),
+                turns: 0,
+                inputs: Vec::new(),
+            }),
+            config: parts.config,
+            buffers: parts.buffers,
+            queue: parts.queue,
+            view: parts.view,
+            next_id: AtomicU64::new(FIRST_ID + 1),
+            random: SystemRandom::new(),
+            has_work: Notify::new(),
+        });
+        let (sender, turns) = mpsc::channel(TURNS_MAX);
+        let link = GatewayLink {
+            shared: shared.clone(),
+            turns: sender,
+            sent: 0,
+        };
+        let thread = Self {
+            shared,
+            listeners: parts.listeners,
+            turns,
+            fatal: parts.fatal,
+        };
+        (thread, link)
+    }
+
+    /// Serves clients until execution ends.
+    pub(crate) async fn serve(mut self) {
+        let shared = self.shared;
+        for (listener, tls) in self.listeners {
+            let Ok(listener) = tokio::net::TcpListener::from_std(listener) else {
+                return self.fatal.ended(RunError::Socket { what: "zookeeper" });
+            };
+            let accepting = shared.clone().accept(listener, tls, self.fatal.clone());
+            self.fatal.spawn(accepting);
+        }
+        loop {
+            let (inputs, due) = {
+                let mut state = shared.state();
+                // The timer below cannot fire while the loop keeps replacing it.
+                state.gateway.handle_timeout(clock::now().tick);
+                state.carry_out();
+                state.sleeps_until = state.gateway.poll_timeout();
+                (std::mem::take(&mut state.inputs), state.sleeps_until)
+            };
+            shared.queue.send(inputs);
+            let wait = due.map_or(Duration::from_secs(3600), |due| {
+                Duration::from_micros(due.0.saturating_sub(clock::now().tick.0))
+            });
+            tokio::select! {
+                turn = self.turns.recv() => match turn {
+                    Some(turn) => shared.handle(turn),
+                    None => return,
+                },
+                () = tokio::time::sleep_until(Instant::now() + wait) => {}
+                () = shared.has_work.notified() => {}
+            }
+        }
+    }
+}
+
+impl Shared {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn accept(
+        self: Arc<Self>,
+        listener: tokio::net::TcpListener,
+        tls: Option<TlsAcceptor>,
+        fatal: Fatal,
+    ) {
+        let mut next_warning = Instant::now();
+        loop {
+            match listener.accept().await {
+                Ok((stream, address)) => {
+                    if !self.state().places.take(address.ip()) {
+                        if Instant::now() >= next_warning {
+                            next_warning = Instant::now() + WARNING_PAUSE;
+                            tracing::warn!(
+                                from = %address,
+                                "refused a ZooKeeper client, because there are too many: check \
+                                 `connections_per_address_max` and the limit of open files"
+                            );
+                        }
+                        continue;
+                    }
+                    // Replies are small, and each client waits for its own.
+                    let _ = stream.set_nodelay(true);
+                    let (shared, tls) = (self.clone(), tls.clone());
+                    fatal.spawn(async move {
+                        match tls {
+                            // Otherwise, connections without TLS would need the same memory.
+                            Some(tls) => {
+                                Box::pin(shared.secure(tls.accept(stream), address)).await;
+                            }
+                            None => shared.connected(stream, address, None).await,
+                        }
+                        shared.state().places.release(address.ip());
+                    });
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a ZooKeeper client");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Passes the actions of a queued turn of execution to the gateway.
+    fn handle(&self, turn: Turn) {
+        let mut state = self.state();
+        state.turns += 1;
+        state.handle(turn);
+    }
+
+    /// Carries out the actions of the gateway for a connection, and wakes the loop for the rest.
+    fn carry_out(&self, state: &mut State) {
+        state.carry_out();
+        let due = state.gateway.poll_timeout();
+        let is_earlier = due.is_some_and(|due| state.sleeps_until.is_none_or(|until| due < until));
+        if is_earlier || !state.inputs.is_empty() {
+            self.has_work.notify_one();
+        }
+    }
+
+    /// Serves a client with TLS.
+    async fn secure(&self, accepting: Accept<TcpStream>, address: SocketAddr) {
+        match tokio::time::timeout(HELLO_TIMEOUT, accepting).await {
+            Ok(Ok(stream)) => {
+                let (_, session) = stream.get_ref();
+                let chain = session.peer_certificates().unwrap_or_default();
+                let subject = chain.first().and_then(tls::subject);
+                self.connected(stream, address, subject).await;
+            }
+            Ok(Err(error)) => {
+                tracing::warn!(from = %address, %error, "a ZooKeeper client failed to connect");
+            }
+            Err(_) => {}
+        }
+    }
+
+    /// Serves a client. `certificate` is the subject of its certificate.
+    async fn connected(
+        &self,
+        mut stream: impl AsyncRead + AsyncWrite + Send + Unpin,
+        address: SocketAddr,
+        certificate: Option<String>,
+    ) {
+        let mut buffer = BytesMut::new();
+        while buffer.len() < 4 {
+            let read = tokio::time::timeout(HELLO_TIMEOUT, stream.read_buf(&mut buffer)).await;
+            if !matches!(read, Ok(Ok(1..))) {
+                return;
+            }
+        }
+        if let Some(word) = buffer.first_chunk().and_then(Word::parse) {
+            let answering = async {
+                stream.write_all(self.answer(word).await.as_bytes()).await?;
+                stream.shutdown().await
+            };
+            let _ = tokio::time::timeout(HELLO_TIMEOUT, answering).await;
+            return;
+        }
+        let id = StreamId(self.next_id.fetch_add(1, Ordering::Relaxed));
+        let account = self.buffers.account();
+        let unread = Meter::of(&account);
+        let connection = Connection {
+            outgoing: Outgoing::new(unread.clone()),
+            unread,
+            unfinished: Meter::of(&account),
+            sent: Arc::default(),
+            closing: Arc::default(),
+            silent: Arc::default(),
+        };
+        {
+            let mut state = self.state();
+            let now = clock::now().tick;
+            state.gateway.connected(now, id, address, certificate);
+            state.connections.insert(id, connection.clone());
+        }
+        let (mut reading, mut writing) = tokio::io::split(stream);
+        let closing = async {
+            connection.closing.notified().await;
+            tokio::time::sleep(CLOSE_TIMEOUT).await;
+        };
+        tokio::select! {
+            () = self.read(id, &mut reading, buffer, &connection) => {}
+            // It ends when the gateway closes the connection.
+            _ = connection.outgoing.write_to(&mut writing, || connection.sent.notify_one()) => {}
+            () = closing => {}
+            () = account.evicted() => {}
+            () = connection.silent.notified() => {}
+        }
+        let mut state = self.state();
+        state.connections.remove(&id);
+        state.gateway.disconnected(id);
+        self.carry_out(&mut state);
+    }
+
+    /// Passes frames to the gateway until the client closes the connection or sends something else.
+    async fn read(
+        &self,
+        id: StreamId,
+        stream: &mut (impl AsyncRead + Unpin),
+        mut buffer: BytesMut,
+        connection: &Connection,
+    ) {
+        let mut reading = READ_BYTES.0;
+        loop {
+            let unfinished = &connection.unfinished;
+            unfinished.resize(unfinished.bytes(), buffer.len());
+            // It is kept until the client's requests are few enough again.
+            let mut permit = self.queue.admit(1, buffer.len()).await;
+            loop {
+                let Some(is_done) = self.receive(id, &mut buffer, connection) else {
+                    return;
+                };
+                while is_busy(&self.state(), id, connection) {
+                    // A client that reads nothing must not keep others waiting.
+                    permit.take_if(|_| connection.unread.bytes() > WAITING_BYTES_MAX);
+                    connection.sent.notified().await;
+                }
+                if is_done {
+                    break;
+                }
+            }
+            // The same applies to a client that sends nothing.
+            drop(permit);
+            if buffer.is_empty() {
+                // An empty buffer would keep the memory of the largest frame.
+                buffer = BytesMut::new();
+            }
+            unfinished.resize(unfinished.bytes(), buffer.len());
+            buffer.reserve(reading);
+            match stream.read_buf(&mut buffer).await {
+                // A busy client gets a larger buffer.
+                Ok(length @ 1..) => {
+                    let is_full = length >= reading;
+                    reading = if is_full { 2 * reading } else { length };
+                    reading = reading.clamp(READ_BYTES.0, READ_BYTES.1);
+                }
+                _ => return,
+            }
+        }
+    }
+
+    /// Passes frames to the gateway until the client waits for too much. Returns whether no complete
+    /// frame is left, or `None` if a frame is too large.
+    fn receive(
+        &self,
+        id: StreamId,
+        buffer: &mut BytesMut,
+        connection: &Connection,
+    ) -> Option<bool> {
+        let mut state = self.state();
+        let now = clock::now().tick;
+        let mut is_done = false;
+        while !is_busy(&state, id, connection) {
+            let Some((length, rest)) = buffer.split_first_chunk::<4>() else {
+                is_done = true;
+                break;
+            };
+            let length = u32::from_be_bytes(*length) as usize;
+            if length > FRAME_BYTES_MAX {
+                tracing::warn!(
+                    client = id.0,
+                    length,
+                    "a ZooKeeper client has sent a frame that is too large"
+                );
+                return None;
+            }
+            let Some(frame) = rest.get(..length) else {
+                buffer.reserve(4 + length - buffer.len());
+                is_done = true;
+                break;
+            };
+            state.gateway.received(now, id, frame, || self.password());
+            buffer.advance(4 + length);
+        }
+        self.carry_out(&mut state);
+        Some(is_done)
+    }
+
+    fn password(&self) -> [u8; 16] {
+        let mut password = [0; 16];
+        let filled = self.random.fill(&mut password);
+        assert!(filled.is_ok(), "the system provides no random numbers");
+        password
+    }
+
+    /// Returns the answer to a command with four letters.
+    async fn answer(&self, word: Word) -> String {
+        let mut ephemerals = None;
+        if word == Word::Dump && self.config.dump {
+            let (answer, answered) = oneshot::channel();
+            self.queue
+                .send(vec![ToExecution::State(StateRequest::Ephemerals(answer))]);
+            ephemerals = answered.await.ok();
+        }
+        let status = self.view.status();
+        let report = Report {
+            server: self.server,
+            port: self.config.listen.map_or(0, |address| address.port()),
+            zxid: status.applied_zxid,
+            nodes: status.nodes,
+            gateway: self.state().gateway.status(clock::now().tick),
+            ephemerals,
+        };
+        report.answer(word)
+    }
+}
+
+/// Returns whether a client waits for so much that its next requests are not handled yet.
+fn is_busy(state: &State, id: StreamId, connection: &Connection) -> bool {
+    let (count, bytes) = state.gateway.outstanding(id);
+    let (count_max, bytes_max) = OUTSTANDING_MAX;
+    count > count_max || bytes > bytes_max || connection.unread.bytes() > WAITING_BYTES_MAX
+}

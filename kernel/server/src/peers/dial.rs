@@ -1,0 +1,503 @@
+//! Connections to the other servers. Each server dials the others, and sends on the connections
+//! that it opened: on one ordered stream, and on one with priority.
+//!
+//! When a connection is lost, consensus sends its messages again by itself. Execution is notified
+//! that the ordered stream was lost, and requests resends (rule R2).
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use folkmoot_io::names::Names;
+use folkmoot_proto::handshake::{Version, server_name};
+use folkmoot_proto::peer::{PeerMessage, StreamPurpose};
+use folkmoot_proto::servers::Servers;
+use folkmoot_proto::{ServerId, frame};
+use tokio::sync::Notify;
+use tokio::task::AbortHandle;
+
+use super::{LocalServer, PeersContext, is_removed, peer_version};
+use crate::network::NetworkEvent;
+use crate::problems::ProblemKind;
+use crate::transport;
+use crate::transport::close::{Close, close, verdict};
+use crate::transport::stream::Outgoing;
+
+/// The time for which an attempt waits for a name, and for one address. It is short, because QUIC waits
+/// longer before each retransmission, while a new attempt sends a packet immediately.
+const DIAL_TIMEOUT: Duration = Duration::from_millis(750);
+/// Maximum number of addresses tried for a peer's name: two address families, and a few networks.
+const DIAL_ADDRESSES_MAX: usize = 8;
+/// The pause between two attempts, at first and at most.
+const DIAL_PAUSE_MIN: Duration = Duration::from_millis(20);
+const DIAL_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The time between two checks whether this server was paused.
+const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum bytes that wait for one stream to a peer: enough for the unacknowledged entries of
+/// consensus, and for forwarded requests. Beyond it, the connection is closed, as if it had been
+/// lost.
+const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The priority of the priority stream. The ordered stream has 0.
+const PRIORITY: i32 = 1;
+
+/// The time between two look-ups of a peer's name, and the time after which one counts as failed.
+const LOOK_UP_EVERY: Duration = Duration::from_secs(5);
+const LOOK_UP_TIMEOUT: Duration = Duration::from_millis(900);
+
+/// The connections to the other servers.
+#[derive(Debug)]
+pub(crate) struct Peers {
+    endpoint: quinn::Endpoint,
+    context: PeersContext,
+    names: Names,
+    links: BTreeMap<ServerId, Dialled>,
+}
+
+/// The addresses of a peer, the last reported one first. They are dialled in turn, because the log
+/// and the peer itself can name different ones for a while.
+type Addresses = Arc<Mutex<Vec<String>>>;
+
+/// Maximum number of addresses of a peer.
+const ADDRESSES_MAX: usize = 2;
+
+/// A peer that this server dials.
+#[derive(Debug)]
+struct Dialled {
+    addresses: Addresses,
+    link: Arc<Link>,
+    task: AbortHandle,
+}
+
+#[derive(Debug, Default)]
+struct Link {
+    ordered: Outgoing,
+    priority: Outgoing,
+    /// The number of the connection's version, or 0 without a connection.
+    version: AtomicU32,
+    connection: Mutex<Option<quinn::Connection>>,
+    /// The peer has connected to this server, so that dialling it is worth another attempt.
+    is_back: Notify,
+}
+
+impl Peers {
+    pub(crate) fn new(endpoint: quinn::Endpoint, context: PeersContext) -> Self {
+        Self {
+            endpoint,
+            context,
+            names: Names::default(),
+            links: BTreeMap::new(),
+        }
+    }
+
+    /// Dials these servers, and no longer those that have left the cluster. Must be called within
+    /// the runtime.
+    pub(crate) fn follow(&mut self, members: &Servers) {
+        let links = self.links.keys().copied();
+        for server in links
+            .filter(|id| is_removed(members, *id))
+            .collect::<Vec<_>>()
+        {
+            self.hang_up(server);
+        }
+        for member in &members.servers {
+            self.dial(member.id, &member.peer_address);
+        }
+    }
+
+    /// Dials a server at this address from the next attempt on.
+    pub(crate) fn dial(&mut self, server: ServerId, address: &str) {
+        if server == self.context.own.server {
+            return;
+        }
+        let address = address.to_owned();
+        if let Some(known) = self.links.get(&server) {
+            let mut addresses = known
+                .addresses
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            addresses.retain(|known| *known != address);
+            addresses.insert(0, address);
+            return addresses.truncate(ADDRESSES_MAX);
+        }
+        let addresses = Addresses::new(Mutex::new(vec![address]));
+        let link = Arc::new(Link::default());
+        let dialler = Dialler {
+            endpoint: self.endpoint.clone(),
+            peer: server,
+            addresses: addresses.clone(),
+            names: self.names.clone(),
+            link: link.clone(),
+            context: self.context.clone(),
+        };
+        let task = self.context.fatal.spawn(async move {
+            tokio::select! {
+                () = dialler.keep_connected() => {}
+                () = dialler.keep_resolved() => {}
+            }
+        });
+        let dialled = Dialled {
+            addresses,
+            link,
+            task: task.abort_handle(),
+        };
+        self.links.insert(server, dialled);
+    }
+
+    /// Dials a server that has connected from `source`, and has named its address. Servers dial from
+    /// the port on which they listen, so the source serves while the name cannot be resolved.
+    pub(crate) fn dial_back(&mut self, server: ServerId, address: &str, source: SocketAddr) {
+        self.names.suggest(address, source);
+        self.dial(server, address);
+        if let Some(link) = self.link(server) {
+            link.is_back.notify_waiters();
+        }
+    }
+
+    /// Returns the peer that is connected at this address.
+    pub(crate) fn at(&self, address: SocketAddr) -> Option<ServerId> {
+        self.links.keys().copied().find(|server| {
+            let connection = self.connection(*server);
+            connection.is_some_and(|of| transport::canonical(of.remote_address()) == address)
+        })
+    }
+
+    /// Closes the connection to a peer whose process has ended, and dials again.
+    pub(crate) fn reconnect(&self, server: ServerId) {
+        if let Some(link) = self.link(server) {
+            link.drop_connection(Close::Gone);
+        }
+    }
+
+    /// Sends a message to all peers that have this version or a later one.
+    pub(crate) fn broadcast(&self, since: Version, message: &PeerMessage) {
+        for server in self.links.keys() {
+            if self.version(*server) >= Some(since) {
+                self.send(*server, message);
+            }
+        }
+    }
+
+    fn hang_up(&mut self, server: ServerId) {
+        if let Some(dialled) = self.links.remove(&server) {
+            dialled.task.abort();
+            dialled.link.drop_connection(Close::Gone);
+        }
+    }
+
+    fn link(&self, to: ServerId) -> Option<&Link> {
+        self.links.get(&to).map(|dialled| &*dialled.link)
+    }
+
+    /// Sends a message. It is lost if there is no connection.
+    pub(crate) fn send(&self, to: ServerId, message: &PeerMessage) {
+        let Some(link) = self.link(to) else {
+            return;
+        };
+        let Some(version) = link.version() else {
+            return;
+        };
+        let outgoing = match message.is_ordered() {
+            true => &link.ordered,
+            false => &link.priority,
+        };
+        match outgoing.push_frame(message, version) {
+            Ok(waiting) if waiting <= WAITING_BYTES_MAX => {}
+            Ok(_) => link.drop_connection(Close::Overloaded),
+            Err(error) => tracing::error!(%to, %error, "cannot encode a message to a peer"),
+        }
+    }
+
+    /// Returns the version of the protocol on the connection to a peer.
+    pub(crate) fn version(&self, to: ServerId) -> Option<Version> {
+        self.link(to)?.version()
+    }
+
+    /// Returns the connection to a peer, for a snapshot.
+    pub(crate) fn connection(&self, to: ServerId) -> Option<quinn::Connection> {
+        self.link(to)?
+            .connection
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+}
+
+impl Link {
+    fn version(&self) -> Option<Version> {
+        Version::from_number(self.version.load(Ordering::Relaxed))
+    }
+
+    fn set(&self, connection: Option<quinn::Connection>) {
+        self.ordered.clear();
+        self.priority.clear();
+        let version = connection.as_ref().and_then(peer_version);
+        self.version
+            .store(version.map_or(0, Version::number), Ordering::Relaxed);
+        *self
+            .connection
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = connection;
+    }
+
+    fn drop_connection(&self, reason: Close) {
+        let connection = self
+            .connection
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
+        if let Some(connection) = connection {
+            close(&connection, reason);
+        }
+    }
+}
+
+/// The task that dials one peer.
+struct Dialler {
+    endpoint: quinn::Endpoint,
+    peer: ServerId,
+    addresses: Addresses,
+    names: Names,
+    link: Arc<Link>,
+    context: PeersContext,
+}
+
+impl Dialler {
+    /// Dials a peer, writes the messages to it, and dials again when the connection is lost.
+    async fn keep_connected(&self) {
+        let (peer, link, context) = (self.peer, &self.link, &self.context);
+        let mut pause = DIAL_PAUSE_MIN;
+        let mut warned = false;
+        for attempt in 0.. {
+            let address = self.address(attempt);
+            match self.connect(&address).await {
+                Ok((connection, mut ordered, mut priority)) => {
+                    tracing::info!(%peer, %address, "connected to a peer");
+                    warned = false;
+                    let since = tokio::time::Instant::now();
+                    link.set(Some(connection.clone()));
+                    // Messages that were sent without a connection are lost too.
+                    context.send_event(NetworkEvent::PeerStreamLost(peer)).await;
+                    let reason = tokio::select! {
+                        result = link.ordered.write(&mut ordered, |_| {}) => result.err(),
+                        result = link.priority.write(&mut priority, |_| {}) => result.err(),
+                        reason = connection.closed() => Some(reason.into()),
+                        length = end_of_pause() => {
+                            let millis = length.as_millis();
+                            tracing::warn!(%peer, millis, "this server was paused: connecting to a peer again");
+                            None
+                        }
+                    };
+                    link.set(None);
+                    // The error of a stream contains only that the connection was lost, so log the
+                    // connection's own reason.
+                    let cause = connection.close_reason();
+                    if let Some(reason) = cause.as_ref().and_then(|cause| verdict(cause, peer)) {
+                        context.fatal.ended(reason);
+                    }
+                    let cause = cause.map(|cause| cause.to_string());
+                    close(&connection, Close::Gone);
+                    if let Some(reason) = cause.or(reason.map(|reason| reason.to_string())) {
+                        tracing::info!(%peer, %reason, "lost the connection to a peer");
+                    }
+                    context.send_event(NetworkEvent::PeerStreamLost(peer)).await;
+                    // A peer that refuses this server closes the connection only after the handshake.
+                    if since.elapsed() >= DIAL_PAUSE_MAX {
+                        pause = DIAL_PAUSE_MIN;
+                    }
+                }
+                Err(error) if pause == DIAL_PAUSE_MAX && !warned => {
+                    warned = true;
+                    tracing::warn!(
+                        %peer,
+                        %address,
+                        %error,
+                        "cannot reach a peer: check that it runs, and that its address is correct"
+                    );
+                }
+                Err(error) => tracing::debug!(%peer, %address, %error, "cannot reach a peer"),
+            }
+            if context.events.is_closed() {
+                return;
+            }
+            let _ = tokio::time::timeout(pause, link.is_back.notified()).await;
+            pause = (pause * 2).min(DIAL_PAUSE_MAX);
+        }
+    }
+
+    /// Looks the peer's name up from time to time. Operators thus learn of a failed name server
+    /// before a restart depends on it.
+    async fn keep_resolved(&self) {
+        let (problems, subject) = (&self.context.problems, self.peer.to_string());
+        loop {
+            let name = self.address(0);
+            let found = tokio::time::timeout(LOOK_UP_TIMEOUT, self.names.look_up(&name)).await;
+            let slow = || {
+                Err(format!(
+                    "no answer within {} ms",
+                    LOOK_UP_TIMEOUT.as_millis()
+                ))
+            };
+            if let Err(reason) = found.unwrap_or_else(|_| slow()) {
+                let message = format!(
+                    "cannot resolve {name} ({reason}), so the last known address of server \
+                     {subject} is used: check the name, and the name servers in /etc/resolv.conf"
+                );
+                if problems.begin(ProblemKind::NameServer, &subject, &message) {
+                    tracing::warn!("{message}");
+                }
+            } else if problems.end(ProblemKind::NameServer, &subject) {
+                tracing::info!(%name, "the name of a peer is resolved again");
+            }
+            tokio::time::sleep(LOOK_UP_EVERY).await;
+        }
+    }
+
+    fn address(&self, attempt: usize) -> String {
+        let known = self
+            .addresses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let next = known.get(attempt % known.len().max(1));
+        next.cloned().unwrap_or_default()
+    }
+
+    async fn connect(&self, address: &str) -> Result<Streams, DialError> {
+        let found = tokio::time::timeout(DIAL_TIMEOUT, self.names.addresses(address)).await;
+        let found = found.map_err(|_| DialError::ResolveTimeout)?;
+        let has_ipv6 = self.endpoint.local_addr().is_ok_and(|own| own.is_ipv6());
+        let addresses = found.map_err(DialError::Resolve)?.into_iter();
+        let addresses = addresses.filter(|address| has_ipv6 || address.is_ipv4());
+        let dial = |address| dial(&self.endpoint, self.peer, address, &self.context);
+        first_that_answers(addresses, dial).await
+    }
+}
+
+/// Waits until this thread has not run for so long that its peers may have dropped their connections.
+/// Returns the length of that pause.
+///
+/// QUIC would notice too late. It takes the acknowledgements that waited during the pause for a round
+/// trip of that length, and extends its timeouts to several times as much.
+async fn end_of_pause() -> Duration {
+    loop {
+        let began = tokio::time::Instant::now();
+        tokio::time::sleep(PAUSE_CHECK_INTERVAL).await;
+        let length = began.elapsed();
+        if length >= transport::PEER_PAUSE_MAX {
+            return length;
+        }
+    }
+}
+
+/// The reason a peer could not be reached. Another attempt follows.
+#[derive(Debug, thiserror::Error)]
+enum DialError {
+    #[error("no answer within {} ms", DIAL_TIMEOUT.as_millis())]
+    Timeout(#[from] tokio::time::error::Elapsed),
+    #[error("the name server has not answered yet")]
+    ResolveTimeout,
+    #[error("cannot resolve the address: {0}")]
+    Resolve(String),
+    #[error("it has only IPv6 addresses, which need peer.listen = \"[::]:PORT\" in server.toml")]
+    NoAddress,
+    #[error(
+        "it supports no protocol version from {} to {}",
+        Version::OLDEST,
+        Version::NEWEST
+    )]
+    Version,
+    #[error("{0}")]
+    Connect(#[from] quinn::ConnectError),
+    #[error("{0}")]
+    Connection(#[from] quinn::ConnectionError),
+    #[error("{0}")]
+    Write(#[from] quinn::WriteError),
+    #[error("{0}")]
+    Hello(#[from] frame::FrameError),
+}
+
+type Streams = (quinn::Connection, quinn::SendStream, quinn::SendStream);
+
+async fn dial(
+    endpoint: &quinn::Endpoint,
+    peer: ServerId,
+    address: SocketAddr,
+    context: &PeersContext,
+) -> Result<Streams, DialError> {
+    let config = {
+        let current = context.dial_config.lock();
+        current.unwrap_or_else(PoisonError::into_inner).clone()
+    };
+    let own = &context.own;
+    let connecting = endpoint.connect_with(config, address, &server_name(peer))?;
+    let connection = connecting.await?;
+    let version = peer_version(&connection).ok_or(DialError::Version)?;
+    let ordered = open(&connection, version, own, StreamPurpose::Ordered).await?;
+    let priority = open(&connection, version, own, StreamPurpose::Priority).await?;
+    // This fails only if the stream is closed, which the first write reports too.
+    let _ = priority.set_priority(PRIORITY);
+    Ok((connection, ordered, priority))
+}
+
+/// Dials one address after the other, until one answers in time. Returns the last error if none
+/// does.
+async fn first_that_answers<T, Dialling>(
+    addresses: impl Iterator<Item = SocketAddr>,
+    dial: impl Fn(SocketAddr) -> Dialling,
+) -> Result<T, DialError>
+where
+    Dialling: Future<Output = Result<T, DialError>>,
+{
+    let mut answer = Err(DialError::NoAddress);
+    for address in addresses.take(DIAL_ADDRESSES_MAX) {
+        answer = tokio::time::timeout(DIAL_TIMEOUT, dial(address))
+            .await
+            .unwrap_or_else(|elapsed| Err(elapsed.into()));
+        if answer.is_ok() {
+            break;
+        }
+    }
+    answer
+}
+
+async fn open(
+    connection: &quinn::Connection,
+    version: Version,
+    own: &LocalServer,
+    purpose: StreamPurpose,
+) -> Result<quinn::SendStream, DialError> {
+    let mut stream = connection.open_uni().await?;
+    let mut frames = Vec::new();
+    frame::encode(&own.hello(purpose), version, &mut frames)?;
+    if version >= Version::V3 {
+        frame::encode(&own.process, version, &mut frames)?;
+    }
+    stream.write_all(&frames).await?;
+    Ok(stream)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A name can have an address that is unreachable, for example in another network.
+    #[tokio::test]
+    async fn every_address_of_a_name_is_dialled() {
+        let addresses = ["192.0.2.1:1", "192.0.2.2:1", "192.0.2.3:1"];
+        let addresses = addresses.map(|address| address.parse().expect("an address"));
+        let [refuses, silent, answers] = addresses;
+        let dialled = first_that_answers(addresses.into_iter(), |address| async move {
+            if address == silent {
+                std::future::pending::<()>().await;
+            }
+            match address == refuses {
+                true => Err(DialError::Version),
+                false => Ok(address),
+            }
+        });
+        assert_eq!(dialled.await.expect("one answers"), answers);
+        let none = first_that_answers(std::iter::empty(), |_| async { Ok(()) });
+        assert!(matches!(none.await, Err(DialError::NoAddress)));
+    }
+}

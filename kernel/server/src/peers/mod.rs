@@ -1,0 +1,423 @@
+//! The connections that other servers have opened, on which this one receives their messages.
+
+pub(crate) mod dial;
+mod processes;
+pub(crate) mod room;
+pub(crate) mod socket;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use folkmoot_core::state::FEATURE_LEVEL;
+use folkmoot_proto::frame::Frame;
+use folkmoot_proto::handshake::{Protocol, Version, server_name};
+use folkmoot_proto::peer::{PeerHello, PeerMessage, PeerProcess, StreamPurpose};
+use folkmoot_proto::servers::Servers;
+use folkmoot_proto::{ClusterId, Digest, Incarnation, ServerId};
+use rustls::pki_types::CertificateDer;
+use tokio::sync::mpsc;
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
+
+use self::processes::{Processes, Verdict};
+use crate::fatal::Fatal;
+use crate::listeners::buffers::Meter;
+use crate::network::NetworkEvent;
+use crate::problems::{ProblemKind, Problems};
+use crate::snapshots::transfer::{self, SnapshotSink};
+use crate::transport::certificates::DialConfig;
+use crate::transport::close::{Close, close};
+use crate::transport::stream::FrameReader;
+use crate::{RunError, tls, transport};
+
+/// The time in which a peer must send its hello on a new stream.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// This server's identity, as sent to its peers.
+#[derive(Clone, Debug)]
+pub(crate) struct LocalServer {
+    pub(crate) cluster: ClusterId,
+    pub(crate) server: ServerId,
+    pub(crate) incarnation: Incarnation,
+    /// The digest of the bootstrap entry.
+    pub(crate) bootstrap: Digest,
+    /// The address for other servers.
+    pub(crate) address: String,
+    pub(crate) process: PeerProcess,
+}
+
+impl LocalServer {
+    pub(crate) fn hello(&self, purpose: StreamPurpose) -> PeerHello {
+        PeerHello {
+            cluster: self.cluster,
+            bootstrap: self.bootstrap,
+            from: self.server,
+            incarnation: self.incarnation,
+            purpose,
+            address: Some(self.address.clone()),
+            feature_level: Some(FEATURE_LEVEL),
+        }
+    }
+
+    /// Checks that the peer has the same cluster and bootstrap file. Two bootstrap files can name
+    /// the same cluster and differ in servers or limits; the states of their servers would then
+    /// differ from entry 1 on.
+    fn check(&self, hello: &PeerHello) -> Result<(), Close> {
+        if hello.cluster != self.cluster {
+            return Err(Close::OtherCluster {
+                theirs: hello.cluster,
+                ours: self.cluster,
+            });
+        }
+        if hello.bootstrap != self.bootstrap {
+            return Err(Close::OtherBootstrap { server: hello.from });
+        }
+        Ok(())
+    }
+}
+
+/// A peer, its data directory, and whether the stream is the ordered one.
+type Incoming = (ServerId, Incarnation, bool);
+
+/// Values shared by the tasks of all peer connections.
+#[derive(Clone, Debug)]
+pub(crate) struct PeersContext {
+    pub(crate) own: LocalServer,
+    pub(crate) dial_config: DialConfig,
+    pub(crate) events: mpsc::Sender<NetworkEvent>,
+    pub(crate) snapshots: SnapshotSink,
+    pub(crate) fatal: Fatal,
+    pub(crate) problems: Problems,
+    processes: Arc<Mutex<Processes>>,
+    /// The tasks that read from peers, with their connections.
+    incoming: Arc<Mutex<BTreeMap<Incoming, (AbortHandle, quinn::Connection)>>>,
+    /// The committed servers.
+    members: Arc<Mutex<Servers>>,
+}
+
+impl PeersContext {
+    pub(crate) fn new(
+        own: LocalServer,
+        dial_config: DialConfig,
+        events: mpsc::Sender<NetworkEvent>,
+        snapshots: SnapshotSink,
+        fatal: Fatal,
+        problems: Problems,
+    ) -> Self {
+        Self {
+            own,
+            dial_config,
+            events,
+            snapshots,
+            fatal,
+            problems,
+            processes: Arc::default(),
+            incoming: Arc::default(),
+            members: Arc::default(),
+        }
+    }
+
+    pub(crate) async fn send_event(&self, event: NetworkEvent) {
+        // This fails only while the server stops.
+        let _ = self.events.send(event).await;
+    }
+
+    /// Sets the committed servers, and closes the connections of those that were removed: they then
+    /// learn of it.
+    pub(crate) fn set_members(&self, members: &Servers) {
+        let mut known = self.members.lock().unwrap_or_else(PoisonError::into_inner);
+        for former in known.servers.iter().filter(|of| is_removed(members, of.id)) {
+            let subject = former.id.to_string();
+            self.problems.end(ProblemKind::CopiedData, &subject);
+            self.problems.end(ProblemKind::NameServer, &subject);
+        }
+        known.clone_from(members);
+        let incoming = self.incoming.lock().unwrap_or_else(PoisonError::into_inner);
+        for ((server, ..), (_, connection)) in &*incoming {
+            let server = *server;
+            if is_removed(members, server) && connection.close_reason().is_none() {
+                close(connection, Close::Removed { server });
+            }
+        }
+    }
+
+    /// Stops reading from a peer at once, and closes its connections.
+    pub(crate) fn stop_reading(&self, peer: ServerId, reason: &Close) {
+        let mut incoming = self.incoming.lock().unwrap_or_else(PoisonError::into_inner);
+        for (_, (task, connection)) in incoming.extract_if(.., |(server, ..), _| *server == peer) {
+            task.abort();
+            if connection.close_reason().is_none() {
+                close(&connection, reason.clone());
+            }
+        }
+    }
+
+    /// Refuses the present process of a peer that has lost what it had acknowledged (rule R52).
+    pub(crate) fn refuse_copy(&self, server: ServerId) {
+        self.report_copy(server);
+        // A server of an earlier release would not stop, and could not be told from its successor.
+        if self.processes().refuse(server) {
+            self.stop_reading(server, &Close::Copied { server });
+        }
+    }
+
+    fn report_copy(&self, server: ServerId) {
+        let message = format!(
+            "server {server} was started on an old copy or a clone of its data directory, or its \
+             disk has lost synced writes: stop the clone, or run `folkmoot rebuild` on that server"
+        );
+        let subject = server.to_string();
+        if self
+            .problems
+            .begin(ProblemKind::CopiedData, &subject, &message)
+        {
+            tracing::error!("{message}");
+        }
+    }
+
+    /// Checks the process that has opened a stream, on a connection whose handshake `began` then.
+    async fn check_process(
+        &self,
+        peer @ (server, _): (ServerId, Incarnation),
+        process: PeerProcess,
+        began: Instant,
+    ) -> Result<(), Close> {
+        let verdict = self
+            .processes()
+            .observe(peer, process, (began, Instant::now()));
+        match verdict {
+            Verdict::Outdated => return Err(Close::Gone),
+            Verdict::Copy => {
+                self.report_copy(server);
+                return Err(Close::Copied { server });
+            }
+            Verdict::Original => {
+                self.report_copy(server);
+                self.stop_reading(server, &Close::Copied { server });
+                self.send_event(NetworkEvent::PeerStreamLost(server)).await;
+            }
+            // If the former process still runs, it connects again and proves this one a clone.
+            Verdict::Restarted => {
+                self.stop_reading(server, &Close::Gone);
+                self.send_event(NetworkEvent::PeerEnded(server)).await;
+            }
+            Verdict::Present => {}
+        }
+        self.problems
+            .end(ProblemKind::CopiedData, &server.to_string());
+        Ok(())
+    }
+
+    fn processes(&self) -> MutexGuard<'_, Processes> {
+        self.processes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Checks that the hello matches the certificate and this cluster. A server with a higher id
+    /// than all known ones has joined while this server was down.
+    fn check(&self, hello: &PeerHello, certificate: &CertificateDer<'_>) -> Result<(), Close> {
+        self.own.check(hello)?;
+        let server = hello.from;
+        if server == self.own.server || !tls::has_name(certificate, &server_name(server)) {
+            return Err(Close::NotThatServer { server });
+        }
+        let known = self.members.lock().unwrap_or_else(PoisonError::into_inner);
+        match is_removed(&known, server) {
+            true => Err(Close::Removed { server }),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Returns whether the server was part of the cluster, and is no longer. One with a higher id may
+/// be new.
+pub(crate) fn is_removed(members: &Servers, server: ServerId) -> bool {
+    members.get(server).is_none() && server <= members.last_id
+}
+
+/// Returns the version of a connection to another server.
+pub(crate) fn peer_version(connection: &quinn::Connection) -> Option<Version> {
+    transport::version(connection, Protocol::Peer)
+}
+
+/// Accepts peers until the endpoint is closed.
+pub(crate) async fn accept(endpoint: quinn::Endpoint, context: PeersContext) {
+    while let Some(incoming) = endpoint.accept().await {
+        let fatal = context.fatal.clone();
+        let context = context.clone();
+        fatal.spawn(async move {
+            let (from, began) = (
+                transport::canonical(incoming.remote_address()),
+                Instant::now(),
+            );
+            match incoming.await {
+                Ok(connection) => serve(connection, began, context).await,
+                // A peer gives up an attempt whose packets have waited for this server's start.
+                Err(error) if transport::is_abandoned(&error) => {
+                    tracing::debug!(%from, %error, "a peer has given up a connection");
+                }
+                Err(error) => tracing::warn!(%from, %error, "a peer failed to connect"),
+            }
+        });
+    }
+    // A leader that its peers cannot reach would be worse than no leader.
+    context.fatal.ended(RunError::Socket { what: "peers" });
+}
+
+async fn serve(connection: quinn::Connection, began: Instant, context: PeersContext) {
+    let identity = connection
+        .peer_identity()
+        .and_then(|identity| identity.downcast::<Vec<CertificateDer<'static>>>().ok())
+        .and_then(|chain| chain.into_iter().next());
+    let Some(certificate) = identity.map(Arc::new) else {
+        return close(&connection, Close::NoHello);
+    };
+    let Some(version) = peer_version(&connection) else {
+        return close(&connection, Close::Version);
+    };
+    let unfinished = Meter::default();
+    loop {
+        let (receive, answer) = tokio::select! {
+            stream = connection.accept_uni() => match stream {
+                Ok(receive) => (receive, None),
+                Err(_) => return,
+            },
+            stream = connection.accept_bi() => match stream {
+                Ok((send, receive)) => (receive, Some(send)),
+                Err(_) => return,
+            },
+        };
+        context.fatal.spawn(serve_stream(
+            (connection.clone(), began),
+            certificate.clone(),
+            FrameReader::new(receive, version, unfinished.clone()),
+            answer,
+            context.clone(),
+        ));
+    }
+}
+
+/// Reads one of the frames with which a stream begins.
+async fn read_first<T: Frame>(reader: &mut FrameReader) -> Result<T, Close> {
+    match tokio::time::timeout(HELLO_TIMEOUT, reader.read_one()).await {
+        Ok(Ok(Some(frame))) => Ok(frame),
+        Ok(Err(error)) => Err(error.into()),
+        Ok(Ok(None)) | Err(_) => Err(Close::NoHello),
+    }
+}
+
+async fn serve_stream(
+    (connection, began): (quinn::Connection, Instant),
+    certificate: Arc<CertificateDer<'static>>,
+    mut reader: FrameReader,
+    answer: Option<quinn::SendStream>,
+    context: PeersContext,
+) {
+    let greeted = async {
+        let hello: PeerHello = read_first(&mut reader).await?;
+        context.check(&hello, &certificate)?;
+        if hello.purpose != StreamPurpose::Snapshot
+            && peer_version(&connection) >= Some(Version::V3)
+        {
+            let (peer, process) = (
+                (hello.from, hello.incarnation),
+                read_first(&mut reader).await?,
+            );
+            context.check_process(peer, process, began).await?;
+        }
+        Ok(hello)
+    };
+    let hello = match greeted.await {
+        Ok(hello) => hello,
+        Err(reason) => return close(&connection, reason),
+    };
+    let (from, incarnation, purpose) = (hello.from, hello.incarnation, hello.purpose);
+    let source = transport::canonical(connection.remote_address());
+    context
+        .send_event(NetworkEvent::PeerHello(hello, source))
+        .await;
+    match (purpose, answer) {
+        (StreamPurpose::Snapshot, Some(answer)) => {
+            transfer::receive(from, reader, answer, &context.snapshots).await;
+        }
+        (purpose @ (StreamPurpose::Ordered | StreamPurpose::Priority), None) => {
+            let ordered = purpose == StreamPurpose::Ordered;
+            let reading = context.fatal.spawn(read_messages(
+                connection.clone(),
+                (from, incarnation),
+                ordered,
+                reader,
+                context.clone(),
+            ));
+            let reading = (reading.abort_handle(), connection);
+            let previous = context
+                .incoming
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert((from, incarnation, ordered), reading);
+            // A new stream replaces the peer's former one, even if that one still seems to work.
+            if let Some((previous, _)) = previous.filter(|(task, _)| !task.is_finished()) {
+                previous.abort();
+                if ordered {
+                    context.send_event(NetworkEvent::PeerStreamLost(from)).await;
+                }
+            }
+        }
+        _ => {
+            let reason = "the purpose in the hello does not fit this kind of stream".to_owned();
+            close(&connection, Close::Malformed { reason });
+        }
+    }
+}
+
+async fn read_messages(
+    connection: quinn::Connection,
+    (from, incarnation): (ServerId, Incarnation),
+    ordered: bool,
+    mut reader: FrameReader,
+    context: PeersContext,
+) {
+    let error = loop {
+        match reader.read::<PeerMessage>().await {
+            Ok(Some((messages, _))) => {
+                let event = NetworkEvent::PeerMessages(from, incarnation, messages);
+                context.send_event(event).await;
+            }
+            Ok(None) => break None,
+            Err(error) => break Some(error),
+        }
+    };
+    if let Some(error) = error.filter(transport::stream::ReadError::is_senders_fault) {
+        close(&connection, error.into());
+    }
+    if ordered {
+        context.send_event(NetworkEvent::PeerStreamLost(from)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Otherwise, only the first comparison of states would detect the difference, after both
+    /// servers have served clients.
+    #[test]
+    fn a_peer_with_another_bootstrap_file_is_refused() {
+        let own = LocalServer {
+            cluster: ClusterId([1; 16]),
+            server: ServerId(1),
+            incarnation: Incarnation(1),
+            bootstrap: Digest::of(b"three servers"),
+            address: "localhost:1".to_owned(),
+            process: PeerProcess { starts: 1, run: 1 },
+        };
+        let mut hello = own.hello(StreamPurpose::Ordered);
+        hello.from = ServerId(2);
+        assert_eq!(own.check(&hello), Ok(()));
+        hello.bootstrap = Digest::of(b"five servers");
+        let server = ServerId(2);
+        assert_eq!(own.check(&hello), Err(Close::OtherBootstrap { server }));
+    }
+}

@@ -1,0 +1,74 @@
+//! Sending and discarding snapshots, as used by the network thread's loop. Only one snapshot is
+//! sent at a time.
+
+pub(crate) mod checkpoint;
+mod incoming;
+pub(crate) mod transfer;
+
+use std::sync::Arc;
+
+use folkmoot_core::driver::ConsensusInput;
+use folkmoot_proto::record::StateMeta;
+use folkmoot_proto::{ServerId, Term};
+use tokio::sync::{Mutex, mpsc};
+
+use crate::execution::state_access::StateAccess;
+use crate::fatal::Fatal;
+use crate::network::NetworkEvent;
+use crate::peers::LocalServer;
+use crate::snapshots::checkpoint::CheckpointQueue;
+
+#[derive(Debug)]
+pub(crate) struct Snapshots {
+    pub(crate) own: LocalServer,
+    pub(crate) state: StateAccess,
+    pub(crate) checkpoints: CheckpointQueue,
+    pub(crate) events: mpsc::Sender<NetworkEvent>,
+    pub(crate) fatal: Fatal,
+    /// Locked while a snapshot is being sent.
+    pub(crate) turn: Arc<Mutex<()>>,
+}
+
+impl Snapshots {
+    /// Begins to send the state to a peer. If another peer is being served, or this one cannot be
+    /// reached, consensus receives a failure, and tries again when the peer answers.
+    pub(crate) fn send(&self, to: ServerId, term: Term, connection: Option<quinn::Connection>) {
+        let turn = self.turn.clone().try_lock_owned().ok();
+        let Some((connection, turn)) = connection.zip(turn) else {
+            self.notify_consensus(ConsensusInput::SnapshotFailed(to));
+            return;
+        };
+        tracing::info!(%to, "sending a snapshot to a peer");
+        let (own, state, events) = (self.own.clone(), self.state.clone(), self.events.clone());
+        self.fatal.spawn(async move {
+            let begun = async |index| {
+                let input = ConsensusInput::SnapshotBegun(to, index);
+                let _ = events.send(NetworkEvent::Consensus(input)).await;
+            };
+            let input = match transfer::send(connection, &own, term, &state, begun, turn).await {
+                Ok(meta) => {
+                    tracing::info!(%to, index = %meta.index, "sent a snapshot to a peer");
+                    ConsensusInput::SnapshotSent(to)
+                }
+                Err(error) => {
+                    tracing::warn!(%to, %error, "could not send a snapshot to a peer: trying again later");
+                    ConsensusInput::SnapshotFailed(to)
+                }
+            };
+            // This fails only while the server stops.
+            let _ = events.send(NetworkEvent::Consensus(input)).await;
+        });
+    }
+
+    /// Discards a prepared snapshot that the log does not need.
+    pub(crate) fn discard(&self, meta: StateMeta) {
+        self.checkpoints.discard(meta);
+    }
+
+    fn notify_consensus(&self, input: ConsensusInput) {
+        let events = self.events.clone();
+        self.fatal.spawn(async move {
+            let _ = events.send(NetworkEvent::Consensus(input)).await;
+        });
+    }
+}

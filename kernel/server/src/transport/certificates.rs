@@ -1,0 +1,138 @@
+//! New certificates without a restart.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use folkmoot_proto::ServerId;
+use folkmoot_proto::handshake::{Protocol, Version};
+
+use crate::StartError;
+use crate::config::Tls;
+use crate::problems::{ProblemKind, Problems};
+use crate::tls::{self, Identity, Modified};
+use crate::transport;
+
+/// The time between two looks at the files.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+/// The number of days before a certificate expires from which the server warns, once a day.
+const WARN_DAYS: u64 = 30;
+
+/// The file of the certificate that expires first, and that time.
+pub(crate) type Expiry = Option<(PathBuf, SystemTime)>;
+
+/// The configuration of connections to other servers.
+pub(crate) type DialConfig = Arc<Mutex<quinn::ClientConfig>>;
+
+/// The files with this server's certificate, and the parts that use them.
+pub(crate) struct Certificates {
+    pub(crate) files: Tls,
+    pub(crate) server: ServerId,
+    pub(crate) protocol: Version,
+    pub(crate) used: Modified,
+    pub(crate) expiry: Expiry,
+    pub(crate) problems: Problems,
+    pub(crate) peers: quinn::Endpoint,
+    pub(crate) clients: quinn::Endpoint,
+    pub(crate) dial_config: DialConfig,
+}
+
+impl Certificates {
+    /// Reads the files again whenever they have changed, and uses them for new connections.
+    pub(crate) async fn renew(self) {
+        let (mut used, mut warned) = (self.used, self.used);
+        let (mut expiry, mut days_left) = (self.expiry.clone(), None);
+        let certificates = Arc::new(self);
+        let problems = &certificates.problems;
+        loop {
+            days_left = warn_of(problems, &expiry, days_left);
+            tokio::time::sleep(LOOK_EVERY).await;
+            let files = certificates.clone();
+            // The files can be on a disk that does not answer.
+            let look = tokio::task::spawn_blocking(move || {
+                let modified = tls::modified(&files.files);
+                (modified, (modified != used).then(|| files.read()))
+            });
+            match look.await {
+                Ok((modified, Some(Ok(new)))) => {
+                    tracing::info!("new connections use the new certificates");
+                    (used, expiry) = (modified, new);
+                    problems.end(ProblemKind::Certificate, "files");
+                }
+                // A certificate without its new key is not usable yet.
+                Ok((modified, Some(Err(error)))) if modified != warned => {
+                    let message = format!("the former certificates remain in use: {error}");
+                    tracing::warn!("{message}");
+                    problems.begin(ProblemKind::Certificate, "files", message);
+                    warned = modified;
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn read(&self) -> Result<Expiry, StartError> {
+        let identity = Identity::load(&self.files, self.server, self.protocol)?;
+        let peers = transport::serving(identity.peer_server()?, Protocol::Peer)?;
+        let clients = transport::serving(identity.client_server()?, Protocol::Client)?;
+        let dial_config = transport::dialler(identity.peer_client()?)?;
+        self.peers.set_server_config(Some(peers));
+        self.clients.set_server_config(Some(clients));
+        *self
+            .dial_config
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = dial_config;
+        Ok(identity.expiry())
+    }
+}
+
+/// Warns of a certificate that expires soon, unless the last warning had the same number of days.
+/// Returns that number.
+fn warn_of(problems: &Problems, expiry: &Expiry, warned: Option<u64>) -> Option<u64> {
+    let soon = expiry.as_ref().and_then(|(file, at)| {
+        let left = at.duration_since(SystemTime::now()).ok();
+        let days = left.map_or(0, |left| left.as_secs() / DAY.as_secs() + 1);
+        (days <= WARN_DAYS).then_some((file, days))
+    });
+    let Some((file, days)) = soon else {
+        problems.end(ProblemKind::Certificate, "expiry");
+        return None;
+    };
+    if warned != Some(days) {
+        let when = match days {
+            0 => "has expired".to_owned(),
+            1 => "expires within a day".to_owned(),
+            _ => format!("expires within {days} days"),
+        };
+        let message = format!(
+            "the certificate {} {when}, and new connections need it: replace it, for example \
+                 with `folkmoot cluster rotate-certificates`",
+            file.display()
+        );
+        tracing::warn!("{message}");
+        problems.begin(ProblemKind::Certificate, "expiry", message);
+    }
+    Some(days)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_reported_once_a_day_for_its_last_30_days() {
+        let problems = Problems::default();
+        let after = |days| Some(("ca.pem".into(), SystemTime::now() + DAY * days));
+        assert_eq!(warn_of(&problems, &after(31), None), None);
+        assert!(problems.list().is_empty());
+        assert_eq!(warn_of(&problems, &after(30), None), Some(30));
+        assert_eq!(warn_of(&problems, &after(30), Some(30)), Some(30));
+        let problem = problems.list().remove(0);
+        assert!(problem.message.contains("ca.pem expires within 30 days"));
+        assert_eq!((problem.count, problem.is_present), (1, true));
+        warn_of(&problems, &after(400), Some(30));
+        assert!(!problems.list()[0].is_present);
+    }
+}

@@ -1,0 +1,281 @@
+//! QUIC endpoints and their tuning. The values were measured on loopback with mutual TLS.
+
+pub(crate) mod certificates;
+pub(crate) mod close;
+pub(crate) mod stream;
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+
+use folkmoot_proto::handshake::{Protocol, Version};
+use quinn::congestion::CubicConfig;
+use quinn::crypto::rustls::{
+    HandshakeData, NoInitialCipherSuite, QuicClientConfig, QuicServerConfig,
+};
+use quinn::{AckFrequencyConfig, IdleTimeout, TransportConfig, VarInt};
+use ring::hmac;
+use ring::rand::{SecureRandom as _, SystemRandom};
+use socket2::{Domain, Socket, Type};
+
+use crate::tls::Identity;
+
+/// The requested size of each socket's buffers: a burst of a quarter of a second at 128 Mbit/s.
+const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
+/// Servers are a few milliseconds apart, so the first retransmission should not wait for QUIC's
+/// default of 333 ms.
+const INITIAL_RTT: Duration = Duration::from_millis(10);
+/// Twice the maximum size of a frame, so that transfer never pauses within a frame.
+const STREAM_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
+/// Maximum bytes in flight on a connection, over all its streams.
+const CONNECTION_WINDOW_BYTES: u32 = 64 * 1024 * 1024;
+/// The smallest window of a client's connection, with which it begins. See [`set_windows`].
+const CLIENT_WINDOW_BYTES_MIN: u32 = 64 * 1024;
+/// Bytes that QUIC buffers for sending before writers wait. For a client, this covers 1 Gbit/s at a
+/// round trip of 30 ms; for a peer, the unacknowledged entries of consensus and a frame of maximum
+/// size. The buffer of a watch comes in addition.
+const CLIENT_SEND_BYTES: u64 = 4 * 1024 * 1024;
+const PEER_SEND_BYTES: u64 = 16 * 1024 * 1024;
+/// Acknowledging every tenth packet, or after 5 ms, increases throughput by 8–11 % at high load.
+const ACK_THRESHOLD: u32 = 10;
+const CLIENT_ACK_DELAY: Duration = Duration::from_millis(5);
+/// Single writes send ten packets to a peer within this time, so that no timer has to wake a server
+/// for an acknowledgement. In return, the last packet of a burst is resent later if it is lost.
+const PEER_ACK_DELAY: Duration = Duration::from_millis(15);
+/// The bytes that a new connection to a peer sends before the first acknowledgement. The default of
+/// ten packets would wait for the delay.
+const PEER_INITIAL_WINDOW_BYTES: u64 = 64 * 1024;
+
+/// The interval of keep-alive packets on an idle connection.
+const KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// A client's connection is closed after this time without a packet. Its sessions continue to
+/// exist.
+const CLIENT_IDLE_MS: u32 = 10_000;
+/// The same for a peer's connection. It is shorter, because forwarded requests wait for the next
+/// connection.
+const PEER_IDLE_MS: u32 = 3_000;
+/// The longest pause of a server that its connections to peers are certain to survive.
+pub(crate) const PEER_PAUSE_MAX: Duration =
+    Duration::from_millis(PEER_IDLE_MS as u64).saturating_sub(KEEP_ALIVE);
+
+/// The default of quinn.
+const CONNECTION_ID_BYTES: usize = 8;
+
+/// Maximum number of sessions on a connection. A proxy can have thousands.
+const SESSION_STREAMS_MAX: u32 = 16 * 1024;
+/// The same for a new connection. QUIC uses memory for each stream that a client may open, and most
+/// clients open one. See [`more_streams`].
+pub(crate) const SESSION_STREAMS_FIRST: u32 = 16;
+/// Maximum number of streams from one server to another: the ordered and the priority stream, and
+/// their replacements during a reconnect.
+const PEER_UNI_STREAMS_MAX: u32 = 4;
+/// Maximum number of snapshots that a server sends to another at the same time.
+const PEER_BI_STREAMS_MAX: u32 = 1;
+
+/// Returns the version that the handshake of a connection has selected. Returns none if the other
+/// side supports no common one.
+pub(crate) fn version(connection: &quinn::Connection, protocol: Protocol) -> Option<Version> {
+    let data = connection.handshake_data()?.downcast::<HandshakeData>();
+    protocol.selected(data.ok()?.protocol.as_deref()?)
+}
+
+/// Allows a client to open more streams, once it has opened half of those that it may. Returns the
+/// new maximum.
+pub(crate) fn more_streams(connection: &quinn::Connection, open: usize, allowed: u32) -> u32 {
+    if open <= allowed as usize / 2 || allowed == SESSION_STREAMS_MAX {
+        return allowed;
+    }
+    let more = (2 * allowed).min(SESSION_STREAMS_MAX);
+    connection.set_max_concurrent_bi_streams(VarInt::from_u32(more));
+    more
+}
+
+/// Limits the buffers that QUIC itself keeps for a client to about `bytes` in each direction.
+pub(crate) fn set_windows(connection: &quinn::Connection, bytes: usize) {
+    let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+    let bytes = bytes.clamp(CLIENT_WINDOW_BYTES_MIN, CONNECTION_WINDOW_BYTES);
+    connection.set_receive_window(VarInt::from_u32(bytes));
+    connection.set_send_window(CLIENT_SEND_BYTES.min(bytes.into()));
+}
+
+/// Returns an address in the form in which people write it. A socket for both families reports
+/// IPv4 addresses as IPv6 ones.
+pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
+}
+
+/// Returns whether a handshake failed only because the other side stopped answering, or gave it up.
+pub(crate) fn is_abandoned(error: &quinn::ConnectionError) -> bool {
+    use quinn::ConnectionError::{ApplicationClosed, ConnectionClosed, Reset, TimedOut};
+    match error {
+        ConnectionClosed(close) => close.error_code == quinn::TransportErrorCode::APPLICATION_ERROR,
+        error => matches!(error, TimedOut | Reset | ApplicationClosed(_)),
+    }
+}
+
+/// Returns a bound socket with large buffers. `[::]` stands for all addresses of both families,
+/// also on a host without IPv6.
+///
+/// # Errors
+///
+/// Returns the system's error, which is `AddrInUse` if the port is already in use.
+pub(crate) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
+    let is_any = address.ip() == Ipv6Addr::UNSPECIFIED;
+    let socket = match Socket::new(Domain::for_address(address), Type::DGRAM, None) {
+        Err(_) if is_any => return bind((Ipv4Addr::UNSPECIFIED, address.port()).into()),
+        socket => socket?,
+    };
+    if is_any {
+        socket.set_only_v6(false)?;
+    }
+    let _ = socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES);
+    let _ = socket.set_send_buffer_size(SOCKET_BUFFER_BYTES);
+    // Linux reports twice the size that it has granted.
+    let granted = socket.recv_buffer_size()? / 2;
+    if granted < SOCKET_BUFFER_BYTES && !address.ip().is_loopback() {
+        tracing::info!(
+            %address,
+            granted,
+            "the socket's buffer is small, so bursts of packets can be lost: raise \
+             net.core.rmem_max and net.core.wmem_max to {SOCKET_BUFFER_BYTES}"
+        );
+    }
+    socket.bind(&address.into())?;
+    Ok(socket.into())
+}
+
+/// Returns an endpoint on a bound socket. Must be called within the network thread's runtime.
+pub(crate) fn endpoint(
+    socket: Arc<dyn quinn::AsyncUdpSocket>,
+    reset_keys: &ResetKeys,
+    tls: rustls::ServerConfig,
+    protocol: Protocol,
+) -> Result<quinn::Endpoint, EndpointError> {
+    Ok(quinn::Endpoint::new_with_abstract_socket(
+        resetting(reset_keys, protocol),
+        Some(serving(tls, protocol)?),
+        socket,
+        Arc::new(quinn::TokioRuntime),
+    )?)
+}
+
+/// Returns the configuration of accepted connections.
+pub(crate) fn serving(
+    tls: rustls::ServerConfig,
+    protocol: Protocol,
+) -> Result<quinn::ServerConfig, EndpointError> {
+    let crypto = QuicServerConfig::try_from(tls)?;
+    let mut config = quinn::ServerConfig::with_crypto(Arc::new(crypto));
+    config.transport_config(Arc::new(transport(protocol)));
+    config.migration(protocol == Protocol::Client);
+    Ok(config)
+}
+
+/// The keys of the reset tokens of clients and of peers.
+pub(crate) type ResetKeys = [[u8; 32]; 2];
+
+/// Returns the keys for a new data directory. They are those of a former one with the same private
+/// key.
+pub(crate) fn first_reset_keys(identity: &Identity) -> ResetKeys {
+    let purposes = [
+        "folkmoot stateless reset of clients",
+        "folkmoot stateless reset of peers",
+    ];
+    purposes.map(|purpose| identity.secret(purpose))
+}
+
+/// Returns an endpoint configuration with stable reset tokens. After a process was killed, the next
+/// one uses these tokens to reset its old connections immediately (RFC 9000 §10.3), so that peers
+/// and clients need not wait for a timeout. Each endpoint has its own key, so that it does not
+/// reveal tokens for connections of the other (RFC 9000 §21.11).
+fn resetting([clients, peers]: &ResetKeys, protocol: Protocol) -> quinn::EndpointConfig {
+    let key = match protocol {
+        Protocol::Client => clients,
+        Protocol::Peer => peers,
+    };
+    let key = hmac::Key::new(hmac::HMAC_SHA256, key);
+    let mut config = quinn::EndpointConfig::new(Arc::new(key));
+    // All connections are stale at once. A reset is smaller than the packet that it answers, so it
+    // amplifies nothing.
+    config.min_reset_interval(Duration::ZERO);
+    config.cid_generator(|| Box::new(RandomIds(SystemRandom::new())));
+    config
+}
+
+/// Generates random connection ids. A process recognises quinn's default ids only if it has created
+/// them itself, and would silently drop packets with the ids of an earlier process.
+struct RandomIds(SystemRandom);
+
+impl quinn::ConnectionIdGenerator for RandomIds {
+    fn generate_cid(&mut self) -> quinn::ConnectionId {
+        let mut bytes = [0; CONNECTION_ID_BYTES];
+        let filled = self.0.fill(&mut bytes);
+        assert!(filled.is_ok(), "the system provides no random numbers");
+        quinn::ConnectionId::new(&bytes)
+    }
+
+    fn cid_len(&self) -> usize {
+        CONNECTION_ID_BYTES
+    }
+
+    fn cid_lifetime(&self) -> Option<Duration> {
+        None
+    }
+}
+
+/// Returns the configuration for dialling another server.
+pub(crate) fn dialler(tls: rustls::ClientConfig) -> Result<quinn::ClientConfig, EndpointError> {
+    let crypto = QuicClientConfig::try_from(tls)?;
+    let mut config = quinn::ClientConfig::new(Arc::new(crypto));
+    config.transport_config(Arc::new(transport(Protocol::Peer)));
+    Ok(config)
+}
+
+/// The reason an endpoint cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum EndpointError {
+    /// The TLS configuration lacks the cipher that QUIC needs for its first packets.
+    #[error("cannot use the TLS configuration for QUIC: {0}")]
+    Tls(#[from] NoInitialCipherSuite),
+    #[error("cannot use the socket: {0}")]
+    Socket(#[from] io::Error),
+}
+
+fn transport(protocol: Protocol) -> TransportConfig {
+    let (idle_ms, send_bytes, ack_delay) = match protocol {
+        Protocol::Client => (CLIENT_IDLE_MS, CLIENT_SEND_BYTES, CLIENT_ACK_DELAY),
+        Protocol::Peer => (PEER_IDLE_MS, PEER_SEND_BYTES, PEER_ACK_DELAY),
+    };
+    let mut acknowledgements = AckFrequencyConfig::default();
+    acknowledgements
+        .ack_eliciting_threshold(VarInt::from_u32(ACK_THRESHOLD))
+        .max_ack_delay(Some(ack_delay));
+    let mut congestion = CubicConfig::default();
+    if protocol == Protocol::Peer {
+        congestion.initial_window(PEER_INITIAL_WINDOW_BYTES);
+    }
+    let (bidirectional, unidirectional) = match protocol {
+        Protocol::Client => (SESSION_STREAMS_FIRST, 0),
+        Protocol::Peer => (PEER_BI_STREAMS_MAX, PEER_UNI_STREAMS_MAX),
+    };
+    let window = match protocol {
+        Protocol::Client => CLIENT_WINDOW_BYTES_MIN,
+        Protocol::Peer => CONNECTION_WINDOW_BYTES,
+    };
+    let mut config = TransportConfig::default();
+    config
+        .initial_rtt(INITIAL_RTT)
+        .congestion_controller_factory(Arc::new(congestion))
+        .enable_segmentation_offload(true)
+        .ack_frequency_config(Some(acknowledgements))
+        .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
+        .receive_window(VarInt::from_u32(window))
+        .send_window(send_bytes)
+        .keep_alive_interval(Some(KEEP_ALIVE))
+        .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(idle_ms))))
+        .max_concurrent_bidi_streams(VarInt::from_u32(bidirectional))
+        .max_concurrent_uni_streams(VarInt::from_u32(unidirectional))
+        .datagram_receive_buffer_size(None);
+    config
+}
