@@ -11,13 +11,14 @@ use std::net::Ipv4Addr;
 use bytes::Bytes;
 use folkmoot_core::consensus::ConsensusEvent;
 use folkmoot_core::execution::{
-    ClientEvent, ConnectionId, Execution, ExecutionAction, ExecutionConfig, Progress, StreamId,
+    ConnectionId, Execution, ExecutionAction, ExecutionConfig, ListenerId, Progress, StreamId,
 };
 use folkmoot_core::plugin::{CallResult, Discard, GuestCall, InstanceKey, PluginRuntime, TxnView};
 use folkmoot_core::state::State;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::limits::Limits;
+use folkmoot_proto::zookeeper::ROOT;
 use folkmoot_proto::{ClusterId, Digest, LogIndex, Now, ServerId, Term, Tick, WallTime, Zxid};
 use folkmoot_zookeeper::{Action, Gateway, GatewayConfig};
 use libfuzzer_sys::fuzz_target;
@@ -254,7 +255,6 @@ impl Server {
         let state = State::new(bootstrap.clone()).expect("a valid bootstrap entry");
         let execution = ExecutionConfig {
             batch_linger_ms: 0,
-            reports_changes: true,
             ..ExecutionConfig::new(SERVER, 1)
         };
         let gateway = GatewayConfig {
@@ -274,6 +274,7 @@ impl Server {
             new: BTreeSet::new(),
             sessions: Vec::new(),
         };
+        server.execution.subscribe(ListenerId(0), ROOT);
         let (term, leader, first_index) = (TERM, Some(SERVER), LogIndex(2));
         server.consensus(ConsensusEvent::Elected { term, first_index });
         server.consensus(ConsensusEvent::LeaderChanged { term, leader });
@@ -343,14 +344,6 @@ impl Server {
                 }
             }
             Action::Close { client } => self.disconnect(client),
-            Action::ToKernel { client, frame } => {
-                let event = ClientEvent::Frame {
-                    connection: CONNECTION,
-                    stream: client,
-                    frame,
-                };
-                self.execution.handle_client(self.now, event);
-            }
             Action::Event(event) => self.execution.handle_client(self.now, event),
             Action::Silence { .. } | Action::TooManyWatches { .. } => {}
         }

@@ -46,7 +46,7 @@ pub enum StartError {
          stop the process that uses it, or configure another port"
     )]
     PortTaken {
-        /// `peer`, `client` or `zookeeper`.
+        /// The socket's section in the configuration, such as `peer`.
         what: &'static str,
         address: SocketAddr,
     },
@@ -148,6 +148,20 @@ pub enum StartError {
     },
     #[error("cannot start the plugin host: {reason}")]
     PluginHost { reason: String },
+}
+
+impl StartError {
+    /// Returns the error for a socket that cannot be bound.
+    pub(crate) fn listening(what: &'static str, address: SocketAddr, source: io::Error) -> Self {
+        match source.kind() {
+            io::ErrorKind::AddrInUse => Self::PortTaken { what, address },
+            _ => Self::Listen {
+                what,
+                address,
+                source,
+            },
+        }
+    }
 }
 
 /// The reason a running server stopped by itself. Find the cause before you start it again; after

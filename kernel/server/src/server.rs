@@ -1,7 +1,6 @@
 //! Starts, runs and stops a server.
 
 use std::future::Future;
-use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
@@ -19,7 +18,7 @@ use crate::error::{RunError, StartError};
 use crate::fatal::Fatal;
 use crate::listeners::zookeeper;
 use crate::problems::Problems;
-use crate::threads::{self, Threads};
+use crate::threads::{self, Parts, Sockets, Threads};
 use crate::tls::Identity;
 use crate::{host, tls, transport};
 
@@ -123,7 +122,7 @@ impl Server {
     /// # Errors
     ///
     /// Returns the reason, and what to do about it. The data is unchanged.
-    pub fn start(config: ServerConfig, options: ServerOptions) -> Result<Self, StartError> {
+    pub fn start(config: ServerConfig, mut options: ServerOptions) -> Result<Self, StartError> {
         tracing::info!(
             server = %config.id,
             protocol = %config.newest_protocol(),
@@ -136,30 +135,27 @@ impl Server {
         let (bootstrap_bytes, bootstrap) = read_bootstrap(&config)?;
         tls::finish_replacing(&config.tls)?;
         let identity = Identity::load(&config.tls, config.id, config.newest_protocol())?;
-        let (peer_socket, peer_address) = listen("peer", &config.peer, options.peer_socket)?;
-        let (client_socket, client_address) =
-            listen("client", &config.client, options.client_socket)?;
-        let zookeeper = config.zookeeper.as_ref();
-        let zookeeper = zookeeper.map_or_else(|| Ok(Vec::new()), zookeeper::listen)?;
-        let data = data::open(&config, &bootstrap, &bootstrap_bytes)?;
+        let (peer, peer_address) = listen("peer", &config.peer, options.peer_socket.take())?;
+        let client = options.client_socket.take();
+        let (client, client_address) = listen("client", &config.client, client)?;
+        let sockets = Sockets {
+            peer,
+            client,
+            zookeeper: zookeeper::bind(config.zookeeper.clone())?,
+        };
+        let (data, loaded) = data::open(&config, &bootstrap, &bootstrap_bytes)?;
         let (stop, stopped) = oneshot::channel();
-        let fatal = Fatal::default();
-        let threads = threads::start(threads::Parts {
+        let (server, fatal) = (config.id, Fatal::default());
+        let parts = Parts {
             config,
+            options,
             identity,
-            peer_socket,
-            client_socket,
-            zookeeper,
             data,
-            checkpoint: options.checkpoint,
-            never_started: options.never_started,
-            compiler: options.compiler.unwrap_or(Compiler::Here),
-            problems: options.problems,
-            stopped,
             fatal: fatal.clone(),
-        })?;
+        };
+        let threads = threads::start(parts, sockets, loaded, stopped)?;
         Ok(Self {
-            server: threads.server,
+            server,
             peer_address,
             client_address,
             stop: Stop {
@@ -288,12 +284,5 @@ fn listen(
             let address = socket.local_addr()?;
             Ok((socket, address))
         })
-        .map_err(|source| match source.kind() {
-            io::ErrorKind::AddrInUse => StartError::PortTaken { what, address },
-            _ => StartError::Listen {
-                what,
-                address,
-                source,
-            },
-        })
+        .map_err(|source| StartError::listening(what, address, source))
 }

@@ -14,7 +14,7 @@ mod writes;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
-use folkmoot_core::execution::StreamId;
+use folkmoot_core::execution::{ClientEvent, StreamId};
 use folkmoot_proto::client::{AttachRefused, ClientFrame, Operation, ServerFrame};
 use folkmoot_proto::reply::Reply;
 use folkmoot_proto::zookeeper::{self, Identities};
@@ -517,8 +517,11 @@ impl Client {
     }
 
     fn to_kernel(&self, frame: ClientFrame, cx: &mut Shared) {
-        let client = self.id;
-        cx.act(Action::ToKernel { client, frame });
+        cx.act(Action::Event(ClientEvent::Frame {
+            connection: cx.config.connection,
+            stream: self.id,
+            frame,
+        }));
     }
 
     /// Closes the connection after the bytes that were sent. The session stays open.

@@ -12,7 +12,8 @@
 //! - [`words`]: the commands with four letters, such as `srvr`.
 //!
 //! The caller passes in time, bytes, random passwords, and the actions of execution in their order,
-//! and carries out the [`Action`]s.
+//! and carries out the [`Action`]s. It must subscribe to the changes below
+//! [`ROOT`](folkmoot_proto::zookeeper::ROOT).
 
 mod acl;
 mod client;
@@ -30,7 +31,7 @@ use std::net::SocketAddr;
 
 use folkmoot_core::execution::{ClientEvent, ConnectionId, ExecutionAction, StreamId};
 use folkmoot_core::state::NodeChange;
-use folkmoot_proto::client::{ClientFrame, ControlReply, ServerFrame};
+use folkmoot_proto::client::{ControlReply, ServerFrame};
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::zookeeper::{Identity, permission, permits};
 use folkmoot_proto::{ServerId, SessionId, Tick, Zxid};
@@ -99,6 +100,10 @@ impl GatewayConfig {
 
 /// An action for the caller, to be carried out in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "each request is an event, which a box would slow down"
+)]
 pub enum Action {
     /// Send bytes to a client.
     Send { client: StreamId, bytes: Vec<u8> },
@@ -108,12 +113,7 @@ pub enum Action {
     /// Close a client's connection if bytes for it were not sent yet. They may not be sent any more
     /// (rule R44).
     Silence { client: StreamId },
-    /// Pass a frame to execution, on the client's stream.
-    ToKernel {
-        client: StreamId,
-        frame: ClientFrame,
-    },
-    /// Pass another event to execution.
+    /// Pass an event to execution.
     Event(ClientEvent),
     /// Warn the operator that a client was disconnected because of
     /// [`GatewayConfig::watch_bytes_max`].
@@ -281,7 +281,7 @@ impl Gateway {
             ExecutionAction::CloseStream { stream } => {
                 self.with_client(stream, |client, shared| client.close(shared));
             }
-            ExecutionAction::Changed { zxid, changes } => {
+            ExecutionAction::NodesChanged { zxid, changes, .. } => {
                 self.shared.see(zxid);
                 for change in &changes {
                     self.publish(now, change);
@@ -310,7 +310,7 @@ impl Gateway {
     #[must_use]
     pub fn is_unwatched(&self, action: &ExecutionAction) -> bool {
         let is_watched = |change| self.shared.watches.is_watched(change);
-        matches!(action, ExecutionAction::Changed { changes, .. } if !changes.iter().any(is_watched))
+        matches!(action, ExecutionAction::NodesChanged { changes, .. } if !changes.iter().any(is_watched))
     }
 
     fn leader_changed(&mut self, now: Tick, leader: Option<ServerId>) {

@@ -2,7 +2,9 @@
 
 use std::net::Ipv4Addr;
 
-use folkmoot_proto::client::{Operation, ReadOutcome, ReadRefusal, Request, ServerFrame};
+use folkmoot_proto::client::{
+    ClientFrame, Operation, ReadOutcome, ReadRefusal, Request, ServerFrame,
+};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::zookeeper::{AclStat, Found, WriteOperation, Written};
 use folkmoot_proto::{ConnEpoch, ReadId, RequestId, Ticket};
@@ -16,16 +18,12 @@ const CLIENT: StreamId = StreamId(2);
 fn sent(gateway: &mut Gateway) -> (Vec<Request>, usize) {
     let (mut requests, mut reads) = (Vec::new(), 0);
     while let Some(action) = gateway.poll_action() {
-        match action {
-            Action::ToKernel {
-                frame: ClientFrame::Request(request),
-                ..
-            } => requests.push(request),
-            Action::ToKernel {
-                frame: ClientFrame::Read(_),
-                ..
-            } => reads += 1,
-            _ => {}
+        if let Action::Event(ClientEvent::Frame { frame, .. }) = action {
+            match frame {
+                ClientFrame::Request(request) => requests.push(request),
+                ClientFrame::Read(_) => reads += 1,
+                _ => {}
+            }
         }
     }
     (requests, reads)

@@ -14,7 +14,7 @@ use crate::clock::Clock;
 use crate::ctx::{Ctx, Happening};
 use crate::dice::Dice;
 use crate::seen::Event;
-use crate::server::gateway_thread::{FIRST_ID, ToGateway};
+use crate::server::gateway_thread::{GATEWAY, ToGateway};
 use crate::time::{Fifo, Moment};
 use crate::violation::{Checked, Violation};
 
@@ -59,7 +59,7 @@ impl Roads {
         Self {
             delay: dice.pick(&[100, 500, 2_000]).copied().unwrap_or(500),
             dice,
-            last: FIRST_ID,
+            last: GATEWAY.first_id(),
             open: BTreeMap::new(),
         }
     }

@@ -3,24 +3,21 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use folkmoot_proto::client::{ClientFrame, ControlReply, PluginUsage, ServerFrame};
+use folkmoot_proto::client::{ClientFrame, ControlReply, PluginUsage, Query, ServerFrame};
 use folkmoot_proto::peer::{ExecutionMessage, ReadContext};
 use folkmoot_proto::record::StateMeta;
-#[cfg(doc)]
-use folkmoot_proto::zookeeper::ROOT;
-use folkmoot_proto::{
-    ConnEpoch, Digest, LogIndex, ReadId, ServerId, SessionId, Tick, Zxid, zookeeper,
-};
+use folkmoot_proto::{ConnEpoch, Digest, LogIndex, ReadId, ServerId, SessionId, Tick, Zxid};
 
+use super::ListenerId;
 use crate::consensus::ProposedBatch;
 use crate::policy::{PolicyCall, PolicyCallId};
 use crate::state::NodeChange;
 
-/// The id of a session stream. The caller assigns it and never reuses it in a run.
+/// The id of a session stream. A listener takes it from its range, and never reuses it in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(pub u64);
 
-/// The id of a client connection. The caller assigns it and never reuses it in a run.
+/// The id of a client connection. A listener takes it from its range, and never reuses it in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
@@ -53,9 +50,6 @@ pub struct ExecutionConfig {
     pub read_bytes_max: usize,
     /// Bytes of events that wait for all clients together. Beyond it, watches fall behind.
     pub watch_bytes_max: usize,
-    /// Whether changes of nodes below [`ROOT`] are reported as
-    /// [`ExecutionAction::Changed`].
-    pub reports_changes: bool,
 }
 
 impl ExecutionConfig {
@@ -75,7 +69,6 @@ impl ExecutionConfig {
             turn_bytes_max: 1024 * 1024,
             read_bytes_max: 64 * 1024 * 1024,
             watch_bytes_max: 256 * 1024 * 1024,
-            reports_changes: false,
         }
     }
 }
@@ -89,12 +82,12 @@ pub enum ClientEvent {
         stream: StreamId,
         frame: ClientFrame,
     },
-    /// A read of a ZooKeeper client in read-only mode, whose stream has no session. It is answered
-    /// immediately from the applied state.
+    /// A read on a stream that has no session. It is answered immediately from the applied state,
+    /// also without a leader. A listing ends with its first page: continue it with another read.
     ReadWithoutSession {
         stream: StreamId,
         id: ReadId,
-        read: Box<zookeeper::Read>,
+        query: Query,
     },
     /// The stream ended. Its session stays open.
     StreamClosed {
@@ -135,9 +128,11 @@ pub enum ExecutionAction {
     },
     /// Close a session's stream after the frames before have been sent.
     CloseStream { stream: StreamId },
-    /// Pass the changes of an applied transaction to the gateway for ZooKeeper's clients. They come
-    /// before the reply of that transaction, and after all frames that reflect an earlier state.
-    Changed {
+    /// Pass a listener the changes of an applied transaction in the subtree of its subscription.
+    /// They come before the reply of that transaction, and after all frames that reflect an earlier
+    /// state. The changes in a snapshot are missing; it closes the streams of all sessions.
+    NodesChanged {
+        listener: ListenerId,
         zxid: Zxid,
         changes: Vec<NodeChange>,
     },

@@ -14,6 +14,7 @@ mod context;
 mod frontend;
 mod hashes;
 mod leader;
+mod listener;
 mod request;
 mod room;
 #[cfg(test)]
@@ -42,6 +43,7 @@ pub use action::{
 };
 pub(crate) use leader::{Arrival, Turn};
 pub use leader::{BadRecording, replay};
+pub use listener::{ListenerId, Recipient};
 pub use watch::Watches;
 
 /// The execution state machine of one server, without I/O. Input arrives through `handle_*`,
@@ -99,6 +101,12 @@ impl Execution {
         let leader = self.leader.as_ref();
         next.leader = leader.and_then(|leader| leader.restarted(next.cx.tick()));
         *self = next;
+    }
+
+    /// Sends a listener [`ExecutionAction::NodesChanged`] for the node at `subtree` and all below it,
+    /// from the next applied entry on.
+    pub fn subscribe(&mut self, listener: ListenerId, subtree: &str) {
+        self.frontend.subscriptions.add(listener, subtree);
     }
 
     /// Handles an event from a client of this server. The events of a stream must arrive in order.

@@ -22,15 +22,12 @@ use crate::error::StartError;
 /// Maximum bytes of recent entries to load: as many as consensus keeps in memory.
 const RECENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The loaded data of a server.
+/// The open files of a server.
 pub(crate) struct Data {
     pub(crate) directory: DataDir,
     pub(crate) store: FjallStore,
     pub(crate) log: LogService,
     pub(crate) reserve: Reserve,
-    pub(crate) recovered: RecoveredLog,
-    /// The state of the checkpoint, or the empty state.
-    pub(crate) state: State,
     /// The bootstrap file, or the bootstrap entry if the log has it (rule R21).
     pub(crate) bootstrap: Bootstrap,
     pub(crate) bootstrap_bytes: Bytes,
@@ -38,12 +35,19 @@ pub(crate) struct Data {
     pub(crate) servers: Servers,
 }
 
+/// The content with which consensus and execution begin.
+pub(crate) struct Loaded {
+    pub(crate) log: RecoveredLog,
+    /// The state of the checkpoint, or the empty state.
+    pub(crate) state: State,
+}
+
 /// Opens the data directory and loads its content.
 pub(crate) fn open(
     config: &ServerConfig,
     bootstrap: &Bootstrap,
     bootstrap_bytes: &Bytes,
-) -> Result<Data, StartError> {
+) -> Result<(Data, Loaded), StartError> {
     let mut directory = DataDir::open(
         &config.data,
         bootstrap.cluster,
@@ -104,17 +108,17 @@ pub(crate) fn open(
     let bootstrap =
         Bootstrap::from_bytes(&bootstrap_bytes).map_err(|error| damaged(error.to_string()))?;
     let state = load(&store, &bootstrap_bytes).map_err(damaged)?;
-    Ok(Data {
+    let data = Data {
         directory,
         store,
         log,
         reserve,
-        recovered,
-        state,
         bootstrap,
         bootstrap_bytes,
         servers,
-    })
+    };
+    let log = recovered;
+    Ok((data, Loaded { log, state }))
 }
 
 /// Opens the checkpoint and the log.

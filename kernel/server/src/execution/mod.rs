@@ -2,7 +2,6 @@
 //!
 //! All inputs arrive in one queue, so that committed entries and client requests keep their order.
 
-mod output;
 pub(crate) mod plugins;
 mod policies;
 mod queue;
@@ -15,7 +14,8 @@ use std::time::{Duration, Instant};
 
 use folkmoot_core::driver::{ConsensusInput, ExecutionInput, execution_turn};
 use folkmoot_core::execution::{Execution, ExecutionAction, ExecutionStatus, Progress};
-use folkmoot_proto::{LogIndex, Tick};
+use folkmoot_proto::peer::ExecutionMessage;
+use folkmoot_proto::{LogIndex, ServerId, Tick};
 use folkmoot_storage::LogPace;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
@@ -24,10 +24,9 @@ use crate::execution::plugins::Plugins;
 use crate::execution::state_access::StateRequest;
 use crate::fatal::Fatal;
 use crate::host::clock;
-use crate::listeners::zookeeper::{self, GatewayLink};
+use crate::listeners::{Listeners, quic};
 use crate::snapshots::checkpoint::CheckpointQueue;
 
-pub(crate) use output::{StreamOutput, TurnOutput};
 pub(crate) use queue::{ExecutionInbox, ExecutionQueue};
 
 /// Maximum number of turns whose output waits for the network thread.
@@ -59,6 +58,22 @@ pub(crate) enum ToExecution {
 impl From<ExecutionInput> for ToExecution {
     fn from(input: ExecutionInput) -> Self {
         Self::Input(input, None)
+    }
+}
+
+/// The output of one turn for the network thread.
+#[derive(Debug, Default)]
+pub(crate) struct TurnOutput {
+    pub(crate) clients: quic::Frames,
+    /// Messages to peers, in order.
+    pub(crate) peers: Vec<(ServerId, ExecutionMessage)>,
+    /// Inputs for consensus, in order.
+    pub(crate) consensus: Vec<ConsensusInput>,
+}
+
+impl TurnOutput {
+    fn is_empty(&self) -> bool {
+        self.clients.is_empty() && self.peers.is_empty() && self.consensus.is_empty()
     }
 }
 
@@ -133,8 +148,7 @@ pub(crate) struct ExecutionThread {
     pub(crate) checkpoints: CheckpointQueue,
     pub(crate) input: ExecutionInbox,
     pub(crate) output: mpsc::Sender<TurnOutput>,
-    /// To the gateway for ZooKeeper's clients, if there is one.
-    pub(crate) gateway: Option<GatewayLink>,
+    pub(crate) listeners: Listeners,
     pub(crate) view: Arc<ExecutionView>,
     pub(crate) log_pace: Arc<LogPace>,
     pub(crate) fatal: Fatal,
@@ -174,19 +188,16 @@ impl ExecutionThread {
             let actions;
             (actions, progress) =
                 execution_turn(&mut self.execution, runtime, clock::now(), inputs);
-            let (gateway, actions) = self.split(actions);
             let output = self.sort(actions);
             self.view.end_turn(&self.execution);
             let Some(mut output) = output else {
                 return;
             };
+            self.listeners.end_turn(&mut output);
             if !output.is_empty() || self.reported.elapsed() >= REPORT_DELAY {
                 let applied = self.applied.take().map(ConsensusInput::Applied);
                 output.consensus.extend(applied);
                 self.reported = Instant::now();
-            }
-            if let Some(link) = self.gateway.as_mut().filter(|_| !gateway.is_empty()) {
-                link.send(gateway);
             }
             if !output.is_empty() && self.output.blocking_send(output).is_err() {
                 return;
@@ -213,50 +224,15 @@ impl ExecutionThread {
         self.input.receive(wait)
     }
 
-    /// Separates the actions for the gateway from all others. Both keep their order.
-    fn split(
-        &self,
-        mut actions: Vec<ExecutionAction>,
-    ) -> (Vec<ExecutionAction>, Vec<ExecutionAction>) {
-        if self.gateway.is_none() {
-            return (Vec::new(), actions);
-        }
-        let mut leader = Vec::new();
-        let others = actions
-            .extract_if(.., |action| !match action {
-                ExecutionAction::ToStream { stream, .. }
-                | ExecutionAction::CloseStream { stream } => zookeeper::has_stream(*stream),
-                ExecutionAction::ToControl { connection, .. } => {
-                    zookeeper::has_connection(*connection)
-                }
-                ExecutionAction::ToAllControls { .. } => {
-                    leader.push(action.clone());
-                    false
-                }
-                ExecutionAction::Changed { .. } => true,
-                _ => false,
-            })
-            .collect();
-        actions.append(&mut leader);
-        (actions, others)
-    }
-
     /// Sorts the actions by recipient. Returns none if the state is wrong, because no output may
     /// depend on it.
     fn sort(&mut self, actions: Vec<ExecutionAction>) -> Option<TurnOutput> {
         let mut output = TurnOutput::default();
-        for action in actions {
+        for action in actions
+            .into_iter()
+            .filter_map(|action| self.listeners.route(action))
+        {
             match action {
-                ExecutionAction::ToStream { stream, frame } => {
-                    output.send_on_stream(stream, &frame)
-                }
-                ExecutionAction::CloseStream { stream } => output.close_stream(stream),
-                // Without a gateway, there is nobody to report to.
-                ExecutionAction::Changed { .. } => {}
-                ExecutionAction::ToControl { connection, reply } => {
-                    output.controls.push((Some(connection), reply));
-                }
-                ExecutionAction::ToAllControls { reply } => output.controls.push((None, reply)),
                 ExecutionAction::ToPeer { to, message } => output.peers.push((to, message)),
                 ExecutionAction::Propose { batch } => {
                     output.consensus.push(ConsensusInput::Propose(batch));
@@ -296,6 +272,11 @@ impl ExecutionThread {
                     %index,
                     "the state of a peer differs from this server's: compare the state hashes of all servers with `folkmoot cluster status`"
                 ),
+                ExecutionAction::ToStream { .. }
+                | ExecutionAction::CloseStream { .. }
+                | ExecutionAction::NodesChanged { .. }
+                | ExecutionAction::ToControl { .. }
+                | ExecutionAction::ToAllControls { .. } => panic!("an action was not routed"),
             }
         }
         Some(output)

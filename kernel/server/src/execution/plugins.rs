@@ -1,7 +1,6 @@
 //! The plugin host of a server: recipes run on the execution thread, policies on threads of their
 //! own, and a service examines and compiles components.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
@@ -15,8 +14,8 @@ use folkmoot_host::{
 use crate::StartError;
 use crate::execution::ExecutionQueue;
 use crate::execution::policies::PolicyThreads;
-use crate::fatal::Fatal;
 use crate::problems::{ProblemKind, Problems};
+use crate::threads::Parts;
 
 /// The parts of the plugin host that the execution thread uses.
 #[derive(Debug)]
@@ -30,19 +29,18 @@ pub(crate) struct Plugins {
 }
 
 impl Plugins {
-    /// Starts the plugin host. Compiled components are stored in `directory`. Returns the handles
-    /// of the policy threads too.
+    /// Starts the plugin host. Returns the handles of the policy threads too.
     pub(crate) fn start(
-        directory: &Path,
-        compiler: Compiler,
-        component_bytes_max: usize,
+        parts: &Parts,
         queue: ExecutionQueue,
-        fatal: &Fatal,
-        problems: Problems,
     ) -> Result<(Self, Vec<JoinHandle<()>>), StartError> {
+        let Parts { data, fatal, .. } = parts;
+        let compiler = parts.options.compiler.clone().unwrap_or(Compiler::Here);
+        let directory = data.directory.path().join("compiled");
+        let component_bytes_max = data.bootstrap.limits.component_bytes_max as usize;
         let failed = |reason: String| StartError::PluginHost { reason };
         let sandbox = Sandbox::new().map_err(|error| failed(error.to_string()))?;
-        let components = Components::in_directory(sandbox, compiler, directory)
+        let components = Components::in_directory(sandbox, compiler, &directory)
             .map_err(|error| failed(error.to_string()))?;
         let components = Arc::new(components);
         let (policies, threads) = PolicyThreads::start(&components, &queue, fatal)?;
@@ -60,7 +58,7 @@ impl Plugins {
             runtime,
             service,
             policies,
-            problems,
+            problems: parts.options.problems.clone(),
             reported: Failures::new(),
         };
         Ok((plugins, threads))

@@ -16,7 +16,7 @@ use folkmoot_core::policy::{PolicyAnswer, PolicyCall, PolicyCallId, PolicyFailur
 use folkmoot_host::{Components, Policies, PolicyLimits};
 
 use crate::StartError;
-use crate::execution::{ExecutionQueue, STACK_BYTES, ToExecution};
+use crate::execution::{ExecutionQueue, ToExecution};
 use crate::fatal::Fatal;
 use crate::threads::spawn;
 
@@ -58,7 +58,7 @@ impl PolicyThreads {
                 Policies::new(components, PolicyLimits::default(), Arc::clone(&stop));
             let (sender, requests) = crossbeam_channel::bounded(REQUESTS_MAX);
             let answers = answers.clone();
-            let handle = spawn(name, STACK_BYTES, fatal, move || {
+            let handle = spawn(name, fatal, move || {
                 lower_priority();
                 serve(&mut policies, &requests, &answers, COOL_DOWN);
             })?;

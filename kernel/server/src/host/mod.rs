@@ -11,10 +11,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use self::memory::Memory;
 use crate::config;
-use crate::execution::ExecutionView;
-use crate::fatal::Fatal;
-use crate::listeners::buffers::Buffers;
-use crate::problems::{ProblemKind, Problems};
+use crate::problems::ProblemKind;
+use crate::threads::Services;
 
 /// The time between two looks at the memory.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -61,29 +59,20 @@ impl StateLimit {
 pub(crate) struct HostThread {
     configured: Option<u64>,
     limit: StateLimit,
-    view: Arc<ExecutionView>,
-    buffers: Buffers,
-    problems: Problems,
+    services: Services,
     /// The largest size that the state has had in this process.
     state_bytes_most: u64,
     is_full: bool,
 }
 
 impl HostThread {
-    pub(crate) fn new(
-        config: &config::Memory,
-        view: Arc<ExecutionView>,
-        buffers: Buffers,
-        problems: Problems,
-    ) -> (Self, StateLimit) {
+    pub(crate) fn new(config: &config::Memory, services: &Services) -> (Self, StateLimit) {
         let configured = config.state_bytes_max;
         let limit = StateLimit(Arc::new(AtomicU64::new(configured.unwrap_or(u64::MAX))));
         let mut thread = Self {
             configured,
             limit: limit.clone(),
-            view,
-            buffers,
-            problems,
+            services: services.clone(),
             state_bytes_most: 0,
             is_full: false,
         };
@@ -92,28 +81,28 @@ impl HostThread {
     }
 
     /// Runs until the server stops.
-    pub(crate) fn run(mut self, fatal: &Fatal) {
+    pub(crate) fn run(mut self) {
         let mut crowded_looks = 0;
         for look in 0.. {
-            if fatal.stops_within(LOOK_EVERY) {
+            if self.services.fatal.stops_within(LOOK_EVERY) {
                 return;
             }
             self.limit_state();
             if look % LOOKS_PER_COUNT == 0 {
                 self.count_files();
             }
-            crowded_looks = match self.buffers.are_crowded() {
+            crowded_looks = match self.services.buffers.are_crowded() {
                 true => crowded_looks + 1,
                 false => 0,
             };
             if crowded_looks >= CROWDED_LOOKS_MAX {
-                self.buffers.evict_largest();
+                self.services.buffers.evict_largest();
             }
         }
     }
 
     fn limit_state(&mut self) {
-        let size = self.view.status().state_bytes;
+        let size = self.services.view.status().state_bytes;
         self.state_bytes_most = self.state_bytes_most.max(size);
         // Without a free file descriptor, the last limit stays.
         let Some(memory) = Memory::read(self.state_bytes_most - size) else {
@@ -137,10 +126,12 @@ impl HostThread {
                  delete nodes, or raise {remedy}"
             );
             tracing::warn!(size, limit, "{message}");
-            self.problems.begin(ProblemKind::Memory, "", message);
+            self.services
+                .problems
+                .begin(ProblemKind::Memory, "", message);
         } else {
             tracing::warn!(size, limit, "the state has room to grow again");
-            self.problems.end(ProblemKind::Memory, "");
+            self.services.problems.end(ProblemKind::Memory, "");
         }
     }
 
@@ -154,14 +145,18 @@ impl HostThread {
             Err(_) => return,
         };
         if open + (limit / 8).min(16) < limit {
-            self.problems.end(ProblemKind::OpenFiles, "");
+            self.services.problems.end(ProblemKind::OpenFiles, "");
             return;
         }
         let message = format!(
             "the server has nearly all of its {limit} files open, and its disk waits when none is \
              left: raise the limit, with LimitNOFILE or ulimit -n"
         );
-        if self.problems.begin(ProblemKind::OpenFiles, "", &message) {
+        if self
+            .services
+            .problems
+            .begin(ProblemKind::OpenFiles, "", &message)
+        {
             tracing::warn!("{message}");
         }
     }

@@ -5,6 +5,7 @@
 
 mod handover;
 mod stall;
+mod start;
 mod status;
 
 use std::net::SocketAddr;
@@ -23,24 +24,27 @@ use folkmoot_storage::{LogCommand, LogSpace};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::backups::archive::{LastBackup, LogFeed};
+use crate::backups::archive::LogFeed;
 use crate::data::log::LogLink;
 use crate::data::servers_file::ServersFile;
 use crate::error::RunError;
-use crate::execution::{ExecutionQueue, ExecutionView, ToExecution, TurnOutput};
-use crate::fatal::Fatal;
+use crate::execution::{ToExecution, TurnOutput};
 use crate::host::StateLimit;
 use crate::host::clock;
+use crate::listeners::Ids;
 use crate::listeners::quic::{self, ClientsContext, ClientsEvent, ServersRequest};
 use crate::peers::socket::PeerSocket;
 use crate::peers::{self, LocalServer, PeersContext, dial, room};
-use crate::problems::Problems;
 use crate::snapshots::Snapshots;
+use crate::snapshots::checkpoint::CheckpointQueue;
+use crate::threads::Services;
 use crate::transport::certificates::Certificates;
 use crate::transport::close;
 
+pub(crate) use start::Replica;
+
 /// Maximum number of stream events that wait for the loop. Beyond it, readers wait.
-pub(crate) const EVENTS_MAX: usize = 4096;
+const EVENTS_MAX: usize = 4096;
 /// Maximum number of events of one kind that are handled before consensus runs and the clock is
 /// read again.
 const TURN_EVENTS_MAX: usize = 4096;
@@ -59,7 +63,7 @@ const STOPPING: &str = "the server is stopping";
 /// Whether the data directory is that of the only server with which the cluster began. Nobody can
 /// confirm such a directory, so it may be a new one in place of a lost one (rule R21).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Founder {
+enum Founder {
     No,
     Only,
     /// It has never voted.
@@ -92,41 +96,44 @@ pub(crate) enum NetworkEvent {
     Consensus(ConsensusInput),
 }
 
-pub(crate) struct NetworkThread {
-    pub(crate) own: LocalServer,
-    /// The payload of the bootstrap entry.
-    pub(crate) bootstrap: Bytes,
-    pub(crate) problems: Problems,
-    /// The servers to connect to until the log names others.
-    pub(crate) first_servers: Servers,
-    /// Stores the servers, so that this server finds them even if its data is lost.
-    pub(crate) servers_file: ServersFile,
-    pub(crate) consensus: Consensus,
-    pub(crate) election_timeout_ms: u64,
-    pub(crate) founder: Founder,
-    pub(crate) state_limit: StateLimit,
-    pub(crate) peer_socket: Arc<PeerSocket>,
-    pub(crate) peer_endpoint: quinn::Endpoint,
-    pub(crate) client_endpoint: quinn::Endpoint,
-    pub(crate) certificates: Option<Certificates>,
-    pub(crate) peers_context: PeersContext,
-    pub(crate) clients_context: ClientsContext,
-    /// From the tasks of streams.
-    pub(crate) events: mpsc::Receiver<NetworkEvent>,
+/// The links of the network thread to the other threads.
+pub(crate) struct Links {
     /// From the execution thread.
     pub(crate) outputs: mpsc::Receiver<TurnOutput>,
     /// From the log thread.
     pub(crate) inputs: mpsc::UnboundedReceiver<ConsensusInput>,
     pub(crate) log: LogLink,
-    pub(crate) snapshots: Snapshots,
+    pub(crate) checkpoints: CheckpointQueue,
     /// The recipient of committed entries, if this server makes backups.
     pub(crate) archive: Option<LogFeed>,
-    pub(crate) last_backup: LastBackup,
-    pub(crate) queue: ExecutionQueue,
-    pub(crate) view: Arc<ExecutionView>,
-    pub(crate) space: Arc<LogSpace>,
+    pub(crate) state_limit: StateLimit,
+    pub(crate) client_ids: Ids,
     pub(crate) stop: oneshot::Receiver<()>,
-    pub(crate) fatal: Fatal,
+}
+
+pub(crate) struct NetworkThread {
+    own: LocalServer,
+    /// The payload of the bootstrap entry.
+    bootstrap: Bytes,
+    /// The servers to connect to until the log names others.
+    first_servers: Servers,
+    /// Stores the servers, so that this server finds them even if its data is lost.
+    servers_file: ServersFile,
+    consensus: Consensus,
+    election_timeout_ms: u64,
+    founder: Founder,
+    peer_socket: Arc<PeerSocket>,
+    peer_endpoint: quinn::Endpoint,
+    client_endpoint: quinn::Endpoint,
+    certificates: Option<Certificates>,
+    peers_context: PeersContext,
+    clients_context: ClientsContext,
+    /// From the tasks of streams.
+    events: mpsc::Receiver<NetworkEvent>,
+    snapshots: Snapshots,
+    space: Arc<LogSpace>,
+    links: Links,
+    services: Services,
 }
 
 impl NetworkThread {
@@ -138,10 +145,10 @@ impl NetworkThread {
         let mut peers = dial::Peers::new(self.peer_endpoint.clone(), self.peers_context.clone());
         peers.follow(&self.first_servers);
         if let Some(certificates) = self.certificates.take() {
-            self.fatal.spawn(certificates.renew());
+            self.services.fatal.spawn(certificates.renew());
         }
         let (socket, context) = (self.peer_socket.clone(), self.peers_context.clone());
-        self.fatal.spawn(async move {
+        self.services.fatal.spawn(async move {
             while let Ok(address) = socket.refused().await {
                 context.send_event(NetworkEvent::Refused(address)).await;
             }
@@ -154,11 +161,11 @@ impl NetworkThread {
             );
         }
         let accepting = [
-            self.fatal.spawn(peers::accept(
+            self.services.fatal.spawn(peers::accept(
                 self.peer_endpoint.clone(),
                 self.peers_context.clone(),
             )),
-            self.fatal.spawn(quic::accept(
+            self.services.fatal.spawn(quic::accept(
                 self.client_endpoint.clone(),
                 self.clients_context.clone(),
             )),
@@ -166,9 +173,9 @@ impl NetworkThread {
         let mut state = Loop {
             peers,
             held_until: may_be_outgrown.then(|| Instant::now() + FOUNDER_WAIT),
-            room: room::Room::new(self.state_limit.clone()),
+            room: room::Room::new(self.links.state_limit.clone()),
             handover: handover::Handover::default(),
-            clients: quic::Clients::new(self.clients_context.buffers.bytes_max() / 2),
+            clients: quic::Clients::new(self.services.buffers.bytes_max() / 2),
             stalls: stall::Stalls::new(self.election_timeout_ms),
             inbox: Vec::new(),
             execution: Vec::new(),
@@ -183,13 +190,13 @@ impl NetworkThread {
             let mut event = Vec::new();
             tokio::select! {
                 _ = self.events.recv_many(&mut event, TURN_EVENTS_MAX) => {}
-                output = self.outputs.recv() => match output {
+                output = self.links.outputs.recv() => match output {
                     Some(output) => self.output(&mut state, output),
                     None => break,
                 },
-                Some(input) = self.inputs.recv() => state.inbox.push(input),
+                Some(input) = self.links.inputs.recv() => state.inbox.push(input),
                 () = tokio::time::sleep_until(due) => {}
-                _ = &mut self.stop, if stopping.is_none() => {
+                _ = &mut self.links.stop, if stopping.is_none() => {
                     stopping = Some(Instant::now() + TRANSFER_TIMEOUT);
                     state.inbox.push(ConsensusInput::TransferLeadership);
                 }
@@ -197,7 +204,10 @@ impl NetworkThread {
             self.take_all(&mut state, event);
             self.turn(&mut state);
             // Without waiting events, the writers of the streams run next anyway.
-            if !(self.events.is_empty() && self.outputs.is_empty() && self.inputs.is_empty()) {
+            if !(self.events.is_empty()
+                && self.links.outputs.is_empty()
+                && self.links.inputs.is_empty())
+            {
                 tokio::task::yield_now().await;
             }
             if let Some(deadline) = stopping {
@@ -208,7 +218,7 @@ impl NetworkThread {
                 }
             }
         }
-        self.queue.send(vec![ToExecution::Stop]);
+        self.services.queue.send(vec![ToExecution::Stop]);
         state.clients.stop(STOPPING);
         self.close_connections(accepting).await;
     }
@@ -228,12 +238,12 @@ impl NetworkThread {
             self.event(state, event);
         }
         let mut outputs = Vec::new();
-        take(&mut outputs, || self.outputs.try_recv().ok());
+        take(&mut outputs, || self.links.outputs.try_recv().ok());
         for output in outputs {
             self.output(state, output);
         }
         let mut inputs = Vec::new();
-        take(&mut inputs, || self.inputs.try_recv().ok());
+        take(&mut inputs, || self.links.inputs.try_recv().ok());
         state.inbox.extend(inputs);
         state
             .clients
@@ -275,7 +285,8 @@ impl NetworkThread {
                     // Its last messages may still be in the queue, and would make it the leader again.
                     let context = self.peers_context.clone();
                     let ended = NetworkEvent::PeerEnded(peer);
-                    self.fatal
+                    self.services
+                        .fatal
                         .spawn(async move { context.send_event(ended).await });
                 }
             }
@@ -288,7 +299,9 @@ impl NetworkThread {
                 // Any other server has these members only while it replays the beginning of the log.
                 if is_unknown && self.founder != Founder::No && !members.has_changed() {
                     state.held_until = Some(in_an_hour());
-                    self.fatal.ended(RunError::DataLost { server: from });
+                    self.services
+                        .fatal
+                        .ended(RunError::DataLost { server: from });
                 }
                 if let Some(address) = address {
                     state.peers.dial_back(from, &address, source);
@@ -327,12 +340,7 @@ impl NetworkThread {
 
     /// Carries out the results of a turn of execution.
     fn output(&self, state: &mut Loop, output: TurnOutput) {
-        for stream in output.streams.values() {
-            state.clients.send_on_stream(stream, &mut state.execution);
-        }
-        for (connection, reply) in &output.controls {
-            state.clients.send_on_controls(*connection, reply);
-        }
+        state.clients.send(&output.clients, &mut state.execution);
         for (to, message) in output.peers {
             state.peers.send(to, &PeerMessage::Execution(message));
         }
@@ -342,16 +350,19 @@ impl NetworkThread {
     fn turn(&mut self, state: &mut Loop) {
         state.held_until.take_if(|until| *until <= Instant::now());
         if state.held_until.is_some() {
-            return self.queue.send(std::mem::take(&mut state.execution));
+            return self
+                .services
+                .queue
+                .send(std::mem::take(&mut state.execution));
         }
         let now = clock::now().tick;
         state.room.report(&state.peers, now, || {
             // A server that still receives the state knows only a part of its room.
             let status = self.consensus.status();
             let is_following = status.leader.is_some() && status.commit_index.0 > 0;
-            is_following && self.view.status().applied_index >= status.commit_index
+            is_following && self.services.view.status().applied_index >= status.commit_index
         });
-        self.view.set_state_limit(state.room.lowest());
+        self.services.view.set_state_limit(state.room.lowest());
         self.hand_over(state, now);
         let has_room = self.space.has_room();
         if std::mem::replace(&mut state.has_room, has_room) != has_room {
@@ -360,7 +371,7 @@ impl NetworkThread {
         }
         state
             .stalls
-            .check(now, self.view.busy_since(), &mut state.inbox);
+            .check(now, self.services.view.busy_since(), &mut state.inbox);
         let actions = consensus_turn(&mut self.consensus, now, state.inbox.drain(..));
         for change in self.consensus.take_role_changes() {
             tracing::info!("{change}");
@@ -369,15 +380,15 @@ impl NetworkThread {
             match action {
                 Action::Persist { id, records } => {
                     state.stalls.persisting(id, now);
-                    self.log.send(LogCommand::Append { id, records });
+                    self.links.log.send(LogCommand::Append { id, records });
                 }
-                Action::ReadLog(read) => self.log.send(LogCommand::Read(read)),
-                Action::KeepLogAfter(after) => self.log.send(LogCommand::KeepAfter(after)),
+                Action::ReadLog(read) => self.links.log.send(LogCommand::Read(read)),
+                Action::KeepLogAfter(after) => self.links.log.send(LogCommand::KeepAfter(after)),
                 Action::Send { to, message } => {
                     state.peers.send(to, &PeerMessage::Consensus(message));
                 }
                 Action::ToExecution(event) => {
-                    if let Some(archive) = &self.archive {
+                    if let Some(archive) = &self.links.archive {
                         archive.observe(&event);
                     }
                     state
@@ -394,10 +405,10 @@ impl NetworkThread {
                 }
                 Action::DiscardSnapshot { meta } => {
                     tracing::info!(index = %meta.index, "discarded a snapshot: the log does not need it");
-                    self.snapshots.discard(meta);
+                    self.links.checkpoints.discard(meta);
                 }
                 Action::ServersChanged => self.members_changed(state),
-                Action::Replaced => self.fatal.ended(RunError::Replaced),
+                Action::Replaced => self.services.fatal.ended(RunError::Replaced),
                 Action::NotAdmitted { by } => tracing::warn!(
                     %by,
                     "a peer has recorded an earlier data directory of this server: this server does \
@@ -413,7 +424,9 @@ impl NetworkThread {
                 }
             }
         }
-        self.queue.send(std::mem::take(&mut state.execution));
+        self.services
+            .queue
+            .send(std::mem::take(&mut state.execution));
     }
 
     /// Changes the servers, or transfers the leadership, as an operator requests it.
@@ -478,7 +491,9 @@ impl NetworkThread {
     /// Transfers the leadership if this server cannot run a plugin that the cluster uses.
     fn hand_over(&mut self, state: &mut Loop, now: Tick) {
         let own = self.own.server;
-        if !state.handover.is_due(self.view.lacks_plugin(), now)
+        if !state
+            .handover
+            .is_due(self.services.view.lacks_plugin(), now)
             || self.consensus.leader() != Some(own)
         {
             return;

@@ -15,16 +15,16 @@ impl NetworkThread {
         let mut health = ServerHealth::default();
         (health.last_term, health.last_zxid) = self.consensus.log_end();
         health.feature_level = self.consensus.members().feature_level();
-        health.state_bytes = self.view.status().state_bytes;
-        health.state_bytes_max = self.state_limit.bytes();
-        health.problems = self.problems.list();
+        health.state_bytes = self.services.view.status().state_bytes;
+        health.state_bytes_max = self.links.state_limit.bytes();
+        health.problems = self.services.problems.list();
         health.bootstrap = self.bootstrap.to_vec();
         health
     }
 
     pub(super) fn server_status(&self, peers: &Peers) -> ServerStatus {
         let consensus = self.consensus.status();
-        let execution = self.view.status();
+        let execution = self.services.view.status();
         let now = clock::now().tick;
         ServerStatus {
             cluster: self.own.cluster,
@@ -74,7 +74,7 @@ impl NetworkThread {
                     .collect(),
             ),
             failures_survived: self.consensus.failures_survived(),
-            last_backup_ms: self.last_backup.age_ms(),
+            last_backup_ms: self.services.last_backup.age_ms(),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The connections that other servers have opened, on which this one receives their messages.
+//! The connections between servers. This file accepts those on which the server receives; `dial`
+//! opens those on which it sends.
 
 pub(crate) mod dial;
 mod processes;
@@ -25,7 +26,8 @@ use crate::fatal::Fatal;
 use crate::listeners::buffers::Meter;
 use crate::network::NetworkEvent;
 use crate::problems::{ProblemKind, Problems};
-use crate::snapshots::transfer::{self, SnapshotSink};
+use crate::snapshots::{Snapshots, transfer};
+use crate::threads::Services;
 use crate::transport::certificates::DialConfig;
 use crate::transport::close::{Close, close};
 use crate::transport::stream::FrameReader;
@@ -86,7 +88,7 @@ pub(crate) struct PeersContext {
     pub(crate) own: LocalServer,
     pub(crate) dial_config: DialConfig,
     pub(crate) events: mpsc::Sender<NetworkEvent>,
-    pub(crate) snapshots: SnapshotSink,
+    pub(crate) snapshots: Arc<Snapshots>,
     pub(crate) fatal: Fatal,
     pub(crate) problems: Problems,
     processes: Arc<Mutex<Processes>>,
@@ -101,17 +103,16 @@ impl PeersContext {
         own: LocalServer,
         dial_config: DialConfig,
         events: mpsc::Sender<NetworkEvent>,
-        snapshots: SnapshotSink,
-        fatal: Fatal,
-        problems: Problems,
+        snapshots: Snapshots,
+        services: &Services,
     ) -> Self {
         Self {
             own,
             dial_config,
             events,
-            snapshots,
-            fatal,
-            problems,
+            snapshots: Arc::new(snapshots),
+            fatal: services.fatal.clone(),
+            problems: services.problems.clone(),
             processes: Arc::default(),
             incoming: Arc::default(),
             members: Arc::default(),

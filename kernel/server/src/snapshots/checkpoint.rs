@@ -13,10 +13,8 @@ use folkmoot_proto::record::{RecordChange, StateMeta};
 use folkmoot_storage::{LogGrowth, LogSpace, Reserve};
 use tokio::sync::oneshot;
 
-use crate::execution::ExecutionView;
-use crate::execution::state_access::StateAccess;
-use crate::fatal::Fatal;
 use crate::snapshots::incoming::{IncomingId, Receiving, SnapshotRefused};
+use crate::threads::Services;
 use crate::{CheckpointPolicy, RunError};
 
 /// The interval at which the conditions for a checkpoint are checked.
@@ -138,18 +136,16 @@ pub(crate) struct CheckpointThread {
     pub(crate) reserve: Reserve,
     /// The changes that did not fit on a full disk, and the size of the log when they were taken.
     pub(crate) unwritten: Option<(Delta, u64)>,
-    pub(crate) state: StateAccess,
-    pub(crate) view: Arc<ExecutionView>,
     /// Called when a checkpoint is durable, with the entry up to which the log may remove segments.
     pub(crate) compact: Box<dyn Fn(LogIndex) + Send>,
-    pub(crate) fatal: Fatal,
+    pub(crate) services: Services,
 }
 
 impl CheckpointThread {
     /// Runs until the server stops.
     pub(crate) fn run(mut self) {
         if let Err(reason) = self.serve() {
-            self.fatal.report(reason);
+            self.services.fatal.report(reason);
         }
     }
 
@@ -190,8 +186,8 @@ impl CheckpointThread {
 
     fn is_due(&self, last: Instant, covered: LogIndex) -> bool {
         let grown = self.growth.bytes() >= self.policy.log_bytes
-            || self.view.dirty_bytes() >= self.policy.dirty_bytes;
-        let changed = self.view.status().applied_index > covered;
+            || self.services.view.dirty_bytes() >= self.policy.dirty_bytes;
+        let changed = self.services.view.status().applied_index > covered;
         if self.unwritten.is_some() || (changed && self.space.is_wanted()) {
             return last.elapsed() >= SPACE_PAUSE;
         }
@@ -245,7 +241,7 @@ impl CheckpointThread {
     fn checkpoint(&mut self, before: LogIndex) -> Result<LogIndex, RunError> {
         let grown = self.growth.bytes();
         let taken = self.unwritten.take();
-        let taken = taken.or_else(|| Some((self.state.take_delta()?, grown)));
+        let taken = taken.or_else(|| Some((self.services.state().take_delta()?, grown)));
         let Some((delta, grown)) = taken else {
             return Ok(before);
         };
@@ -323,7 +319,7 @@ impl CheckpointThread {
                 self.unwritten = None;
                 self.growth.cover(self.growth.bytes());
                 (self.compact)(meta.index);
-                self.state.replace(state);
+                self.services.state().replace(state);
                 Snapshot::None
             }
             (Job::Discard(meta), Snapshot::Prepared(prepared, _)) if prepared == meta => {

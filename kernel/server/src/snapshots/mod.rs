@@ -1,5 +1,5 @@
-//! Sending and discarding snapshots, as used by the network thread's loop. Only one snapshot is
-//! sent at a time.
+//! Copies of the whole state: checkpoints on this server's disk, and snapshots for peers. Only one
+//! snapshot is sent at a time.
 
 pub(crate) mod checkpoint;
 mod incoming;
@@ -8,23 +8,21 @@ pub(crate) mod transfer;
 use std::sync::Arc;
 
 use folkmoot_core::driver::ConsensusInput;
-use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::{ServerId, Term};
 use tokio::sync::{Mutex, mpsc};
 
-use crate::execution::state_access::StateAccess;
-use crate::fatal::Fatal;
 use crate::network::NetworkEvent;
 use crate::peers::LocalServer;
 use crate::snapshots::checkpoint::CheckpointQueue;
+use crate::threads::Services;
 
-#[derive(Debug)]
+/// The parts that send and receive snapshots.
+#[derive(Clone, Debug)]
 pub(crate) struct Snapshots {
     pub(crate) own: LocalServer,
-    pub(crate) state: StateAccess,
     pub(crate) checkpoints: CheckpointQueue,
     pub(crate) events: mpsc::Sender<NetworkEvent>,
-    pub(crate) fatal: Fatal,
+    pub(crate) services: Services,
     /// Locked while a snapshot is being sent.
     pub(crate) turn: Arc<Mutex<()>>,
 }
@@ -39,8 +37,8 @@ impl Snapshots {
             return;
         };
         tracing::info!(%to, "sending a snapshot to a peer");
-        let (own, state, events) = (self.own.clone(), self.state.clone(), self.events.clone());
-        self.fatal.spawn(async move {
+        let (own, state, events) = (self.own.clone(), self.services.state(), self.events.clone());
+        self.services.fatal.spawn(async move {
             let begun = async |index| {
                 let input = ConsensusInput::SnapshotBegun(to, index);
                 let _ = events.send(NetworkEvent::Consensus(input)).await;
@@ -60,14 +58,9 @@ impl Snapshots {
         });
     }
 
-    /// Discards a prepared snapshot that the log does not need.
-    pub(crate) fn discard(&self, meta: StateMeta) {
-        self.checkpoints.discard(meta);
-    }
-
     fn notify_consensus(&self, input: ConsensusInput) {
         let events = self.events.clone();
-        self.fatal.spawn(async move {
+        self.services.fatal.spawn(async move {
             let _ = events.send(NetworkEvent::Consensus(input)).await;
         });
     }

@@ -9,13 +9,13 @@ use folkmoot_proto::peer::{SnapshotFrame, StreamPurpose};
 use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::{ClusterId, LogIndex, ServerId, Term, frame};
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
-use tokio::sync::{OwnedMutexGuard, mpsc};
+use tokio::sync::OwnedMutexGuard;
 
 use crate::execution::state_access::{OpenView, StateAccess, ViewLost};
 use crate::listeners::buffers::Meter;
 use crate::network::NetworkEvent;
 use crate::peers::{LocalServer, peer_version};
-use crate::snapshots::checkpoint::CheckpointQueue;
+use crate::snapshots::Snapshots;
 use crate::snapshots::incoming::SnapshotRefused;
 use crate::transport::stream::{FrameReader, ReadError};
 
@@ -31,14 +31,6 @@ const REPORT_EVERY: Duration = Duration::from_secs(2);
 pub(crate) const BACKUP_PAUSE: Duration = Duration::from_millis(3);
 /// Lower than for all other streams to the peer.
 const PRIORITY: i32 = -1;
-
-/// The recipients of received snapshots.
-#[derive(Clone, Debug)]
-pub(crate) struct SnapshotSink {
-    pub(crate) cluster: ClusterId,
-    pub(crate) checkpoints: CheckpointQueue,
-    pub(crate) events: mpsc::Sender<NetworkEvent>,
-}
 
 /// The reason a snapshot could not be transferred.
 #[derive(Debug, thiserror::Error)]
@@ -171,7 +163,7 @@ pub(crate) async fn receive(
     from: ServerId,
     mut reader: FrameReader,
     mut answer: quinn::SendStream,
-    sink: &SnapshotSink,
+    sink: &Snapshots,
 ) {
     let result = receive_all(&mut reader, sink).await;
     let result = match result {
@@ -198,15 +190,15 @@ pub(crate) async fn receive(
 
 async fn receive_all(
     reader: &mut FrameReader,
-    sink: &SnapshotSink,
+    sink: &Snapshots,
 ) -> Result<(Term, StateMeta), SnapshotError> {
     let Some(SnapshotFrame::Offer { term, meta }) = reader.read_one().await? else {
         return Err(SnapshotError::Disordered);
     };
-    if meta.cluster != sink.cluster {
+    if meta.cluster != sink.own.cluster {
         return Err(SnapshotError::OtherCluster {
             theirs: meta.cluster,
-            ours: sink.cluster,
+            ours: sink.own.cluster,
         });
     }
     let incoming = sink.checkpoints.begin_snapshot(meta.clone()).await?;

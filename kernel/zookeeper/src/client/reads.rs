@@ -125,7 +125,7 @@ impl Client {
     }
 
     pub(super) fn read(&self, id: ReadId, item: &Item, purpose: Purpose, cx: &mut Shared) {
-        let read = Box::new(zookeeper::Read {
+        let query = Query::ZooKeeper(Box::new(zookeeper::Read {
             identities: self.identities.clone(),
             path: item.path.clone(),
             kind: match purpose {
@@ -134,20 +134,20 @@ impl Client {
                 Purpose::SetWatches(_) => ReadKind::Exists,
                 Purpose::One | Purpose::Several => item.kind,
             },
-        });
+        }));
         if self.is_read_only {
             let stream = self.id;
             return cx.act(Action::Event(ClientEvent::ReadWithoutSession {
                 stream,
                 id,
-                read,
+                query,
             }));
         }
         let read = Read {
             id,
             after: self.writes.last,
             linearizable: purpose == Purpose::Sync,
-            query: Query::ZooKeeper(read),
+            query,
         };
         self.to_kernel(ClientFrame::Read(read), cx);
     }

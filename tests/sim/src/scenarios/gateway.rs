@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use folkmoot_core::execution::{ClientEvent, ConnectionId, ExecutionAction, StreamId};
+use folkmoot_core::execution::{ClientEvent, ConnectionId, ExecutionAction, ListenerId, StreamId};
 use folkmoot_core::state::NodeChange;
 use folkmoot_proto::client::{
     ChangeKind, ClientFrame, ControlReply, Query, Read, ReadOutcome, ServerFrame,
@@ -72,7 +72,7 @@ impl Connected {
             match action {
                 Action::Send { bytes, .. } => self.sent.extend(bytes),
                 Action::Event(ClientEvent::Heartbeat { sequence, .. }) => self.touch = sequence,
-                Action::ToKernel {
+                Action::Event(ClientEvent::Frame {
                     frame:
                         ClientFrame::Read(Read {
                             id,
@@ -80,7 +80,7 @@ impl Connected {
                             ..
                         }),
                     ..
-                } => {
+                }) => {
                     let found = Found::Stat(AclStat::default());
                     let result = Ok(ReadOutcome::ZooKeeper(Box::new(found)));
                     let zxid = Zxid(7);
@@ -124,7 +124,8 @@ pub(super) fn a_client_is_sent_nothing_without_its_leader() -> Result<(), String
         version: 1,
         acls: None,
     };
-    let changed = ExecutionAction::Changed {
+    let changed = ExecutionAction::NodesChanged {
+        listener: ListenerId(0),
         zxid: Zxid(8),
         changes: vec![change],
     };

@@ -8,9 +8,11 @@ use folkmoot_core::driver::{ExecutionInput, execution_turn};
 use folkmoot_core::execution::{Execution, ExecutionAction, ExecutionConfig, Progress};
 use folkmoot_core::state::{Span, State};
 use folkmoot_proto::record::{RecordChange, StateMeta};
+use folkmoot_proto::zookeeper::ROOT;
 use folkmoot_proto::{LogIndex, Now, ServerId, Tick, Zxid};
 
 use super::PendingCheckpoint;
+use super::gateway_thread::GATEWAY;
 use super::plain::PlainEngine;
 use crate::dice::Dice;
 use crate::runtime::NativeRuntime;
@@ -76,9 +78,10 @@ impl Engine {
         config.batches_in_flight_max = options.batches_in_flight;
         config.dirty_bytes_max = options.dirty_bytes;
         config.turn_inputs_max = options.turn_inputs;
-        config.reports_changes = true;
+        let mut execution = Execution::new(config, state, options.now);
+        execution.subscribe(GATEWAY, ROOT);
         Ok(Self::Real(Box::new(RealEngine {
-            execution: Execution::new(config, state, options.now),
+            execution,
             runtime: NativeRuntime::new(Dice::new(options.seed, "plugins"), options.guests),
             overlay_txns: 0,
         })))

@@ -3,7 +3,7 @@
 
 use folkmoot_core::checkpoint::CheckpointStore as _;
 use folkmoot_core::driver::{ConsensusInput, ExecutionInput};
-use folkmoot_core::execution::{ExecutionAction, Progress};
+use folkmoot_core::execution::{ExecutionAction, Progress, Recipient};
 use folkmoot_proto::batch::Batch;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::peer::PeerMessage;
@@ -11,7 +11,7 @@ use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::{ServerId, Term};
 
 use super::engine::Engine;
-use super::gateway_thread::{self, ToGateway};
+use super::gateway_thread::{GATEWAY, ToGateway};
 use super::{Server, SnapshotParcel, Thread, ToExecution, ToLog};
 use crate::ctx::{Ctx, Happening};
 use crate::faults::Fault;
@@ -81,11 +81,16 @@ impl Server {
     }
 
     fn execution_action(&mut self, ctx: &mut Ctx, action: ExecutionAction) -> Checked {
-        match action {
-            action if gateway_thread::is_for_gateway(&action) => {
+        match action.recipient() {
+            Recipient::Listener(GATEWAY) => {
                 self.give_gateway(ctx, ToGateway::Execution(action));
+                return Ok(());
             }
-            ExecutionAction::Changed { .. } => {}
+            Recipient::AllListeners => self.give_gateway(ctx, ToGateway::Execution(action.clone())),
+            Recipient::Listener(_) | Recipient::Server => {}
+        }
+        match action {
+            ExecutionAction::NodesChanged { .. } => panic!("only the gateway has subscribed"),
             ExecutionAction::Propose { batch } => {
                 self.wake_holders(ctx, &batch.payload);
                 self.give_network(ctx, ConsensusInput::Propose(batch));
@@ -117,10 +122,6 @@ impl Server {
                 ctx.send_down(None, Some(connection), Down::Control(reply));
             }
             ExecutionAction::ToAllControls { reply } => {
-                let action = ExecutionAction::ToAllControls {
-                    reply: reply.clone(),
-                };
-                self.give_gateway(ctx, ToGateway::Execution(action));
                 for connection in ctx.wires.to_server(self.id) {
                     ctx.send_down(None, Some(connection), Down::Control(reply.clone()));
                 }

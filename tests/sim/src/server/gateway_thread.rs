@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use folkmoot_core::driver::ExecutionInput;
-use folkmoot_core::execution::{ClientEvent, ConnectionId, ExecutionAction, StreamId};
+use folkmoot_core::execution::{ConnectionId, ExecutionAction, ListenerId, StreamId};
 use folkmoot_zookeeper::{Action, Gateway, GatewayConfig};
 
 use super::{Server, Thread, ToExecution};
@@ -11,8 +11,8 @@ use crate::ctx::Ctx;
 use crate::violation::Checked;
 use crate::visitor::TIMEOUT_MS;
 
-/// The streams of ZooKeeper clients, and the connection of their heartbeats, begin with this id.
-pub(crate) const FIRST_ID: u64 = 1 << 63;
+/// The gateway as a listener. The other clients have listener 0.
+pub(crate) const GATEWAY: ListenerId = ListenerId(1);
 
 /// Input of the gateway.
 #[derive(Debug)]
@@ -29,22 +29,10 @@ pub(super) fn new_gateway() -> Gateway {
     Gateway::new(
         GatewayConfig {
             timeouts_ms: (TIMEOUT_MS, TIMEOUT_MS),
-            ..GatewayConfig::new(ConnectionId(FIRST_ID))
+            ..GatewayConfig::new(ConnectionId(GATEWAY.first_id()))
         },
         folkmoot_proto::Tick::ZERO,
     )
-}
-
-/// Returns whether an action of execution is for the gateway.
-pub(super) fn is_for_gateway(action: &ExecutionAction) -> bool {
-    match action {
-        ExecutionAction::ToStream { stream, .. } | ExecutionAction::CloseStream { stream } => {
-            stream.0 >= FIRST_ID
-        }
-        ExecutionAction::ToControl { connection, .. } => connection.0 >= FIRST_ID,
-        ExecutionAction::Changed { .. } => true,
-        _ => false,
-    }
 }
 
 impl Server {
@@ -88,25 +76,14 @@ impl Server {
                 // Nothing waits to be sent.
                 Action::Silence { .. } => {}
                 Action::TooManyWatches { .. } => panic!("simulated clients have few watches"),
-                Action::ToKernel { client, frame } => {
-                    let event = ClientEvent::Frame {
-                        connection: ConnectionId(FIRST_ID),
-                        stream: client,
-                        frame,
-                    };
-                    self.give_client(ctx, event);
+                Action::Event(event) => {
+                    self.give_execution(ctx, ToExecution::Input(ExecutionInput::Client(event)));
                 }
-                Action::Event(event) => self.give_client(ctx, event),
             }
         }
         if let Some(due) = due {
             self.wake_at(ctx, Thread::Gateway, self.clock.moment_of(due));
         }
         Ok(())
-    }
-
-    fn give_client(&mut self, ctx: &mut Ctx, event: ClientEvent) {
-        let input = ToExecution::Input(ExecutionInput::Client(event));
-        self.give_execution(ctx, input);
     }
 }

@@ -34,6 +34,7 @@ use self::reads::Reads;
 use self::recordings::Recordings;
 use self::streams::Streams;
 use super::context::Context;
+use super::listener::Subscriptions;
 use super::watch::BufferFull;
 use super::{ClientEvent, ConnectionId, ExecutionAction, StreamId, Watches};
 use crate::mutation::{self, Mutation};
@@ -56,6 +57,7 @@ pub(super) struct Frontend {
     listings: Listings,
     watches: Watches,
     maps: MapWatches,
+    pub(super) subscriptions: Subscriptions,
     /// The next run of the periodic work.
     next_round: Tick,
 }
@@ -74,6 +76,7 @@ impl Frontend {
                 .within(watch_bytes_max)
                 .with_room_for_watchers(watch_bytes_max.saturating_mul(2)),
             maps: MapWatches::default(),
+            subscriptions: Subscriptions::default(),
             next_round: now,
         }
     }
@@ -92,6 +95,7 @@ impl Frontend {
     /// Replaces `former`, which has closed its streams.
     pub(super) fn continue_after(&mut self, former: &Self) {
         self.known_leader = former.known_leader;
+        self.subscriptions = former.subscriptions.clone();
     }
 
     pub(super) fn handle_client(&mut self, cx: &mut Context, event: ClientEvent) {
@@ -101,9 +105,8 @@ impl Frontend {
                 stream,
                 frame,
             } => self.handle_frame(cx, connection, stream, frame),
-            ClientEvent::ReadWithoutSession { stream, id, read } => {
-                let result = Self::find(cx, SessionId::ZERO, *read);
-                self.send_read(cx, stream, id, result);
+            ClientEvent::ReadWithoutSession { stream, id, query } => {
+                self.read_without_session(cx, stream, id, query);
             }
             ClientEvent::StreamClosed { stream, by_client } => {
                 self.stream_closed(cx, stream, by_client);

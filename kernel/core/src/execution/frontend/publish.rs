@@ -4,26 +4,16 @@
 use folkmoot_proto::batch::{Completion, Origin};
 use folkmoot_proto::client::ServerFrame;
 use folkmoot_proto::reply::Reply;
-use folkmoot_proto::zookeeper::ROOT;
 use folkmoot_proto::{ConnEpoch, RequestId, SessionId, Zxid};
 
 use super::Frontend;
-use crate::execution::ExecutionAction;
 use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
-use crate::state::{AppliedTxn, NodeChange, Notice, View, is_within};
+use crate::state::{AppliedTxn, Notice, View};
 
 /// An attachment to this server. The session is served at the end of the entry, because its stored
 /// replies and completions are complete only then.
 pub(super) type AttachedHere = (SessionId, ConnEpoch);
-
-/// Reports the changes of nodes that ZooKeeper's clients see.
-fn report_changes(cx: &mut Context, zxid: Zxid, mut changes: Vec<NodeChange>) {
-    changes.retain(|change| is_within(&change.path, ROOT));
-    if !changes.is_empty() {
-        cx.act(ExecutionAction::Changed { zxid, changes });
-    }
-}
 
 impl Frontend {
     /// Sends everything that clients of this server get because of an applied entry.
@@ -35,9 +25,7 @@ impl Frontend {
             if late_events.is_none() {
                 self.publish_events(cx, &txn);
             }
-            if cx.config.reports_changes {
-                report_changes(cx, txn.zxid, txn.changes);
-            }
+            self.subscriptions.report(cx, txn.zxid, txn.changes);
             if let Some(origin) = txn.origin {
                 let (session, request) = (origin.session, origin.request);
                 self.publish_reply(cx, txn.zxid, origin);

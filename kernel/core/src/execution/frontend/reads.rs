@@ -243,10 +243,22 @@ impl Frontend {
         } = waiting;
         let result = match read.query {
             _ if cx.read_bytes >= cx.config.read_bytes_max => Err(ReadRefusal::TooManyReads),
-            Query::ZooKeeper(of) => Self::find(cx, session, *of),
-            query => self.query(cx, stream, read.id, query),
+            query => self.query(cx, (stream, read.id), session, query),
         };
         self.send_read(cx, stream, read.id, result);
+    }
+
+    pub(super) fn read_without_session(
+        &mut self,
+        cx: &mut Context,
+        stream: StreamId,
+        id: ReadId,
+        query: Query,
+    ) {
+        let result = self.query(cx, (stream, id), SessionId::ZERO, query);
+        // Only a session can request the next page.
+        self.forget_listings(cx, stream);
+        self.send_read(cx, stream, id, result);
     }
 
     /// Returns whether the request that a read follows is executed, or never will be.
@@ -273,8 +285,8 @@ impl Frontend {
     fn query(
         &mut self,
         cx: &mut Context,
-        stream: StreamId,
-        id: ReadId,
+        (stream, id): (StreamId, ReadId),
+        session: SessionId,
         query: Query,
     ) -> Result<ReadOutcome, ReadRefusal> {
         let state = cx.state();
@@ -296,7 +308,8 @@ impl Frontend {
                 self.list(cx, stream, id, &path, after, limit)
             }
             Query::Sessions(of) => Ok(ReadOutcome::Sessions(super::sessions::list(state, *of))),
-            Query::Recording(_) | Query::ZooKeeper(_) => Err(ReadRefusal::NoLeader),
+            Query::ZooKeeper(read) => Self::find(cx, session, *read),
+            Query::Recording(_) => Err(ReadRefusal::NoLeader),
         }
     }
 

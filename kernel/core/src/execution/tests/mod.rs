@@ -10,6 +10,7 @@ mod plugins;
 mod batching;
 mod bounds;
 mod groups;
+mod listeners;
 mod partitions;
 mod policy_requests;
 mod r01_r09_log;

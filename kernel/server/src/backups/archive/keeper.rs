@@ -3,20 +3,17 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::Runtime;
 use tokio::sync::{Mutex, Notify, watch};
 
-use super::backups::{KeptBackups, LastBackup};
+use super::backups::KeptBackups;
 use super::log::{Log, LogFeed, LogProgress, Queue};
 use super::place::{Place, blocking};
 use super::reporter::Reporter;
 use crate::config::Backups;
-use crate::execution::ExecutionView;
-use crate::execution::state_access::StateAccess;
-use crate::problems::Problems;
+use crate::threads::{Parts, Services};
 
 /// The time in which a server that is stopping writes the last entries.
 const LAST_WRITE: Duration = Duration::from_secs(2);
@@ -29,9 +26,7 @@ pub(crate) struct Keeper {
     config: Backups,
     /// The directory of the cluster, and that of this server in it.
     directories: [String; 2],
-    state: StateAccess,
-    view: Arc<ExecutionView>,
-    last: LastBackup,
+    services: Services,
     reporter: Reporter,
     queue: Queue,
 }
@@ -61,25 +56,18 @@ impl Shared {
 }
 
 impl Keeper {
-    pub(crate) fn new(
-        config: Backups,
-        directories: [String; 2],
-        state: StateAccess,
-        view: Arc<ExecutionView>,
-        last: LastBackup,
-        problems: Problems,
-    ) -> (Self, LogFeed) {
+    /// Returns the keeper and its input, if this server makes backups.
+    pub(crate) fn new(parts: &Parts, services: &Services) -> Option<(Self, LogFeed)> {
         let (feed, queue) = LogFeed::new();
+        let cluster = parts.data.bootstrap.cluster;
         let keeper = Self {
-            config,
-            directories,
-            state,
-            view,
-            last,
-            reporter: Reporter::new(problems),
+            config: parts.config.backups.clone()?,
+            directories: [cluster.to_string(), format!("server-{}", services.server)],
+            services: services.clone(),
+            reporter: Reporter::new(services.problems.clone()),
             queue,
         };
-        (keeper, feed)
+        Some((keeper, feed))
     }
 
     /// Runs until the server stops.
@@ -104,12 +92,12 @@ impl Keeper {
         let place = self.reporter.insist("open the archive", 0, open).await;
         let shared = Shared::new(place, self.reporter.clone());
         let every = Duration::from_millis(self.config.log_every_ms.get().into());
-        let log = Log::new(&shared, every, || self.view.status().applied_index);
+        let log = Log::new(&shared, every, || self.services.view.status().applied_index);
         let backups = KeptBackups {
             shared: &shared,
             config: &self.config,
-            state: &self.state,
-            last: &self.last,
+            state: &self.services.state(),
+            last: &self.services.last_backup,
             waiting: self.queue.waiting.clone(),
         };
         tokio::select! {

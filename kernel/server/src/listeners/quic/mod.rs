@@ -1,9 +1,9 @@
-//! Connections of clients, with their control streams and session streams.
+//! The listener for QUIC: connections of clients, with their control streams and session streams.
 
+mod output;
 mod registry;
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -17,17 +17,17 @@ use tokio::task::AbortHandle;
 
 use crate::RunError;
 use crate::config::Tls;
-use crate::execution::ExecutionQueue;
-use crate::execution::state_access::StateAccess;
-use crate::fatal::Fatal;
 use crate::host::clock;
-use crate::listeners::buffers::{Buffers, Meter};
+use crate::listeners::Ids;
+use crate::listeners::buffers::Meter;
 use crate::network::NetworkEvent;
 use crate::snapshots::transfer;
+use crate::threads::Services;
 use crate::transport::close::{Close, close};
 use crate::transport::stream::{FrameReader, Outgoing};
 use crate::{tls, transport};
 
+pub(crate) use output::Frames;
 pub(crate) use registry::Clients;
 
 /// Maximum number of client connections to one server.
@@ -157,43 +157,32 @@ pub(crate) struct OwnCertificate {
 /// Values shared by the tasks of all client connections.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientsContext {
-    pub(crate) events: mpsc::Sender<NetworkEvent>,
-    pub(crate) queue: ExecutionQueue,
+    events: mpsc::Sender<NetworkEvent>,
     pub(crate) greeting: Arc<Greeting>,
     pub(crate) drained: Drained,
-    pub(crate) buffers: Buffers,
-    state: StateAccess,
     backups: Arc<Semaphore>,
     certificate: Arc<OwnCertificate>,
-    fatal: Fatal,
-    next_id: Arc<AtomicU64>,
+    services: Arc<Services>,
+    ids: Ids,
 }
 
 impl ClientsContext {
     pub(crate) fn new(
         events: mpsc::Sender<NetworkEvent>,
-        queue: ExecutionQueue,
         greeting: Greeting,
         certificate: OwnCertificate,
-        buffers: Buffers,
-        fatal: Fatal,
+        services: &Services,
+        ids: Ids,
     ) -> Self {
         Self {
             events,
-            state: StateAccess::new(queue.clone()),
-            queue,
             greeting: Arc::new(greeting),
             drained: Drained::default(),
-            buffers,
             backups: Arc::new(Semaphore::new(1)),
             certificate: Arc::new(certificate),
-            fatal,
-            next_id: Arc::new(AtomicU64::new(1)),
+            services: Arc::new(services.clone()),
+            ids,
         }
-    }
-
-    fn next_id(&self) -> u64 {
-        self.next_id.fetch_add(1, Ordering::Relaxed)
     }
 
     async fn send(&self, event: ClientsEvent) {
@@ -217,7 +206,7 @@ pub(crate) async fn accept(endpoint: quinn::Endpoint, context: ClientsContext) {
             incoming.refuse();
             continue;
         }
-        let fatal = context.fatal.clone();
+        let fatal = context.services.fatal.clone();
         let context = context.clone();
         let handshake = handshakes.clone();
         fatal.spawn(async move {
@@ -235,7 +224,10 @@ pub(crate) async fn accept(endpoint: quinn::Endpoint, context: ClientsContext) {
         });
     }
     // A leader that clients cannot reach would be worse than no leader.
-    context.fatal.ended(RunError::Socket { what: "clients" });
+    context
+        .services
+        .fatal
+        .ended(RunError::Socket { what: "clients" });
 }
 
 /// The memory that a connection uses, over all its streams.
@@ -248,7 +240,7 @@ struct Budget {
 }
 
 async fn serve(connection: quinn::Connection, context: ClientsContext) {
-    let account = context.buffers.account();
+    let account = context.services.buffers.account();
     let budget = Budget {
         unfinished: Meter::of(&account),
         unread: Meter::of(&account),
@@ -276,7 +268,7 @@ async fn serve_streams(connection: quinn::Connection, budget: Budget, context: C
         Ok(Err(reason)) => return close(&connection, reason),
         Err(_) => return close(&connection, Close::NoHello),
     };
-    let id = ConnectionId(context.next_id());
+    let id = ConnectionId(context.ids.next());
     context
         .send(ClientsEvent::Opened {
             connection: id,
@@ -286,7 +278,7 @@ async fn serve_streams(connection: quinn::Connection, budget: Budget, context: C
             unread: budget.unread.clone(),
         })
         .await;
-    let control = context.fatal.spawn(read_control(
+    let control = context.services.fatal.spawn(read_control(
         connection.clone(),
         id,
         reader,
@@ -338,6 +330,7 @@ async fn greet(
     let control = Outgoing::new(budget.unread.clone());
     let writer = control.clone();
     context
+        .services
         .fatal
         .spawn(async move { writer.write(&mut send, |_| {}).await });
     let _ = control.push_frame(&greeting.welcome(), version);
@@ -381,7 +374,7 @@ async fn read_control(
                 ControlRequest::BackUp => {
                     let turn = backup_turns.clone().acquire_owned().await;
                     let backup = back_up(connection.clone(), context.clone());
-                    context.fatal.spawn(async move {
+                    context.services.fatal.spawn(async move {
                         backup.await;
                         drop(turn);
                     });
@@ -404,7 +397,7 @@ async fn read_control(
                         arrived: clock::now().tick,
                         rtt_micros: u32::try_from(rtt_micros).unwrap_or(u32::MAX),
                         sessions,
-                        permit: context.queue.admit(1, bytes).await,
+                        permit: context.services.queue.admit(1, bytes).await,
                     };
                     context.send(event).await;
                     continue;
@@ -440,7 +433,7 @@ async fn back_up(connection: quinn::Connection, context: ClientsContext) {
     let Ok(_turn) = context.backups.acquire().await else {
         return;
     };
-    match transfer::back_up(&connection, &context.state).await {
+    match transfer::back_up(&connection, &context.services.state()).await {
         Ok(meta) => tracing::info!(zxid = %meta.zxid, "sent a backup to a client"),
         Err(error) => {
             tracing::warn!(%error, "could not send a backup to a client");
@@ -457,17 +450,17 @@ async fn open_stream(
     budget: &Budget,
     context: &ClientsContext,
 ) {
-    let stream = StreamId(context.next_id());
+    let stream = StreamId(context.ids.next());
     let outgoing = Outgoing::new(budget.unread.clone());
     let writer = outgoing.clone();
     let drained = context.drained.clone();
-    let writing = context.fatal.spawn(async move {
+    let writing = context.services.fatal.spawn(async move {
         writer
             .write(&mut send, |bytes| drained.add(stream, bytes))
             .await
     });
     let (begin, begun) = tokio::sync::oneshot::channel();
-    let reading = context.fatal.spawn({
+    let reading = context.services.fatal.spawn({
         let (connection, context) = (connection.clone(), context.clone());
         let reader = FrameReader::new(receive, version, budget.unfinished.clone());
         let is_open = budget.streams.clone();
@@ -504,7 +497,7 @@ async fn read_session(
                     let from = transport::canonical(connection.remote_address());
                     first.name_process(|process| process.at(from));
                 }
-                let permit = context.queue.admit(frames.len(), bytes).await;
+                let permit = context.services.queue.admit(frames.len(), bytes).await;
                 context
                     .send(ClientsEvent::Frames {
                         connection: id,
@@ -536,6 +529,8 @@ fn is_closed_by_client(connection: &quinn::Connection) -> bool {
 mod tests {
     use std::path::PathBuf;
 
+    use folkmoot_core::execution::ListenerId;
+
     use super::*;
 
     #[tokio::test]
@@ -544,7 +539,7 @@ mod tests {
         let endpoint = quinn::Endpoint::client(any).expect("a loopback port");
         let greeting = Greeting::new(ClusterId([1; 16]), ServerId(1));
         let (events, _inbox) = mpsc::channel(1);
-        let fatal = Fatal::default();
+        let services = Services::idle().0;
         let certificate = OwnCertificate {
             files: Mutex::new(Tls {
                 ca: PathBuf::new(),
@@ -554,14 +549,12 @@ mod tests {
             server: ServerId(1),
             protocol: Version::NEWEST,
         };
-        let queue = ExecutionQueue::new().0;
-        let buffers = Buffers::new(0, crate::Problems::default());
-        let context =
-            ClientsContext::new(events, queue, greeting, certificate, buffers, fatal.clone());
+        let ids = Ids::new(ListenerId(0));
+        let context = ClientsContext::new(events, greeting, certificate, &services, ids);
         endpoint.close(0_u32.into(), b"as when its socket fails");
         accept(endpoint, context).await;
         assert!(matches!(
-            fatal.take(),
+            services.fatal.take(),
             Some(RunError::Socket { what: "clients" })
         ));
     }

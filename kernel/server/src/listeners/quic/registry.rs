@@ -10,8 +10,9 @@ use folkmoot_proto::{ServerId, frame};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::AbortHandle;
 
+use super::output::{Frames, StreamOutput};
 use super::{ClientsEvent, Drained};
-use crate::execution::{StreamOutput, ToExecution};
+use crate::execution::ToExecution;
 use crate::listeners::buffers::Meter;
 use crate::transport;
 use crate::transport::close::{Close, close};
@@ -243,7 +244,17 @@ impl Clients {
         }
     }
 
-    pub(crate) fn send_on_stream(&mut self, output: &StreamOutput, inputs: &mut Vec<ToExecution>) {
+    /// Sends the frames of a turn of execution.
+    pub(crate) fn send(&mut self, frames: &Frames, inputs: &mut Vec<ToExecution>) {
+        for stream in frames.streams.values() {
+            self.send_on_stream(stream, inputs);
+        }
+        for (connection, reply) in &frames.controls {
+            self.send_on_controls(*connection, reply);
+        }
+    }
+
+    fn send_on_stream(&mut self, output: &StreamOutput, inputs: &mut Vec<ToExecution>) {
         let stream = output.stream;
         let Some(session) = self.streams.get_mut(&stream) else {
             return;

@@ -7,42 +7,41 @@
 mod sockets;
 #[cfg(test)]
 mod tests;
+mod tls;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
 use folkmoot_core::driver::ExecutionInput;
-use folkmoot_core::execution::{ClientEvent, ConnectionId, ExecutionAction, StreamId};
+use folkmoot_core::execution::{ConnectionId, ExecutionAction, StreamId};
+use folkmoot_proto::Tick;
 use folkmoot_proto::limits::Limits;
-use folkmoot_proto::{ServerId, Tick};
+use folkmoot_proto::zookeeper::ROOT;
 use folkmoot_zookeeper::words::{Report, Word};
 use folkmoot_zookeeper::{Action, Gateway, GatewayConfig, WATCH_BYTES_MAX};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_rustls::{Accept, TlsAcceptor};
 
+use crate::RunError;
 use crate::config::ZooKeeper;
 use crate::execution::state_access::StateRequest;
-use crate::execution::{ExecutionQueue, ExecutionView, ToExecution};
-use crate::fatal::Fatal;
+use crate::execution::{ToExecution, TurnOutput};
 use crate::host::clock;
-use crate::listeners::buffers::{Buffers, Meter};
+use crate::listeners::buffers::Meter;
+use crate::listeners::{Ids, Listener};
+use crate::threads::Services;
 use crate::transport::stream::Outgoing;
-use crate::{RunError, tls};
 
-use self::sockets::Places;
-pub(crate) use self::sockets::{Listener, listen};
+pub(crate) use self::sockets::{Bound, bind};
+use self::sockets::{Places, Socket};
 
-/// The ids of the gateway's streams and of its connection begin here, so that execution can tell
-/// them from those of other clients.
-const FIRST_ID: u64 = 1 << 63;
 /// The number of turns of execution whose results wait for the gateway.
 const TURNS_MAX: usize = 64;
 /// Maximum bytes of a frame, as in ZooKeeper.
@@ -63,52 +62,41 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The time between two warnings about refused connections, so that a flood does not fill the log.
 const WARNING_PAUSE: Duration = Duration::from_secs(10);
 
-/// Returns whether a stream belongs to the gateway.
-pub(crate) fn has_stream(stream: StreamId) -> bool {
-    stream.0 >= FIRST_ID
-}
-
-/// Returns whether a connection is the gateway's.
-pub(crate) fn has_connection(connection: ConnectionId) -> bool {
-    connection.0 >= FIRST_ID
-}
-
 /// The actions of one turn of execution.
 type Turn = Vec<ExecutionAction>;
 
-/// Everything that the gateway needs.
-pub(crate) struct ZooKeeperParts {
-    pub(crate) server: ServerId,
-    pub(crate) config: ZooKeeper,
-    pub(crate) limits: Limits,
-    pub(crate) listeners: Vec<Listener>,
-    pub(crate) buffers: Buffers,
-    pub(crate) queue: ExecutionQueue,
-    pub(crate) view: Arc<ExecutionView>,
-    pub(crate) fatal: Fatal,
-}
-
 pub(crate) struct ZooKeeperThread {
     shared: Arc<Shared>,
-    listeners: Vec<Listener>,
+    sockets: Vec<Socket>,
     turns: mpsc::Receiver<Turn>,
-    fatal: Fatal,
 }
 
 /// The queue from execution to the gateway.
 pub(crate) struct GatewayLink {
     shared: Arc<Shared>,
     turns: mpsc::Sender<Turn>,
+    /// The actions of the present turn.
+    turn: Turn,
     /// The number of turns that were queued.
     sent: u64,
 }
 
-impl GatewayLink {
-    /// Passes the actions of a turn to the gateway, after those of all earlier turns.
-    ///
+impl Listener for GatewayLink {
+    fn subtree(&self) -> Option<&str> {
+        Some(ROOT)
+    }
+
+    fn push(&mut self, action: ExecutionAction) {
+        self.turn.push(action);
+    }
+
     /// Most writes come from the clients of other servers, and no client of this one watches them.
     /// The caller handles these itself if the gateway is idle, which costs less than waking it.
-    pub(crate) fn send(&mut self, turn: Turn) {
+    fn end_turn(&mut self, _: &mut TurnOutput) {
+        if self.turn.is_empty() {
+            return;
+        }
+        let turn = std::mem::take(&mut self.turn);
         if let Ok(mut state) = self.shared.state.try_lock()
             && state.turns == self.sent
             && turn.iter().all(|action| state.gateway.is_unwatched(action))
@@ -123,13 +111,10 @@ impl GatewayLink {
 
 /// Shared by the tasks of all connections, which run on one thread.
 struct Shared {
-    server: ServerId,
     config: ZooKeeper,
-    buffers: Buffers,
+    services: Services,
     state: Mutex<State>,
-    queue: ExecutionQueue,
-    view: Arc<ExecutionView>,
-    next_id: AtomicU64,
+    ids: Ids,
     random: SystemRandom,
     /// There are inputs for execution, or the gateway has something to do earlier than before.
     has_work: Notify,
@@ -179,14 +164,6 @@ impl State {
                         connection.silent.notify_one();
                     }
                 }
-                Action::ToKernel { client, frame } => {
-                    let event = ClientEvent::Frame {
-                        connection: ConnectionId(FIRST_ID),
-                        stream: client,
-                        frame,
-                    };
-                    self.inputs.push(ExecutionInput::Client(event).into());
-                }
                 Action::TooManyWatches { address } => tracing::warn!(
                     client = %address,
                     "disconnected the ZooKeeper client with the most watches: let it watch fewer \
@@ -214,33 +191,35 @@ struct Connection {
 }
 
 impl ZooKeeperThread {
-    pub(crate) fn new(parts: ZooKeeperParts) -> (Self, GatewayLink) {
-        let config = GatewayConfig {
-            connection: ConnectionId(FIRST_ID),
-            timeouts_ms: (parts.config.timeout_min_ms, parts.config.timeout_max_ms),
-            super_digest: parts.config.super_digest.clone(),
-            read_only_mode: parts.config.read_only_mode,
-            watch_bytes_max: match parts.config.watch_bytes_max {
+    pub(crate) fn new(
+        Bound { config, sockets }: Bound,
+        limits: &Limits,
+        services: &Services,
+        ids: Ids,
+    ) -> (GatewayLink, Self) {
+        let settings = GatewayConfig {
+            connection: ConnectionId(ids.next()),
+            timeouts_ms: (config.timeout_min_ms, config.timeout_max_ms),
+            super_digest: config.super_digest.clone(),
+            read_only_mode: config.read_only_mode,
+            watch_bytes_max: match config.watch_bytes_max {
                 // The default would exceed what a small host keeps free (rule R51).
-                WATCH_BYTES_MAX => WATCH_BYTES_MAX.min(parts.buffers.bytes_max()),
+                WATCH_BYTES_MAX => WATCH_BYTES_MAX.min(services.buffers.bytes_max()),
                 configured => configured,
             },
         };
         let shared = Arc::new(Shared {
-            server: parts.server,
             state: Mutex::new(State {
-                gateway: Gateway::new(config.within(&parts.limits), clock::now().tick),
+                gateway: Gateway::new(settings.within(limits), clock::now().tick),
                 connections: HashMap::new(),
                 sleeps_until: None,
-                places: Places::new(&parts.config),
+                places: Places::new(&config),
                 turns: 0,
                 inputs: Vec::new(),
             }),
-            config: parts.config,
-            buffers: parts.buffers,
-            queue: parts.queue,
-            view: parts.view,
-            next_id: AtomicU64::new(FIRST_ID + 1),
+            config,
+            services: services.clone(),
+            ids,
             random: SystemRandom::new(),
             has_work: Notify::new(),
         });
@@ -248,26 +227,26 @@ impl ZooKeeperThread {
         let link = GatewayLink {
             shared: shared.clone(),
             turns: sender,
+            turn: Turn::new(),
             sent: 0,
         };
         let thread = Self {
             shared,
-            listeners: parts.listeners,
+            sockets,
             turns,
-            fatal: parts.fatal,
         };
-        (thread, link)
+        (link, thread)
     }
 
     /// Serves clients until execution ends.
     pub(crate) async fn serve(mut self) {
         let shared = self.shared;
-        for (listener, tls) in self.listeners {
-            let Ok(listener) = tokio::net::TcpListener::from_std(listener) else {
-                return self.fatal.ended(RunError::Socket { what: "zookeeper" });
+        let Services { queue, fatal, .. } = &shared.services;
+        for (socket, tls) in self.sockets {
+            let Ok(socket) = TcpListener::from_std(socket) else {
+                return fatal.ended(RunError::Socket { what: "zookeeper" });
             };
-            let accepting = shared.clone().accept(listener, tls, self.fatal.clone());
-            self.fatal.spawn(accepting);
+            fatal.spawn(shared.clone().accept(socket, tls));
         }
         loop {
             let (inputs, due) = {
@@ -278,7 +257,7 @@ impl ZooKeeperThread {
                 state.sleeps_until = state.gateway.poll_timeout();
                 (std::mem::take(&mut state.inputs), state.sleeps_until)
             };
-            shared.queue.send(inputs);
+            queue.send(inputs);
             let wait = due.map_or(Duration::from_secs(3600), |due| {
                 Duration::from_micros(due.0.saturating_sub(clock::now().tick.0))
             });
@@ -299,15 +278,10 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn accept(
-        self: Arc<Self>,
-        listener: tokio::net::TcpListener,
-        tls: Option<TlsAcceptor>,
-        fatal: Fatal,
-    ) {
+    async fn accept(self: Arc<Self>, socket: TcpListener, tls: Option<TlsAcceptor>) {
         let mut next_warning = Instant::now();
         loop {
-            match listener.accept().await {
+            match socket.accept().await {
                 Ok((stream, address)) => {
                     if !self.state().places.take(address.ip()) {
                         if Instant::now() >= next_warning {
@@ -323,7 +297,7 @@ impl Shared {
                     // Replies are small, and each client waits for its own.
                     let _ = stream.set_nodelay(true);
                     let (shared, tls) = (self.clone(), tls.clone());
-                    fatal.spawn(async move {
+                    self.services.fatal.spawn(async move {
                         match tls {
                             // Otherwise, connections without TLS would need the same memory.
                             Some(tls) => {
@@ -397,8 +371,8 @@ impl Shared {
             let _ = tokio::time::timeout(HELLO_TIMEOUT, answering).await;
             return;
         }
-        let id = StreamId(self.next_id.fetch_add(1, Ordering::Relaxed));
-        let account = self.buffers.account();
+        let id = StreamId(self.ids.next());
+        let account = self.services.buffers.account();
         let unread = Meter::of(&account);
         let connection = Connection {
             outgoing: Outgoing::new(unread.clone()),
@@ -446,7 +420,7 @@ impl Shared {
             let unfinished = &connection.unfinished;
             unfinished.resize(unfinished.bytes(), buffer.len());
             // It is kept until the client's requests are few enough again.
-            let mut permit = self.queue.admit(1, buffer.len()).await;
+            let mut permit = self.services.queue.admit(1, buffer.len()).await;
             loop {
                 let Some(is_done) = self.receive(id, &mut buffer, connection) else {
                     return;
@@ -529,13 +503,14 @@ impl Shared {
         let mut ephemerals = None;
         if word == Word::Dump && self.config.dump {
             let (answer, answered) = oneshot::channel();
-            self.queue
+            self.services
+                .queue
                 .send(vec![ToExecution::State(StateRequest::Ephemerals(answer))]);
             ephemerals = answered.await.ok();
         }
-        let status = self.view.status();
+        let status = self.services.view.status();
         let report = Report {
-            server: self.server,
+            server: self.services.server,
             port: self.config.listen.map_or(0, |address| address.port()),
             zxid: status.applied_zxid,
             nodes: status.nodes,

@@ -1,7 +1,6 @@
 //! The listening sockets, and the limits on the number of connections.
 
 use std::collections::HashMap;
-use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 
@@ -9,8 +8,9 @@ use rustix::process::{Resource, getrlimit};
 use socket2::SockRef;
 use tokio_rustls::TlsAcceptor;
 
+use super::tls;
+use crate::StartError;
 use crate::config::ZooKeeper;
-use crate::{StartError, tls};
 
 /// Maximum number of connections.
 const CONNECTIONS_MAX: u64 = 16 * 1024;
@@ -20,36 +20,38 @@ const OTHER_FILES: u64 = 512;
 /// once, and those beyond it wait for a second.
 const BACKLOG: i32 = 4096;
 
-/// A bound listener, with TLS or without.
-pub(crate) type Listener = (TcpListener, Option<TlsAcceptor>);
+/// A listening socket, with TLS or without.
+pub(super) type Socket = (TcpListener, Option<TlsAcceptor>);
 
-/// Returns the configured listeners.
-pub(crate) fn listen(config: &ZooKeeper) -> Result<Vec<Listener>, StartError> {
-    let mut listeners = Vec::new();
-    if let Some(address) = config.listen {
-        listeners.push((bind("zookeeper", address)?, None));
-    }
-    if let Some(config) = &config.tls {
-        let acceptor = TlsAcceptor::from(Arc::new(tls::zookeeper_server(config)?));
-        listeners.push((bind("zookeeper.tls", config.listen)?, Some(acceptor)));
-    }
-    Ok(listeners)
+/// The listener before its start.
+pub(crate) struct Bound {
+    pub(super) config: ZooKeeper,
+    pub(super) sockets: Vec<Socket>,
 }
 
-fn bind(what: &'static str, address: SocketAddr) -> Result<TcpListener, StartError> {
-    let listener = TcpListener::bind(address).and_then(|listener| {
-        listener.set_nonblocking(true)?;
-        SockRef::from(&listener).listen(BACKLOG)?;
-        Ok(listener)
+/// Binds the configured sockets. Returns none if there are none.
+pub(crate) fn bind(config: Option<ZooKeeper>) -> Result<Option<Bound>, StartError> {
+    let Some(config) = config else {
+        return Ok(None);
+    };
+    let mut sockets = Vec::new();
+    if let Some(address) = config.listen {
+        sockets.push((listen("zookeeper", address)?, None));
+    }
+    if let Some(secure) = &config.tls {
+        let acceptor = TlsAcceptor::from(Arc::new(tls::server(secure)?));
+        sockets.push((listen("zookeeper.tls", secure.listen)?, Some(acceptor)));
+    }
+    Ok((!sockets.is_empty()).then_some(Bound { config, sockets }))
+}
+
+fn listen(what: &'static str, address: SocketAddr) -> Result<TcpListener, StartError> {
+    let socket = TcpListener::bind(address).and_then(|socket| {
+        socket.set_nonblocking(true)?;
+        SockRef::from(&socket).listen(BACKLOG)?;
+        Ok(socket)
     });
-    listener.map_err(|source| match source.kind() {
-        io::ErrorKind::AddrInUse => StartError::PortTaken { what, address },
-        _ => StartError::Listen {
-            what,
-            address,
-            source,
-        },
-    })
+    socket.map_err(|source| StartError::listening(what, address, source))
 }
 
 /// Returns the number of connections that are possible. Each needs a file descriptor, and a server

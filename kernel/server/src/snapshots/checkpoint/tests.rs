@@ -1,32 +1,14 @@
 use std::path::PathBuf;
 
-use bytes::Bytes;
 use folkmoot_core::checkpoint::{FullWriter, Records};
-use folkmoot_core::execution::{Execution, ExecutionConfig};
 use folkmoot_core::state::Span;
-use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
-use folkmoot_proto::limits::{CHUNK_BYTES_MAX, Limits};
-use folkmoot_proto::{ClusterId, ServerId, WallTime};
+use folkmoot_proto::limits::CHUNK_BYTES_MAX;
 use folkmoot_storage::FjallStore;
 
 use super::*;
 use crate::execution::state_access::StateRequest;
-use crate::execution::{ExecutionInbox, ExecutionQueue, ToExecution};
-
-fn empty_state() -> State {
-    let bootstrap = Bootstrap {
-        cluster: ClusterId([1; 16]),
-        created: WallTime(0),
-        servers: vec![BootstrapServer {
-            id: ServerId(1),
-            peer_address: "localhost:1".to_owned(),
-            client_address: "localhost:2".to_owned(),
-        }],
-        limits: Limits::default(),
-        restored: None,
-    };
-    State::new(Bytes::from(bootstrap.to_bytes())).expect("a state")
-}
+use crate::execution::{ExecutionInbox, ToExecution};
+use crate::threads::tests::empty_state;
 
 /// Returns a snapshot at entry `index`.
 fn snapshot(index: u64) -> (StateMeta, Vec<RecordChange>) {
@@ -58,9 +40,7 @@ struct Driven {
 impl Driven {
     fn new() -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let (queue, execution) = ExecutionQueue::new();
-        let config = ExecutionConfig::new(ServerId(1), 1);
-        let idle = Execution::new(config, empty_state(), crate::host::clock::now());
+        let (services, execution) = Services::idle();
         let reserve = directory.path().join("reserve");
         let mut reserve = Reserve::released(&reserve, 4096).expect("a directory");
         reserve.restore().expect("a disk with space");
@@ -73,10 +53,8 @@ impl Driven {
             space: Arc::default(),
             reserve,
             unwritten: None,
-            state: StateAccess::new(queue),
-            view: Arc::new(ExecutionView::new(&idle)),
             compact: Box::new(|_| {}),
-            fatal: Fatal::default(),
+            services,
         };
         Self {
             thread,

@@ -1,47 +1,58 @@
-//! The output of one turn of execution, encoded and sorted by stream, so that each stream needs one
+//! The frames of one turn of execution, encoded and sorted by stream, so that each stream needs one
 //! write.
 
 use std::collections::BTreeMap;
 
-use folkmoot_core::driver::ConsensusInput;
-use folkmoot_core::execution::{ConnectionId, StreamId};
-use folkmoot_proto::ServerId;
+use folkmoot_core::execution::{ConnectionId, ExecutionAction, StreamId};
 use folkmoot_proto::client::{ControlReply, ServerFrame};
 use folkmoot_proto::frame;
-use folkmoot_proto::peer::ExecutionMessage;
 
-/// The output of one turn.
+use crate::execution::TurnOutput;
+use crate::listeners::Listener;
+
+/// The frames of one turn.
 #[derive(Debug, Default)]
-pub(crate) struct TurnOutput {
+pub(crate) struct Frames {
     /// Frames for session streams.
-    pub(crate) streams: BTreeMap<StreamId, StreamOutput>,
+    pub(super) streams: BTreeMap<StreamId, StreamOutput>,
     /// Frames for control streams, in order. None means all connections.
-    pub(crate) controls: Vec<(Option<ConnectionId>, ControlReply)>,
-    /// Messages to peers, in order.
-    pub(crate) peers: Vec<(ServerId, ExecutionMessage)>,
-    /// Inputs for consensus, in order.
-    pub(crate) consensus: Vec<ConsensusInput>,
+    pub(super) controls: Vec<(Option<ConnectionId>, ControlReply)>,
 }
 
 #[derive(Debug)]
-pub(crate) struct StreamOutput {
-    pub(crate) stream: StreamId,
-    pub(crate) frames: Vec<u8>,
+pub(super) struct StreamOutput {
+    pub(super) stream: StreamId,
+    pub(super) frames: Vec<u8>,
     /// Whether execution limits some of the frames by what the client has read.
-    pub(crate) is_metered: bool,
+    pub(super) is_metered: bool,
     /// Close the stream after these frames.
-    pub(crate) close: bool,
+    pub(super) close: bool,
 }
 
-impl TurnOutput {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.streams.is_empty()
-            && self.controls.is_empty()
-            && self.peers.is_empty()
-            && self.consensus.is_empty()
+impl Listener for Frames {
+    fn push(&mut self, action: ExecutionAction) {
+        match action {
+            ExecutionAction::ToStream { stream, frame } => self.send_on_stream(stream, &frame),
+            ExecutionAction::CloseStream { stream } => self.close_stream(stream),
+            ExecutionAction::ToControl { connection, reply } => {
+                self.controls.push((Some(connection), reply));
+            }
+            ExecutionAction::ToAllControls { reply } => self.controls.push((None, reply)),
+            other => panic!("the listener for QUIC has not asked for {other:?}"),
+        }
     }
 
-    pub(crate) fn send_on_stream(&mut self, stream: StreamId, frame: &ServerFrame) {
+    fn end_turn(&mut self, network: &mut TurnOutput) {
+        network.clients = std::mem::take(self);
+    }
+}
+
+impl Frames {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.streams.is_empty() && self.controls.is_empty()
+    }
+
+    fn send_on_stream(&mut self, stream: StreamId, frame: &ServerFrame) {
         let output = self.stream(stream);
         // After a missing frame, later ones would hide the gap from the client.
         if output.close {
@@ -62,7 +73,7 @@ impl TurnOutput {
         }
     }
 
-    pub(crate) fn close_stream(&mut self, stream: StreamId) {
+    fn close_stream(&mut self, stream: StreamId) {
         self.stream(stream).close = true;
     }
 
@@ -88,7 +99,7 @@ mod tests {
 
     #[test]
     fn frames_of_one_stream_are_one_write_in_order() {
-        let mut output = TurnOutput::default();
+        let mut output = Frames::default();
         output.send_on_stream(StreamId(1), &closing("a"));
         output.send_on_stream(StreamId(2), &closing("b"));
         output.send_on_stream(StreamId(1), &closing("c"));

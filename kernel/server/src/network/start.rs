@@ -1,0 +1,161 @@
+//! Creates consensus, the endpoints and the network thread.
+
+use std::net::UdpSocket;
+use std::sync::{Arc, Mutex};
+
+use folkmoot_core::consensus::{Consensus, ConsensusConfig, RecoveredLog};
+use folkmoot_proto::Digest;
+use folkmoot_proto::handshake::Protocol;
+use folkmoot_proto::peer::PeerProcess;
+use quinn::Runtime as _;
+use tokio::runtime::Runtime;
+use tokio::sync::mpsc;
+
+use super::{EVENTS_MAX, Founder, Links, NetworkThread};
+use crate::data::servers_file::ServersFile;
+use crate::host::clock;
+use crate::listeners::quic::{ClientsContext, Greeting, OwnCertificate};
+use crate::peers::socket::PeerSocket;
+use crate::peers::{LocalServer, PeersContext};
+use crate::snapshots::Snapshots;
+use crate::threads::{Parts, Services};
+use crate::transport::certificates::Certificates;
+use crate::{EndpointError, StartError, transport};
+
+/// Consensus, and the facts of its start.
+pub(crate) struct Replica {
+    consensus: Consensus,
+    config: ConsensusConfig,
+    founder: Founder,
+}
+
+impl Replica {
+    pub(crate) fn start(
+        Parts {
+            config,
+            options,
+            data,
+            ..
+        }: &Parts,
+        log: RecoveredLog,
+        run: u64,
+        seed: u64,
+    ) -> Result<Self, StartError> {
+        let server = config.id;
+        let founder = match data.bootstrap.voters() == [server] && !log.wiped {
+            false => Founder::No,
+            true if log.admitted || options.never_started.contains(&server) => Founder::Only,
+            true => Founder::OnlyAndNew,
+        };
+        let config = ConsensusConfig::new(server, data.directory.incarnation(), run);
+        let (bootstrap, now) = (data.bootstrap_bytes.clone(), clock::now().tick);
+        let consensus = Consensus::start(config.clone(), log, bootstrap, seed, now);
+        let mut consensus = consensus.map_err(|error| StartError::Damaged {
+            path: data.directory.path().to_owned(),
+            reason: error.to_string(),
+        })?;
+        consensus.count_never_started(&options.never_started);
+        Ok(Self {
+            consensus,
+            config,
+            founder,
+        })
+    }
+}
+
+impl NetworkThread {
+    /// Creates the thread, which must run on `runtime`.
+    pub(crate) fn new(
+        runtime: &Runtime,
+        parts: &Parts,
+        (peer_socket, client_socket): (UdpSocket, UdpSocket),
+        replica: Replica,
+        links: Links,
+        services: &Services,
+    ) -> Result<Self, StartError> {
+        let Parts { config, data, .. } = parts;
+        let own = LocalServer {
+            cluster: data.bootstrap.cluster,
+            server: config.id,
+            incarnation: data.directory.incarnation(),
+            bootstrap: Digest::of(&data.bootstrap_bytes),
+            address: config.peer.advertise.clone(),
+            process: PeerProcess {
+                starts: data.directory.count_start(),
+                run: replica.config.run,
+            },
+        };
+        let _entered = runtime.enter();
+        let peer_socket = Arc::new(PeerSocket::new(peer_socket).map_err(EndpointError::from)?);
+        let certificates = open_endpoints(parts, peer_socket.clone(), client_socket)?;
+        let own_certificate = OwnCertificate {
+            files: Mutex::new(config.tls.clone()),
+            server: own.server,
+            protocol: parts.identity.protocol,
+        };
+        let (sender, events) = mpsc::channel(EVENTS_MAX);
+        let snapshots = Snapshots {
+            own: own.clone(),
+            checkpoints: links.checkpoints.clone(),
+            events: sender.clone(),
+            services: services.clone(),
+            turn: Arc::default(),
+        };
+        let dial_config = certificates.dial_config.clone();
+        let peers_context = PeersContext::new(
+            own.clone(),
+            dial_config,
+            sender.clone(),
+            snapshots.clone(),
+            services,
+        );
+        let (greeting, ids) = (
+            Greeting::new(own.cluster, own.server),
+            links.client_ids.clone(),
+        );
+        Ok(Self {
+            bootstrap: data.bootstrap_bytes.clone(),
+            first_servers: data.servers.clone(),
+            servers_file: ServersFile::start(&config.bootstrap, &services.fatal)?,
+            consensus: replica.consensus,
+            election_timeout_ms: replica.config.election_timeout_ms,
+            founder: replica.founder,
+            peer_socket,
+            peer_endpoint: certificates.peers.clone(),
+            client_endpoint: certificates.clients.clone(),
+            peers_context,
+            clients_context: ClientsContext::new(sender, greeting, own_certificate, services, ids),
+            certificates: Some(certificates),
+            events,
+            snapshots,
+            space: data.log.space(),
+            links,
+            services: services.clone(),
+            own,
+        })
+    }
+}
+
+/// Returns the endpoints for peers and clients, with the files of their certificates.
+fn open_endpoints(
+    parts: &Parts,
+    peers: Arc<PeerSocket>,
+    clients: UdpSocket,
+) -> Result<Certificates, StartError> {
+    let identity = &parts.identity;
+    let first_keys = transport::first_reset_keys(identity);
+    let keys = parts.data.directory.reset_keys(first_keys);
+    let clients = quinn::TokioRuntime.wrap_udp_socket(clients);
+    let clients = clients.map_err(EndpointError::from)?;
+    Ok(Certificates {
+        files: parts.config.tls.clone(),
+        server: parts.config.id,
+        protocol: identity.protocol,
+        used: identity.modified,
+        expiry: identity.expiry(),
+        problems: parts.options.problems.clone(),
+        peers: transport::endpoint(peers, &keys, identity.peer_server()?, Protocol::Peer)?,
+        clients: transport::endpoint(clients, &keys, identity.client_server()?, Protocol::Client)?,
+        dial_config: Arc::new(Mutex::new(transport::dialler(identity.peer_client()?)?)),
+    })
+}
