@@ -7,6 +7,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use crate::RunError;
+use crate::threads::lock;
 
 /// The reason the server must stop, shared by its threads. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -26,7 +27,7 @@ impl Fatal {
     /// thread may have ended only because another one failed.
     pub(crate) fn report(&self, reason: RunError) {
         tracing::error!("{reason}");
-        let mut first = self.0.reason.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut first = lock(&self.0.reason);
         if matches!(*first, None | Some(RunError::Ended { .. })) {
             *first = Some(reason);
         }
@@ -36,21 +37,13 @@ impl Fatal {
 
     /// Records that the server is stopping, so that threads may end from now on.
     pub(crate) fn stop(&self) {
-        *self
-            .0
-            .stopping
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = true;
+        *lock(&self.0.stopping) = true;
         self.0.stopped.notify_all();
     }
 
     /// Waits for up to `time`, and returns whether the server is stopping.
     pub(crate) fn stops_within(&self, time: Duration) -> bool {
-        let stopping = self
-            .0
-            .stopping
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let stopping = lock(&self.0.stopping);
         let waited = self
             .0
             .stopped
@@ -61,13 +54,7 @@ impl Fatal {
     /// Handles the end of a thread or socket that the server needs. This is an error unless the
     /// server is stopping, or another thread has reported a reason.
     pub(crate) fn ended(&self, what: RunError) {
-        let explained = self.stops_within(Duration::ZERO)
-            || self
-                .0
-                .reason
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .is_some();
+        let explained = self.stops_within(Duration::ZERO) || lock(&self.0.reason).is_some();
         if !explained {
             self.report(what);
         }
@@ -79,7 +66,7 @@ impl Fatal {
 
     /// Returns the reported reason if it concerns the data directory, and a restart would hide it.
     pub(crate) fn lasting_reason(&self) -> Option<String> {
-        let reason = self.0.reason.lock().unwrap_or_else(PoisonError::into_inner);
+        let reason = lock(&self.0.reason);
         let lasts = |reason: &&RunError| {
             matches!(reason, RunError::Copied { .. } | RunError::DataLost { .. })
         };
@@ -88,11 +75,7 @@ impl Fatal {
 
     /// Takes the reported reason.
     pub(crate) fn take(&self) -> Option<RunError> {
-        self.0
-            .reason
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
+        lock(&self.0.reason).take()
     }
 
     /// Returns a guard that reports a panic of the thread that drops it.

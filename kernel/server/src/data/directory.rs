@@ -27,6 +27,7 @@ use folkmoot_storage::create_private_dir;
 use rustix::fs::{Access, FlockOperation, access, flock};
 
 use crate::StartError;
+use crate::data::private_file::sync_parent;
 use crate::data::servers_file::servers_path;
 use crate::host::clock;
 use crate::transport::ResetKeys;
@@ -429,11 +430,7 @@ pub(crate) fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&draft, path)?;
-    let parent = match path.parent() {
-        Some(parent) if parent != Path::new("") => parent,
-        _ => Path::new("."),
-    };
-    File::open(parent)?.sync_all()
+    sync_parent(path)
 }
 
 /// Returns 64 random bits from the operating system.

@@ -9,7 +9,7 @@ pub(crate) mod state_access;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use folkmoot_core::driver::{ConsensusInput, ExecutionInput, execution_turn};
@@ -26,6 +26,7 @@ use crate::fatal::Fatal;
 use crate::host::clock;
 use crate::listeners::{Listeners, quic};
 use crate::snapshots::checkpoint::CheckpointQueue;
+use crate::threads::lock;
 
 pub(crate) use queue::{ExecutionInbox, ExecutionQueue};
 
@@ -103,10 +104,7 @@ impl ExecutionView {
     }
 
     pub(crate) fn status(&self) -> ExecutionStatus {
-        self.status
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        lock(&self.status).clone()
     }
 
     /// Returns the bytes that the next checkpoint would write.
@@ -135,7 +133,7 @@ impl ExecutionView {
     }
 
     fn end_turn(&self, execution: &Execution) {
-        *self.status.lock().unwrap_or_else(PoisonError::into_inner) = execution.status();
+        *lock(&self.status) = execution.status();
         let dirty_bytes = execution.state().dirty_bytes() as u64;
         self.dirty_bytes.store(dirty_bytes, Ordering::Relaxed);
         self.busy_since.store(0, Ordering::Relaxed);

@@ -5,11 +5,12 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use tokio::sync::Notify;
 
 use crate::problems::{ProblemKind, Problems};
+use crate::threads::lock;
 
 /// The budget of a server. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -166,10 +167,6 @@ impl Meter {
             account.inspect(|account| account.remove(before - after));
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ use tokio::task::AbortHandle;
 use super::{LocalServer, PeersContext, is_removed, peer_version};
 use crate::network::NetworkEvent;
 use crate::problems::ProblemKind;
+use crate::threads::lock;
 use crate::transport;
 use crate::transport::close::{Close, close, verdict};
 use crate::transport::stream::Outgoing;
@@ -113,10 +114,7 @@ impl Peers {
         }
         let address = address.to_owned();
         if let Some(known) = self.links.get(&server) {
-            let mut addresses = known
-                .addresses
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut addresses = lock(&known.addresses);
             addresses.retain(|known| *known != address);
             addresses.insert(0, address);
             return addresses.truncate(ADDRESSES_MAX);
@@ -216,11 +214,7 @@ impl Peers {
 
     /// Returns the connection to a peer, for a snapshot.
     pub(crate) fn connection(&self, to: ServerId) -> Option<quinn::Connection> {
-        self.link(to)?
-            .connection
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        lock(&self.link(to)?.connection).clone()
     }
 }
 
@@ -235,18 +229,11 @@ impl Link {
         let version = connection.as_ref().and_then(peer_version);
         self.version
             .store(version.map_or(0, Version::number), Ordering::Relaxed);
-        *self
-            .connection
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = connection;
+        *lock(&self.connection) = connection;
     }
 
     fn drop_connection(&self, reason: Close) {
-        let connection = self
-            .connection
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let connection = lock(&self.connection).take();
         if let Some(connection) = connection {
             close(&connection, reason);
         }
@@ -355,10 +342,7 @@ impl Dialler {
     }
 
     fn address(&self, attempt: usize) -> String {
-        let known = self
-            .addresses
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let known = lock(&self.addresses);
         let next = known.get(attempt % known.len().max(1));
         next.cloned().unwrap_or_default()
     }

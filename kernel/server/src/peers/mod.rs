@@ -7,7 +7,7 @@ pub(crate) mod room;
 pub(crate) mod socket;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use folkmoot_core::state::FEATURE_LEVEL;
@@ -27,7 +27,7 @@ use crate::listeners::buffers::Meter;
 use crate::network::NetworkEvent;
 use crate::problems::{ProblemKind, Problems};
 use crate::snapshots::{Snapshots, transfer};
-use crate::threads::Services;
+use crate::threads::{Services, lock};
 use crate::transport::certificates::DialConfig;
 use crate::transport::close::{Close, close};
 use crate::transport::stream::FrameReader;
@@ -127,14 +127,14 @@ impl PeersContext {
     /// Sets the committed servers, and closes the connections of those that were removed: they then
     /// learn of it.
     pub(crate) fn set_members(&self, members: &Servers) {
-        let mut known = self.members.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.members);
         for former in known.servers.iter().filter(|of| is_removed(members, of.id)) {
             let subject = former.id.to_string();
             self.problems.end(ProblemKind::CopiedData, &subject);
             self.problems.end(ProblemKind::NameServer, &subject);
         }
         known.clone_from(members);
-        let incoming = self.incoming.lock().unwrap_or_else(PoisonError::into_inner);
+        let incoming = lock(&self.incoming);
         for ((server, ..), (_, connection)) in &*incoming {
             let server = *server;
             if is_removed(members, server) && connection.close_reason().is_none() {
@@ -145,7 +145,7 @@ impl PeersContext {
 
     /// Stops reading from a peer at once, and closes its connections.
     pub(crate) fn stop_reading(&self, peer: ServerId, reason: &Close) {
-        let mut incoming = self.incoming.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut incoming = lock(&self.incoming);
         for (_, (task, connection)) in incoming.extract_if(.., |(server, ..), _| *server == peer) {
             task.abort();
             if connection.close_reason().is_none() {
@@ -211,9 +211,7 @@ impl PeersContext {
     }
 
     fn processes(&self) -> MutexGuard<'_, Processes> {
-        self.processes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        lock(&self.processes)
     }
 
     /// Checks that the hello matches the certificate and this cluster. A server with a higher id
@@ -224,7 +222,7 @@ impl PeersContext {
         if server == self.own.server || !tls::has_name(certificate, &server_name(server)) {
             return Err(Close::NotThatServer { server });
         }
-        let known = self.members.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = lock(&self.members);
         match is_removed(&known, server) {
             true => Err(Close::Removed { server }),
             false => Ok(()),
@@ -353,11 +351,7 @@ async fn serve_stream(
                 context.clone(),
             ));
             let reading = (reading.abort_handle(), connection);
-            let previous = context
-                .incoming
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert((from, incarnation, ordered), reading);
+            let previous = lock(&context.incoming).insert((from, incarnation, ordered), reading);
             // A new stream replaces the peer's former one, even if that one still seems to work.
             if let Some((previous, _)) = previous.filter(|(task, _)| !task.is_finished()) {
                 previous.abort();

@@ -30,6 +30,7 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
 
 use crate::config;
+use crate::data::private_file::sync_parent;
 
 /// The reason certificates or keys are rejected.
 #[derive(Debug, thiserror::Error)]
@@ -140,10 +141,6 @@ fn rename(from: &Path, to: &Path) -> Result<(), CertificateError> {
         path: to.to_owned(),
         reason: error.to_string(),
     })
-}
-
-fn sync_parent(file: &Path) -> std::io::Result<()> {
-    fs::File::open(file.with_file_name("."))?.sync_all()
 }
 
 fn new_name(file: &Path) -> PathBuf {

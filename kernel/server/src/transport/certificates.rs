@@ -1,7 +1,7 @@
 //! New certificates without a restart.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use folkmoot_proto::ServerId;
@@ -10,6 +10,7 @@ use folkmoot_proto::handshake::{Protocol, Version};
 use crate::StartError;
 use crate::config::Tls;
 use crate::problems::{ProblemKind, Problems};
+use crate::threads::lock;
 use crate::tls::{self, Identity, Modified};
 use crate::transport;
 
@@ -80,10 +81,7 @@ impl Certificates {
         let dial_config = transport::dialler(identity.peer_client()?)?;
         self.peers.set_server_config(Some(peers));
         self.clients.set_server_config(Some(clients));
-        *self
-            .dial_config
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = dial_config;
+        *lock(&self.dial_config) = dial_config;
         Ok(identity.expiry())
     }
 }

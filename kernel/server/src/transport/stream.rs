@@ -2,7 +2,7 @@
 //! turn are sent with one write.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::{Bytes, BytesMut};
 use folkmoot_proto::frame::{self, Frame, FrameError};
@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 
 use super::close::Close;
 use crate::listeners::buffers::Meter;
+use crate::threads::lock;
 
 /// Maximum bytes of unfinished frames on a connection, over all its streams. Without this limit,
 /// many streams that each stop within a large frame could fill the server's memory, because QUIC
@@ -193,7 +194,7 @@ impl Drop for Shared {
 
 impl Shared {
     fn pending(&self) -> MutexGuard<'_, Pending> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.pending)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The regular backups in an archive.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use chrono::{DateTime, SubsecRound as _, TimeDelta, Utc};
@@ -16,6 +16,7 @@ use crate::backups::file::Encoder;
 use crate::config::Backups;
 use crate::execution::state_access::{OpenView, StateAccess, ViewLost};
 use crate::snapshots::transfer::BACKUP_PAUSE;
+use crate::threads::lock;
 
 /// The pause between two backups if the first one is too early, because the server has not yet
 /// applied the entries before the archived ones.
@@ -54,13 +55,13 @@ pub(crate) struct LastBackup(Arc<Mutex<Option<SystemTime>>>);
 impl LastBackup {
     /// Returns the milliseconds since the last backup, if there is one.
     pub(crate) fn age_ms(&self) -> Option<u64> {
-        let at = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let at = *lock(&self.0);
         let age = at?.elapsed().unwrap_or_default();
         Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
     }
 
     fn set(&self, at: Option<DateTime<Utc>>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = at.map(Into::into);
+        *lock(&self.0) = at.map(Into::into);
     }
 }
 

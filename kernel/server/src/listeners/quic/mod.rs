@@ -4,7 +4,7 @@ mod output;
 mod registry;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use folkmoot_core::execution::{ConnectionId, StreamId};
@@ -22,7 +22,7 @@ use crate::listeners::Ids;
 use crate::listeners::buffers::Meter;
 use crate::network::NetworkEvent;
 use crate::snapshots::transfer;
-use crate::threads::Services;
+use crate::threads::{Services, lock};
 use crate::transport::close::{Close, close};
 use crate::transport::stream::{FrameReader, Outgoing};
 use crate::{tls, transport};
@@ -111,7 +111,7 @@ impl Greeting {
 
     /// Sets the servers. Returns the answer with them if they have changed.
     pub(crate) fn set_servers(&self, servers: Vec<(ServerId, String)>) -> Option<ControlReply> {
-        let mut known = self.servers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.servers);
         let has_changed = *known != servers;
         *known = servers;
         drop(known);
@@ -119,7 +119,7 @@ impl Greeting {
     }
 
     fn welcome(&self) -> ControlReply {
-        let servers = self.servers.lock().unwrap_or_else(PoisonError::into_inner);
+        let servers = lock(&self.servers);
         ControlReply::Welcome {
             cluster: self.cluster,
             server: self.server,
@@ -135,13 +135,13 @@ pub(crate) struct Drained(Arc<Mutex<HashMap<StreamId, usize>>>);
 
 impl Drained {
     fn add(&self, stream: StreamId, bytes: usize) {
-        let mut drained = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut drained = lock(&self.0);
         let sum = drained.entry(stream).or_default();
         *sum = sum.saturating_add(bytes);
     }
 
     fn take(&self) -> HashMap<StreamId, usize> {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *lock(&self.0))
     }
 }
 
@@ -418,7 +418,7 @@ async fn read_control(
 /// Replaces the certificate of this server.
 async fn renew(own: Arc<OwnCertificate>, certificate: Vec<u8>, key: Vec<u8>) -> Result<(), String> {
     let replaced = tokio::task::spawn_blocking(move || {
-        let files = own.files.lock().unwrap_or_else(PoisonError::into_inner);
+        let files = lock(&own.files);
         tls::replace(&files, (own.server, own.protocol), [&certificate, &key])
     });
     match replaced.await {

@@ -11,7 +11,7 @@ mod tls;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
@@ -36,7 +36,7 @@ use crate::execution::{ToExecution, TurnOutput};
 use crate::host::clock;
 use crate::listeners::buffers::Meter;
 use crate::listeners::{Ids, Listener};
-use crate::threads::Services;
+use crate::threads::{Services, lock};
 use crate::transport::stream::Outgoing;
 
 pub(crate) use self::sockets::{Bound, bind};
@@ -275,7 +275,7 @@ impl ZooKeeperThread {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     async fn accept(self: Arc<Self>, socket: TcpListener, tls: Option<TlsAcceptor>) {
