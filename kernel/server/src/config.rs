@@ -440,7 +440,10 @@ impl ServerConfig {
             let absolute = directory.join(&backups.directory);
             backups.directory = absolute.to_string_lossy().into_owned();
         }
-        let tls = self.zookeeper.as_mut().and_then(|of| of.tls.as_mut());
+        let tls = self
+            .zookeeper
+            .as_mut()
+            .and_then(|section| section.tls.as_mut());
         if let Some(ZooKeeperTls {
             certificate,
             key,

@@ -230,9 +230,9 @@ pub(crate) fn read_bootstrap(config: &ServerConfig) -> Result<(Bytes, Bootstrap)
         path: path.clone(),
         source,
     })?;
-    let members = servers_file::read(path).unwrap_or_else(|| Servers::of_bootstrap(&bootstrap));
+    let servers = servers_file::read(path).unwrap_or_else(|| Servers::of_bootstrap(&bootstrap));
     let is_founder = bootstrap.voters().contains(&config.id);
-    match members.get(config.id) {
+    match servers.get(config.id) {
         Some(own) => check_advertised(config, own)?,
         None if is_founder => {}
         None => {

@@ -128,10 +128,10 @@ async fn until(changes: &mut MapChanges, done: impl Fn(&MapView) -> bool) -> Map
 
 /// Returns the owners, if every partition has one and none is moving.
 fn owners(view: &MapView) -> Option<BTreeMap<PartitionId, String>> {
-    let owner = |of: &folkmoot_client::PartitionView| {
-        let owner = of.owner.as_ref().filter(|owner| owner.lives)?;
-        let is_settled = of.movement.is_none();
-        is_settled.then(|| (of.partition, owner.member.clone()))
+    let owner = |partition: &folkmoot_client::PartitionView| {
+        let owner = partition.owner.as_ref().filter(|owner| owner.lives)?;
+        let is_settled = partition.movement.is_none();
+        is_settled.then(|| (partition.partition, owner.member.clone()))
     };
     view.partitions.iter().map(owner).collect()
 }
@@ -190,7 +190,7 @@ async fn a_policy_plans_a_map_and_can_be_replaced() {
     let hashed = owners(&view).expect("all are owned");
     let moved = hashed
         .iter()
-        .filter(|(of, name)| balanced.get(*of) != Some(*name));
+        .filter(|(partition, name)| balanced.get(*partition) != Some(*name));
     assert_eq!(moved.count(), wanted, "the same number as in the preview");
     assert_eq!((view.breaker, would_move(&map).await), (None, 0));
     assert_eq!(served.twice(), 0, "a partition had two owners");

@@ -50,8 +50,9 @@ pub(crate) fn check(list: Vec<AclEntry>, client: &[Identity]) -> Result<Vec<AclE
         let id = identity.id.as_str();
         let identities = match identity.scheme.as_str() {
             "auth" => {
-                let is_proven =
-                    |of: &&Identity| !["ip", SUPER, SESSION].contains(&of.scheme.as_str());
+                let is_proven = |identity: &&Identity| {
+                    !["ip", SUPER, SESSION].contains(&identity.scheme.as_str())
+                };
                 let proven = client.iter().filter(is_proven);
                 proven.cloned().collect()
             }

@@ -125,8 +125,8 @@ impl Lease {
     }
 
     /// Returns the time after a part of the timeout.
-    fn after(&self, since: Tick, parts: u64, of: u64) -> Tick {
-        since.plus_millis(u64::from(self.timeout_ms) * parts / of)
+    fn after(&self, since: Tick, parts: u64, whole: u64) -> Tick {
+        since.plus_millis(u64::from(self.timeout_ms) * parts / whole)
     }
 }
 

@@ -198,7 +198,8 @@ impl Watches {
         };
         let kinds = ends.and(Kinds::PERSISTENT).and(Kinds::RECURSIVE);
         let watching = self.take(&change.path, kinds, ends);
-        let watching = watching.filter(|of| acls.is_none_or(|acls| may_read(*of, &acls.node)));
+        let watching =
+            watching.filter(|client| acls.is_none_or(|acls| may_read(*client, &acls.node)));
         let mut clients: BTreeSet<StreamId> = watching.collect();
         let mut below = change.path.as_str();
         while self.recursive > 0
@@ -215,7 +216,11 @@ impl Watches {
             kind,
             path: path.to_owned(),
         };
-        events.extend(clients.into_iter().map(|of| event(of, kind, &change.path)));
+        events.extend(
+            clients
+                .into_iter()
+                .map(|client| event(client, kind, &change.path)),
+        );
         if change.kind != ChangeKind::Set
             && let Some((parent, _)) = split_last(&change.path)
         {
@@ -227,7 +232,7 @@ impl Watches {
             let watching =
                 watching.filter(|client| acls.is_none_or(|acls| may_read(*client, &acls.parent)));
             let kind = EventKind::ChildrenChanged;
-            events.extend(watching.map(|of| event(of, kind, parent)));
+            events.extend(watching.map(|client| event(client, kind, parent)));
         }
         events
     }
@@ -241,8 +246,8 @@ impl Watches {
     ) -> impl Iterator<Item = StreamId> + use<> {
         let watchers = self.by_path.get(path).into_iter().flatten();
         let found: Vec<_> = watchers
-            .filter(|(_, of)| of.has(kinds))
-            .map(|(client, of)| (*client, of.has(ends)))
+            .filter(|(_, watched)| watched.has(kinds))
+            .map(|(client, watched)| (*client, watched.has(ends)))
             .collect();
         for (client, ends_now) in &found {
             if *ends_now {
@@ -275,7 +280,9 @@ mod tests {
 
     fn fired(watches: &mut Watches, path: &str, kind: ChangeKind) -> Vec<(u64, EventKind, String)> {
         let events = watches.fire(&change(path, kind), |_, _| true).into_iter();
-        events.map(|of| (of.client.0, of.kind, of.path)).collect()
+        events
+            .map(|event| (event.client.0, event.kind, event.path))
+            .collect()
     }
 
     #[test]

@@ -38,9 +38,9 @@ impl ServersFile {
             .name("servers-file".to_owned())
             .spawn(move || {
                 let _guard = fatal.guard("servers-file");
-                for members in changes {
+                for servers in changes {
                     // The log has the servers too, so a read-only configuration can do without.
-                    if let Err(error) = write_durably(&path, &members.to_bytes())
+                    if let Err(error) = write_durably(&path, &servers.to_bytes())
                         && !is_read_only(&error)
                     {
                         tracing::warn!(path = %path.display(), %error, "cannot store the servers");
@@ -55,10 +55,10 @@ impl ServersFile {
     }
 
     /// Stores the servers, if they are no longer those of the bootstrap file.
-    pub(crate) fn store(&self, members: &Servers) {
-        if members.has_changed() {
+    pub(crate) fn store(&self, servers: &Servers) {
+        if servers.has_changed() {
             // This fails only while the server stops.
-            let _ = self.0.send(members.clone());
+            let _ = self.0.send(servers.clone());
         }
     }
 }

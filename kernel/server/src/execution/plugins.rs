@@ -67,7 +67,11 @@ impl Plugins {
     /// Reports the components that this server cannot run. Returns whether one of them is in use.
     pub(crate) fn review(&mut self, execution: &Execution) -> bool {
         let failures = self.service.failures();
-        for digest in self.reported.keys().filter(|of| !failures.contains_key(of)) {
+        for digest in self
+            .reported
+            .keys()
+            .filter(|digest| !failures.contains_key(digest))
+        {
             self.problems.end(ProblemKind::Plugin, &digest.to_string());
         }
         let mut is_needed = false;

@@ -89,7 +89,7 @@ fn free_in_cgroups(root: &Path, groups: &str) -> Option<u64> {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
         let (root, version) = match controllers {
             "" => (root.to_owned(), V2),
-            _ if controllers.split(',').any(|of| of == "memory") => (root.join("memory"), V1),
+            _ if controllers.split(',').any(|name| name == "memory") => (root.join("memory"), V1),
             _ => return None,
         };
         let levels = Path::new(path.trim_start_matches('/')).ancestors();

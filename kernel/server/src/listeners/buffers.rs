@@ -179,7 +179,11 @@ mod tests {
         let buffers = Buffers::new(100, problems.clone());
         let accounts = [buffers.account(), buffers.account()];
         let [small, large] = accounts.each_ref().map(Meter::of);
-        let evicted = || accounts.each_ref().map(|of| lock(&of.bytes).is_none());
+        let evicted = || {
+            accounts
+                .each_ref()
+                .map(|account| lock(&account.bytes).is_none())
+        };
         large.resize(0, 70);
         small.resize(0, 30);
         assert_eq!(evicted(), [false, false]);

@@ -182,7 +182,7 @@ impl NetworkThread {
             has_room: true,
             role: None,
         };
-        self.members_changed(&mut state);
+        self.servers_changed(&mut state);
         let mut stopping: Option<Instant> = None;
         loop {
             let due = state.held_until.unwrap_or_else(|| self.due());
@@ -294,10 +294,10 @@ impl NetworkThread {
             NetworkEvent::PeerHello(hello, source) => {
                 let PeerHello { from, address, .. } = hello;
                 self.consensus.set_feature_level(from, hello.feature_level);
-                let members = self.consensus.members();
-                let is_unknown = members.get(from).is_none();
-                // Any other server has these members only while it replays the beginning of the log.
-                if is_unknown && self.founder != Founder::No && !members.has_changed() {
+                let servers = self.consensus.members();
+                let is_unknown = servers.get(from).is_none();
+                // Any other server has these servers only while it replays the beginning of the log.
+                if is_unknown && self.founder != Founder::No && !servers.has_changed() {
                     state.held_until = Some(in_an_hour());
                     self.services
                         .fatal
@@ -407,7 +407,7 @@ impl NetworkThread {
                     tracing::info!(index = %meta.index, "discarded a snapshot: the log does not need it");
                     self.links.checkpoints.discard(meta);
                 }
-                Action::ServersChanged => self.members_changed(state),
+                Action::ServersChanged => self.servers_changed(state),
                 Action::Replaced => self.services.fatal.ended(RunError::Replaced),
                 Action::NotAdmitted { by } => tracing::warn!(
                     %by,
@@ -434,9 +434,9 @@ impl NetworkThread {
         let now = clock::now().tick;
         match request {
             ServersRequest::Change(change) => {
-                let members = self.consensus.change_members(now, change)?;
+                let servers = self.consensus.change_members(now, change)?;
                 tracing::info!(?change, "an operator changes the servers");
-                Ok(members.last_id)
+                Ok(servers.last_id)
             }
             ServersRequest::Transfer(to) => {
                 let status = self.consensus.status();
@@ -451,21 +451,21 @@ impl NetworkThread {
     }
 
     /// Connects to the present servers, and reports them to the clients once they are committed.
-    fn members_changed(&self, state: &mut Loop) {
-        let members = self.consensus.members();
-        if !members.servers.is_empty() {
-            state.peers.follow(members);
+    fn servers_changed(&self, state: &mut Loop) {
+        let servers = self.consensus.members();
+        if !servers.servers.is_empty() {
+            state.peers.follow(servers);
         }
         let Some(committed) = self.consensus.committed_members() else {
             return;
         };
-        self.peers_context.set_members(committed);
+        self.peers_context.set_servers(committed);
         if let Some(own) = committed.get(self.own.server) {
             // Until the servers name this data directory, the role is that of its predecessor.
             let is_own = own
                 .incarnation
-                .map_or(self.consensus.status().may_vote, |of| {
-                    of == self.own.incarnation
+                .map_or(self.consensus.status().may_vote, |named| {
+                    named == self.own.incarnation
                 });
             if is_own && state.role.replace(own.role) != Some(own.role) && committed.has_changed() {
                 tracing::info!("the role of this server is now: {}", own.role.name());
@@ -566,12 +566,12 @@ fn take<T>(taken: &mut Vec<T>, mut next: impl FnMut() -> Option<T>) {
 }
 
 /// Returns the addresses of the servers that have all data.
-fn for_clients(members: &Servers) -> Vec<(ServerId, String)> {
+fn for_clients(servers: &Servers) -> Vec<(ServerId, String)> {
     let serves =
-        |member: &&ServerRecord| member.role.is_voter() || member.role == ServerRole::Observer;
-    let servers = members.servers.iter().filter(serves);
-    servers
-        .map(|member| (member.id, member.client_address.clone()))
+        |server: &&ServerRecord| server.role.is_voter() || server.role == ServerRole::Observer;
+    let serving = servers.servers.iter().filter(serves);
+    serving
+        .map(|server| (server.id, server.client_address.clone()))
         .collect()
 }
 

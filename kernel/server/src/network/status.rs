@@ -70,7 +70,7 @@ impl NetworkThread {
                     .members()
                     .servers
                     .iter()
-                    .map(member_status)
+                    .map(listed)
                     .collect(),
             ),
             failures_survived: self.consensus.failures_survived(),
@@ -79,13 +79,13 @@ impl NetworkThread {
     }
 }
 
-fn member_status(member: &ServerRecord) -> ListedServer {
+fn listed(record: &ServerRecord) -> ListedServer {
     ListedServer {
-        server: member.id,
-        role: member.role.name().to_owned(),
-        peer_address: member.peer_address.clone(),
-        client_address: member.client_address.clone(),
-        replaces: member.replaces,
+        server: record.id,
+        role: record.role.name().to_owned(),
+        peer_address: record.peer_address.clone(),
+        client_address: record.client_address.clone(),
+        replaces: record.replaces,
     }
 }
 

@@ -94,16 +94,16 @@ impl Peers {
 
     /// Dials these servers, and no longer those that have left the cluster. Must be called within
     /// the runtime.
-    pub(crate) fn follow(&mut self, members: &Servers) {
+    pub(crate) fn follow(&mut self, servers: &Servers) {
         let links = self.links.keys().copied();
         for server in links
-            .filter(|id| is_removed(members, *id))
+            .filter(|id| is_removed(servers, *id))
             .collect::<Vec<_>>()
         {
             self.hang_up(server);
         }
-        for member in &members.servers {
-            self.dial(member.id, &member.peer_address);
+        for server in &servers.servers {
+            self.dial(server.id, &server.peer_address);
         }
     }
 
@@ -157,7 +157,7 @@ impl Peers {
     pub(crate) fn at(&self, address: SocketAddr) -> Option<ServerId> {
         self.links.keys().copied().find(|server| {
             let connection = self.connection(*server);
-            connection.is_some_and(|of| transport::canonical(of.remote_address()) == address)
+            connection.is_some_and(|open| transport::canonical(open.remote_address()) == address)
         })
     }
 

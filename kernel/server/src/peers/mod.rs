@@ -95,7 +95,7 @@ pub(crate) struct PeersContext {
     /// The tasks that read from peers, with their connections.
     incoming: Arc<Mutex<BTreeMap<Incoming, (AbortHandle, quinn::Connection)>>>,
     /// The committed servers.
-    members: Arc<Mutex<Servers>>,
+    servers: Arc<Mutex<Servers>>,
 }
 
 impl PeersContext {
@@ -115,7 +115,7 @@ impl PeersContext {
             problems: services.problems.clone(),
             processes: Arc::default(),
             incoming: Arc::default(),
-            members: Arc::default(),
+            servers: Arc::default(),
         }
     }
 
@@ -126,18 +126,22 @@ impl PeersContext {
 
     /// Sets the committed servers, and closes the connections of those that were removed: they then
     /// learn of it.
-    pub(crate) fn set_members(&self, members: &Servers) {
-        let mut known = lock(&self.members);
-        for former in known.servers.iter().filter(|of| is_removed(members, of.id)) {
+    pub(crate) fn set_servers(&self, servers: &Servers) {
+        let mut known = lock(&self.servers);
+        for former in known
+            .servers
+            .iter()
+            .filter(|server| is_removed(servers, server.id))
+        {
             let subject = former.id.to_string();
             self.problems.end(ProblemKind::CopiedData, &subject);
             self.problems.end(ProblemKind::NameServer, &subject);
         }
-        known.clone_from(members);
+        known.clone_from(servers);
         let incoming = lock(&self.incoming);
         for ((server, ..), (_, connection)) in &*incoming {
             let server = *server;
-            if is_removed(members, server) && connection.close_reason().is_none() {
+            if is_removed(servers, server) && connection.close_reason().is_none() {
                 close(connection, Close::Removed { server });
             }
         }
@@ -222,7 +226,7 @@ impl PeersContext {
         if server == self.own.server || !tls::has_name(certificate, &server_name(server)) {
             return Err(Close::NotThatServer { server });
         }
-        let known = lock(&self.members);
+        let known = lock(&self.servers);
         match is_removed(&known, server) {
             true => Err(Close::Removed { server }),
             false => Ok(()),
@@ -232,8 +236,8 @@ impl PeersContext {
 
 /// Returns whether the server was part of the cluster, and is no longer. One with a higher id may
 /// be new.
-pub(crate) fn is_removed(members: &Servers, server: ServerId) -> bool {
-    members.get(server).is_none() && server <= members.last_id
+pub(crate) fn is_removed(servers: &Servers, server: ServerId) -> bool {
+    servers.get(server).is_none() && server <= servers.last_id
 }
 
 /// Returns the version of a connection to another server.

@@ -87,7 +87,10 @@ impl Lineage {
             self.processes.push((process, now));
             return Verdict::Present;
         };
-        let place = self.processes.iter().position(|(of, _)| *of == process);
+        let place = self
+            .processes
+            .iter()
+            .position(|(known, _)| *known == process);
         match place {
             _ if process == present => Verdict::Present,
             // A process that could not count its start reports 0.

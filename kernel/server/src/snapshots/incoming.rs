@@ -47,12 +47,12 @@ impl Receiving {
     ) -> Result<Self, SnapshotRefused> {
         let writer = store.begin_full(meta.clone())?;
         let (records, received) = crossbeam_channel::bounded::<Vec<RecordChange>>(CHUNKS_AHEAD);
-        let of = meta.clone();
+        let announced = meta.clone();
         let built = std::thread::spawn(move || {
             let records = received.into_iter().flatten();
             // The writer has already refused records without a value.
             State::from_records(
-                &of,
+                &announced,
                 records.map(|record| (record.key, record.value.unwrap_or_default())),
             )
         });

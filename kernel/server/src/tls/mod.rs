@@ -81,8 +81,8 @@ pub struct Identity {
 pub(crate) type Modified = [Option<SystemTime>; 3];
 
 pub(crate) fn modified(tls: &config::Tls) -> Modified {
-    let of = |file: &PathBuf| file.metadata().and_then(|of| of.modified()).ok();
-    [&tls.ca, &tls.certificate, &tls.key].map(of)
+    let time = |file: &PathBuf| file.metadata().and_then(|meta| meta.modified()).ok();
+    [&tls.ca, &tls.certificate, &tls.key].map(time)
 }
 
 /// Replaces the certificate and the key, if they belong to this server. New connections use them as
@@ -236,11 +236,11 @@ impl Identity {
     pub(crate) fn secret(&self, purpose: &str) -> [u8; 32] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.key.secret_der());
         let mut secret = [0; 32];
-        for (byte, of) in secret
+        for (byte, signed) in secret
             .iter_mut()
             .zip(hmac::sign(&key, purpose.as_bytes()).as_ref())
         {
-            *byte = *of;
+            *byte = *signed;
         }
         secret
     }

@@ -50,7 +50,10 @@ impl Client {
             Local::Synced(path) => body.text(records::client_path(path)),
             Local::NoSasl => body.buffer(None),
             Local::WhoAmI => {
-                let identities = self.identities.iter().filter(|of| of.scheme != SESSION);
+                let identities = self
+                    .identities
+                    .iter()
+                    .filter(|identity| identity.scheme != SESSION);
                 body.count(identities.clone().count());
                 for identity in identities {
                     body.text(&identity.scheme);

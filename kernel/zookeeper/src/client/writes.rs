@@ -47,8 +47,9 @@ impl Client {
             }
             return;
         }
-        let is_write =
-            |of: &UnderWay| of.write == id && !matches!(of.kind, Kind::Reads(_) | Kind::Local(_));
+        let is_write = |sent: &UnderWay| {
+            sent.write == id && !matches!(sent.kind, Kind::Reads(_) | Kind::Local(_))
+        };
         // The gateway does not wait for its own writes.
         if let Some(place) = self.under_way.iter().position(is_write)
             && let Some(mut write) = self.under_way.remove(place)

@@ -129,8 +129,9 @@ pub(crate) fn decode_log(first: LogIndex, file: &[u8]) -> DecodedLog {
     while let Some((hash, content, after)) = split_write(rest) {
         let next = log.entries.last().map_or(first, |last| last.index.next());
         let content_if_intact = Some(content).filter(|content| xxh3_64(content) == hash);
-        let written = content_if_intact.and_then(|of| frame::from_bytes::<Vec<Entry>>(of).ok());
-        match written.filter(|written| written.first().is_some_and(|of| of.index >= next)) {
+        let written =
+            content_if_intact.and_then(|bytes| frame::from_bytes::<Vec<Entry>>(bytes).ok());
+        match written.filter(|written| written.first().is_some_and(|first| first.index >= next)) {
             Some(written) => {
                 log.entries.extend(written);
                 next_max = log.entries.last().map_or(0, |last| last.index.next().0);

@@ -170,7 +170,10 @@ impl Place {
     pub(super) async fn delete_partial(&self) -> Result<(), PlaceError> {
         if let Store::Directory(_) = self.store {
             for file in self.list().await?.files {
-                if Path::new(&file).extension().is_some_and(|of| of == PARTIAL) {
+                if Path::new(&file)
+                    .extension()
+                    .is_some_and(|extension| extension == PARTIAL)
+                {
                     self.delete(&file).await?;
                 }
             }

@@ -108,13 +108,19 @@ impl<'a> Archives<'a> {
     /// Returns the directories of the servers.
     #[must_use]
     pub fn places(&self) -> Vec<Place> {
-        self.archives.iter().map(|of| of.place.clone()).collect()
+        self.archives
+            .iter()
+            .map(|archive| archive.place.clone())
+            .collect()
     }
 
     /// Describes each damaged or unreadable file that was found so far.
     #[must_use]
     pub fn flaws(&self) -> Vec<String> {
-        let files = self.archives.iter().flat_map(|of| of.checked.values());
+        let files = self
+            .archives
+            .iter()
+            .flat_map(|archive| archive.checked.values());
         let all = self.unlisted.iter().chain(files.flatten());
         all.cloned().collect()
     }
@@ -140,7 +146,7 @@ impl<'a> Archive<'a> {
         let files = listing.files.iter();
         self.backups = files
             .clone()
-            .filter_map(|of| BackupName::parse(of))
+            .filter_map(|name| BackupName::parse(name))
             .collect();
         self.logs = files.filter_map(|name| LogName::parse(name)).collect();
         self.current = None;
@@ -229,7 +235,7 @@ impl<'a> Archive<'a> {
             }
             // A listing is not atomic, so it can have a gap that the archive does not have.
             let has_later = self.logs.last().is_some_and(|log| log.first > next)
-                || self.backups.last().is_some_and(|of| of.index >= next);
+                || self.backups.last().is_some_and(|last| last.index >= next);
             if !has_later || self.listed_for.replace(next) == Some(next) {
                 return Vec::new();
             }

@@ -110,7 +110,10 @@ impl Archives<'_> {
     pub async fn restore(&mut self, target: Target) -> Result<Restored, BackupError> {
         let mut backups = Vec::new();
         for (number, archive) in self.archives.iter().enumerate() {
-            let suitable = archive.backups.iter().filter(|of| target.accepts(of));
+            let suitable = archive
+                .backups
+                .iter()
+                .filter(|backup| target.accepts(backup));
             backups.extend(suitable.map(|backup| (*backup, number)));
         }
         backups.sort_by_key(|(backup, _)| Reverse((target.prefers(backup), backup.index)));
@@ -190,8 +193,10 @@ impl Archives<'_> {
                     break;
                 };
                 next = newest.index.next();
-                let batches = entries.iter().filter(|of| of.kind == EntryKind::Batch);
-                let mut batches = batches.filter_map(|of| Batch::decode(&of.payload).ok());
+                let batches = entries
+                    .iter()
+                    .filter(|entry| entry.kind == EntryKind::Batch);
+                let mut batches = batches.filter_map(|entry| Batch::decode(&entry.payload).ok());
                 if let Some(batch) = batches.find(|batch| time(batch.wall_time) <= last) {
                     return Some(format!(
                         "a leader's clock was ahead, so zxid {} is before the requested time \

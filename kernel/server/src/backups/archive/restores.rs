@@ -24,7 +24,8 @@ const FIRST_ZXID_MAX: u64 = 1 << 62;
 #[must_use]
 pub fn first_zxid(known: Zxid, now: SystemTime) -> Option<Zxid> {
     let since = now.duration_since(SystemTime::UNIX_EPOCH);
-    let seconds = Some(since.unwrap_or_default().as_secs()).filter(|of| *of < SECONDS_MAX);
+    let seconds =
+        Some(since.unwrap_or_default().as_secs()).filter(|seconds| *seconds < SECONDS_MAX);
     let by_clock = seconds.unwrap_or_default() << ZXIDS_PER_SECOND_LOG;
     let first = by_clock.max(known.0.saturating_add(UNKNOWN_ZXIDS_MAX));
     (first <= FIRST_ZXID_MAX).then_some(Zxid(first))

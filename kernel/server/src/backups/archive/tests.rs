@@ -99,7 +99,9 @@ impl Folder {
             first: LogIndex(*indexes.start()),
             after_gap: false,
         };
-        let writes: Vec<_> = indexes.map(|of| encode_entries(&vec![entry(of)])).collect();
+        let writes: Vec<_> = indexes
+            .map(|index| encode_entries(&vec![entry(index)]))
+            .collect();
         let path = self.server(server).join(name.to_string());
         fs::write(&path, log_file(&writes)).unwrap();
         path
@@ -121,7 +123,10 @@ impl Folder {
     /// Returns the error; empty if there is none.
     async fn verify(&self) -> String {
         let verified = self.open().await.verify().await;
-        verified.err().map(|of| of.to_string()).unwrap_or_default()
+        verified
+            .err()
+            .map(|error| error.to_string())
+            .unwrap_or_default()
     }
 
     fn shared(&self, problems: &Problems) -> Shared {
@@ -368,7 +373,7 @@ async fn a_gap_at_the_end_of_the_log_is_found() {
 async fn until_present(problems: &Problems) -> String {
     let present = async {
         loop {
-            if let Some(problem) = problems.list().pop().filter(|of| of.is_present) {
+            if let Some(problem) = problems.list().pop().filter(|problem| problem.is_present) {
                 return problem.message;
             }
             tokio::task::yield_now().await;

@@ -22,7 +22,7 @@ impl Archives<'_> {
         let mut flaws = self.flaws();
         flaws.append(&mut gaps);
         if flaws.is_empty() {
-            flaws.extend(restored.as_ref().ok().and_then(|of| of.loss.clone()));
+            flaws.extend(restored.as_ref().ok().and_then(|state| state.loss.clone()));
         }
         if flaws.is_empty() {
             return restored;
