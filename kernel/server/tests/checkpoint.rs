@@ -7,9 +7,8 @@ mod support;
 use std::time::Duration;
 
 use folkmoot_proto::client::ServerStatus;
-use folkmoot_proto::handshake::Protocol;
 use folkmoot_server::CheckpointPolicy;
-use support::client::{Client, endpoint, within};
+use support::client::{Client, within};
 use support::cluster::Cluster;
 
 /// Takes a checkpoint whenever the conditions are checked.
@@ -20,12 +19,6 @@ const OFTEN: CheckpointPolicy = CheckpointPolicy {
 };
 /// The size of a value. A log segment holds ten of them.
 const LARGE: usize = 768 * 1024;
-
-async fn connect(cluster: &Cluster, index: usize) -> Client {
-    let identity = cluster.authority.client();
-    let endpoint = endpoint(&cluster.authority.pem(), &identity, Protocol::Client);
-    Client::connect(&endpoint, cluster.client_address(index)).await
-}
 
 fn log_files(cluster: &Cluster, index: usize) -> Vec<std::ffi::OsString> {
     let directory = cluster.configs[index].data.join("log");
@@ -58,7 +51,7 @@ async fn r26_a_restart_uses_the_checkpoint_and_the_end_of_the_log() {
     let mut cluster = Cluster::new(1);
     cluster.checkpoint = OFTEN;
     cluster.start_all();
-    let mut client = connect(&cluster, 0).await;
+    let mut client = cluster.connect(0).await;
     let mut session = client.session().await;
     let first = log_files(&cluster, 0);
     let mut count = 0;
@@ -74,13 +67,13 @@ async fn r26_a_restart_uses_the_checkpoint_and_the_end_of_the_log() {
     cluster.checkpoint = CheckpointPolicy::default();
     cluster.start(0).expect("it starts from its checkpoint");
 
-    let client = connect(&cluster, 0).await;
+    let client = cluster.connect(0).await;
     let mut session = client.resume(&session).await;
     for node in 0..count {
         let value = session.get(&format!("/n{node}")).await;
         assert_eq!(value.map(|value| value.len()), Some(LARGE), "/n{node}");
     }
-    assert!(connect(&cluster, 0).await.status().await.applied_zxid >= before.applied_zxid);
+    assert!(cluster.connect(0).await.status().await.applied_zxid >= before.applied_zxid);
 }
 
 /// The size of the log since the last checkpoint is counted on disk and across restarts. Otherwise,
@@ -99,7 +92,7 @@ async fn r26_a_server_that_restarts_often_writes_a_checkpoint() {
     };
     for start in 0..STARTS {
         cluster.start(0).expect("it starts");
-        let client = connect(&cluster, 0).await;
+        let client = cluster.connect(0).await;
         let mut session = client.session().await;
         for write in 0..WRITES {
             session.create(&format!("/n{start}-{write}"), b"1").await;
@@ -121,9 +114,8 @@ async fn r26_a_server_that_restarts_often_writes_a_checkpoint() {
 /// unapplied ones.
 #[tokio::test]
 async fn r07_applied_entries_make_room_for_more() {
-    let mut cluster = Cluster::new(1);
-    cluster.start_all();
-    let client = connect(&cluster, 0).await;
+    let cluster = Cluster::started(1);
+    let client = cluster.connect(0).await;
     let mut session = client.session().await;
     for node in 0..32 {
         within(session.create(&format!("/n{node}"), &vec![1; LARGE])).await;
@@ -137,12 +129,12 @@ async fn r25_a_server_that_was_down_too_long_receives_a_snapshot() {
     let mut cluster = Cluster::new(3);
     cluster.checkpoint = OFTEN;
     cluster.start_all();
-    let mut client = connect(&cluster, 0).await;
+    let mut client = cluster.connect(0).await;
     let leader = usize::try_from(client.leader().await.0 - 1).expect("small");
     let down = (leader + 1) % 3;
     cluster.stop(down);
 
-    let mut on_leader = connect(&cluster, leader).await;
+    let mut on_leader = cluster.connect(leader).await;
     let mut session = on_leader.session().await;
     let first = [leader, (leader + 2) % 3].map(|index| (index, log_files(&cluster, index)));
     let old_files_exist = |cluster: &Cluster| {
@@ -163,7 +155,7 @@ async fn r25_a_server_that_was_down_too_long_receives_a_snapshot() {
     cluster
         .start(down)
         .expect("it starts with its old data directory");
-    let mut back = connect(&cluster, down).await;
+    let mut back = cluster.connect(down).await;
     let (here, there) = agree(&mut back, &mut on_leader).await;
     assert_eq!(here.state_hash, there.state_hash);
     let mut session = back.resume(&session).await;
@@ -172,7 +164,7 @@ async fn r25_a_server_that_was_down_too_long_receives_a_snapshot() {
 
     cluster.stop(down);
     cluster.start(down).expect("it starts from the snapshot");
-    let mut back = connect(&cluster, down).await;
+    let mut back = cluster.connect(down).await;
     let (here, there) = agree(&mut back, &mut on_leader).await;
     assert_eq!(here.state_hash, there.state_hash);
 }

@@ -4,25 +4,15 @@
 
 mod support;
 
-use support::client::{Client, endpoint, within};
+use std::time::Duration;
+
+use support::client::within;
 use support::cluster::Cluster;
-
-use folkmoot_proto::handshake::Protocol;
-
-fn client_endpoint(cluster: &Cluster) -> quinn::Endpoint {
-    endpoint(
-        &cluster.authority.pem(),
-        &cluster.authority.client(),
-        Protocol::Client,
-    )
-}
 
 #[tokio::test]
 async fn one_server_puts_and_gets() {
-    let mut cluster = Cluster::new(1);
-    cluster.start_all();
-    let endpoint = client_endpoint(&cluster);
-    let client = Client::connect(&endpoint, cluster.client_address(0)).await;
+    let cluster = Cluster::started(1);
+    let client = cluster.connect(0).await;
     let mut session = client.session().await;
     session.create("/a", b"1").await;
     assert_eq!(session.get("/a").await.as_deref(), Some(&b"1"[..]));
@@ -31,11 +21,9 @@ async fn one_server_puts_and_gets() {
 
 #[tokio::test]
 async fn three_servers_serve_clients_and_keep_acknowledged_writes() {
-    let mut cluster = Cluster::new(3);
-    cluster.start_all();
-    let endpoint = client_endpoint(&cluster);
+    let cluster = Cluster::started(3);
     for index in 0..3 {
-        let client = Client::connect(&endpoint, cluster.client_address(index)).await;
+        let client = cluster.connect(index).await;
         let mut session = client.session().await;
         session.create(&format!("/m{index}"), b"x").await;
         for seen in 0..=index {
@@ -47,20 +35,18 @@ async fn three_servers_serve_clients_and_keep_acknowledged_writes() {
 
 #[tokio::test]
 async fn a_session_survives_a_failover_and_the_leader_returns() {
-    let mut cluster = Cluster::new(3);
-    cluster.start_all();
-    let endpoint = client_endpoint(&cluster);
-    let mut client = Client::connect(&endpoint, cluster.client_address(0)).await;
+    let mut cluster = Cluster::started(3);
+    let mut client = cluster.connect(0).await;
     let leader = client.leader().await;
     let leader_index = usize::try_from(leader.0 - 1).expect("small");
     let others: Vec<usize> = (0..3).filter(|index| *index != leader_index).collect();
 
-    let on_leader = Client::connect(&endpoint, cluster.client_address(leader_index)).await;
+    let on_leader = cluster.connect(leader_index).await;
     let mut session = on_leader.session().await;
     session.create("/before", b"1").await;
     cluster.stop(leader_index);
 
-    let elsewhere = Client::connect(&endpoint, cluster.client_address(others[0])).await;
+    let elsewhere = cluster.connect(others[0]).await;
     let mut session = elsewhere.resume(&session).await;
     let before = session.get_resuming(&elsewhere, "/before").await;
     assert_eq!(before.as_deref(), Some(&b"1"[..]));
@@ -70,7 +56,7 @@ async fn a_session_survives_a_failover_and_the_leader_returns() {
         .start(leader_index)
         .expect("it starts with its old data directory");
     cluster.stop(others[1]);
-    let mut back = Client::connect(&endpoint, cluster.client_address(leader_index)).await;
+    let mut back = cluster.connect(leader_index).await;
     let mut session = back.resume(&session).await;
     let after = session.get_resuming(&back, "/after").await;
     assert_eq!(after.as_deref(), Some(&b"2"[..]));
@@ -91,13 +77,11 @@ async fn a_session_survives_a_failover_and_the_leader_returns() {
 /// before.
 #[tokio::test]
 async fn r21_a_rebuilt_server_elects_nobody() {
-    let mut cluster = Cluster::new(3);
-    cluster.start_all();
-    let endpoint = client_endpoint(&cluster);
-    let mut client = Client::connect(&endpoint, cluster.client_address(0)).await;
+    let mut cluster = Cluster::started(3);
+    let mut client = cluster.connect(0).await;
     let leader = usize::try_from(client.leader().await.0 - 1).expect("small");
     let (rebuilt, behind) = ((leader + 1) % 3, (leader + 2) % 3);
-    let on_leader = Client::connect(&endpoint, cluster.client_address(leader)).await;
+    let on_leader = cluster.connect(leader).await;
     let mut session = on_leader.session().await;
     session.create("/before", b"1").await;
     cluster.stop(behind);
@@ -112,19 +96,21 @@ async fn r21_a_rebuilt_server_elects_nobody() {
     cluster
         .start(behind)
         .expect("it starts with its old data directory");
+    // A candidate has waited for a leader in vain, and has requested the other server's vote.
     within(async {
-        while status_of(&cluster, rebuilt).await.role != "recovering" {
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        for (index, role) in [(rebuilt, "recovering"), (behind, "candidate")] {
+            while status_of(&cluster, index).await.role != role {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
         }
     })
     .await;
-    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
     assert_eq!(status_of(&cluster, behind).await.leader, None);
 
     cluster
         .start(leader)
         .expect("it starts with its old data directory");
-    let client = Client::connect(&endpoint, cluster.client_address(behind)).await;
+    let client = cluster.connect(behind).await;
     let mut session = client.resume(&session).await;
     let value = session.get_resuming(&client, "/acknowledged").await;
     assert_eq!(value.as_deref(), Some(&b"1"[..]));
@@ -132,7 +118,5 @@ async fn r21_a_rebuilt_server_elects_nobody() {
 }
 
 async fn status_of(cluster: &Cluster, index: usize) -> folkmoot_proto::client::ServerStatus {
-    let endpoint = client_endpoint(cluster);
-    let mut client = Client::connect(&endpoint, cluster.client_address(index)).await;
-    client.status().await
+    cluster.connect(index).await.status().await
 }

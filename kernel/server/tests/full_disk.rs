@@ -12,9 +12,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use folkmoot_proto::client::{NodeKind, TreeOperation};
-use folkmoot_proto::handshake::Protocol;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
-use support::client::{Client, Session, endpoint, within};
+use support::client::{Client, Session, within};
 use support::cluster::Cluster;
 use tempfile::TempDir;
 
@@ -102,12 +101,6 @@ fn cluster(size: u64) -> (Cluster, Vec<SmallDisk>) {
     (cluster, disks)
 }
 
-async fn connect(cluster: &Cluster, index: usize) -> Client {
-    let identity = cluster.authority.client();
-    let endpoint = endpoint(&cluster.authority.pem(), &identity, Protocol::Client);
-    Client::connect(&endpoint, cluster.client_address(index)).await
-}
-
 async fn create(session: &mut Session, path: &str) -> Reply {
     let create = TreeOperation::create(path, vec![1; LARGE], NodeKind::PERSISTENT);
     session.request(create.into()).await
@@ -143,7 +136,7 @@ async fn a_full_disk_refuses_writes_until_there_is_space() {
         return;
     }
     let (mut cluster, disks) = cluster(1);
-    let mut client = connect(&cluster, 0).await;
+    let mut client = cluster.connect(0).await;
     let mut session = client.session().await;
     session.create("/before", b"1").await;
     disks[0].fill();
@@ -170,7 +163,7 @@ async fn a_full_disk_refuses_writes_until_there_is_space() {
 
     cluster.stop(0);
     cluster.start(0).expect("it starts on a full disk");
-    let client = connect(&cluster, 0).await;
+    let client = cluster.connect(0).await;
     client.resume(&session).await;
     let mut session = client.session().await;
     for node in 0..written {
@@ -189,11 +182,11 @@ async fn writes_continue_while_a_majority_has_room() {
         return;
     }
     let (cluster, disks) = cluster(3);
-    let mut client = connect(&cluster, 0).await;
+    let mut client = cluster.connect(0).await;
     let leader = usize::try_from(client.leader().await.0 - 1).expect("small");
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     disks[leader].fill();
-    let mut with_room = connect(&cluster, others[0]).await;
+    let mut with_room = cluster.connect(others[0]).await;
     let mut session = with_room.session().await;
     for node in 0..WRITES_MAX / 2 {
         let reply = create(&mut session, &format!("/one{node}")).await;

@@ -153,8 +153,7 @@ async fn would_move(map: &PartitionMap) -> usize {
 
 #[tokio::test]
 async fn a_policy_plans_a_map_and_can_be_replaced() {
-    let mut cluster = Cluster::new(3);
-    cluster.start_all();
+    let cluster = Cluster::started(3);
     let admin = connect(&cluster, 0).await;
     let served = Served::default();
     let mut workers = BTreeMap::new();
@@ -211,8 +210,7 @@ async fn a_policy_plans_a_map_and_can_be_replaced() {
 /// Rule R37: the kernel never waits for a policy.
 #[tokio::test]
 async fn r37_a_looping_policy_does_not_block_writes() {
-    let mut cluster = Cluster::new(1);
-    cluster.start_all();
+    let mut cluster = Cluster::started(1);
     let admin = connect(&cluster, 0).await;
     let served = Served::default();
     let session = connect(&cluster, 0).await;
@@ -254,8 +252,7 @@ async fn r37_a_looping_policy_does_not_block_writes() {
 /// A server can lose its compiled components. It continues to plan once it has compiled them again.
 #[tokio::test]
 async fn a_policy_is_compiled_again_after_its_code_is_lost() {
-    let mut cluster = Cluster::new(1);
-    cluster.start_all();
+    let mut cluster = Cluster::started(1);
     let admin = connect(&cluster, 0).await;
     let served = Served::default();
     let session = connect(&cluster, 0).await;

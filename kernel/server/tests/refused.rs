@@ -14,14 +14,8 @@ use folkmoot_server::StartError;
 use folkmoot_server::tls::CertificateError;
 use quinn::ConnectionError;
 use support::certificates::{Authority, Issued};
-use support::client::{Client, Frames, endpoint, endpoint_with, within};
+use support::client::{Frames, endpoint, endpoint_with, within};
 use support::cluster::Cluster;
-
-async fn client(cluster: &Cluster) -> Client {
-    let identity = cluster.authority.client();
-    let endpoint = endpoint(&cluster.authority.pem(), &identity, Protocol::Client);
-    Client::connect(&endpoint, cluster.client_address(0)).await
-}
 
 /// Waits until the server closes the connection, and returns its reason.
 async fn close_reason(connection: &quinn::Connection) -> String {
@@ -35,16 +29,15 @@ async fn close_reason(connection: &quinn::Connection) -> String {
 
 #[tokio::test]
 async fn a_malformed_frame_closes_its_connection_and_no_other() {
-    let mut cluster = Cluster::new(1);
-    cluster.start_all();
-    let healthy = client(&cluster).await;
+    let cluster = Cluster::started(1);
+    let healthy = cluster.connect(0).await;
     let mut session = healthy.session().await;
 
     let mut invalid = vec![8, 0, 0, 0];
     invalid.extend_from_slice(&[0xff; 8]);
     let too_long = (frame_limit() + 1).to_le_bytes().to_vec();
     for bytes in [invalid, too_long] {
-        let bad = client(&cluster).await;
+        let bad = cluster.connect(0).await;
         let mut stream = Frames::open(&bad.connection).await;
         stream.send.write_all(&bytes).await.expect("writable");
         let reason = close_reason(&bad.connection).await;
@@ -55,12 +48,11 @@ async fn a_malformed_frame_closes_its_connection_and_no_other() {
 
 #[tokio::test]
 async fn a_truncated_frame_closes_its_connection_and_no_other() {
-    let mut cluster = Cluster::new(1);
-    cluster.start_all();
-    let healthy = client(&cluster).await;
+    let cluster = Cluster::started(1);
+    let healthy = cluster.connect(0).await;
     let mut session = healthy.session().await;
 
-    let bad = client(&cluster).await;
+    let bad = cluster.connect(0).await;
     let mut stream = Frames::open(&bad.connection).await;
     stream
         .send
@@ -84,12 +76,11 @@ fn unfinished(bytes: usize) -> Vec<u8> {
 async fn unfinished_frames_are_limited() {
     const STREAMS: usize = 16;
     const BYTES_MAX: usize = 64 * 1024 * 1024;
-    let mut cluster = Cluster::new(1);
-    cluster.start_all();
-    let healthy = client(&cluster).await;
+    let cluster = Cluster::started(1);
+    let healthy = cluster.connect(0).await;
     let mut session = healthy.session().await;
 
-    let mut bad = client(&cluster).await;
+    let mut bad = cluster.connect(0).await;
     let unfinished = unfinished(BYTES_MAX / STREAMS);
     let mut streams = Vec::new();
     for _ in 0..STREAMS {
@@ -110,13 +101,12 @@ async fn unfinished_frames_are_limited() {
 async fn a_client_that_does_not_read_its_replies_is_disconnected() {
     /// The default of quinn.
     const STREAM_WINDOW_BYTES: u64 = 1_250_000;
-    let mut cluster = Cluster::new(1);
-    cluster.start_all();
-    let healthy = client(&cluster).await;
+    let cluster = Cluster::started(1);
+    let healthy = cluster.connect(0).await;
     let mut session = healthy.session().await;
     session.create("/large", &vec![0; 900 * 1024]).await;
 
-    let bad = client(&cluster).await;
+    let bad = cluster.connect(0).await;
     let mut sessions = [
         bad.session().await,
         bad.session().await,
@@ -150,12 +140,11 @@ async fn a_client_that_does_not_read_its_replies_is_disconnected() {
 
 #[tokio::test]
 async fn a_client_that_floods_its_control_stream_is_disconnected() {
-    let mut cluster = Cluster::new(1);
-    cluster.start_all();
-    let healthy = client(&cluster).await;
+    let cluster = Cluster::started(1);
+    let healthy = cluster.connect(0).await;
     let mut session = healthy.session().await;
 
-    let mut bad = client(&cluster).await;
+    let mut bad = cluster.connect(0).await;
     let mut requests = Vec::new();
     for _ in 0..100_000 {
         frame::encode(&ControlRequest::Status, Version::NEWEST, &mut requests).expect("encodes");
@@ -173,8 +162,7 @@ fn frame_limit() -> u32 {
 
 #[tokio::test]
 async fn a_client_of_another_cluster_is_refused_with_a_reason() {
-    let mut cluster = Cluster::new(1);
-    cluster.start_all();
+    let cluster = Cluster::started(1);
     let identity = cluster.authority.client();
     let endpoint = endpoint(&cluster.authority.pem(), &identity, Protocol::Client);
     let connection = connect(&endpoint, &cluster).await;
@@ -192,8 +180,7 @@ async fn a_client_of_another_cluster_is_refused_with_a_reason() {
 
 #[tokio::test]
 async fn a_client_without_a_common_version_is_refused_with_a_reason() {
-    let mut cluster = Cluster::new(1);
-    cluster.start_all();
+    let cluster = Cluster::started(1);
     let identity = cluster.authority.client();
     // A later release that no longer supports the versions of this one.
     let names = vec![
@@ -271,8 +258,7 @@ async fn certificates_of_another_authority_or_role_are_refused() {
 /// The client would resume its TLS session if it could, and then present no certificate.
 #[tokio::test]
 async fn a_client_that_reconnects_is_refused_once_its_certificate_expires() {
-    let mut cluster = Cluster::new(1);
-    cluster.start_all();
+    let cluster = Cluster::started(1);
     let identity = cluster.authority.client_for(Duration::from_secs(2));
     let endpoint = endpoint(&cluster.authority.pem(), &identity, Protocol::Client);
     let address = cluster.client_address(0);
@@ -287,8 +273,7 @@ async fn a_client_that_reconnects_is_refused_once_its_certificate_expires() {
 
 #[test]
 fn a_data_directory_in_use_is_refused() {
-    let mut cluster = Cluster::new(1);
-    cluster.start_all();
+    let cluster = Cluster::started(1);
     let mut config = cluster.configs[0].clone();
     // Other ports, as if an operator had copied and changed the configuration.
     config.peer.listen.set_port(0);
@@ -299,8 +284,7 @@ fn a_data_directory_in_use_is_refused() {
 
 #[test]
 fn a_port_in_use_is_refused() {
-    let mut cluster = Cluster::new(1);
-    cluster.start_all();
+    let cluster = Cluster::started(1);
     let error = folkmoot_server::Server::start(cluster.configs[0].clone(), Default::default())
         .expect_err("port in use");
     assert!(matches!(error, StartError::PortTaken { .. }), "{error}");

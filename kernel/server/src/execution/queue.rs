@@ -94,27 +94,31 @@ mod tests {
 
     use super::*;
 
-    /// Two threads wait for each other in turn. A lost wake-up would stop both.
+    const ITEMS: usize = 10_000;
+    /// The maximum time for one item, also on a busy machine.
+    const PATIENCE: Duration = Duration::from_secs(20);
+
+    /// Two threads wait for each other in turn. A lost wake-up stops both, and so their reports.
     #[test]
     fn each_item_wakes_the_receiver() {
-        const ITEMS: usize = 10_000;
+        let (first, first_inbox) = ExecutionQueue::new();
+        let (second, second_inbox) = ExecutionQueue::new();
         let item = || vec![ExecutionInput::PeerStreamLost(ServerId(1)).into()];
-        let receive = |inbox: &ExecutionInbox| {
-            let an_hour = Some(Duration::from_secs(3_600));
-            while inbox.receive(an_hour).expect("a sender").is_empty() {}
-        };
-        let (there, inbox) = ExecutionQueue::new();
-        let (back, answers) = ExecutionQueue::new();
-        let answering = std::thread::spawn(move || {
-            for _ in 0..ITEMS {
-                receive(&inbox);
-                back.send(item());
-            }
-        });
-        for _ in 0..ITEMS {
-            there.send(item());
-            receive(&answers);
+        first.send(item());
+        let (report, received) = crossbeam_channel::unbounded();
+        for (inbox, other) in [(first_inbox, second), (second_inbox, first)] {
+            let report = report.clone();
+            std::thread::spawn(move || {
+                for _ in 0..ITEMS {
+                    let an_hour = Some(Duration::from_secs(3_600));
+                    while inbox.receive(an_hour).expect("a sender").is_empty() {}
+                    other.send(item());
+                    let _ = report.send(());
+                }
+            });
         }
-        answering.join().expect("the thread ends");
+        for _ in 0..2 * ITEMS {
+            received.recv_timeout(PATIENCE).expect("no wake-up is lost");
+        }
     }
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::JoinHandle;
 
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
+use folkmoot_proto::handshake::Protocol;
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::{ClusterId, ServerId, WallTime};
 use folkmoot_server::config::{Endpoint, Log, Tls};
@@ -16,6 +17,7 @@ use tempfile::TempDir;
 use tokio::sync::oneshot;
 
 use super::certificates::Authority;
+use super::client::{Client, endpoint};
 
 /// The size of log segments in tests: the minimum.
 pub(crate) const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
@@ -99,6 +101,13 @@ impl Cluster {
         }
     }
 
+    /// Returns a cluster whose servers are started.
+    pub(crate) fn started(size: u64) -> Self {
+        let mut cluster = Self::new(size);
+        cluster.start_all();
+        cluster
+    }
+
     pub(crate) fn start_all(&mut self) {
         for index in 0..self.configs.len() {
             self.start(index).expect("the server starts");
@@ -152,6 +161,13 @@ impl Cluster {
         let mut mark = config.bootstrap.clone().into_os_string();
         mark.push(format!(".begun-by-{}", config.id));
         std::fs::remove_file(mark).expect("removable");
+    }
+
+    /// Connects a client to the server at `index`.
+    pub(crate) async fn connect(&self, index: usize) -> Client {
+        let identity = self.authority.client();
+        let endpoint = endpoint(&self.authority.pem(), &identity, Protocol::Client);
+        Client::connect(&endpoint, self.client_address(index)).await
     }
 
     pub(crate) fn client_address(&self, index: usize) -> SocketAddr {
