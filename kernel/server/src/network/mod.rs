@@ -4,9 +4,9 @@
 //! events, reads the clock, makes one turn, and sends the results together.
 
 mod handover;
+mod operator;
 mod stall;
 mod start;
-mod status;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use folkmoot_core::driver::{ConsensusInput, ExecutionInput, consensus_turn};
 use folkmoot_core::execution::ConnectionId;
 use folkmoot_proto::client::ControlReply;
 use folkmoot_proto::peer::{ExecutionMessage, PeerHello, PeerMessage};
-use folkmoot_proto::servers::{ChangeRefused, ServerRecord, ServerRole, Servers};
+use folkmoot_proto::servers::{ServerRecord, ServerRole, Servers};
 use folkmoot_proto::{Incarnation, ServerId, Tick};
 use folkmoot_storage::{LogCommand, LogSpace};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
@@ -32,7 +32,7 @@ use crate::execution::{ToExecution, TurnOutput};
 use crate::host::StateLimit;
 use crate::host::clock;
 use crate::listeners::Ids;
-use crate::listeners::quic::{self, ClientsContext, ClientsEvent, ServersRequest};
+use crate::listeners::quic::{self, ClientsContext, ClientsEvent, OperatorRequest};
 use crate::peers::socket::PeerSocket;
 use crate::peers::{self, LocalServer, PeersContext, dial, room};
 use crate::snapshots::Snapshots;
@@ -74,14 +74,12 @@ enum Founder {
 #[derive(Debug)]
 pub(crate) enum NetworkEvent {
     Clients(ClientsEvent),
-    /// An operator changes the servers, or transfers the leadership.
-    ChangeServers {
+    /// The connection's next request waits until `turn` is dropped.
+    Operator {
         connection: ConnectionId,
-        request: ServersRequest,
+        request: OperatorRequest,
         turn: Option<OwnedSemaphorePermit>,
     },
-    /// A client requests the server's health. Its next request waits until the permit is dropped.
-    Health(ConnectionId, Option<OwnedSemaphorePermit>),
     /// The reply to a request that needs nothing from this thread.
     Reply(ConnectionId, ControlReply),
     PeerMessages(ServerId, Incarnation, Vec<PeerMessage>),
@@ -252,30 +250,21 @@ impl NetworkThread {
 
     fn event(&mut self, state: &mut Loop, event: NetworkEvent) {
         match event {
-            NetworkEvent::ChangeServers {
+            NetworkEvent::Operator {
                 connection,
                 request,
                 turn,
             } => {
-                let result = Box::new(self.change_servers(&request));
-                let reply = ControlReply::ServersChanged { result };
+                let reply = self.answer(&request, &state.peers);
                 state.clients.send_on_controls(Some(connection), &reply);
                 drop(turn);
-            }
-            NetworkEvent::Health(connection, _turn) => {
-                let reply = ControlReply::Health(Box::new(self.server_health()));
-                state.clients.send_on_controls(Some(connection), &reply);
             }
             NetworkEvent::Reply(connection, reply) => {
                 state.clients.send_on_controls(Some(connection), &reply);
             }
             NetworkEvent::Clients(event) => {
-                state.clients.handle(
-                    event,
-                    self.consensus.leader(),
-                    || self.server_status(&state.peers),
-                    &mut state.execution,
-                );
+                let leader = self.consensus.leader();
+                state.clients.handle(event, leader, &mut state.execution);
             }
             NetworkEvent::Refused(address) => {
                 if let Some(peer) = state.peers.at(address) {
@@ -427,27 +416,6 @@ impl NetworkThread {
         self.services
             .queue
             .send(std::mem::take(&mut state.execution));
-    }
-
-    /// Changes the servers, or transfers the leadership, as an operator requests it.
-    fn change_servers(&mut self, request: &ServersRequest) -> Result<ServerId, ChangeRefused> {
-        let now = clock::now().tick;
-        match request {
-            ServersRequest::Change(change) => {
-                let servers = self.consensus.change_members(now, change)?;
-                tracing::info!(?change, "an operator changes the servers");
-                Ok(servers.last_id)
-            }
-            ServersRequest::Transfer(to) => {
-                let status = self.consensus.status();
-                if status.role != Role::Leader {
-                    let leader = status.leader;
-                    return Err(ChangeRefused::NotLeading { leader });
-                }
-                self.consensus.transfer_leadership(now, *to);
-                Ok(self.consensus.members().last_id)
-            }
-        }
     }
 
     /// Connects to the present servers, and reports them to the clients once they are committed.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use folkmoot_io::names::Names;
@@ -409,10 +409,7 @@ async fn dial(
     address: SocketAddr,
     context: &PeersContext,
 ) -> Result<Streams, DialError> {
-    let config = {
-        let current = context.dial_config.lock();
-        current.unwrap_or_else(PoisonError::into_inner).clone()
-    };
+    let config = lock(&context.dial_config).clone();
     let own = &context.own;
     let connecting = endpoint.connect_with(config, address, &server_name(peer))?;
     let connection = connecting.await?;

@@ -7,13 +7,12 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use folkmoot_core::execution::{ConnectionId, StreamId};
+use folkmoot_core::execution::{ClientEvent, ConnectionId, StreamId};
 use folkmoot_proto::client::{ClientFrame, ControlReply, ControlRequest};
 use folkmoot_proto::handshake::{Protocol, Version};
 use folkmoot_proto::servers::ServerChange;
-use folkmoot_proto::{ClusterId, ConnEpoch, ServerId, SessionId, Tick};
+use folkmoot_proto::{ClusterId, ServerId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::task::AbortHandle;
 
 use crate::RunError;
 use crate::config::Tls;
@@ -29,6 +28,7 @@ use crate::{tls, transport};
 
 pub(crate) use output::Frames;
 pub(crate) use registry::Clients;
+use registry::{Connection, SessionStream};
 
 /// Maximum number of client connections to one server.
 const CONNECTIONS_MAX: usize = 16 * 1024;
@@ -42,20 +42,9 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) enum ClientsEvent {
     /// A client has sent its hello.
-    Opened {
-        connection: ConnectionId,
-        handle: quinn::Connection,
-        version: Version,
-        control: Outgoing,
-        unread: Meter,
-    },
+    Opened(ConnectionId, Connection),
     /// A client has opened a session's stream.
-    StreamOpened {
-        connection: ConnectionId,
-        stream: StreamId,
-        outgoing: Outgoing,
-        tasks: [AbortHandle; 2],
-    },
+    StreamOpened(StreamId, SessionStream),
     Frames {
         connection: ConnectionId,
         stream: StreamId,
@@ -63,20 +52,11 @@ pub(crate) enum ClientsEvent {
         permit: Option<OwnedSemaphorePermit>,
     },
     /// The client closed a session's stream, or the stream was lost.
-    StreamClosed { stream: StreamId, by_client: bool },
-    Heartbeat {
-        connection: ConnectionId,
-        sequence: u64,
-        arrived: Tick,
-        rtt_micros: u32,
-        sessions: Vec<(SessionId, ConnEpoch)>,
-        permit: Option<OwnedSemaphorePermit>,
+    StreamClosed {
+        stream: StreamId,
+        by_client: bool,
     },
-    /// A client requests the server's status. Its next request waits until `turn` is dropped.
-    Status {
-        connection: ConnectionId,
-        turn: Option<OwnedSemaphorePermit>,
-    },
+    Heartbeat(Box<ClientEvent>, Option<OwnedSemaphorePermit>),
     /// The client closed the connection, or the connection was lost.
     Closed {
         connection: ConnectionId,
@@ -84,9 +64,11 @@ pub(crate) enum ClientsEvent {
     },
 }
 
-/// The request of an operator.
+/// A request that the network thread's loop answers, without execution.
 #[derive(Debug)]
-pub(crate) enum ServersRequest {
+pub(crate) enum OperatorRequest {
+    Status,
+    Health,
     Change(ServerChange),
     Transfer(Option<ServerId>),
 }
@@ -269,15 +251,13 @@ async fn serve_streams(connection: quinn::Connection, budget: Budget, context: C
         Err(_) => return close(&connection, Close::NoHello),
     };
     let id = ConnectionId(context.ids.next());
-    context
-        .send(ClientsEvent::Opened {
-            connection: id,
-            handle: connection.clone(),
-            version,
-            control,
-            unread: budget.unread.clone(),
-        })
-        .await;
+    let opened = Connection {
+        handle: connection.clone(),
+        version,
+        control,
+        unread: budget.unread.clone(),
+    };
+    context.send(ClientsEvent::Opened(id, opened)).await;
     let control = context.services.fatal.spawn(read_control(
         connection.clone(),
         id,
@@ -357,20 +337,8 @@ async fn read_control(
             let request = match frame {
                 // Clients repeat it to find out whether this server still answers.
                 ControlRequest::Hello { .. } => continue,
-                ControlRequest::Status => {
-                    let event = ClientsEvent::Status {
-                        connection: id,
-                        turn: status_turns.clone().acquire_owned().await.ok(),
-                    };
-                    context.send(event).await;
-                    continue;
-                }
-                ControlRequest::Health => {
-                    let turn = status_turns.clone().acquire_owned().await.ok();
-                    // This fails only while the server stops.
-                    let _ = context.events.send(NetworkEvent::Health(id, turn)).await;
-                    continue;
-                }
+                ControlRequest::Status => OperatorRequest::Status,
+                ControlRequest::Health => OperatorRequest::Health,
                 ControlRequest::BackUp => {
                     let turn = backup_turns.clone().acquire_owned().await;
                     let backup = back_up(connection.clone(), context.clone());
@@ -387,23 +355,24 @@ async fn read_control(
                     let _ = context.events.send(NetworkEvent::Reply(id, reply)).await;
                     continue;
                 }
-                ControlRequest::ChangeServers(change) => ServersRequest::Change(*change),
-                ControlRequest::TransferLeadership { to } => ServersRequest::Transfer(to),
+                ControlRequest::ChangeServers(change) => OperatorRequest::Change(*change),
+                ControlRequest::TransferLeadership { to } => OperatorRequest::Transfer(to),
                 ControlRequest::Heartbeat { sequence, sessions } => {
                     let rtt_micros = connection.rtt().as_micros();
-                    let event = ClientsEvent::Heartbeat {
+                    let event = ClientEvent::Heartbeat {
                         connection: id,
                         sequence,
                         arrived: clock::now().tick,
                         rtt_micros: u32::try_from(rtt_micros).unwrap_or(u32::MAX),
                         sessions,
-                        permit: context.services.queue.admit(1, bytes).await,
                     };
+                    let permit = context.services.queue.admit(1, bytes).await;
+                    let event = ClientsEvent::Heartbeat(Box::new(event), permit);
                     context.send(event).await;
                     continue;
                 }
             };
-            let event = NetworkEvent::ChangeServers {
+            let event = NetworkEvent::Operator {
                 connection: id,
                 request,
                 turn: status_turns.clone().acquire_owned().await.ok(),
@@ -471,13 +440,14 @@ async fn open_stream(
             read_session(connection, id, stream, reader, context).await;
         }
     });
+    let opened = SessionStream {
+        connection: id,
+        outgoing,
+        tasks: [reading.abort_handle(), writing.abort_handle()],
+        is_metered: false,
+    };
     context
-        .send(ClientsEvent::StreamOpened {
-            connection: id,
-            stream,
-            outgoing,
-            tasks: [reading.abort_handle(), writing.abort_handle()],
-        })
+        .send(ClientsEvent::StreamOpened(stream, opened))
         .await;
     let _ = begin.send(());
 }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::{ClientEvent, ConnectionId, StreamId};
-use folkmoot_proto::client::{ClientFrame, ControlReply, ServerFrame, ServerStatus};
+use folkmoot_proto::client::{ClientFrame, ControlReply, ServerFrame};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::{ServerId, frame};
 use tokio::sync::OwnedSemaphorePermit;
@@ -40,12 +40,12 @@ pub(crate) struct Clients {
 }
 
 #[derive(Debug)]
-struct Connection {
-    handle: quinn::Connection,
-    version: Version,
-    control: Outgoing,
+pub(crate) struct Connection {
+    pub(super) handle: quinn::Connection,
+    pub(super) version: Version,
+    pub(super) control: Outgoing,
     /// Bytes that wait for the client on all its streams.
-    unread: Meter,
+    pub(super) unread: Meter,
 }
 
 impl Connection {
@@ -62,12 +62,12 @@ impl Connection {
 }
 
 #[derive(Debug)]
-struct SessionStream {
-    connection: ConnectionId,
-    outgoing: Outgoing,
-    tasks: [AbortHandle; 2],
+pub(crate) struct SessionStream {
+    pub(super) connection: ConnectionId,
+    pub(super) outgoing: Outgoing,
+    pub(super) tasks: [AbortHandle; 2],
     /// Whether execution needs to learn what was sent. Otherwise, each reply would wake it again.
-    is_metered: bool,
+    pub(super) is_metered: bool,
 }
 
 impl SessionStream {
@@ -108,46 +108,21 @@ impl Clients {
     }
 
     /// Handles an event, and adds inputs for execution to `inputs`. `leader` is sent to new
-    /// connections, and `status` returns the server's status.
+    /// connections.
     pub(crate) fn handle(
         &mut self,
         event: ClientsEvent,
         leader: Option<ServerId>,
-        status: impl FnOnce() -> ServerStatus,
         inputs: &mut Vec<ToExecution>,
     ) {
         match event {
-            ClientsEvent::Opened {
-                connection,
-                handle,
-                version,
-                control,
-                unread,
-            } => {
-                let _ = control.push_frame(&ControlReply::Leader { leader }, version);
-                self.share_windows(&handle);
-                let opened = Connection {
-                    handle,
-                    version,
-                    control,
-                    unread,
-                };
+            ClientsEvent::Opened(connection, opened) => {
+                let reply = ControlReply::Leader { leader };
+                let _ = opened.control.push_frame(&reply, opened.version);
+                self.share_windows(&opened.handle);
                 self.connections.insert(connection, opened);
             }
-            ClientsEvent::StreamOpened {
-                connection,
-                stream,
-                outgoing,
-                tasks,
-            } => {
-                let opened = SessionStream {
-                    connection,
-                    outgoing,
-                    tasks,
-                    is_metered: false,
-                };
-                self.streams.insert(stream, opened);
-            }
+            ClientsEvent::StreamOpened(stream, opened) => _ = self.streams.insert(stream, opened),
             ClientsEvent::Frames {
                 connection,
                 stream,
@@ -161,27 +136,8 @@ impl Clients {
                     inputs.push(ExecutionInput::Client(event).into());
                 }
             }
-            ClientsEvent::Heartbeat {
-                connection,
-                sequence,
-                arrived,
-                rtt_micros,
-                sessions,
-                permit,
-            } => {
-                let event = ClientEvent::Heartbeat {
-                    connection,
-                    sequence,
-                    arrived,
-                    rtt_micros,
-                    sessions,
-                };
-                inputs.push(ToExecution::Input(ExecutionInput::Client(event), permit));
-            }
-            ClientsEvent::Status { connection, turn } => {
-                let reply = ControlReply::Status(Box::new(status()));
-                self.send_on_controls(Some(connection), &reply);
-                drop(turn);
+            ClientsEvent::Heartbeat(event, permit) => {
+                inputs.push(ToExecution::Input(ExecutionInput::Client(*event), permit));
             }
             ClientsEvent::Closed {
                 connection,

@@ -1,17 +1,44 @@
-//! The reports of a server for operators.
+//! The answers to operators: reports, and changes of the servers.
 
 use folkmoot_core::consensus::{ConsensusStatus, Role};
-use folkmoot_proto::client::{DetectorStatus, ListedServer, PeerStatus, ServerStatus};
+use folkmoot_proto::client::{
+    ControlReply, DetectorStatus, ListedServer, PeerStatus, ServerStatus,
+};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::health::ServerHealth;
-use folkmoot_proto::servers::ServerRecord;
+use folkmoot_proto::servers::{ChangeRefused, ServerRecord};
 
 use super::NetworkThread;
 use crate::host::clock;
+use crate::listeners::quic::OperatorRequest;
 use crate::peers::dial::Peers;
 
 impl NetworkThread {
-    pub(super) fn server_health(&self) -> ServerHealth {
+    pub(super) fn answer(&mut self, request: &OperatorRequest, peers: &Peers) -> ControlReply {
+        let now = clock::now().tick;
+        let result = match request {
+            OperatorRequest::Status => {
+                return ControlReply::Status(Box::new(self.server_status(peers)));
+            }
+            OperatorRequest::Health => return ControlReply::Health(Box::new(self.server_health())),
+            OperatorRequest::Change(change) => {
+                let changed = self.consensus.change_members(now, change);
+                let changed = changed.map(|servers| servers.last_id);
+                changed.inspect(|_| tracing::info!(?change, "an operator changes the servers"))
+            }
+            OperatorRequest::Transfer(to) => match self.consensus.status() {
+                status if status.role == Role::Leader => {
+                    self.consensus.transfer_leadership(now, *to);
+                    Ok(self.consensus.members().last_id)
+                }
+                ConsensusStatus { leader, .. } => Err(ChangeRefused::NotLeading { leader }),
+            },
+        };
+        let result = Box::new(result);
+        ControlReply::ServersChanged { result }
+    }
+
+    fn server_health(&self) -> ServerHealth {
         let mut health = ServerHealth::default();
         (health.last_term, health.last_zxid) = self.consensus.log_end();
         health.feature_level = self.consensus.members().feature_level();
@@ -22,7 +49,7 @@ impl NetworkThread {
         health
     }
 
-    pub(super) fn server_status(&self, peers: &Peers) -> ServerStatus {
+    fn server_status(&self, peers: &Peers) -> ServerStatus {
         let consensus = self.consensus.status();
         let execution = self.services.view.status();
         let now = clock::now().tick;
