@@ -4,7 +4,6 @@ use std::net::UdpSocket;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Instant;
 
 use folkmoot_core::execution::{Execution, ExecutionConfig};
 use folkmoot_core::state::{State, View as _};
@@ -26,7 +25,7 @@ use crate::fatal::Fatal;
 use crate::host::{self, HostThread, clock};
 use crate::listeners::buffers::Buffers;
 use crate::listeners::zookeeper::{self, ZooKeeperThread};
-use crate::listeners::{Listeners, quic};
+use crate::listeners::{Ids, Listeners, quic};
 use crate::network::{Links, NetworkThread, Replica};
 use crate::problems::Problems;
 use crate::snapshots::checkpoint::{CheckpointQueue, CheckpointThread};
@@ -112,15 +111,8 @@ pub(crate) fn start(
     services.view.set_state_limit(state_limit.bytes());
     let mut threads: Vec<Thread> = vec![("host", Box::new(|| host.run()))];
 
-    let mut listeners = Listeners::default();
-    let client_ids = listeners.add(|ids| (quic::Frames::default(), ids));
-    if let Some(bound) = sockets.zookeeper {
-        let limits = &parts.data.bootstrap.limits;
-        let gateway = listeners.add(|ids| ZooKeeperThread::new(bound, limits, &services, ids));
-        threads.push(as_task("zookeeper", runtime("zookeeper")?, gateway.serve()));
-    }
+    let (listeners, client_ids) = listen(&parts, sockets.zookeeper, &services, &mut threads)?;
     listeners.subscribe(&mut execution);
-
     let (keeper, archive) = Keeper::new(&parts, &services).unzip();
     if let Some(keeper) = keeper {
         let runtime = runtime("archive")?;
@@ -153,11 +145,9 @@ pub(crate) fn start(
         input,
         output,
         listeners,
-        view: services.view.clone(),
         log_pace: data.log.pace(),
-        fatal: fatal.clone(),
+        services: services.clone(),
         applied: None,
-        reported: Instant::now(),
     };
     threads.push(("execution", Box::new(|| executing.run())));
     let checkpointing = CheckpointThread {
@@ -182,6 +172,24 @@ pub(crate) fn start(
         handles,
         directory: data.directory,
     })
+}
+
+/// Creates the listeners, and adds their threads. Also returns the ids for QUIC, whose listener runs
+/// on the network thread.
+fn listen(
+    parts: &Parts,
+    zookeeper: Option<zookeeper::Bound>,
+    services: &Services,
+    threads: &mut Vec<Thread>,
+) -> Result<(Listeners, Ids), StartError> {
+    let mut listeners = Listeners::default();
+    let client_ids = listeners.add(|ids| (quic::Frames::default(), ids));
+    if let Some(bound) = zookeeper {
+        let limits = &parts.data.bootstrap.limits;
+        let gateway = listeners.add(|ids| ZooKeeperThread::new(bound, limits, services, ids));
+        threads.push(as_task("zookeeper", runtime("zookeeper")?, gateway.serve()));
+    }
+    Ok((listeners, client_ids))
 }
 
 fn random() -> Result<u64, StartError> {

@@ -22,11 +22,10 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use crate::RunError;
 use crate::execution::plugins::Plugins;
 use crate::execution::state_access::StateRequest;
-use crate::fatal::Fatal;
 use crate::host::clock;
 use crate::listeners::{Listeners, quic};
 use crate::snapshots::checkpoint::CheckpointQueue;
-use crate::threads::lock;
+use crate::threads::{Services, lock};
 
 pub(crate) use queue::{ExecutionInbox, ExecutionQueue};
 
@@ -147,12 +146,10 @@ pub(crate) struct ExecutionThread {
     pub(crate) input: ExecutionInbox,
     pub(crate) output: mpsc::Sender<TurnOutput>,
     pub(crate) listeners: Listeners,
-    pub(crate) view: Arc<ExecutionView>,
     pub(crate) log_pace: Arc<LogPace>,
-    pub(crate) fatal: Fatal,
+    pub(crate) services: Services,
     /// The last applied entry, if the network thread has not received it yet.
     pub(crate) applied: Option<LogIndex>,
-    pub(crate) reported: Instant,
 }
 
 impl ExecutionThread {
@@ -160,9 +157,10 @@ impl ExecutionThread {
     pub(crate) fn run(mut self) {
         let mut inbox = VecDeque::new();
         let mut progress = Progress::Idle;
-        let mut reviewed = Instant::now();
+        let (mut reviewed, mut reported) = (Instant::now(), Instant::now());
+        let view = self.services.view.clone();
         while let Some(items) = self.receive(progress) {
-            self.view.begin_turn(clock::now().tick);
+            view.begin_turn(clock::now().tick);
             for item in items {
                 match item {
                     ToExecution::Input(input, permit) => inbox.push_back((input, permit)),
@@ -171,14 +169,12 @@ impl ExecutionThread {
                 }
             }
             self.execution.observe_log_write(self.log_pace.millis());
-            let state_limit = self.view.state_limit.load(Ordering::Relaxed);
+            let state_limit = view.state_limit.load(Ordering::Relaxed);
             self.execution.set_state_limit(state_limit);
             if reviewed.elapsed() >= IDLE {
                 reviewed = Instant::now();
                 let lacks_plugin = self.plugins.review(&self.execution);
-                self.view
-                    .lacks_plugin
-                    .store(lacks_plugin, Ordering::Relaxed);
+                view.lacks_plugin.store(lacks_plugin, Ordering::Relaxed);
             }
             // The permit of an input is dropped here.
             let inputs = std::iter::from_fn(|| inbox.pop_front().map(|(input, _)| input));
@@ -187,15 +183,15 @@ impl ExecutionThread {
             (actions, progress) =
                 execution_turn(&mut self.execution, runtime, clock::now(), inputs);
             let output = self.sort(actions);
-            self.view.end_turn(&self.execution);
+            view.end_turn(&self.execution);
             let Some(mut output) = output else {
                 return;
             };
             self.listeners.end_turn(&mut output);
-            if !output.is_empty() || self.reported.elapsed() >= REPORT_DELAY {
+            if !output.is_empty() || reported.elapsed() >= REPORT_DELAY {
                 let applied = self.applied.take().map(ConsensusInput::Applied);
                 output.consensus.extend(applied);
-                self.reported = Instant::now();
+                reported = Instant::now();
             }
             if !output.is_empty() && self.output.blocking_send(output).is_err() {
                 return;
@@ -259,10 +255,12 @@ impl ExecutionThread {
                     tracing::info!(target: "folkmoot::plugin", %mount, "{line}");
                 }
                 ExecutionAction::Stop { reason } => {
-                    self.fatal.report(match self.execution.is_outdated() {
-                        true => RunError::Outdated { reason },
-                        false => RunError::WrongState { reason },
-                    });
+                    self.services
+                        .fatal
+                        .report(match self.execution.is_outdated() {
+                            true => RunError::Outdated { reason },
+                            false => RunError::WrongState { reason },
+                        });
                     return None;
                 }
                 ExecutionAction::HashAlarm { peer, index } => tracing::error!(
