@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use folkmoot_proto::bootstrap::BootstrapError;
 use folkmoot_proto::{ClusterId, ServerId};
@@ -151,6 +151,16 @@ pub enum StartError {
 }
 
 impl StartError {
+    pub(crate) fn unusable(path: &Path, reason: impl ToString) -> Self {
+        let (path, reason) = (path.to_owned(), reason.to_string());
+        Self::DataDir { path, reason }
+    }
+
+    pub(crate) fn damaged(path: &Path, reason: impl ToString) -> Self {
+        let (path, reason) = (path.to_owned(), reason.to_string());
+        Self::Damaged { path, reason }
+    }
+
     /// Returns the error for a socket that cannot be bound.
     pub(crate) fn listening(what: &'static str, address: SocketAddr, source: io::Error) -> Self {
         match source.kind() {

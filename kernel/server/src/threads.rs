@@ -1,7 +1,6 @@
 //! The threads of a server and the channels between them.
 
 use std::net::UdpSocket;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
@@ -193,10 +192,7 @@ fn listen(
 }
 
 fn random() -> Result<u64, StartError> {
-    directory::random().map_err(|error| StartError::DataDir {
-        path: PathBuf::from("/dev/urandom"),
-        reason: error.to_string(),
-    })
+    directory::random().map_err(|error| StartError::unusable("/dev/urandom".as_ref(), error))
 }
 
 fn create_execution(

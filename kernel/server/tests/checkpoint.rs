@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use folkmoot_proto::client::ServerStatus;
 use folkmoot_server::CheckpointPolicy;
-use support::client::{Client, within};
+use support::client::{Client, eventually, within};
 use support::cluster::Cluster;
 
 /// Takes a checkpoint whenever the conditions are checked.
@@ -102,12 +102,7 @@ async fn r26_a_server_that_restarts_often_writes_a_checkpoint() {
         }
     }
     let checkpoint = cluster.configs[0].data.join("checkpoint/current");
-    within(async {
-        while !checkpoint.exists() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await;
+    eventually(async || checkpoint.exists()).await;
 }
 
 /// Rule R7: applied entries make room for further ones. In total, the entries exceed the limit of

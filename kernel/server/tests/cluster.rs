@@ -4,9 +4,7 @@
 
 mod support;
 
-use std::time::Duration;
-
-use support::client::within;
+use support::client::{eventually, within};
 use support::cluster::Cluster;
 
 #[tokio::test]
@@ -97,14 +95,9 @@ async fn r21_a_rebuilt_server_elects_nobody() {
         .start(behind)
         .expect("it starts with its old data directory");
     // A candidate has waited for a leader in vain, and has requested the other server's vote.
-    within(async {
-        for (index, role) in [(rebuilt, "recovering"), (behind, "candidate")] {
-            while status_of(&cluster, index).await.role != role {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        }
-    })
-    .await;
+    for (index, role) in [(rebuilt, "recovering"), (behind, "candidate")] {
+        eventually(async || status_of(&cluster, index).await.role == role).await;
+    }
     assert_eq!(status_of(&cluster, behind).await.leader, None);
 
     cluster

@@ -9,11 +9,10 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use folkmoot_proto::client::{NodeKind, TreeOperation};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
-use support::client::{Client, Session, within};
+use support::client::{Session, eventually, within};
 use support::cluster::Cluster;
 use tempfile::TempDir;
 
@@ -120,12 +119,7 @@ async fn write_until_refused(session: &mut Session, prefix: &str) -> usize {
 
 /// Repeats a write until it is accepted.
 async fn write_again(session: &mut Session, path: &str) {
-    within(async {
-        while create(session, path).await == Err(Refusal::DiskFull) {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    })
-    .await;
+    eventually(async || create(session, path).await != Err(Refusal::DiskFull)).await;
 }
 
 /// While writes are refused, reads and sessions continue. A server can start on a full disk, and
@@ -152,12 +146,7 @@ async fn a_full_disk_refuses_writes_until_there_is_space() {
     assert_eq!(session.get("/before").await, Some(b"1".to_vec()));
     // The first checkpoint can be written, because space was reserved for it.
     let checkpoint = cluster.configs[0].data.join("checkpoint/current");
-    within(async {
-        while !checkpoint.exists() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await;
+    eventually(async || checkpoint.exists()).await;
     let mut other = client.session().await;
     assert_eq!(other.get("/before").await, Some(b"1".to_vec()));
 
@@ -192,12 +181,7 @@ async fn writes_continue_while_a_majority_has_room() {
         let reply = create(&mut session, &format!("/one{node}")).await;
         assert!(matches!(reply, Ok(Outcome::Tree(_))), "{reply:?}");
     }
-    within(async {
-        while with_room.leader().await.0 == leader as u64 + 1 {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await;
+    eventually(async || with_room.leader().await.0 != leader as u64 + 1).await;
 
     disks[others[1]].fill();
     write_until_refused(&mut session, "two").await;

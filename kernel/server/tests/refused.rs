@@ -14,7 +14,7 @@ use folkmoot_server::StartError;
 use folkmoot_server::tls::CertificateError;
 use quinn::ConnectionError;
 use support::certificates::{Authority, Issued};
-use support::client::{Frames, endpoint, endpoint_with, within};
+use support::client::{Frames, endpoint, endpoint_with, eventually, within};
 use support::cluster::Cluster;
 
 /// Waits until the server closes the connection, and returns its reason.
@@ -125,13 +125,7 @@ async fn a_client_that_does_not_read_its_replies_is_disconnected() {
             sessions[session].frames.session(&read).await;
         }
         // QUIC can drop the reason of a close while it still has data to send.
-        let mut looks = tokio::time::interval(Duration::from_millis(10));
-        within(async {
-            while bad.connection.stats().udp_rx.bytes < 3 * STREAM_WINDOW_BYTES {
-                looks.tick().await;
-            }
-        })
-        .await;
+        eventually(async || bad.connection.stats().udp_rx.bytes >= 3 * STREAM_WINDOW_BYTES).await;
     }
     let reason = close_reason(&bad.connection).await;
     assert!(reason.contains("does not read"), "{reason}");
@@ -262,13 +256,7 @@ async fn a_client_that_reconnects_is_refused_once_its_certificate_expires() {
     let identity = cluster.authority.client_for(Duration::from_secs(2));
     let endpoint = endpoint(&cluster.authority.pem(), &identity, Protocol::Client);
     let address = cluster.client_address(0);
-    let mut attempts = tokio::time::interval(Duration::from_millis(100));
-    within(async {
-        while !is_refused_from(&endpoint, address, SERVER_NAME).await {
-            attempts.tick().await;
-        }
-    })
-    .await;
+    eventually(async || is_refused_from(&endpoint, address, SERVER_NAME).await).await;
 }
 
 #[test]

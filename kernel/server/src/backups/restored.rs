@@ -46,10 +46,7 @@ pub(crate) fn import(
     open: impl FnOnce(&DataDir) -> Result<(FjallStore, LogService), StartError>,
 ) -> Result<(), StartError> {
     assert!(directory.is_fresh(), "a server's data would be replaced");
-    let unusable = |reason: String| StartError::DataDir {
-        path: config.data.clone(),
-        reason,
-    };
+    let unusable = |reason: String| StartError::unusable(&config.data, reason);
     tracing::info!("creating the data of this server from the restored state");
     let mut state = load(config, bootstrap)?;
     for interrupted in [directory.log(), directory.checkpoint()] {

@@ -105,10 +105,7 @@ impl DataDir {
         server: ServerId,
         (bootstrap, was_added): (&Path, bool),
     ) -> Result<Self, StartError> {
-        let unusable = |error: io::Error| StartError::DataDir {
-            path: path.to_owned(),
-            reason: error.to_string(),
-        };
+        let unusable = |error: io::Error| StartError::unusable(path, error);
         create_private_dir(path).map_err(unusable)?;
         let lock = lock(path)?;
         let identity = match fs::read(path.join(IDENTITY)) {
@@ -166,12 +163,8 @@ impl DataDir {
         }
         self.identity.is_of_first_release = false;
         self.identity.begun = true;
-        self.identity
-            .write(&self.path)
-            .map_err(|error| StartError::DataDir {
-                path: self.path.clone(),
-                reason: error.to_string(),
-            })
+        let written = self.identity.write(&self.path);
+        written.map_err(|error| StartError::unusable(&self.path, error))
     }
 
     pub(crate) fn origin(&self) -> Origin {
@@ -272,18 +265,22 @@ pub fn set_data_aside(path: &Path) -> Result<PathBuf, StartError> {
         }
         File::open(&aside)?.sync_all()
     };
-    move_all().map_err(|error| StartError::DataDir {
-        path: path.to_owned(),
-        reason: format!("cannot move its files to {}: {error}", aside.display()),
+    move_all().map_err(|error| {
+        StartError::unusable(
+            path,
+            format!("cannot move its files to {}: {error}", aside.display()),
+        )
     })?;
     Ok(aside)
 }
 
 fn lock(directory: &Path) -> Result<File, StartError> {
     let path = directory.join("lock");
-    let unusable = |error: io::Error| StartError::DataDir {
-        path: directory.to_owned(),
-        reason: format!("cannot lock {}: {error}", path.display()),
+    let unusable = |error: io::Error| {
+        StartError::unusable(
+            directory,
+            format!("cannot lock {}: {error}", path.display()),
+        )
     };
     let file = OpenOptions::new()
         .create(true)
@@ -308,10 +305,8 @@ fn parse_identity(
     cluster: ClusterId,
     server: ServerId,
 ) -> Result<Identity, StartError> {
-    let damaged = |error: serde_json::Error| StartError::Damaged {
-        path: path.to_owned(),
-        reason: format!("identity.json: {error}"),
-    };
+    let damaged =
+        |error: serde_json::Error| StartError::damaged(path, format!("identity.json: {error}"));
     // A later format can have other fields.
     let fields: serde_json::Value = serde_json::from_slice(bytes).map_err(damaged)?;
     if let Some(found) = fields.get("format").and_then(serde_json::Value::as_u64)
@@ -358,10 +353,7 @@ pub(crate) fn used_incarnation(
         Err(error) if error.kind() == io::ErrorKind::NotFound && !path.join("log").exists() => {
             Ok(None)
         }
-        Err(error) => Err(StartError::DataDir {
-            path: path.to_owned(),
-            reason: format!("{IDENTITY}: {error}"),
-        }),
+        Err(error) => Err(StartError::unusable(path, format!("{IDENTITY}: {error}"))),
     }
 }
 
@@ -374,16 +366,13 @@ fn create_identity(
 ) -> Result<Identity, StartError> {
     for part in ["log", "checkpoint"] {
         if path.join(part).exists() {
-            return Err(StartError::Damaged {
-                path: path.to_owned(),
-                reason: format!("identity.json is missing beside {part}"),
-            });
+            return Err(StartError::damaged(
+                path,
+                format!("identity.json is missing beside {part}"),
+            ));
         }
     }
-    let unusable = |error: io::Error| StartError::DataDir {
-        path: path.to_owned(),
-        reason: error.to_string(),
-    };
+    let unusable = |error: io::Error| StartError::unusable(path, error);
     // The file with the servers exists only once the cluster has changed.
     let has_started = mark_path(bootstrap, server).exists() || servers_path(bootstrap).exists();
     let origin = match has_started && !was_added {

@@ -56,10 +56,7 @@ pub(crate) fn open(
     )?;
     let servers = servers_file::read(&config.bootstrap);
     let servers = servers.unwrap_or_else(|| Servers::of_bootstrap(bootstrap));
-    let damaged = |reason: String| StartError::Damaged {
-        path: config.data.clone(),
-        reason,
-    };
+    let damaged = |reason: String| StartError::damaged(&config.data, reason);
     let is_first_start = directory.is_fresh() && directory.origin() == Origin::Bootstrap;
     if is_first_start && bootstrap.restored.is_some() {
         restored::import(config, bootstrap_bytes, &mut directory, |directory| {
@@ -69,10 +66,7 @@ pub(crate) fn open(
     }
     // A start writes two segments: a copy of the last one, and the next one.
     let mut reserve = Reserve::released(&directory.reserve(), 2 * config.log.segment_bytes)
-        .map_err(|error| StartError::DataDir {
-            path: config.data.clone(),
-            reason: error.to_string(),
-        })?;
+        .map_err(|error| StartError::unusable(&config.data, error))?;
     let (store, log, recovered) = match open_stores(config, bootstrap, &directory, &servers) {
         Ok(opened) => opened,
         Err(error) => {
@@ -132,10 +126,7 @@ fn open_stores(
     let mut store = FjallStore::open(&directory.checkpoint()).map_err(|error| match error {
         CheckpointError::Damaged { reason } => StartError::Damaged { path, reason },
         CheckpointError::Full => StartError::DiskFull { path },
-        error => StartError::DataDir {
-            path,
-            reason: error.to_string(),
-        },
+        error => StartError::unusable(&path, error),
     })?;
     let log_config = LogConfig {
         cluster: bootstrap.cluster,

@@ -50,10 +50,8 @@ impl Replica {
         let config = ConsensusConfig::new(server, data.directory.incarnation(), run);
         let (bootstrap, now) = (data.bootstrap_bytes.clone(), clock::now().tick);
         let consensus = Consensus::start(config.clone(), log, bootstrap, seed, now);
-        let mut consensus = consensus.map_err(|error| StartError::Damaged {
-            path: data.directory.path().to_owned(),
-            reason: error.to_string(),
-        })?;
+        let mut consensus =
+            consensus.map_err(|error| StartError::damaged(data.directory.path(), error))?;
         consensus.count_never_started(&options.never_started);
         Ok(Self {
             consensus,

@@ -251,17 +251,9 @@ pub(crate) async fn accept(endpoint: quinn::Endpoint, context: PeersContext) {
         let fatal = context.fatal.clone();
         let context = context.clone();
         fatal.spawn(async move {
-            let (from, began) = (
-                transport::canonical(incoming.remote_address()),
-                Instant::now(),
-            );
-            match incoming.await {
-                Ok(connection) => serve(connection, began, context).await,
-                // A peer gives up an attempt whose packets have waited for this server's start.
-                Err(error) if transport::is_abandoned(&error) => {
-                    tracing::debug!(%from, %error, "a peer has given up a connection");
-                }
-                Err(error) => tracing::warn!(%from, %error, "a peer failed to connect"),
+            let began = Instant::now();
+            if let Some(connection) = transport::handshake(incoming, "peer").await {
+                serve(connection, began, context).await;
             }
         });
     }

@@ -105,8 +105,23 @@ pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
+/// Completes the handshake of a peer or a client, or logs why it has failed.
+pub(crate) async fn handshake(incoming: quinn::Incoming, who: &str) -> Option<quinn::Connection> {
+    let from = canonical(incoming.remote_address());
+    match incoming.await {
+        Ok(connection) => return Some(connection),
+        // Clients try several servers at once, and keep the first that answers. A peer gives up an
+        // attempt whose packets have waited for this server's start.
+        Err(error) if is_abandoned(&error) => {
+            tracing::debug!(%from, %error, "a {who} has given up a connection");
+        }
+        Err(error) => tracing::warn!(%from, %error, "a {who} failed to connect"),
+    }
+    None
+}
+
 /// Returns whether a handshake failed only because the other side stopped answering, or gave it up.
-pub(crate) fn is_abandoned(error: &quinn::ConnectionError) -> bool {
+fn is_abandoned(error: &quinn::ConnectionError) -> bool {
     use quinn::ConnectionError::{ApplicationClosed, ConnectionClosed, Reset, TimedOut};
     match error {
         ConnectionClosed(close) => close.error_code == quinn::TransportErrorCode::APPLICATION_ERROR,

@@ -75,14 +75,15 @@ impl Frames {
     }
 
     pub(crate) async fn session(&mut self, request: &ClientFrame) {
-        assert!(self.try_session(request).await, "the stream was lost");
+        self.try_session(request)
+            .await
+            .expect("a stream that lives");
     }
 
-    /// Returns false if the stream was lost.
-    async fn try_session(&mut self, request: &ClientFrame) -> bool {
+    async fn try_session(&mut self, request: &ClientFrame) -> Result<(), StreamLost> {
         let mut bytes = Vec::new();
         frame::encode(request, Version::NEWEST, &mut bytes).expect("encodes");
-        self.send.write_all(&bytes).await.is_ok()
+        self.send.write_all(&bytes).await.map_err(|_| StreamLost)
     }
 
     /// Returns the payload of the next frame; none if the stream has ended or was lost.
@@ -203,9 +204,7 @@ impl Client {
             secret: former.secret,
             last_seen: Zxid::ZERO,
         };
-        if !frames.try_session(&resume).await {
-            return Err(StreamLost);
-        }
+        frames.try_session(&resume).await?;
         let attached = frames.server_frame().await;
         let Some(ServerFrame::Attached {
             session, last_id, ..
@@ -213,9 +212,7 @@ impl Client {
         else {
             return Err(StreamLost);
         };
-        if !frames.try_session(&ClientFrame::WatchesResumed).await {
-            return Err(StreamLost);
-        }
+        frames.try_session(&ClientFrame::WatchesResumed).await?;
         Ok(Session {
             id: session,
             secret: former.secret,
@@ -255,8 +252,8 @@ impl Session {
         });
         let mut send = true;
         loop {
-            if send && !self.frames.try_session(&request).await {
-                return Err(StreamLost);
+            if send {
+                self.frames.try_session(&request).await?;
             }
             send = false;
             match self.frames.server_frame().await {
@@ -339,20 +336,13 @@ impl Session {
     ) -> Result<Result<ReadOutcome, ReadRefusal>, StreamLost> {
         self.reads += 1;
         let read_id = ReadId(self.reads);
-        let written = self
-            .frames
-            .try_session(&ClientFrame::Read(Read {
-                id: read_id,
-                after: self.last,
-                linearizable: true,
-                query: Query::Get {
-                    path: path.to_owned(),
-                },
-            }))
-            .await;
-        if !written {
-            return Err(StreamLost);
-        }
+        let read = ClientFrame::Read(Read {
+            id: read_id,
+            after: self.last,
+            linearizable: true,
+            query: Query::Get { path: path.into() },
+        });
+        self.frames.try_session(&read).await?;
         loop {
             match self.frames.server_frame().await {
                 Some(ServerFrame::ReadReply { id, result, .. }) if id == read_id => {
@@ -370,6 +360,16 @@ pub(crate) async fn within<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(PATIENCE, future)
         .await
         .expect("the step ends within the time limit")
+}
+
+/// Checks a condition again and again until it holds, and panics after [`PATIENCE`].
+pub(crate) async fn eventually(mut holds: impl AsyncFnMut() -> bool) {
+    within(async {
+        while !holds().await {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
 }
 
 /// Returns new bytes each time, because every session needs its own secret.

@@ -192,16 +192,10 @@ pub(crate) async fn accept(endpoint: quinn::Endpoint, context: ClientsContext) {
         let context = context.clone();
         let handshake = handshakes.clone();
         fatal.spawn(async move {
-            let from = transport::canonical(incoming.remote_address());
-            let connected = incoming.await;
+            let connected = transport::handshake(incoming, "client").await;
             drop(handshake);
-            match connected {
-                Ok(connection) => serve(connection, context).await,
-                // Clients try several servers at once, and keep the first that answers.
-                Err(error) if transport::is_abandoned(&error) => {
-                    tracing::debug!(%from, %error, "a client has given up a connection");
-                }
-                Err(error) => tracing::warn!(%from, %error, "a client failed to connect"),
+            if let Some(connection) = connected {
+                serve(connection, context).await;
             }
         });
     }

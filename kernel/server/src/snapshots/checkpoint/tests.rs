@@ -1,11 +1,10 @@
 use std::path::PathBuf;
 
 use folkmoot_core::checkpoint::{FullWriter, Records};
-use folkmoot_core::state::Span;
-use folkmoot_proto::limits::CHUNK_BYTES_MAX;
 use folkmoot_storage::FjallStore;
 
 use super::*;
+use crate::backups::file::Chunks;
 use crate::execution::state_access::StateRequest;
 use crate::execution::{ExecutionInbox, ToExecution};
 use crate::threads::tests::empty_state;
@@ -13,20 +12,9 @@ use crate::threads::tests::empty_state;
 /// Returns a snapshot at entry `index`.
 fn snapshot(index: u64) -> (StateMeta, Vec<RecordChange>) {
     let mut state = empty_state();
-    let view = state.open_view(Span::Everything).expect("a view");
-    let mut meta = state.view_meta(view).expect("open").clone();
+    let mut meta = state.meta();
     meta.index = LogIndex(index);
-    let mut records = Vec::new();
-    loop {
-        let read = state.read_view(view, CHUNK_BYTES_MAX).records;
-        if read.is_empty() {
-            return (meta, records);
-        }
-        records.extend(read.into_iter().map(|(key, value)| RecordChange {
-            key,
-            value: Some(value),
-        }));
-    }
+    (meta, Chunks::of(&mut state).flatten().collect())
 }
 
 /// A checkpoint thread whose jobs are called directly.
