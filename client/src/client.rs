@@ -6,7 +6,7 @@ use std::time::Duration;
 use folkmoot_client_core::{LeaseView, SessionCore, SessionState};
 use folkmoot_proto::client::{ControlRequest, ServerStatus};
 use folkmoot_proto::health::ServerHealth;
-use folkmoot_proto::servers::ServerChange;
+use folkmoot_proto::servers::{ConsensusRole, Reported, ServerChange};
 use folkmoot_proto::{LogIndex, ServerId, SessionSecret, Tick};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -230,7 +230,7 @@ async fn ask_leader(
     let connector = Arc::new(Connector::new(config)?);
     let result = loop {
         let answers = ask_cluster(&connector).await;
-        let is_leader = |(_, answer): &&(String, StatusAnswer)| matches!(answer, Ok((_, (status, _))) if status.role == "leader");
+        let is_leader = |(_, answer): &&(String, StatusAnswer)| matches!(answer, Ok((_, (status, _))) if status.consensus_role() == ConsensusRole::Leader);
         let asked = match answers.iter().find(is_leader) {
             None => Err(ChangeError::NoLeader),
             Some((endpoint, _)) => {
@@ -287,7 +287,7 @@ pub async fn back_up(
 #[derive(Clone, Debug)]
 struct Position {
     endpoint: String,
-    role: String,
+    role: Reported<ConsensusRole>,
     applied: LogIndex,
     last: LogIndex,
 }
@@ -299,7 +299,7 @@ async fn positions(connector: &Arc<Connector>) -> Vec<Position> {
         let (_, (status, _)) = answer.ok()?;
         Some(Position {
             endpoint,
-            role: status.role,
+            role: status.consensus_role(),
             applied: status.applied_index,
             last: status.last_index,
         })
@@ -318,14 +318,14 @@ async fn up_to_date_server<F: Future<Output = Vec<Position>>>(
     let mut expected = LogIndex(u64::MAX);
     while began.elapsed() < timeout {
         let positions = ask().await;
-        let of_role = |role: &str| {
+        let of_role = |role: ConsensusRole| {
             let servers = positions.iter().filter(|server| server.role == role);
             servers.max_by_key(|server| (server.applied, server.last))
         };
-        let leader = of_role("leader").ok_or(BackupError::NoLeader)?;
+        let leader = of_role(ConsensusRole::Leader).ok_or(BackupError::NoLeader)?;
         // The log of the next leader can be shorter.
         expected = expected.min(leader.last);
-        let follower = of_role("follower");
+        let follower = of_role(ConsensusRole::Follower);
         let leader = (follower.is_none() || began.elapsed() >= follower_timeout).then_some(leader);
         let mut servers = follower.into_iter().chain(leader);
         if let Some(server) = servers.find(|server| server.applied >= expected) {
@@ -412,7 +412,7 @@ mod tests {
     fn position(role: &str, applied: u64, last: u64) -> Position {
         Position {
             endpoint: role.to_owned(),
-            role: role.to_owned(),
+            role: role.into(),
             applied: LogIndex(applied),
             last: LogIndex(last),
         }

@@ -9,7 +9,7 @@ mod request;
 use crate::health::ServerHealth;
 use crate::partition::{MapDetail, MapUpdate, PartitionLoad};
 use crate::reply::Reply;
-use crate::servers::{ChangeRefused, ServerChange};
+use crate::servers::{ChangeRefused, ConsensusRole, Reported, ServerChange};
 use crate::session::{ClientProcess, SessionInfo, SessionQuery};
 use crate::zookeeper;
 use crate::{
@@ -135,6 +135,14 @@ pub struct ServerStatus {
     pub last_backup_ms: Option<u64>,
 }
 
+impl ServerStatus {
+    /// Returns [`role`](Self::role) as a value.
+    #[must_use]
+    pub fn consensus_role(&self) -> Reported<ConsensusRole> {
+        self.role.as_str().into()
+    }
+}
+
 /// A server of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ListedServer {
@@ -190,7 +198,17 @@ pub enum CalledPlugin {
 }
 
 /// The state of a configured failure detector.
-#[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    serde::Serialize,
+    serde::Deserialize,
+)]
 pub struct DetectorStatus {
     /// The group that it serves; empty for the default detector.
     pub group: String,
@@ -204,7 +222,17 @@ pub struct DetectorStatus {
 }
 
 /// The replication state of another server, as recorded by the leader.
-#[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    serde::Serialize,
+    serde::Deserialize,
+)]
 pub struct PeerStatus {
     pub server: ServerId,
     /// The last entry that the server has acknowledged as durable.

@@ -7,6 +7,7 @@ use crate::{Term, Zxid};
     Clone, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 #[non_exhaustive]
+#[derive(serde::Serialize, serde::Deserialize)]
 pub struct ServerHealth {
     /// The term of the last entry in the server's log, committed or not. Of several servers, the
     /// one with the highest term and then the highest index has the most.
@@ -22,6 +23,7 @@ pub struct ServerHealth {
     /// The failures since the server's start.
     pub problems: Vec<Problem>,
     /// The content of the cluster's bootstrap file.
+    #[serde(skip)]
     pub bootstrap: Vec<u8>,
 }
 
@@ -30,6 +32,7 @@ pub struct ServerHealth {
     Clone, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 #[non_exhaustive]
+#[derive(serde::Serialize, serde::Deserialize)]
 pub struct Problem {
     /// The name of the kind, such as `backup-store`.
     pub code: String,
@@ -40,5 +43,6 @@ pub struct Problem {
     /// Milliseconds since the last failure.
     pub age_ms: u64,
     /// Whether the cause still exists.
+    #[serde(rename = "present")]
     pub is_present: bool,
 }

@@ -6,6 +6,8 @@
 //! A change of the voters takes two entries (Raft §6). From the first one on, every decision needs
 //! two majorities: one of the former voters, and one of the new ones. The second entry ends this.
 
+use serde::de::value::StrDeserializer;
+
 use crate::bootstrap::Bootstrap;
 use crate::{Incarnation, ServerId};
 
@@ -96,6 +98,57 @@ impl ServerRole {
             Self::Leaving => "leaving",
             Self::Demoted => "demoted",
         }
+    }
+}
+
+/// The part that a server has in the present term.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ConsensusRole {
+    Leader,
+    Follower,
+    Candidate,
+    /// Cannot vote yet (rules R21, R23).
+    Recovering,
+}
+
+impl ConsensusRole {
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Leader => "leader",
+            Self::Follower => "follower",
+            Self::Candidate => "candidate",
+            Self::Recovering => "recovering",
+        }
+    }
+}
+
+/// A role that a server has reported by its name.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(untagged)]
+pub enum Reported<Role> {
+    Known(Role),
+    /// A role of a later release.
+    Other(String),
+}
+
+impl<Role: serde::de::DeserializeOwned> From<&str> for Reported<Role> {
+    fn from(name: &str) -> Self {
+        Role::deserialize(StrDeserializer::<serde::de::value::Error>::new(name))
+            .map_or_else(|_| Self::Other(name.to_owned()), Self::Known)
+    }
+}
+
+impl<Role: PartialEq> PartialEq<Role> for Reported<Role> {
+    fn eq(&self, role: &Role) -> bool {
+        matches!(self, Self::Known(known) if known == role)
+    }
+}
+
+impl<Role: serde::Serialize> std::fmt::Display for Reported<Role> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        serde::Serialize::serialize(self, f)
     }
 }
 

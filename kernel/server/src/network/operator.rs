@@ -6,7 +6,7 @@ use folkmoot_proto::client::{
 };
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::health::ServerHealth;
-use folkmoot_proto::servers::{ChangeRefused, ServerRecord};
+use folkmoot_proto::servers::{ChangeRefused, ConsensusRole, ServerRecord};
 
 use super::NetworkThread;
 use crate::host::clock;
@@ -56,7 +56,7 @@ impl NetworkThread {
         ServerStatus {
             cluster: self.own.cluster,
             server: self.own.server,
-            role: role_name(&consensus).to_owned(),
+            role: role(&consensus).name().to_owned(),
             term: consensus.term,
             leader: consensus.leader,
             last_index: consensus.last_index,
@@ -116,11 +116,11 @@ fn listed(record: &ServerRecord) -> ListedServer {
     }
 }
 
-fn role_name(status: &ConsensusStatus) -> &'static str {
+fn role(status: &ConsensusStatus) -> ConsensusRole {
     match status.role {
-        _ if !status.may_vote => "recovering",
-        Role::Leader => "leader",
-        Role::Follower => "follower",
-        Role::PreCandidate | Role::Candidate => "candidate",
+        _ if !status.may_vote => ConsensusRole::Recovering,
+        Role::Leader => ConsensusRole::Leader,
+        Role::Follower => ConsensusRole::Follower,
+        Role::PreCandidate | Role::Candidate => ConsensusRole::Candidate,
     }
 }
