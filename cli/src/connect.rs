@@ -4,12 +4,12 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub(crate) use folkmoot_admin::retry::retry_transient;
 use folkmoot_client::{Client, ClientConfig, ContextChoice, Session, default_context};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::Instant;
 
 use crate::args::Global;
-use crate::failure::{Failure, INTERRUPTED, NO_SERVER_REACHABLE};
+use crate::failure::{Code, Failure, INTERRUPTED};
 
 /// The time limit for closing a session at the end. After that, the session is left to expire.
 pub(crate) const CLOSE_WITHIN: Duration = Duration::from_secs(2);
@@ -136,7 +136,7 @@ async fn force_exit_after_interrupt() {
 /// If no server can be reached, adds the file that the addresses come from, unless they were given
 /// as endpoints.
 pub(crate) fn add_endpoint_hint(global: &Global, failure: Failure) -> Failure {
-    if failure.code == NO_SERVER_REACHABLE && global.endpoints.is_empty() {
+    if failure.code == Code::NoServerReachable && global.endpoints.is_empty() {
         let (file, advice) = match (&global.context, default_context()) {
             (Some(file), _) => (file.clone(), ""),
             (None, Some(file)) => (
@@ -153,30 +153,6 @@ pub(crate) fn add_endpoint_hint(global: &Global, failure: Failure) -> Failure {
     failure
 }
 
-/// The first pause between two attempts, and the longest one.
-const RETRY_AFTER: Duration = Duration::from_millis(20);
-const RETRY_AFTER_MAX: Duration = Duration::from_millis(500);
-
-/// Retries a request until `timeout` while its error is transient: after a restart, for example, a
-/// plugin takes a moment to load.
-pub(crate) async fn retry_transient<T, E>(
-    timeout: Duration,
-    is_transient: impl Fn(&E) -> bool,
-    request: impl AsyncFn() -> Result<T, E>,
-) -> Result<T, E> {
-    let until = Instant::now() + timeout;
-    let mut pause = RETRY_AFTER;
-    loop {
-        match request().await {
-            Err(error) if is_transient(&error) && Instant::now() + pause < until => {
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(RETRY_AFTER_MAX);
-            }
-            result => return result,
-        }
-    }
-}
-
 /// Returns when the process receives SIGINT or SIGTERM.
 pub(crate) async fn interrupt() {
     let signals = (
@@ -190,44 +166,5 @@ pub(crate) async fn interrupt() {
     tokio::select! {
         _ = interrupted.recv() => {}
         _ = terminated.recv() => {}
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::cell::Cell;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn transient_errors_are_retried_until_the_timeout() {
-        let attempts = Cell::new(0);
-        let soon = async || {
-            attempts.set(attempts.get() + 1);
-            if attempts.get() < 5 {
-                Err("soon")
-            } else {
-                Ok(())
-            }
-        };
-        let timeout = Duration::from_millis(700);
-        assert_eq!(retry_transient(timeout, |_| true, soon).await, Ok(()));
-        assert_eq!(attempts.get(), 5);
-
-        attempts.set(0);
-        let never = async || {
-            attempts.set(attempts.get() + 1);
-            Err::<(), _>("never")
-        };
-        assert_eq!(
-            retry_transient(timeout, |_| false, never).await,
-            Err("never")
-        );
-        assert_eq!(attempts.get(), 1);
-        assert_eq!(
-            retry_transient(timeout, |_| true, never).await,
-            Err("never")
-        );
-        assert!(attempts.get() > 3);
     }
 }

@@ -66,7 +66,7 @@ fn main() -> ExitCode {
     log_to_stderr(&cli);
     let format = cli.global.output;
     let exit = run_with_background_runtime(run(cli)).unwrap_or_else(|failure| {
-        failure.report(format);
+        failure::report(&failure, format);
         failure.exit
     });
     log::flush();

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use folkmoot_admin::addresses::ServerSpec;
 use serde_json::Value;
 
-use crate::commands::cluster::init::ServerSpec;
 use crate::failure::Failure;
 
 /// Renames the files of new servers from `server-1/server.pem` to `member-1/member.pem`, and so on.

@@ -19,32 +19,9 @@ pub(crate) use plugins::{Dev, Mount, Plugin, Upgrade};
 pub(crate) use servers::{AddServer, Backup, Certificate, Cluster, Init, JoinCluster, Restore};
 pub(crate) use values::{Moment, for_plugin, json_error, plugin_text, seconds, size, whole_hours};
 
-const EXIT_CODES: &str = "\
-Exit codes:
-  0    success
-  1    refused, with an error code such as no-node, bad-version or that of a plugin;
-       or a server that failed
-  2    invalid usage or configuration
-  3    no server can be reached, or the cluster has no leader
-  4    unknown outcome: the request may have taken effect, or its reply could not be read
-  5    `plugin replay`: a decision differs from the recorded one
-  75   the call was still waiting at the end of --wait, and was cancelled
-  130  interrupted
-  141  the output was closed by its reader
-
-`hold`, `lock` and `member join` exit with the code of COMMAND, or with:
-  75   COMMAND did not run, because nothing was granted in time or the session was lost;
-       or the grant or membership was lost
-  126  COMMAND cannot be executed
-  127  COMMAND was not found
-
-SECONDS can also be a duration such as 500ms or 2m, and BYTES a size such as 64MiB.
-Results go to stdout, errors and notes to stderr.
-With --output json, an error is one line of JSON.";
-
 /// Coordinate distributed systems: locks, leader election, membership, configuration, partitions.
 #[derive(Debug, Parser)]
-#[command(name = "folkmoot", version, after_help = EXIT_CODES, max_term_width = 100)]
+#[command(name = "folkmoot", version, after_help = crate::failure::help(), max_term_width = 100)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) global: Global,

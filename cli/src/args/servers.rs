@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use folkmoot_admin::addresses::{Addresses, ServerSpec};
+use folkmoot_admin::certificates::Owner;
+use folkmoot_admin::init::SEGMENT_BYTES;
 
 use super::values::{Moment, size, whole_seconds};
-use crate::commands::cluster::addresses::{Addresses, ServerSpec};
-use crate::commands::cluster::init::SEGMENT_BYTES;
 
 /// The servers of a new cluster, and the directory for their files.
 #[derive(Debug, Args)]
@@ -94,7 +95,7 @@ pub(crate) struct Restore {
 pub(crate) struct Certificate {
     /// `client`, or the id of a server.
     #[arg(value_name = "OWNER")]
-    pub(crate) owner: crate::commands::cluster::certificate::Owner,
+    pub(crate) owner: Owner,
     /// Directory with ca.pem and ca.key, such as that of `folkmoot init`. [default: that of the context]
     #[arg(long, value_name = "DIR")]
     pub(crate) authority: Option<PathBuf>,

@@ -113,7 +113,11 @@ impl Output {
 /// Returns a document as one line of JSON.
 pub(crate) fn json(document: &impl Serialize) -> String {
     // Only a path that is not UTF-8, or a key that is neither text nor a number, can fail.
-    serde_json::to_string(document).unwrap_or_else(|error| panic!("invalid document: {error}"))
+    let value = serde_json::to_value(document);
+    // A value sorts its keys, so that the output does not depend on the order of fields.
+    value
+        .unwrap_or_else(|error| panic!("invalid document: {error}"))
+        .to_string()
 }
 
 fn for_terminal(data: &[u8]) -> String {

@@ -31,6 +31,12 @@ pub const OPERATION_NAME_BYTES_MAX: usize = 128;
 /// Effects in a transaction. The end of a session always fits (rule R32).
 pub const TXN_EFFECTS_MAX: usize = 32 * 1024;
 
+/// The minimum size of a log segment. An entry must fit into one segment, and the largest
+/// transaction has 4.75 MiB.
+pub const SEGMENT_BYTES_MIN: u64 = 8 * 1024 * 1024;
+/// The maximum size of a log segment. Filling a larger one with zeros takes seconds on a slow disk.
+pub const SEGMENT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
+
 /// Bytes of log that a leader keeps for a server that is catching up, although a checkpoint covers
 /// them. A checkpoint is taken every 64 MiB. A snapshot can therefore take as long as ten
 /// checkpoints, and the server can still continue from the log. Beyond the limit, the server needs

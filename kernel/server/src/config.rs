@@ -51,14 +51,9 @@ use folkmoot_core::log::BLOCK_BYTES;
 use folkmoot_io::{text, units};
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::Version;
+use folkmoot_proto::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 
 use crate::backups::archive::Place;
-
-/// The minimum size of a log segment. An entry must fit into one segment, and the largest
-/// transaction has 4.75 MiB.
-pub const SEGMENT_BYTES_MIN: u64 = 8 * 1024 * 1024;
-/// The maximum size of a log segment. Filling a larger one with zeros takes seconds on a slow disk.
-pub const SEGMENT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
 /// The shortest timeout of a ZooKeeper client's session, in milliseconds. Its pings would arrive
 /// too late with a shorter one.

@@ -8,17 +8,17 @@ use std::io::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use folkmoot_admin::backups::{Rescue, Summary};
 use folkmoot_client::back_up;
 use folkmoot_core::state::{State, View as _};
 use folkmoot_server::{
     Archives, BackupError, BackupFile, BackupWriter, Place, Progress, Rescued, ServerConfig,
     load_backup, load_backup_from,
 };
-use serde_json::json;
 
 use crate::args::{Backup, Global};
 use crate::connect;
-use crate::failure::{Failure, REFUSED};
+use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
 /// The time between two notes on the progress.
@@ -27,11 +27,19 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 const NICE: i32 = 19;
 
 pub(crate) async fn run(global: &Global, command: Backup, out: Output) -> Result<(), Failure> {
-    match command {
-        Backup::Create { file } => report("Wrote", &file, &create(global, &file).await?, out),
-        Backup::Verify { file } => report("Verified", &file, &verify(&file).await?, out),
-        Backup::Rescue { config, file } => rescue(&config, &file, out),
-    }
+    let (what, summary) = match command {
+        Backup::Create { file } => ("Wrote", summary(&file, &create(global, &file).await?)),
+        Backup::Verify { file } => {
+            let state = verify(&file).await.map_err(failed)?;
+            ("Verified", summary(&file, &state))
+        }
+        Backup::Rescue { config, file } => ("Wrote", rescue(&config, &file)?),
+    };
+    let mebibytes = summary.bytes.map(|bytes| bytes.div_ceil(1 << 20));
+    let size = mebibytes.map_or(String::new(), |size| format!(", {size} MiB"));
+    let (file, nodes, zxid) = (&summary.file, summary.nodes, summary.zxid);
+    let text = format!("{what} {file}: {nodes} nodes as of zxid {zxid}{size}");
+    out.print(&text, &summary)
 }
 
 /// Returns a function that adds up bytes, and prints the sum from time to time.
@@ -50,7 +58,9 @@ pub(crate) fn progress(verb: &'static str) -> impl Fn(usize) {
 pub(crate) fn is_single(location: &Path) -> bool {
     match Place::local_path(location) {
         Some(path) => !path.is_dir(),
-        None => location.extension().is_some_and(|of| of == "backup"),
+        None => location
+            .extension()
+            .is_some_and(|ending| ending == "backup"),
     }
 }
 
@@ -81,16 +91,16 @@ async fn verify(location: &Path) -> Result<State, BackupError> {
     Ok(archives.verify().await?.state)
 }
 
-fn rescue(config: &Path, file: &Path, out: Output) -> Result<(), Failure> {
+fn rescue(config: &Path, file: &Path) -> Result<Summary, Failure> {
     let config = ServerConfig::from_file(config).map_err(Failure::configuration)?;
     let Some(path) = Place::local_path(file) else {
         let text = format!("{} is a URL: rescue to a local file", file.display());
         return Err(Failure::configuration(text));
     };
-    let mut backup = BackupFile::create(&path)?;
-    let Rescued { mut state, damage } = folkmoot_server::rescue(&config, &path)?;
-    backup.write_state(&mut state, &progress("wrote"))?;
-    backup.publish()?;
+    let mut backup = BackupFile::create(&path).map_err(failed)?;
+    let Rescued { mut state, damage } = folkmoot_server::rescue(&config, &path).map_err(failed)?;
+    let written = backup.write_state(&mut state, &progress("wrote"));
+    written.and_then(|()| backup.publish()).map_err(failed)?;
     for text in &damage {
         note(format!("warning: {text}"));
     }
@@ -101,32 +111,32 @@ fn rescue(config: &Path, file: &Path, out: Output) -> Result<(), Failure> {
          are missing. The last writes may never have been acknowledged.",
         config.id, position.term, position.index
     ));
-    let (text, mut document) = describe("Wrote", file, &state);
-    if let Some(document) = document.as_object_mut() {
-        document.insert("last_term".to_owned(), json!(position.term));
-        document.insert("last_index".to_owned(), json!(position.index));
-        document.insert("damage".to_owned(), json!(damage));
-    }
-    out.print(&text, &document)
+    let mut summary = summary(file, &state);
+    summary.rescue = Some(Rescue {
+        last_term: position.term,
+        last_index: position.index,
+        damage,
+    });
+    Ok(summary)
 }
 
 /// Copies the state of the cluster to a file, which appears once it is complete and verified.
 async fn create(global: &Global, file: &Path) -> Result<State, Failure> {
     let Some(path) = Place::local_path(file) else {
-        let place = Place::of_file(file).map_err(BackupError::from)?;
+        let place = Place::of_file(file).map_err(failed)?;
         let mut bytes = Vec::new();
         copy(global, file, &mut bytes).await?;
         yield_processor();
-        let state = load_backup_from(&*bytes, file, &progress("verified"))?;
+        let state = load_backup_from(&*bytes, file, &progress("verified")).map_err(failed)?;
         let written = place.write(name(file), &bytes, &progress("uploaded")).await;
-        written.map_err(BackupError::from)?;
+        written.map_err(failed)?;
         return Ok(state);
     };
     let mut backup = BackupFile::create(&path).map_err(Failure::configuration)?;
     copy(global, file, backup.content()).await?;
     yield_processor();
-    let state = backup.load(&progress("verified"))?;
-    backup.publish()?;
+    let state = backup.load(&progress("verified")).map_err(failed)?;
+    backup.publish().map_err(failed)?;
     Ok(state)
 }
 
@@ -150,49 +160,24 @@ async fn copy(global: &Global, file: &Path, to: &mut impl Write) -> Result<(), F
     backup.end().map_err(failed)
 }
 
-fn report(what: &str, file: &Path, state: &State, out: Output) -> Result<(), Failure> {
-    let (text, document) = describe(what, file, state);
-    out.print(&text, &document)
-}
-
-fn describe(what: &str, file: &Path, state: &State) -> (String, serde_json::Value) {
-    let (position, nodes) = (state.position(), state.counters().nodes);
-    // Only a local file has a size.
+fn summary(file: &Path, state: &State) -> Summary {
     let metadata = Place::local_path(file).and_then(|path| fs::metadata(path).ok());
-    let bytes = metadata
-        .filter(fs::Metadata::is_file)
-        .map(|file| file.len());
-    let size = bytes.map_or(String::new(), |bytes| {
-        format!(", {} MiB", bytes.div_ceil(1 << 20))
-    });
-    let text = format!(
-        "{what} {}: {nodes} nodes as of zxid {}{size}",
-        file.display(),
-        position.zxid,
-    );
-    let document = json!({
-        "file": file.to_string_lossy(),
-        "zxid": position.zxid,
-        "nodes": nodes,
-        "bytes": bytes,
-        "state_hash": format!("{:016x}", state.state_hash()),
-    });
-    (text, document)
-}
-
-impl From<BackupError> for Failure {
-    fn from(error: BackupError) -> Self {
-        match &error {
-            BackupError::NotABackup { .. } | BackupError::NoData { .. } | BackupError::Start(_) => {
-                Self::configuration(error)
-            }
-            _ => Self::new(REFUSED, "backup-failed", error),
-        }
+    let metadata = metadata.filter(fs::Metadata::is_file);
+    Summary {
+        file: file.display().to_string(),
+        zxid: state.position().zxid,
+        nodes: state.counters().nodes,
+        bytes: metadata.map(|file| file.len()),
+        state_hash: format!("{:016x}", state.state_hash()),
+        rescue: None,
     }
 }
 
-impl From<folkmoot_client::BackupError> for Failure {
-    fn from(error: folkmoot_client::BackupError) -> Self {
-        Self::new(REFUSED, "backup-failed", error)
+fn failed(error: impl Into<BackupError>) -> Failure {
+    match error.into() {
+        error @ (BackupError::NotABackup { .. }
+        | BackupError::NoData { .. }
+        | BackupError::Start(_)) => Failure::configuration(error),
+        error => Code::BackupFailed.because(error),
     }
 }

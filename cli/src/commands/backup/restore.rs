@@ -5,49 +5,46 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use chrono::SecondsFormat;
+use folkmoot_admin::backups::{self, Found};
+use folkmoot_admin::init::Plan;
 use folkmoot_client::Zxid;
 use folkmoot_core::state::{State, View as _};
-use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_server::{
-    Archives, BackupError, BackupFile, Place, Restored, Target, first_zxid, last_restore,
-    record_restore, restored_path,
+    Archives, BackupFile, Place, Restored, Target, first_zxid, last_restore, record_restore,
+    restored_path,
 };
-use serde_json::json;
 
 use crate::args::Restore;
-use crate::commands::backup::{self, progress};
-use crate::commands::cluster::init::{self, Plan};
-use crate::failure::{Failure, REFUSED};
+use crate::commands::backup::{self, failed, progress};
+use crate::failure::Failure;
 use crate::ui::{Output, note};
 
 pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
-    let (restored, places) = load(options).await?;
-    let Restored {
-        state,
-        time,
-        loss,
-        known_zxid,
-    } = restored;
-    match &loss {
-        Some(loss) if options.accept_loss => note(format!("warning: {loss}")),
-        Some(loss) => {
-            let text = format!("{loss}: to restore that state all the same, add --accept-loss");
-            return Err(Failure::new(REFUSED, "backup-failed", text));
-        }
-        None => {}
-    }
-    let (last, nodes) = (state.position().zxid, state.counters().nodes);
-    let zxid = begin_after(known_zxid.max(last), options, &places).await?;
-    let plan = Plan {
-        servers: &options.new.servers,
-        segment_bytes: options.segment_bytes,
-        limits: state.limits().clone(),
-        authority: options.authority.clone(),
-        restored: Some(zxid),
+    let (loaded, places) = load(options).await?;
+    let (state, time) = (loaded.state, loaded.time);
+    let after_zxid = Zxid(options.after_zxid.unwrap_or_default()).max(loaded.known_zxid);
+    let restore = backups::Restore {
+        plan: Plan {
+            limits: state.limits().clone(),
+            authority: options.authority.clone(),
+            ..Plan::new(&options.new.servers, options.segment_bytes)
+        },
+        directory: options.new.out.clone(),
+        found: Found {
+            nodes: state.counters().nodes,
+            restored_zxid: state.position().zxid,
+            restored_time: time.map(|time| time.to_rfc3339_opts(SecondsFormat::Millis, true)),
+            loss: loaded.loss,
+        },
+        accept_loss: options.accept_loss,
+        after_zxid: after_zxid.max(earlier_restores(&places).await),
     };
-    let cluster = init::create(&plan, &options.new.out, |directory| {
-        write_state(&plan, directory, state, zxid)
-    })?;
+    let restored = restore.run(
+        |known| first_zxid(known, SystemTime::now()),
+        |directory, zxid| write_state(options, directory, state, zxid),
+        &note,
+    )?;
+    let (cluster, zxid, found) = (restored.cluster, restored.zxid, &restored.found);
     for place in &places {
         if let Err(error) = record_restore(place, zxid).await {
             note(format!(
@@ -56,11 +53,9 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
             ));
         }
     }
-    let shown = options.new.out.display();
-    let time = time.map(|time| time.to_rfc3339_opts(SecondsFormat::Millis, true));
-    let moment = time
-        .as_ref()
-        .map_or(String::new(), |time| format!(", of {time}"));
+    let (nodes, last, shown) = (found.nodes, found.restored_zxid, options.new.out.display());
+    let time = found.restored_time.as_ref();
+    let moment = time.map_or(String::new(), |time| format!(", of {time}"));
     let text = format!(
         "Restored {nodes} nodes as of zxid {last}{moment} to cluster {cluster} in {shown}. Copy each \
          server's directory to its machine, add [backups] to its server.toml again, and start the \
@@ -69,16 +64,7 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
     let warning = "Clients of the former cluster can still hold locks that are free in this one. \
                    Stop all former servers, and wait for the longest session timeout before you \
                    rely on locks.";
-    let document = json!({
-        "cluster": cluster,
-        "directory": options.new.out,
-        "nodes": nodes,
-        "restored_zxid": last,
-        "restored_time": time,
-        "zxid": zxid,
-        "loss": loss,
-    });
-    out.print_lines([&text, warning], &document)
+    out.print_lines([&text, warning], &restored)
 }
 
 /// Loads the requested state. Also returns the directories with the backups.
@@ -90,15 +76,15 @@ async fn load(options: &Restore) -> Result<(Restored, Vec<Place>), Failure> {
     };
     let (from, progress) = (&options.file, progress("read"));
     if !backup::is_single(from) {
-        let place = Place::open(from).map_err(BackupError::from)?;
-        let mut archives = Archives::open(&place, &progress).await?;
+        let place = Place::open(from).map_err(failed)?;
+        let mut archives = Archives::open(&place, &progress).await.map_err(failed)?;
         let restored = archives.restore(target).await;
         for flaw in archives.flaws() {
             note(format!("warning: {flaw}"));
         }
-        return Ok((restored?, archives.places()));
+        return Ok((restored.map_err(failed)?, archives.places()));
     }
-    let state = backup::load(from, &progress).await?;
+    let state = backup::load(from, &progress).await.map_err(failed)?;
     if target != Target::Latest {
         let text = "a single backup contains one moment: give the directory with regular backups";
         return Err(Failure::configuration(text));
@@ -115,13 +101,12 @@ async fn load(options: &Restore) -> Result<(Restored, Vec<Place>), Failure> {
         None => Some(from.clone()),
     };
     let place = file.as_deref().map(Place::of_file).transpose();
-    Ok((restored, Vec::from_iter(place.map_err(BackupError::from)?)))
+    Ok((restored, Vec::from_iter(place.map_err(failed)?)))
 }
 
-/// Returns the zxid at which the cluster begins, beyond those of all earlier clusters: fencing
-/// tokens must not repeat. `known` is the highest one in the backups.
-async fn begin_after(known: Zxid, options: &Restore, places: &[Place]) -> Result<Zxid, Failure> {
-    let mut known = known.max(Zxid(options.after_zxid.unwrap_or_default()));
+/// Returns the highest zxid at which a cluster from these places has begun.
+async fn earlier_restores(places: &[Place]) -> Zxid {
+    let mut known = Zxid::ZERO;
     for place in places {
         match last_restore(place).await {
             Ok(first) => known = known.max(first),
@@ -131,31 +116,26 @@ async fn begin_after(known: Zxid, options: &Restore, places: &[Place]) -> Result
             )),
         }
     }
-    // The cluster whose certificates continue can be a restored one.
-    let former = options.authority.as_ref().and_then(|directory| {
-        let bytes = fs::read(directory.join("bootstrap.json")).ok()?;
-        Bootstrap::from_bytes(&bytes).ok()?.restored
-    });
-    let known = known.max(former.unwrap_or_default());
-    first_zxid(known, SystemTime::now()).ok_or_else(|| {
-        Failure::configuration(format!(
-            "too few zxids are left after {known}: check --after-zxid"
-        ))
-    })
+    known
 }
 
 /// Writes the state at which the cluster begins to the directory of each server.
-fn write_state(plan: &Plan<'_>, directory: &Path, state: State, zxid: Zxid) -> Result<(), Failure> {
+fn write_state(
+    options: &Restore,
+    directory: &Path,
+    state: State,
+    zxid: Zxid,
+) -> Result<(), Failure> {
     let bootstrap = directory.join("bootstrap.json");
     let bytes = fs::read(&bootstrap).map_err(|error| Failure::file(&bootstrap, &error))?;
     let renewed = state.renewed(bytes.into(), zxid);
     let mut state = renewed.map_err(Failure::configuration)?;
     let progress = progress("wrote");
-    for server in plan.servers {
+    for server in &options.new.servers {
         let bootstrap = directory.join(format!("server-{}/bootstrap.json", server.id));
-        let mut file = BackupFile::create(&restored_path(&bootstrap))?;
-        file.write_state(&mut state, &progress)?;
-        file.publish()?;
+        let mut file = BackupFile::create(&restored_path(&bootstrap)).map_err(failed)?;
+        file.write_state(&mut state, &progress).map_err(failed)?;
+        file.publish().map_err(failed)?;
     }
     Ok(())
 }

@@ -4,9 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
-use folkmoot_client::{
-    DetectorInfo, DetectorStatus, Digest, PolicyConfig, Session, cluster_status,
-};
+use folkmoot_client::{DetectorInfo, DetectorStatus, Digest, PolicyConfig, Session};
 use folkmoot_io::text;
 use folkmoot_trials::detection::report::{Detectors, Outcome};
 use folkmoot_trials::detection::suspicion::Point;
@@ -17,7 +15,6 @@ use serde_json::{Value, json};
 use crate::args::{Global, json_error, plugin_text, whole_hours};
 use crate::commands::cluster;
 use crate::commands::plugin;
-use crate::connect;
 use crate::failure::Failure;
 use crate::ui::{Output, note};
 
@@ -149,7 +146,7 @@ pub(crate) async fn operate(
                 let mut document = json!(of);
                 if let (Some(fields), Some(Value::Object(status))) = (
                     document.as_object_mut(),
-                    status(of).map(cluster::detector_document),
+                    status(of).map(|status| json!(status)),
                 ) {
                     fields.extend(status);
                 }
@@ -182,10 +179,10 @@ fn read_configuration(file: &Path) -> Result<String, Failure> {
 
 /// Returns the status of the detectors, as reported by the leader; empty if no leader is reachable.
 async fn statuses(global: &Global) -> Result<Vec<DetectorStatus>, Failure> {
-    let endpoints = cluster_status(connect::config(global)?).await?;
-    let mut answered = endpoints.into_iter().filter_map(|of| of.status.ok());
-    let leader = answered.find(|status| status.role == "leader");
-    Ok(leader.map_or_else(Vec::new, |leader| leader.detectors))
+    let status = cluster::admin(global)?.status().await?;
+    Ok(status
+        .leader()
+        .map_or_else(Vec::new, |leader| leader.detectors.clone()))
 }
 
 /// Formats the time of a detector's last answer, or its failure.

@@ -85,7 +85,7 @@ pub(crate) async fn lock(
                 "the plugin at {mount} accepts no slash in a name: if it is the standard one, run \
                  `folkmoot mount upgrade {mount} lock --standard`"
             );
-            return Err(Failure::new(failure.exit, &failure.code, text));
+            return Err(Failure::new(failure.exit, failure.code.name(), text));
         }
         Err(failure) => return Err(failure),
     };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use folkmoot_admin::status::ConsensusRole;
 use folkmoot_client::{
     CalledPlugin, ClientConfig, Digest, MountInfo, PluginInfo, PluginUsage, ServerId, Session,
     Term, cluster_status,
@@ -72,7 +73,7 @@ pub(crate) async fn run(
 async fn sample(config: &ClientConfig) -> Result<Sample, Failure> {
     let endpoints = cluster_status(config.clone()).await?;
     let answered = endpoints.into_iter().filter_map(|of| of.status.ok());
-    let leaders = answered.filter(|status| status.role == "leader");
+    let leaders = answered.filter(|status| status.consensus_role() == ConsensusRole::Leader);
     // A deposed leader may not have noticed it yet.
     let Some(leader) = leaders.max_by_key(|status| status.term) else {
         let text = "the leader cannot be reached: only it has the figures of plugins";

@@ -6,16 +6,17 @@ use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use folkmoot_admin::addresses::{Addresses, ServerSpec};
+use folkmoot_admin::files;
+use folkmoot_admin::init::{self, Plan};
 use folkmoot_client::{Client, Context, ContextChoice, PluginInfo, Session, default_context};
 use folkmoot_proto::ServerId;
-use folkmoot_proto::limits::Limits;
+use folkmoot_proto::limits::SEGMENT_BYTES_MIN;
 use folkmoot_proto::reply::STANDARD_MOUNTS;
 use folkmoot_server::ServerConfig;
-use folkmoot_server::config::{SEGMENT_BYTES_MIN, ZooKeeper};
+use folkmoot_server::config::ZooKeeper;
 
 use crate::args::Dev;
-use crate::commands::cluster::addresses::Addresses;
-use crate::commands::cluster::init::{self, Plan, ServerSpec};
 use crate::commands::plugin::{self, standard, stem};
 use crate::commands::server;
 use crate::connect::{CLOSE_WITHIN, interrupt};
@@ -123,13 +124,7 @@ fn prepare(arguments: &Dev) -> Result<PathBuf, Failure> {
             id: ServerId(1),
             addresses: addresses.map_err(Failure::configuration)?,
         };
-        let plan = Plan {
-            servers: &[server],
-            segment_bytes: SEGMENT_BYTES_MIN,
-            limits: Limits::default(),
-            authority: None,
-            restored: None,
-        };
+        let plan = Plan::new(&[server], SEGMENT_BYTES_MIN);
         init::create(&plan, &directory, |_| Ok(()))?;
         note(format!("created a new cluster in {}", directory.display()));
     }
@@ -152,13 +147,8 @@ fn write_context(directory: &Path) -> Result<String, Failure> {
     }
     let context = Context::load(Some(&own))?;
     let text = toml::to_string(&context).map_err(Failure::configuration)?;
-    let parent = user.parent().unwrap_or(Path::new("/"));
-    fs::create_dir_all(parent).map_err(|error| Failure::file(parent, &error))?;
-    // Replace the file atomically, so that a concurrent command never reads half of it.
-    let partial = user.with_extension(format!("partial-{}", std::process::id()));
-    fs::write(&partial, format!("{CONTEXT_MARK}\n{text}"))
-        .and_then(|()| fs::rename(&partial, &user))
-        .map_err(|error| Failure::file(&user, &error))?;
+    files::create_directory(user.parent().unwrap_or(Path::new("/")))?;
+    files::replace(&user, &format!("{CONTEXT_MARK}\n{text}"))?;
     Ok(format!(
         "The `folkmoot` command finds it from any directory, through {}.",
         user.display()

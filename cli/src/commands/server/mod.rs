@@ -17,7 +17,7 @@ use folkmoot_server::{Compiler, RunError, Server, ServerConfig, ServerOptions, S
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::connect::interrupt;
-use crate::failure::{CONFIGURATION, Failure, REFUSED};
+use crate::failure::{CONFIGURATION, Code, Failure, REFUSED};
 use crate::ui::log;
 use crate::ui::note;
 
@@ -101,46 +101,48 @@ pub(crate) async fn start(
     };
     let started = tokio::task::spawn_blocking(move || Server::start(config, options)).await;
     started
-        .map_err(|error| Failure::new(REFUSED, "panicked", error))?
+        .map_err(|error| Code::Panicked.because(error))?
         .map_err(not_started)
 }
 
 /// Converts the error of a start. systemd does not restart a server after [`CONFIGURATION`], so that
 /// code is only for causes that cannot pass by themselves.
 pub(crate) fn not_started(error: StartError) -> Failure {
-    let (exit, code) = match &error {
-        StartError::PortTaken { .. } => (REFUSED, "port-taken"),
-        StartError::DataDirInUse { .. } => (REFUSED, "data-dir-in-use"),
+    let code = match &error {
+        StartError::PortTaken { .. } => Code::PortTaken,
+        StartError::DataDirInUse { .. } => Code::DataDirInUse,
         // An address, a mount, or the time may be missing shortly after a boot.
         StartError::Listen { .. }
         | StartError::DataDir { .. }
         | StartError::Mark { .. }
         | StartError::Certificate(CertificateError::NotTrusted { .. }) => {
-            (REFUSED, "configuration")
+            return Failure::configuration(error).with_exit(REFUSED);
         }
-        StartError::Permission { .. } => (REFUSED, "permission"),
-        StartError::Refused { .. } => (CONFIGURATION, "refused"),
-        StartError::OtherCluster { .. } => (CONFIGURATION, "other-cluster"),
-        StartError::OtherServer { .. } => (CONFIGURATION, "other-server"),
-        StartError::LaterFormat { .. } => (CONFIGURATION, "later-format"),
-        StartError::Damaged { .. } => (REFUSED, "damaged"),
-        StartError::DiskFull { .. } => (REFUSED, "disk-full"),
-        StartError::Thread { .. } | StartError::PluginHost { .. } => (REFUSED, "not-started"),
-        _ => (CONFIGURATION, "configuration"),
+        StartError::Permission { .. } => Code::Permission,
+        StartError::Refused { .. } => Code::Refused,
+        StartError::OtherCluster { .. } => Code::OtherCluster,
+        StartError::OtherServer { .. } => Code::OtherServer,
+        StartError::LaterFormat { .. } => Code::LaterFormat,
+        StartError::Damaged { .. } => Code::Damaged,
+        StartError::DiskFull { .. } => Code::DiskFull,
+        StartError::Thread { .. } | StartError::PluginHost { .. } => Code::NotStarted,
+        _ => Code::Configuration,
     };
-    Failure::new(exit, code, error)
+    code.because(error)
 }
 
 /// Converts the error with which a server stopped.
 pub(crate) fn ended(error: RunError) -> Failure {
-    let (exit, code) = match &error {
+    let code = match &error {
         // Another start would end in the same way.
-        RunError::Removed => (CONFIGURATION, "removed"),
-        RunError::Replaced => (CONFIGURATION, "replaced"),
-        RunError::DataLost { .. } => (CONFIGURATION, "data-lost"),
-        RunError::Outdated { .. } => (CONFIGURATION, "server-ended"),
-        RunError::Copied { .. } => (CONFIGURATION, "copied-data"),
-        _ => (REFUSED, "server-ended"),
+        RunError::Removed => Code::Removed,
+        RunError::Replaced => Code::Replaced,
+        RunError::DataLost { .. } => Code::DataLost,
+        RunError::Outdated { .. } => {
+            return Code::ServerEnded.because(error).with_exit(CONFIGURATION);
+        }
+        RunError::Copied { .. } => Code::CopiedData,
+        _ => Code::ServerEnded,
     };
-    Failure::new(exit, code, error)
+    code.because(error)
 }

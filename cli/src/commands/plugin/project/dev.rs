@@ -73,7 +73,7 @@ async fn replace_after_changes(global: &Global, arguments: &Dev) -> Result<(), F
     loop {
         let sources = last_change(directory);
         if let Err(failure) = replace(global, arguments).await {
-            failure.report(args::Format::Text);
+            crate::failure::report(&failure, args::Format::Text);
         }
         note("Waiting for changes. Press Ctrl-C to stop.");
         while last_change(directory) == sources {

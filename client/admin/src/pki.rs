@@ -25,12 +25,20 @@ use x509_parser::asn1_rs::{Any, BitString, FromDer as _, Sequence, ToDer as _};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::time::ASN1Time;
 
-use crate::failure::Failure;
+use crate::Failure;
+use crate::files::{self, PRIVATE, PUBLIC};
 
 /// A certificate and its key, in PEM.
 pub(crate) struct Credentials {
     pub(crate) certificate: String,
     pub(crate) key: String,
+}
+
+impl Credentials {
+    pub(crate) fn write(&self, certificate: &Path, key: &Path) -> Result<(), Failure> {
+        files::write(key, &self.key, PRIVATE)?;
+        files::write(certificate, &self.certificate, PUBLIC)
+    }
 }
 
 /// The certificate authority of a cluster: one of `folkmoot init`, or the operator's own.
@@ -73,7 +81,7 @@ impl Authority {
             .iter()
             .filter_map(|der| {
                 let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
-                let signer = Key::of(&secret, &parsed)?;
+                let signer = Key::matching(&secret, &parsed)?;
                 Some((der.clone(), parsed, signer))
             })
             // A certificate can be renewed with the same key.
@@ -245,7 +253,7 @@ struct Key {
 
 impl Key {
     /// Returns the key, if it belongs to the certificate.
-    fn of(secret: &PrivateKeyDer<'_>, certificate: &X509Certificate<'_>) -> Option<Self> {
+    fn matching(secret: &PrivateKeyDer<'_>, certificate: &X509Certificate<'_>) -> Option<Self> {
         let (key, public) = (
             sign::any_supported_type(secret).ok()?,
             certificate.public_key(),
@@ -352,15 +360,19 @@ mod tests {
         };
         for ((certificate, key), cause) in [
             ((foreign(|_| {}).0, foreign(|_| {}).1), "does not belong"),
-            (foreign(|of| of.is_ca = IsCa::ExplicitNoCa), "CA:TRUE"),
             (
-                foreign(|of| of.not_after = date_time_ymd(2024, 1, 2)),
+                foreign(|params| params.is_ca = IsCa::ExplicitNoCa),
+                "CA:TRUE",
+            ),
+            (
+                foreign(|params| params.not_after = date_time_ymd(2024, 1, 2)),
                 "expired",
             ),
             (foreign(only_own_names), "would not accept"),
         ] {
             let authority = Authority::new(vec![certificate], key.serialize_pem());
-            let error = authority.and_then(|of| of.client().map(drop).map_err(|of| of.message));
+            let error =
+                authority.and_then(|own| own.client().map(drop).map_err(|error| error.message));
             assert!(error.as_ref().unwrap_err().contains(cause), "{error:?}");
         }
     }

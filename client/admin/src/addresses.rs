@@ -1,26 +1,27 @@
-//! The addresses of servers on the command line. Those with which no cluster can work are refused.
+//! The addresses of servers. Those with which no cluster can work are refused.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
 use folkmoot_proto::ServerId;
+use serde::{Deserialize, Serialize};
 
-use crate::failure::Failure;
+use crate::Failure;
 
 /// The limits of a host name, and of each part between its dots (RFC 1035 §2.3.4).
 const NAME_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
 
-/// A server on the command line: `ID=HOST:PEERPORT/CLIENTPORT`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ServerSpec {
-    pub(crate) id: ServerId,
-    pub(crate) addresses: Addresses,
+/// A server of a new cluster, as text `ID=HOST:PEERPORT/CLIENTPORT`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerSpec {
+    pub id: ServerId,
+    pub addresses: Addresses,
 }
 
-/// The addresses of a server on the command line: `HOST:PEERPORT/CLIENTPORT`.
+/// The addresses of a server, as text and in JSON `HOST:PEERPORT/CLIENTPORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Addresses {
+pub struct Addresses {
     /// In one spelling, so that equal addresses are equal texts.
     host: String,
     peer_port: u16,
@@ -28,7 +29,7 @@ pub(crate) struct Addresses {
 }
 
 impl Addresses {
-    pub(crate) fn new(host: &str, peer_port: u16, client_port: u16) -> Result<Self, String> {
+    pub fn new(host: &str, peer_port: u16, client_port: u16) -> Result<Self, String> {
         let host = checked_host(host)?;
         if peer_port == 0 || client_port == 0 {
             return Err("nobody can connect to port 0: choose a port from 1 to 65535".to_owned());
@@ -45,11 +46,11 @@ impl Addresses {
         })
     }
 
-    pub(crate) fn peer(&self) -> String {
+    pub fn peer(&self) -> String {
         format!("{}:{}", self.host, self.peer_port)
     }
 
-    pub(crate) fn client(&self) -> String {
+    pub fn client(&self) -> String {
         format!("{}:{}", self.host, self.client_port)
     }
 
@@ -101,7 +102,9 @@ pub(crate) fn check_together(servers: &[ServerSpec]) -> Result<(), Failure> {
 }
 
 fn literal(host: &str) -> Option<IpAddr> {
-    let bracketed = host.strip_prefix('[').and_then(|of| of.strip_suffix(']'));
+    let bracketed = host
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'));
     let ip: IpAddr = bracketed.unwrap_or(host).parse().ok()?;
     Some(ip.to_canonical())
 }
@@ -154,6 +157,19 @@ impl FromStr for Addresses {
         let (peer, client) = ports.split_once('/').ok_or_else(bad)?;
         let port = |text: &str| text.parse().map_err(|_| bad());
         Self::new(host, port(peer)?, port(client)?)
+    }
+}
+
+impl Serialize for Addresses {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        format!("{}/{}", self.peer(), self.client_port).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Addresses {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        text.parse().map_err(serde::de::Error::custom)
     }
 }
 

@@ -6,21 +6,20 @@ use std::fs;
 use std::path::Path;
 
 use folkmoot_client::{
-    AttemptError, ChangeError, ClientConfig, Context, EndpointReport, ListedServer, ServerStatus,
-    cluster_report, cluster_status,
+    AttemptError, ChangeError, ClientConfig, EndpointReport, EndpointStatus, cluster_report,
+    cluster_status,
 };
 use folkmoot_io::{pem, text};
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::servers::{ServerRecord, ServerRole, Servers};
 use folkmoot_proto::{ClusterId, ServerId};
 
-use crate::args::Global;
-use crate::commands::cluster::addresses::{Addresses, ServerSpec};
-use crate::commands::cluster::init;
-use crate::commands::cluster::pki::{self, Authority};
-use crate::connect;
-use crate::failure::Failure;
-use crate::ui::note;
+use crate::addresses::{Addresses, ServerSpec};
+use crate::pki::{self, Authority};
+use crate::retry::retry_transient;
+use crate::servers::NewServer;
+use crate::status::{ClusterStatus, Listed, Server};
+use crate::{Admin, Failure, init};
 
 /// The files that all servers of the cluster share.
 pub(crate) struct Invitation {
@@ -29,15 +28,15 @@ pub(crate) struct Invitation {
 }
 
 impl Invitation {
-    /// Collects the files for a server whose certificate the authority in `directory` issues.
+    /// Collects the files for a server whose certificate the authority issues.
     pub(crate) async fn prepare(
-        global: &Global,
-        (authority, directory): (&Authority, &Path),
-        addresses: &Addresses,
+        admin: &Admin<'_>,
+        authority: &Authority,
+        new: &NewServer,
     ) -> Result<Self, Failure> {
-        let mut config = connect::config(global)?;
+        let mut config = admin.config.clone();
         let (leader, reports) = survey(&config).await?;
-        check_family(&leader, addresses, None)?;
+        check_family(&leader, &new.addresses, None)?;
         // While the authority changes, the others can have certificates of the former one or of the
         // next one. This client trusts both.
         let mut trusted = authority.certificates.clone();
@@ -48,20 +47,17 @@ impl Invitation {
         }
         let ca: String = trusted.iter().map(pki::to_pem).collect();
         let client = authority.client()?;
-        (config.ca, config.certificate, config.key) = (
-            ca.clone().into(),
-            client.certificate.into(),
-            client.key.into(),
-        );
-        check_trust(config, &leader, &reports, directory).await?;
+        config.ca = ca.clone().into();
+        (config.certificate, config.key) = (client.certificate.into(), client.key.into());
+        check_trust(config, &leader, &reports, &new.authority).await?;
         if trusted.len() > authority.certificates.len() {
-            note(format!(
+            (admin.note)(format!(
                 "the new server also trusts the authorities of this client, which {} lacks: if you \
                  are replacing the authority, do the remaining steps on that server too",
-                directory.join("ca.pem").display()
+                new.authority.join("ca.pem").display()
             ));
         }
-        let bootstrap = bootstrap(global, directory, leader.cluster, &reports)?;
+        let bootstrap = bootstrap(new, leader.cluster, &reports)?;
         Ok(Self { bootstrap, ca })
     }
 
@@ -70,16 +66,14 @@ impl Invitation {
         self,
         server: &ServerSpec,
         segment_bytes: u64,
-        leader: &ServerStatus,
+        leader: &Server,
     ) -> Result<BTreeMap<String, String>, Failure> {
-        let servers = String::from_utf8(members(leader).to_bytes());
+        let servers =
+            String::from_utf8(servers(leader).to_bytes()).map_err(Failure::configuration)?;
         let files = [
-            ("server.toml", init::server_toml(server, segment_bytes)?),
+            ("server.toml", init::server_toml(server, segment_bytes)),
             ("bootstrap.json", self.bootstrap),
-            (
-                "bootstrap.json.servers",
-                servers.map_err(Failure::configuration)?,
-            ),
+            ("bootstrap.json.servers", servers),
             ("ca.pem", self.ca),
         ];
         let files = files.map(|(name, content)| (name.to_owned(), content));
@@ -90,27 +84,25 @@ impl Invitation {
 /// Waits for a leader. Returns its status, and the reports of all servers.
 pub(crate) async fn survey(
     config: &ClientConfig,
-) -> Result<(ServerStatus, Vec<EndpointReport>), ChangeError> {
+) -> Result<(Server, Vec<EndpointReport>), ChangeError> {
     let ask = async || {
         let reports = cluster_report(config.clone()).await?;
-        let answered = reports
-            .iter()
-            .filter_map(|of| of.endpoint.status.as_ref().ok());
-        let leaders = answered.filter(|status| status.role == "leader");
-        let leader = leaders.max_by_key(|status| status.term).cloned();
+        let leader = ClusterStatus::from(reports.clone()).leader().cloned();
         Ok((leader.ok_or(ChangeError::NoLeader)?, reports))
     };
-    connect::retry_transient(config.connect_timeout, ChangeError::is_retryable, ask).await
+    retry_transient(config.connect_timeout, ChangeError::is_retryable, ask).await
 }
 
 /// Checks that a server at these addresses can reach all servers but `itself`.
 pub(crate) fn check_family(
-    leader: &ServerStatus,
+    leader: &Server,
     addresses: &Addresses,
     itself: Option<ServerId>,
 ) -> Result<(), Failure> {
-    let members = leader.members.iter().flatten();
-    let mut others = members.filter(|member| Some(member.server) != itself);
+    let mut others = leader
+        .servers
+        .iter()
+        .filter(|listed| Some(listed.server) != itself);
     others.try_for_each(|other| addresses.check_family(&other.peer_address))
 }
 
@@ -118,20 +110,21 @@ pub(crate) fn check_family(
 /// issuer as its own. A server trusts the same authorities on both of its ports.
 async fn check_trust(
     mut config: ClientConfig,
-    leader: &ServerStatus,
+    leader: &Server,
     reports: &[EndpointReport],
     directory: &Path,
 ) -> Result<(), Failure> {
-    let is_running = |of: &&EndpointReport| match &of.endpoint.status {
+    let is_running = |asked: &&EndpointStatus| match &asked.status {
         Ok(status) => status.cluster == leader.cluster,
         Err(AttemptError::NotTrusted { .. } | AttemptError::CertificateRefused { .. }) => {
-            let mut members = leader.members.iter().flatten();
-            members.any(|member| member.client_address == of.endpoint.endpoint)
+            let mut servers = leader.servers.iter();
+            servers.any(|listed| listed.client_address == asked.endpoint)
         }
         Err(_) => false,
     };
-    let running = reports.iter().filter(is_running);
-    config.endpoints = running.map(|of| of.endpoint.endpoint.clone()).collect();
+    let asked = reports.iter().map(|report| &report.endpoint);
+    let running = asked.filter(is_running);
+    config.endpoints = running.map(|asked| asked.endpoint.clone()).collect();
     config.learn_servers = false;
     let answers = cluster_status(config).await?;
     let directory = directory.display();
@@ -160,47 +153,42 @@ async fn check_trust(
 /// Returns the cluster's bootstrap file. A directory can have that of another cluster, after a
 /// restore or a change of the authority, and is only used if no server reports the file.
 fn bootstrap(
-    global: &Global,
-    authority: &Path,
+    new: &NewServer,
     cluster: ClusterId,
     reports: &[EndpointReport],
 ) -> Result<String, Failure> {
-    let reported = reports
-        .iter()
-        .filter_map(|of| Some(of.health.as_ref()?.bootstrap.clone()));
-    let context = connect::context_file(global);
-    let ca = Context::load(context.as_deref()).ok().map(|of| of.ca);
-    let beside = [
-        Some(authority.join("ca.pem")),
-        context,
-        global.ca.clone(),
-        ca,
-    ];
-    let stored = beside.into_iter().flatten().filter_map(|file| {
-        text::exact_json(fs::read(file.with_file_name("bootstrap.json")).ok()?).ok()
-    });
+    let healths = reports.iter().filter_map(|report| report.health.as_ref());
+    let reported = healths.map(|health| health.bootstrap.clone());
+    let ca = new.authority.join("ca.pem");
+    let stored = [&ca]
+        .into_iter()
+        .chain(&new.beside_bootstrap)
+        .filter_map(|file| {
+            text::exact_json(fs::read(file.with_file_name("bootstrap.json")).ok()?).ok()
+        });
     let mut candidates = reported.chain(stored);
-    let own = candidates.find(|of| Bootstrap::from_bytes(of).is_ok_and(|of| of.cluster == cluster));
+    let own = candidates
+        .find(|bytes| Bootstrap::from_bytes(bytes).is_ok_and(|file| file.cluster == cluster));
     own.and_then(|bytes| String::from_utf8(bytes).ok()).ok_or_else(|| {
         Failure::configuration(format!(
             "{} does not contain the bootstrap.json of cluster {cluster}: copy it there from one of \
              the servers",
-            authority.display()
+            new.authority.display()
         ))
     })
 }
 
 /// Returns the servers as the new one needs them: their ids and addresses.
-fn members(status: &ServerStatus) -> Servers {
-    let member = |member: &ListedServer| ServerRecord {
-        id: member.server,
-        peer_address: member.peer_address.clone(),
-        client_address: member.client_address.clone(),
+fn servers(leader: &Server) -> Servers {
+    let record = |listed: &Listed| ServerRecord {
+        id: listed.server,
+        peer_address: listed.peer_address.clone(),
+        client_address: listed.client_address.clone(),
         role: ServerRole::Voter,
         incarnation: None,
         replaces: None,
     };
-    let servers: Vec<_> = status.members.iter().flatten().map(member).collect();
+    let servers: Vec<_> = leader.servers.iter().map(record).collect();
     Servers {
         last_id: servers.last().map_or(ServerId::ZERO, |server| server.id),
         servers,

@@ -1,0 +1,95 @@
+//! Errors for users: an error code for programs, an exit code, and a message.
+
+mod client;
+mod codes;
+pub mod exit;
+#[cfg(test)]
+mod page;
+
+use std::fmt::{self, Display};
+use std::path::Path;
+
+use serde::ser::SerializeStruct as _;
+use serde::{Deserialize, Serialize};
+
+pub use codes::Code;
+
+/// A failed operation. [`Code::because`] creates one.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct Failure {
+    #[serde(rename = "error")]
+    pub code: Code,
+    pub exit: u8,
+    /// Empty if nothing is to be printed.
+    pub message: String,
+    /// Further lines. In JSON, they are part of the message.
+    #[serde(skip)]
+    pub details: Vec<String>,
+}
+
+impl Code {
+    /// Returns a failure with this code, and with its usual exit code.
+    pub fn because(self, message: impl Display) -> Failure {
+        Failure {
+            exit: self.exit(),
+            code: self,
+            message: message.to_string(),
+            details: Vec::new(),
+        }
+    }
+}
+
+impl Failure {
+    /// Returns a failure whose code is only known at run time, such as that of a plugin.
+    pub fn new(exit: u8, code: &str, message: impl Display) -> Self {
+        Code::from(code).because(message).with_exit(exit)
+    }
+
+    pub fn configuration(message: impl Display) -> Self {
+        Code::Configuration.because(message)
+    }
+
+    /// Returns the failure for a file that cannot be read or written.
+    pub fn file(path: &Path, error: &std::io::Error) -> Self {
+        Self::configuration(format!("{}: {error}", path.display()))
+    }
+
+    pub fn interrupted() -> Self {
+        Code::Interrupted.because("")
+    }
+
+    /// Replaces the usual exit code.
+    pub fn with_exit(self, exit: u8) -> Self {
+        Self { exit, ..self }
+    }
+
+    /// Adds a line.
+    pub fn and(self, line: impl Into<String>) -> Self {
+        self.and_all([line.into()])
+    }
+
+    pub fn and_all(mut self, lines: impl IntoIterator<Item = String>) -> Self {
+        self.details.extend(lines);
+        self
+    }
+}
+
+/// All lines as one, for a note.
+impl Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)?;
+        let mut details = self.details.iter();
+        details.try_for_each(|line| write!(f, " {}", line.trim()))
+    }
+}
+
+impl Serialize for Failure {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let lines = [std::slice::from_ref(&self.message), &self.details].concat();
+        let mut document = serializer.serialize_struct("Failure", 3)?;
+        document.serialize_field("error", &self.code)?;
+        document.serialize_field("exit", &self.exit)?;
+        document.serialize_field("message", &lines.join("\n"))?;
+        document.end()
+    }
+}

@@ -1,0 +1,256 @@
+//! The files of a new cluster.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use folkmoot_client::Context;
+use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
+use folkmoot_proto::limits::{Limits, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
+use folkmoot_proto::{ClusterId, Digest, WallTime, Zxid};
+use serde::{Deserialize, Serialize};
+
+use crate::Failure;
+use crate::addresses::{self, ServerSpec};
+use crate::files::{self, PUBLIC, create_directory, write};
+use crate::pki::Authority;
+
+/// The default size of a log segment.
+pub const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
+
+/// A cluster to create.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Plan {
+    pub servers: Vec<ServerSpec>,
+    pub segment_bytes: u64,
+    pub limits: Limits,
+    /// The directory of another cluster whose authority to use.
+    pub authority: Option<PathBuf>,
+    /// The first zxid, if the cluster begins with the state of a backup.
+    pub restored: Option<Zxid>,
+}
+
+impl Plan {
+    /// Returns the plan of an empty cluster with an authority of its own.
+    pub fn new(servers: &[ServerSpec], segment_bytes: u64) -> Self {
+        Self {
+            servers: servers.to_vec(),
+            segment_bytes,
+            limits: Limits::default(),
+            authority: None,
+            restored: None,
+        }
+    }
+
+    fn endpoints(&self) -> Vec<String> {
+        let servers = self.servers.iter();
+        servers.map(|server| server.addresses.client()).collect()
+    }
+}
+
+/// A cluster whose files were created.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Created {
+    pub cluster: ClusterId,
+    pub directory: PathBuf,
+    pub endpoints: Vec<String>,
+    /// The first release's name of `directory`.
+    folder: PathBuf,
+}
+
+/// Creates the directory with all its files, or nothing. `complete` can add further ones.
+pub fn create(
+    plan: &Plan,
+    out: &Path,
+    complete: impl FnOnce(&Path) -> Result<(), Failure>,
+) -> Result<Created, Failure> {
+    check(plan)?;
+    let occupied = || {
+        Failure::configuration(format!(
+            "{} is not empty, and was not changed: choose another directory",
+            out.display()
+        ))
+    };
+    let failed = |error: std::io::Error| Failure::file(out, &error);
+    if files::entries(out).map_err(failed)? > 0 {
+        return Err(occupied());
+    }
+    let is_new = !out.exists();
+    create_directory(out)?;
+    // Of two commands at the same time, only one creates it while it is the only entry.
+    let partial = out.join("partial");
+    fs::create_dir(&partial).map_err(failed)?;
+    let fill = || {
+        if files::entries(out).map_err(failed)? > 1 {
+            return Err(occupied());
+        }
+        let cluster = write_all(plan, &partial)?;
+        complete(&partial)?;
+        files::move_files(&partial, out).map_err(failed)?;
+        Ok(Created {
+            cluster,
+            directory: out.to_owned(),
+            endpoints: plan.endpoints(),
+            folder: out.to_owned(),
+        })
+    };
+    fill().inspect_err(|_| files::discard(&partial, is_new))
+}
+
+fn check(plan: &Plan) -> Result<(), Failure> {
+    let mut ids: Vec<_> = plan.servers.iter().map(|server| server.id).collect();
+    ids.sort_unstable();
+    ids.dedup();
+    if ids.len() != plan.servers.len() {
+        return Err(Failure::configuration("two servers have the same id"));
+    }
+    if ![1, 3, 5].contains(&ids.len()) {
+        return Err(Failure::configuration(format!(
+            "a cluster has 1, 3 or 5 servers, not {}: an even number tolerates no more failures \
+             than the odd number below it",
+            ids.len()
+        )));
+    }
+    addresses::check_together(&plan.servers)?;
+    check_segment(plan.segment_bytes)
+}
+
+pub(crate) fn check_segment(bytes: u64) -> Result<(), Failure> {
+    if !(SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX).contains(&bytes) || !bytes.is_multiple_of(4096) {
+        return Err(Failure::configuration(format!(
+            "the size of a segment is a multiple of 4096, from {SEGMENT_BYTES_MIN} to \
+             {SEGMENT_BYTES_MAX} bytes, such as 64MiB"
+        )));
+    }
+    Ok(())
+}
+
+fn write_all(plan: &Plan, directory: &Path) -> Result<ClusterId, Failure> {
+    let authority = match &plan.authority {
+        Some(former) => Authority::load(former)?,
+        None => Authority::generate()?,
+    };
+    let ca = &authority.credentials.certificate;
+    let bootstrap = bootstrap(plan, ca);
+    let bytes = bootstrap.to_bytes();
+    write(&directory.join("bootstrap.json"), &bytes, PUBLIC)?;
+    let own = &authority.credentials;
+    own.write(&directory.join("ca.pem"), &directory.join("ca.key"))?;
+    let client = authority.client()?;
+    client.write(&directory.join("client.pem"), &directory.join("client.key"))?;
+    let context = Context {
+        endpoints: plan.endpoints(),
+        ca: PathBuf::from("ca.pem"),
+        certificate: PathBuf::from("client.pem"),
+        key: PathBuf::from("client.key"),
+    };
+    let context = toml::to_string(&context).map_err(Failure::configuration)?;
+    write(&directory.join("context.toml"), context, PUBLIC)?;
+    for server in &plan.servers {
+        let own = directory.join(format!("server-{}", server.id));
+        create_directory(&own)?;
+        let credentials = authority.server(server.id)?;
+        credentials.write(&own.join("server.pem"), &own.join("server.key"))?;
+        write(&own.join("ca.pem"), ca, PUBLIC)?;
+        write(&own.join("bootstrap.json"), &bytes, PUBLIC)?;
+        let config = server_toml(server, plan.segment_bytes);
+        write(&own.join("server.toml"), config, PUBLIC)?;
+    }
+    Ok(bootstrap.cluster)
+}
+
+fn bootstrap(plan: &Plan, ca: &str) -> Bootstrap {
+    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let created = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
+    // A digest of the authority and the time serves as a random id.
+    let Digest(unique) = Digest::of(format!("{ca}{created}").as_bytes());
+    let cluster = unique.first_chunk().copied().unwrap_or_default();
+    let servers = plan.servers.iter().map(|server| BootstrapServer {
+        id: server.id,
+        peer_address: server.addresses.peer(),
+        client_address: server.addresses.client(),
+    });
+    Bootstrap {
+        cluster: ClusterId(cluster),
+        created: WallTime(created),
+        servers: servers.collect(),
+        limits: plan.limits.clone(),
+        restored: plan.restored,
+    }
+}
+
+/// Returns the configuration of a new server. A valid address has no character that TOML escapes.
+pub(crate) fn server_toml(ServerSpec { id, addresses }: &ServerSpec, segment_bytes: u64) -> String {
+    let [peer_listen, client_listen] = addresses.listen();
+    let (peer, client) = (addresses.peer(), addresses.client());
+    format!(
+        r#"id = {id}
+data = "data"
+bootstrap = "bootstrap.json"
+
+[peer]
+listen = "{peer_listen}"
+advertise = "{peer}"
+
+[client]
+listen = "{client_listen}"
+advertise = "{client}"
+
+[tls]
+ca = "ca.pem"
+certificate = "server.pem"
+key = "server.key"
+
+[log]
+segment_bytes = {segment_bytes}
+"#
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn the_files_can_be_read_and_are_never_overwritten() {
+        let parent = tempfile::tempdir().unwrap();
+        let directory = parent.path().join("cluster");
+        let servers = ["1=127.0.0.1:1/2", "2=127.0.0.1:3/4", "3=127.0.0.1:5/6"];
+        let plan = Plan::new(
+            &servers.map(|text| text.parse().unwrap()),
+            SEGMENT_BYTES_MIN,
+        );
+        let cluster = create(&plan, &directory, |_| Ok(())).unwrap().cluster;
+
+        let bytes = fs::read(directory.join("server-2/bootstrap.json")).unwrap();
+        assert_eq!(bytes, fs::read(directory.join("bootstrap.json")).unwrap());
+        let bootstrap = Bootstrap::from_bytes(&bytes).unwrap();
+        assert_eq!((bootstrap.cluster, bootstrap.servers.len()), (cluster, 3));
+        for key in ["ca.key", "client.key", "server-1/server.key"] {
+            let permissions = fs::metadata(directory.join(key)).unwrap().permissions();
+            assert_eq!(permissions.mode() & 0o777, 0o600, "{key}");
+        }
+        let config = fs::read_to_string(directory.join("server-3/server.toml")).unwrap();
+        let config: toml::Table = config.parse().unwrap();
+        assert_eq!(config["client"]["advertise"].as_str(), Some("127.0.0.1:6"));
+        let context = folkmoot_client::ContextChoice {
+            context: Some(directory.join("context.toml")),
+            ..Default::default()
+        };
+        assert_eq!(context.resolve().unwrap().endpoints.len(), 3);
+
+        let again = create(&plan, &directory, |_| Ok(())).unwrap_err();
+        assert!(again.message.contains("is not empty"), "{again:?}");
+        assert_eq!(bytes, fs::read(directory.join("bootstrap.json")).unwrap());
+    }
+
+    #[test]
+    fn an_even_number_of_servers_is_refused() {
+        let servers = ["1=h:1/2", "2=h:3/4"].map(|text| text.parse().unwrap());
+        let plan = Plan::new(&servers, SEGMENT_BYTES_MIN);
+        let error = create(&plan, Path::new("/nonexistent/never"), |_| Ok(())).unwrap_err();
+        assert!(error.message.contains("1, 3 or 5"), "{error:?}");
+    }
+}

@@ -1,0 +1,36 @@
+//! The operator's model of a cluster: its status, changes of its servers, join tokens,
+//! certificates, restores and error codes.
+//!
+//! Every result is a type whose JSON is that of `--output json`. Nothing here prints, parses
+//! arguments or exits.
+
+pub mod addresses;
+pub mod backups;
+pub mod certificates;
+pub mod errors;
+pub mod files;
+pub mod init;
+mod invitation;
+pub mod join;
+mod pki;
+pub mod retry;
+pub mod servers;
+pub mod status;
+
+use std::path::PathBuf;
+
+use folkmoot_client::ClientConfig;
+
+pub use errors::{Code, Failure};
+
+/// The receiver of progress and warnings, one line at a time.
+pub type Notes<'a> = &'a (dyn Fn(String) + Sync);
+
+/// An operator's access to a running cluster.
+pub struct Admin<'a> {
+    /// Its `connect_timeout` also limits the wait for a change.
+    pub config: ClientConfig,
+    /// The context file from which the endpoints come. Changes of the servers update it.
+    pub context: Option<PathBuf>,
+    pub note: Notes<'a>,
+}

@@ -1,0 +1,263 @@
+//! The conclusions from a status, and what to do if something is wrong.
+
+use folkmoot_client::{Problem, ServerHealth};
+use serde::{Deserialize, Serialize};
+
+use super::{Answer, ClusterStatus, Endpoint, Listed, Reported, Server, ServerRole};
+
+/// Milliseconds without an answer after which a server counts as failed.
+const SILENT_MS: u64 = 2000;
+/// Milliseconds for which a failure is mentioned after its cause has ended.
+const RECENT_MS: u64 = 24 * 3_600_000;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Advice {
+    pub topic: Topic,
+    pub message: String,
+}
+
+/// The subject of an advice, in the order of [`ClusterStatus::advice`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Topic {
+    FormerEndpoint,
+    Unreachable,
+    DiskFull,
+    /// A present or recent failure that a server has survived.
+    Problem,
+    StateSize,
+    /// A server that does not vote, or the failures that the cluster survives.
+    Redundancy,
+    Backup,
+}
+
+impl ClusterStatus {
+    pub fn advice(&self) -> Vec<Advice> {
+        let mut all = Vec::new();
+        let mut add = |topic, message| all.push(Advice { topic, message });
+        for endpoint in &self.former {
+            let text = "no server has this address; remove it from the context file";
+            add(Topic::FormerEndpoint, format!("{endpoint}: {text}"));
+        }
+        for Endpoint { endpoint, answer } in &self.endpoints {
+            match answer {
+                Answer::Unreachable { error } => {
+                    add(Topic::Unreachable, format!("{endpoint}: {error}"))
+                }
+                Answer::Server(server) if server.disk_full => {
+                    let text = format!("{endpoint}: the disk is full: free some space");
+                    add(Topic::DiskFull, text);
+                }
+                Answer::Server(_) => {}
+            }
+        }
+        for (server, health) in self.healths() {
+            for text in health.problems.iter().filter_map(describe) {
+                add(Topic::Problem, format!("server {}: {text}", server.server));
+            }
+        }
+        if let Some(leader) = self.leader() {
+            for (topic, lines) in [
+                (Topic::StateSize, Vec::from_iter(self.state_size())),
+                (Topic::Redundancy, leader.redundancy()),
+                (Topic::Backup, Vec::from_iter(self.last_backup())),
+            ] {
+                lines.into_iter().for_each(|line| add(topic, line));
+            }
+        }
+        all.sort_by_key(|advice| advice.topic);
+        all
+    }
+
+    /// Names the server whose log reaches furthest. Applied entries say nothing: a server that has
+    /// restarted applies its log only when a leader tells it to.
+    pub fn best_survivor(&self) -> Option<String> {
+        let end =
+            |(server, health): &(&Server, &ServerHealth)| (health.last_term, server.last_index);
+        let (server, health) = self.healths().max_by_key(end)?;
+        // A server of an earlier release does not report the end of its log.
+        (self.healths().count() == self.servers().count()).then(|| {
+            format!(
+                "of the reachable servers, server {} has the most: its log ends at zxid {} (term {}, \
+                 index {})",
+                server.server, health.last_zxid, health.last_term, server.last_index
+            )
+        })
+    }
+
+    fn healths(&self) -> impl Iterator<Item = (&Server, &ServerHealth)> {
+        let servers = self.servers();
+        servers.filter_map(|server| Some((server, server.health.as_ref()?)))
+    }
+
+    /// Describes the size of the state once it takes half of its room.
+    fn state_size(&self) -> Option<String> {
+        let healths = self.healths();
+        let (Server { server, .. }, health) = healths.min_by_key(|(_, own)| own.state_bytes_max)?;
+        let (size, room) = (health.state_bytes, health.state_bytes_max);
+        (size > room / 2).then(|| {
+            let (size, room) = (size >> 20, room >> 20);
+            format!("the state takes {size} MiB, and server {server} has room for {room} MiB")
+        })
+    }
+
+    /// Describes the most recent of the regular backups. A single server, such as that of `folkmoot
+    /// dev`, needs none.
+    fn last_backup(&self) -> Option<String> {
+        let backups = self
+            .servers()
+            .filter_map(|own| Some((own.last_backup_ms?, own.server)));
+        let Some((ms, server)) = backups.min() else {
+            let text = "no server makes backups: see [backups] in server.toml";
+            return (self.endpoints.len() > 1).then(|| text.to_owned());
+        };
+        let age = age(ms);
+        Some(format!("the last backup is {age} old, on server {server}"))
+    }
+}
+
+impl Server {
+    /// Describes the servers that do not vote or are behind, and the failures that the cluster
+    /// survives. Only a leader has these facts.
+    pub(crate) fn redundancy(&self) -> Vec<String> {
+        let lines = self
+            .servers
+            .iter()
+            .filter_map(|listed| self.handicap(listed));
+        let survives = match self.failures_survived {
+            // Nobody expects more of a single server, such as that of `folkmoot dev`.
+            _ if self.voters.len() == 1 => return lines.collect(),
+            None => "the cluster is about to lose its majority".to_owned(),
+            Some(0) => "the next failure of a server stops the cluster".to_owned(),
+            Some(1) => "the cluster survives the failure of one more server".to_owned(),
+            Some(more) => format!("the cluster survives the failure of {more} more servers"),
+        };
+        lines.chain([survives]).collect()
+    }
+
+    /// Describes a server that is neither a working voter nor an observer.
+    fn handicap(&self, Listed { server, role, .. }: &Listed) -> Option<String> {
+        use ServerRole::{Learner, Observer, Voter};
+        let mut peers = self.peers.iter().map(|peer| &peer.status);
+        let peer = peers.find(|peer| peer.server == *server);
+        let is_silent =
+            peer.is_some_and(|peer| peer.last_contact_ms.is_none_or(|ms| ms > SILENT_MS));
+        let connected = peer.filter(|peer| peer.protocol.is_some());
+        let behind = connected.map(|peer| self.last_index.0.saturating_sub(peer.match_index.0));
+        Some(match (role, behind) {
+            (Reported::Known(Voter), _) if is_silent => format!(
+                "server {server} does not vote at present: start it, or replace it with `folkmoot \
+                 cluster replace {server} HOST:PEER/CLIENT`"
+            ),
+            (Reported::Known(Voter | Observer), _) => return None,
+            (Reported::Known(Learner), None) => format!(
+                "server {server} was added, and does not run: run `folkmoot join` on its machine, \
+                 or start it if you have done that"
+            ),
+            (Reported::Known(Learner), Some(0)) => format!(
+                "server {server} has received all data, and votes as soon as the number of voters \
+                 remains odd"
+            ),
+            (Reported::Known(Learner), Some(behind)) => {
+                format!("server {server} does not vote yet: it lacks {behind} entries")
+            }
+            _ => format!("server {server} is {role}"),
+        })
+    }
+}
+
+fn describe(problem: &Problem) -> Option<String> {
+    let Problem { code, message, .. } = problem;
+    let count = match problem.count {
+        1 => "once".to_owned(),
+        count => format!("{count} times"),
+    };
+    if problem.is_present {
+        return Some(format!("{message} [{code}, {count}]"));
+    }
+    let ago = age(problem.age_ms);
+    (problem.age_ms < RECENT_MS).then(|| format!("until {ago} ago, {message} [{code}, {count}]"))
+}
+
+fn age(ms: u64) -> String {
+    match ms / 60_000 {
+        minutes @ ..120 => format!("{minutes} min"),
+        minutes => format!("{} h", minutes / 60),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_client::{LogIndex, ServerId};
+
+    use super::*;
+    use crate::status::tests::leader_of;
+
+    #[test]
+    fn advice_counts_the_failures_that_the_cluster_survives() {
+        assert!(leader_of(&["voter", "observer"]).redundancy().is_empty());
+        let mut leader = leader_of(&["voter"; 5]);
+        for (survived, line) in [
+            (None, "the cluster is about to lose its majority"),
+            (Some(0), "the next failure of a server stops the cluster"),
+            (
+                Some(1),
+                "the cluster survives the failure of one more server",
+            ),
+            (
+                Some(2),
+                "the cluster survives the failure of 2 more servers",
+            ),
+        ] {
+            leader.failures_survived = survived;
+            assert_eq!(leader.redundancy(), [line]);
+        }
+    }
+
+    #[test]
+    fn advice_describes_a_server_that_does_not_vote() {
+        for (role, entries, contact_ms, expected) in [
+            ("voter", 10, Some(SILENT_MS + 1), "cluster replace 2"),
+            ("voter", 0, None, "cluster replace 2"),
+            ("learner", 0, None, "run `folkmoot join`"),
+            ("learner", 10, None, "does not run"),
+            ("learner", 0, Some(0), "lacks 10 entries"),
+            ("learner", 4, Some(0), "lacks 6 entries"),
+            ("learner", 10, Some(0), "has received all data"),
+            ("leaving", 10, Some(0), "server 2 is leaving"),
+        ] {
+            let mut leader = leader_of(&["voter", role, "voter"]);
+            leader.peers[0].status.match_index = LogIndex(entries);
+            leader.peers[0].status.last_contact_ms = contact_ms;
+            leader.peers[0].status.protocol = contact_ms.map(|_| 2);
+            let lines = leader.redundancy();
+            assert_eq!(lines.len(), 2, "{lines:?}");
+            assert!(lines[0].contains(expected), "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn the_most_recent_backup_is_reported() {
+        let line = |minutes: &[Option<u64>]| {
+            let mut status = ClusterStatus::default();
+            for (id, minutes) in (1..).zip(minutes) {
+                let mut server = leader_of(&["voter"]);
+                server.server = ServerId(id);
+                server.last_backup_ms = minutes.map(|minutes| minutes * 60_000);
+                let (endpoint, answer) = (String::new(), Answer::Server(server.into()));
+                status.endpoints.push(Endpoint { endpoint, answer });
+            }
+            status.last_backup()
+        };
+        assert_eq!(line(&[None]), None);
+        assert!(line(&[None, None]).unwrap().contains("[backups]"));
+        assert_eq!(
+            line(&[Some(300), None, Some(119)]).unwrap(),
+            "the last backup is 119 min old, on server 3"
+        );
+        assert_eq!(
+            line(&[Some(120)]).unwrap(),
+            "the last backup is 2 h old, on server 1"
+        );
+    }
+}

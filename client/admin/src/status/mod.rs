@@ -1,0 +1,317 @@
+//! The status of a cluster's servers.
+
+mod advice;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use folkmoot_client::{
+    ClusterId, DetectorStatus, EndpointReport, ListedServer, LogIndex, PeerStatus, ServerHealth,
+    ServerId, ServerStatus, Term, Zxid, cluster_report,
+};
+pub use folkmoot_proto::servers::{ConsensusRole, Reported, ServerRole};
+use serde::{Deserialize, Serialize};
+
+pub use self::advice::{Advice, Topic};
+use crate::{Admin, Code, Failure};
+
+/// The time in which the servers have to catch up before an upgrade continues.
+const CATCH_UP: Duration = Duration::from_secs(5);
+/// The pause between two looks at their progress.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// The answers of all servers of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterStatus {
+    pub endpoints: Vec<Endpoint>,
+    /// The endpoints that were asked, but whose servers have left the cluster.
+    pub former: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Endpoint {
+    pub endpoint: String,
+    #[serde(flatten)]
+    pub answer: Answer,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Answer {
+    Server(Box<Server>),
+    Unreachable { error: String },
+}
+
+/// The report of one server. [`ServerStatus`] describes its fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Server {
+    pub cluster: ClusterId,
+    pub server: ServerId,
+    pub role: Reported<ConsensusRole>,
+    pub term: Term,
+    pub leader: Option<ServerId>,
+    pub last_index: LogIndex,
+    pub commit_index: LogIndex,
+    pub applied_index: LogIndex,
+    pub applied_zxid: Zxid,
+    /// In hexadecimal digits, because such a number is not exact in JSON.
+    pub state_hash: String,
+    pub sessions: u64,
+    pub nodes: u64,
+    pub watches: u64,
+    pub disk_full: bool,
+    pub voters: Vec<ServerId>,
+    /// All servers of the cluster. Version 1 of the protocol reports none, and cannot change them.
+    pub servers: Vec<Listed>,
+    pub failures_survived: Option<u32>,
+    pub last_backup_ms: Option<u64>,
+    pub peers: Vec<Peer>,
+    pub detectors: Vec<DetectorStatus>,
+    pub version: String,
+    /// `None` from a release that reports no health.
+    #[serde(flatten)]
+    pub health: Option<ServerHealth>,
+    /// The deprecated names of `server` and `servers`.
+    member: ServerId,
+    members: Vec<Listed>,
+}
+
+/// An entry in the list of a cluster's servers. [`ListedServer`] describes its fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listed {
+    pub server: ServerId,
+    pub role: Reported<ServerRole>,
+    pub peer_address: String,
+    pub client_address: String,
+    pub replaces: Option<ServerId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Peer {
+    #[serde(flatten)]
+    pub status: PeerStatus,
+    /// The deprecated name of `server`.
+    member: ServerId,
+}
+
+/// The releases that the servers of a cluster run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Versions {
+    pub versions: BTreeMap<ServerId, String>,
+}
+
+impl Admin<'_> {
+    /// Asks all servers for their status. Works without a leader.
+    pub async fn status(&self) -> Result<ClusterStatus, Failure> {
+        Ok(cluster_report(self.config.clone()).await?.into())
+    }
+
+    /// Checks whether the cluster continues if one more server stops, as for an upgrade.
+    pub async fn check_upgrade(&self) -> Result<Versions, Failure> {
+        let until = Instant::now() + CATCH_UP;
+        let mut expected = None;
+        loop {
+            let status = self.status().await?;
+            // While the leader changes, there is none for a moment.
+            let ready = status.serving().and_then(|leader| {
+                let expected = *expected.get_or_insert(leader.commit_index);
+                status.check_spare_server(leader, expected)
+            });
+            if ready.is_ok() || Instant::now() > until {
+                return ready;
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+}
+
+impl ClusterStatus {
+    /// Returns the servers that have answered.
+    pub fn servers(&self) -> impl Iterator<Item = &Server> {
+        self.endpoints.iter().filter_map(Endpoint::server)
+    }
+
+    pub fn leader(&self) -> Option<&Server> {
+        let leaders = self
+            .servers()
+            .filter(|server| server.role == ConsensusRole::Leader);
+        // A deposed leader may not have noticed it yet.
+        leaders.max_by_key(|leader| leader.term)
+    }
+
+    /// Returns the leader, or the reason for which the cluster cannot serve.
+    pub fn serving(&self) -> Result<&Server, Failure> {
+        if self.servers().next().is_none() {
+            return Err(Code::NoServerReachable.because("no server can be reached"));
+        }
+        let text = "none of the reachable servers is the leader, so writes are not possible: start \
+                    the missing servers, and delete no data. If a majority has lost its data, use \
+                    `folkmoot backup rescue`";
+        self.leader().ok_or_else(|| Code::NoLeader.because(text))
+    }
+
+    /// Checks that a further server may stop. Each has to apply the `expected` entry, which was
+    /// committed before: only then is it known to store new entries.
+    fn check_spare_server(&self, leader: &Server, expected: LogIndex) -> Result<Versions, Failure> {
+        let (mut obstacles, mut versions) = (Vec::new(), BTreeMap::new());
+        for Endpoint { endpoint, answer } in &self.endpoints {
+            let obstacle = match answer {
+                Answer::Unreachable { error } => error.clone(),
+                Answer::Server(server) if server.disk_full => "the disk is full".to_owned(),
+                Answer::Server(server) if server.role == ConsensusRole::Recovering => {
+                    "it does not vote yet".to_owned()
+                }
+                Answer::Server(server) if server.applied_index < expected => {
+                    format!(
+                        "it is {} entries behind",
+                        expected.0 - server.applied_index.0
+                    )
+                }
+                Answer::Server(server) => {
+                    versions.insert(server.server, server.version.clone());
+                    continue;
+                }
+            };
+            obstacles.push(format!("{endpoint}: {obstacle}"));
+        }
+        if leader.voters.len() < 3 {
+            let text = "the cluster has fewer than three voters, and needs each of them";
+            obstacles.push(text.to_owned());
+        }
+        let refusal = Code::NotReady.because("do not stop a server now:");
+        match obstacles.is_empty() {
+            true => Ok(Versions { versions }),
+            false => Err(refusal.and_all(obstacles)),
+        }
+    }
+}
+
+impl From<Vec<EndpointReport>> for ClusterStatus {
+    fn from(reports: Vec<EndpointReport>) -> Self {
+        let mut status = Self::default();
+        for EndpointReport {
+            endpoint, health, ..
+        } in reports
+        {
+            let answer = match endpoint.status.map_err(|error| error.to_string()) {
+                Ok(status) => Answer::Server(Box::new(Server::new(status, health))),
+                Err(error) => Answer::Unreachable { error },
+            };
+            let endpoint = endpoint.endpoint;
+            status.endpoints.push(Endpoint { endpoint, answer });
+        }
+        let listed = status.leader().map(|leader| leader.servers.clone());
+        if let Some(listed) = listed.filter(|listed| !listed.is_empty()) {
+            let former = status.endpoints.extract_if(.., |asked| {
+                let is_listed = listed
+                    .iter()
+                    .any(|server| server.client_address == asked.endpoint);
+                asked.server().is_none() && !is_listed
+            });
+            status.former = former.map(|asked| asked.endpoint).collect();
+        }
+        status
+    }
+}
+
+impl Endpoint {
+    pub fn server(&self) -> Option<&Server> {
+        match &self.answer {
+            Answer::Server(server) => Some(server),
+            Answer::Unreachable { .. } => None,
+        }
+    }
+}
+
+impl Server {
+    fn new(status: ServerStatus, health: Option<ServerHealth>) -> Self {
+        let listed = |listed: ListedServer| Listed {
+            server: listed.server,
+            role: listed.role.as_str().into(),
+            peer_address: listed.peer_address,
+            client_address: listed.client_address,
+            replaces: listed.replaces,
+        };
+        let peer = |status: PeerStatus| Peer {
+            member: status.server,
+            status,
+        };
+        let role = status.consensus_role();
+        let servers: Vec<_> = status.members.into_iter().flatten().map(listed).collect();
+        Self {
+            cluster: status.cluster,
+            server: status.server,
+            role,
+            term: status.term,
+            leader: status.leader,
+            last_index: status.last_index,
+            commit_index: status.commit_index,
+            applied_index: status.applied_index,
+            applied_zxid: status.applied_zxid,
+            state_hash: format!("{:016x}", status.state_hash),
+            sessions: status.sessions,
+            nodes: status.nodes,
+            watches: status.watches,
+            disk_full: status.disk_full,
+            voters: status.voters,
+            failures_survived: status.failures_survived,
+            last_backup_ms: status.last_backup_ms,
+            peers: status.peers.into_iter().map(peer).collect(),
+            detectors: status.detectors,
+            version: status.version,
+            health,
+            member: status.server,
+            members: servers.clone(),
+            servers,
+        }
+    }
+
+    /// Returns the entry of a server in this server's list.
+    pub fn listed(&self, server: ServerId) -> Option<&Listed> {
+        self.servers.iter().find(|listed| listed.server == server)
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use serde_json::{from_value, json, to_value};
+
+    use super::*;
+
+    /// Returns the status of server 1, which leads servers with these roles. All are up to date.
+    pub(crate) fn leader_of(roles: &[&str]) -> Server {
+        let servers = (1..).zip(roles).map(|(id, role)| {
+            json!({ "server": id, "role": role, "peer_address": "", "client_address": "" })
+        });
+        let servers: Vec<_> = servers.collect();
+        let voters = (1..)
+            .zip(roles)
+            .filter(|(_, role)| ["voter", "joining"].contains(role));
+        let peers = (2..=roles.len()).map(
+            |id| json!({ "server": id, "member": id, "match_index": 10, "last_contact_ms": 0 }),
+        );
+        let leader = json!({
+            "cluster": ClusterId([1; 16]), "server": 1, "member": 1, "role": "leader", "term": 1,
+            "last_index": 10, "commit_index": 10, "applied_index": 10, "applied_zxid": 10,
+            "state_hash": "0", "sessions": 0, "nodes": 0, "watches": 0, "disk_full": false,
+            "voters": voters.map(|(id, _)| id).collect::<Vec<u64>>(), "failures_survived": 1,
+            "servers": servers, "members": servers, "peers": peers.collect::<Vec<_>>(),
+            "detectors": [], "version": "",
+        });
+        from_value(leader).unwrap()
+    }
+
+    #[test]
+    fn json_keeps_health_errors_and_roles_of_later_releases() {
+        let mut leader = leader_of(&["voter", "witness"]);
+        assert_eq!(leader.servers[1].role.to_string(), "witness");
+        leader.health = Some(ServerHealth::default());
+        let error = "no answer".to_owned();
+        for answer in [Answer::Server(leader.into()), Answer::Unreachable { error }] {
+            let endpoint = "host:1".to_owned();
+            let endpoint = Endpoint { endpoint, answer };
+            let document = to_value(&endpoint).unwrap();
+            assert_eq!(from_value::<Endpoint>(document).unwrap(), endpoint);
+        }
+    }
+}
