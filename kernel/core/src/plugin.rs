@@ -4,10 +4,13 @@
 //! The data of a Wasm store must be `'static`. The [`TxnView`] therefore owns the state during a
 //! call: it is moved into the runtime and returned with the result.
 
+mod view;
+
 use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::{Digest, LogTime, MountId, SessionId, Term, Zxid};
 
-pub use crate::execution::view::{TreeError, TxnView};
+pub use self::view::{CHILDREN_MAX, TreeError, TxnView};
+pub(crate) use self::view::{Scope, refusal_of};
 
 /// The number of host calls in one call of a recipe. A call that makes more is a plugin fault.
 pub const HOST_CALLS_MAX: u32 = 1_000;

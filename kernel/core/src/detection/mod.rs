@@ -1,7 +1,6 @@
 //! Failure detection: a policy assesses silent sessions, and can delay their expiry. The leader
 //! decides which sessions expire, within limits that no policy can change (rule R43).
 //!
-//! - `choices`: the detector of each group.
 //! - `subjects`: the leader's data on each session. `arrivals`: statistics of its heartbeats.
 //! - `tables`: a detector's input and output.
 //! - `suspects`: the suspicions in the records of group members.
@@ -13,7 +12,6 @@
 
 mod arrivals;
 mod brake;
-mod choices;
 mod comparison;
 mod subjects;
 mod suspects;
@@ -27,7 +25,6 @@ use folkmoot_proto::{LogTime, SessionId, Tick, Zxid};
 
 pub use self::arrivals::{Figures, History};
 pub use self::brake::{BRAKE_TIMEOUTS, Brake};
-pub(crate) use self::choices::{choose, user_of};
 pub(crate) use self::comparison::Differences;
 use self::comparison::Observed;
 use self::subjects::{DetectorVerdict, Subject, Subjects};
@@ -40,6 +37,7 @@ use crate::mutation::{self, Mutation};
 use crate::policy::client::{Asker, BackOff, Question};
 use crate::policy::{PolicyAnswer, PolicyCall, PolicyFailure, PolicyWorld};
 use crate::state::{AppliedTxn, Notice, View};
+use crate::transaction::detectors;
 
 /// Number of timeouts after which a failure detector can no longer delay the expiry of a silent
 /// session.
@@ -215,7 +213,7 @@ impl Detection {
 
     /// Updates the detectors to the current choices.
     fn adopt(&mut self, view: &impl View) {
-        let mut chosen = choices::chosen(view);
+        let mut chosen = detectors::chosen(view);
         self.add_stand_in(&mut chosen);
         let before = self.detectors.len();
         self.detectors
@@ -227,7 +225,7 @@ impl Detection {
         }
         for (group, zxid) in &chosen {
             if !self.detectors.contains_key(zxid)
-                && let Some(choice) = choices::choice(view, group)
+                && let Some(choice) = detectors::choice(view, group)
             {
                 let detector = Detector {
                     choice,

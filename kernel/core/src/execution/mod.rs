@@ -5,7 +5,6 @@
 //! - `Frontend` serves the clients that are connected to this server, using only applied state.
 //! - `Context` is what they share. Otherwise, leader and frontend only exchange messages, also on
 //!   the same server.
-//! - [`view`]: a recipe's access to its transaction.
 //! - [`Watches`]: the watches of the clients that are connected to this server.
 
 mod action;
@@ -19,7 +18,6 @@ mod request;
 mod room;
 #[cfg(test)]
 mod tests;
-pub mod view;
 mod watch;
 
 use folkmoot_proto::entry::{Entry, EntryKind};

@@ -9,8 +9,7 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{Digest, RequestId, SessionId, Ticket};
 
 use super::tree::{check_count, check_limit};
-use super::{KERNEL_MOUNT, TransactionBuilder};
-use crate::detection;
+use super::{KERNEL_MOUNT, TransactionBuilder, detectors};
 use crate::mutation::{self, Mutation};
 use crate::plugin::world_of;
 use crate::policy::PolicyWorld;
@@ -166,7 +165,7 @@ pub(crate) fn user_of(view: &impl View, digest: Digest) -> Option<String> {
     mount
         .map(|mount| format!("the mount at {}", mount.path))
         .or_else(|| map.map(|map| format!("the partition map of {}", map.group)))
-        .or_else(|| detection::user_of(view, digest))
+        .or_else(|| detectors::user_of(view, digest))
 }
 
 /// Returns the world of an installed policy.

@@ -2,7 +2,7 @@
 //! effects. Only the leader executes them; every server applies the effects.
 //!
 //! - `builder`: a transaction during its execution.
-//! - [`operations`]: the operations of clients that need no guest.
+//! - [`detectors`]: the failure detector of each group.
 //! - [`servers`]: the nodes that list the servers.
 //! - [`tree`]: nodes and guards. [`groups`]: members. [`sessions`]: the end of a session.
 //! - [`below_mounts`]: writes to the nodes of plugins. [`revocations`]: demands of operators.
@@ -12,8 +12,8 @@
 pub(crate) mod below_mounts;
 mod builder;
 pub(crate) mod components;
+pub(crate) mod detectors;
 pub(crate) mod groups;
-pub(crate) mod operations;
 pub(crate) mod policies;
 pub(crate) mod revocations;
 pub(crate) mod servers;

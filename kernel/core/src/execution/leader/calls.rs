@@ -15,12 +15,12 @@ use super::shadow::Done;
 use super::usage::Ended;
 use crate::execution::ExecutionAction;
 use crate::execution::context::Context;
-use crate::execution::view::{Scope, TxnView, refusal_of};
 use crate::mutation::{self, Mutation};
 use crate::plugin::{
     CallContext, CallResult, Discard, FaultKind, GuestCall, GuestOutcome, InstanceKey, PluginFault,
     PluginRuntime, RECIPE, Rejection, world_of,
 };
+use crate::plugin::{Scope, TxnView, refusal_of};
 use crate::state::kernel_nodes::{self, is_reserved};
 use crate::state::{Component, Mount, NodeLayout, View, reply_bytes};
 use crate::transaction::tree::{self, check_count, parse};

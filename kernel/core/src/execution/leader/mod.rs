@@ -2,7 +2,7 @@
 //! R1–R5).
 //!
 //! - `executor`: transactions on the overlay, and the batches in which they are proposed.
-//! - `requests`: the clients' requests. `native` and `calls` execute them.
+//! - `requests`: the clients' requests. `operations` and `calls` execute them.
 //! - `touches` and `expiry`: heartbeats, and the end of sessions without them.
 //! - `lives`: containers and nodes with a time to live.
 //! - `events`: events and timers of mounts. `health`: the limits of each mount. `usage`: what
@@ -22,6 +22,7 @@ mod executor;
 mod expiry;
 mod health;
 mod lives;
+mod operations;
 mod policy_requests;
 mod policy_shadow;
 mod queue;

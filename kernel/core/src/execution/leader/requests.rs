@@ -9,13 +9,12 @@ use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{ConnEpoch, RequestId, SecretHash, ServerId, SessionId};
 
 use super::queue::{KEYS_PER_STEP, QueuedCommand, calls_guest};
-use super::{Attempt, Leader, examinations};
+use super::{Attempt, Leader, examinations, operations};
 use crate::execution::context::Context;
 use crate::execution::request::{least_growth, takes_room};
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
 use crate::state::{Session, View};
-use crate::transaction::operations;
 use crate::transaction::tree::check_guards;
 
 /// Maximum number of attached streams that the leader remembers for a session. A client can leave

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::{Digest, LogTime, SessionId, Ticket};
 
-use crate::execution::view::TxnView;
+use crate::plugin::TxnView;
 use crate::plugin::{
     CallCost, CallResult, Discard, FaultKind, GuestCall, GuestOutcome, InstanceKey, PluginFault,
     PluginRuntime, Rejection,

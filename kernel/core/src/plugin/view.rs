@@ -8,8 +8,8 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{LogTime, MountId, NodePath, SessionId, Ticket, Zxid};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::{CallContext, Rejection};
 use crate::mutation::{self, Mutation};
-use crate::plugin::{CallContext, Rejection};
 use crate::state::View;
 use crate::transaction::TransactionBuilder;
 use crate::transaction::tree;
@@ -17,9 +17,9 @@ use crate::transaction::tree;
 /// The largest number of names that [`TxnView::children`] returns.
 pub const CHILDREN_MAX: u32 = 1000;
 /// The number of lines that a call can log. Further lines are dropped.
-pub const LOG_LINES_MAX: usize = 64;
+const LOG_LINES_MAX: usize = 64;
 /// The size of a logged line. The rest is cut off.
-pub const LOG_LINE_BYTES_MAX: usize = 1024;
+const LOG_LINE_BYTES_MAX: usize = 1024;
 
 /// The access of a guest call to its transaction: the nodes below its mount, sessions, waits and
 /// timers. It owns the state and the overlay during the call. Paths are relative to the mount,
@@ -39,17 +39,17 @@ struct TxnViewInner {
 
 /// The parameters of a view.
 #[derive(Clone, Debug)]
-pub(super) struct Scope {
-    pub(super) context: CallContext,
-    pub(super) mount: MountId,
+pub(crate) struct Scope {
+    pub(crate) context: CallContext,
+    pub(crate) mount: MountId,
     /// The path of the mount.
-    pub(super) root: NodePath,
+    pub(crate) root: NodePath,
     /// Whether writes are refused, as in `configure`.
-    pub(super) read_only: bool,
+    pub(crate) read_only: bool,
 }
 
 impl TxnView {
-    pub(super) fn new(draft: TransactionBuilder, scope: Scope) -> Self {
+    pub(crate) fn new(draft: TransactionBuilder, scope: Scope) -> Self {
         Self(Box::new(TxnViewInner {
             draft,
             scope,
@@ -60,7 +60,7 @@ impl TxnView {
     }
 
     /// Returns the transaction and the logged lines after the call.
-    pub(super) fn into_parts(self) -> (TransactionBuilder, Vec<String>) {
+    pub(crate) fn into_parts(self) -> (TransactionBuilder, Vec<String>) {
         (self.0.draft, self.0.log)
     }
 
@@ -334,7 +334,7 @@ impl TxnView {
 }
 
 /// Converts a guest's rejection into the refusal that the client receives.
-pub(super) fn refusal_of(rejection: Rejection) -> Refusal {
+pub(crate) fn refusal_of(rejection: Rejection) -> Refusal {
     Refusal::Rejected {
         code: rejection.code,
         message: rejection.message,

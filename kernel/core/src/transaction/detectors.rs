@@ -8,12 +8,12 @@ use folkmoot_proto::partition::PolicyConfig;
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{Digest, Zxid};
 
+use super::TransactionBuilder;
+use super::components::check_policy;
+use super::groups::{bad_member, check_children, json, put};
+use super::tree::{check_count, check_value, delete_unchecked};
 use crate::policy::PolicyWorld;
 use crate::state::View;
-use crate::transaction::TransactionBuilder;
-use crate::transaction::components::check_policy;
-use crate::transaction::groups::{bad_member, check_children, json, put};
-use crate::transaction::tree::{check_count, check_value, delete_unchecked};
 
 /// Chooses the failure detector of a group, or removes the choice. An empty group name stands for
 /// the default. After a refusal, the caller rolls the draft back.
@@ -52,7 +52,7 @@ pub(crate) fn choose(
 
 /// Returns the groups that have a choice, and the zxid of each choice. The default has an empty
 /// name.
-pub(super) fn chosen(view: &impl View) -> Vec<(String, Zxid)> {
+pub(crate) fn chosen(view: &impl View) -> Vec<(String, Zxid)> {
     let names = view.children(DETECTORS, None, usize::MAX).into_iter();
     let groups = names.map(|name| group_of_node(&name).to_owned());
     let with_zxid = |group: String| {
@@ -63,7 +63,7 @@ pub(super) fn chosen(view: &impl View) -> Vec<(String, Zxid)> {
 }
 
 /// Returns the choice for a group, if there is one.
-pub(super) fn choice(view: &impl View, group: &str) -> Option<PolicyConfig> {
+pub(crate) fn choice(view: &impl View, group: &str) -> Option<PolicyConfig> {
     let path = detector_path(group);
     match serde_json::from_slice(view.node(&path)?.data) {
         Ok(choice) => Some(choice),

@@ -6,19 +6,18 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::{RequestId, SessionId, Ticket};
 
-use super::TransactionBuilder;
-use super::components;
-use super::groups;
-use super::sessions::end_session;
-use super::tree::{check_count, parse};
-use super::{below_mounts, policies, revocations, tree, zookeeper};
-use crate::detection;
 use crate::partitions;
 use crate::state::View;
+use crate::transaction::sessions::end_session;
+use crate::transaction::tree::{self, check_count, parse};
+use crate::transaction::{
+    TransactionBuilder, below_mounts, components, detectors, groups, policies, revocations,
+    zookeeper,
+};
 
 /// Executes an operation that needs no guest, and whose `guards` hold. After a refusal, the caller
 /// rolls the draft back.
-pub(crate) fn execute(
+pub(super) fn execute(
     draft: &mut TransactionBuilder,
     session: SessionId,
     request: RequestId,
@@ -64,7 +63,7 @@ pub(crate) fn execute(
             partitions::execute(draft, (session, request), &group, operation)
         }
         Operation::SetDetector { group, choice } => {
-            detection::choose(draft, &group, choice.as_ref())
+            detectors::choose(draft, &group, choice.as_ref())
         }
         Operation::ZooKeeper(of) => write(draft, guards, |draft| {
             zookeeper::execute(draft, session, *of)
