@@ -28,5 +28,6 @@ pub mod plugin;
 pub mod policy;
 pub mod state;
 mod transaction;
+mod turn;
 
 pub use folkmoot_mutation as mutation;

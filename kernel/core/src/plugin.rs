@@ -19,29 +19,6 @@ pub const HOST_CALLS_MAX: u32 = 1_000;
 /// [`PolicyWorld`](crate::policy::PolicyWorld) for the others.
 pub const RECIPE: &str = "recipe";
 
-/// Returns the world that a component's description names. Descriptions that are older than
-/// policies name none: their components are recipes.
-#[must_use]
-pub fn world_of(description: &str) -> String {
-    #[derive(serde::Deserialize)]
-    struct Description {
-        world: String,
-    }
-    let description = serde_json::from_str::<Description>(description);
-    description.map_or_else(|_| RECIPE.to_owned(), |description| description.world)
-}
-
-/// Returns whether a policy's description lists this column, written as `table.column`, as
-/// required.
-pub(crate) fn needs_column(description: &str, column: &str) -> bool {
-    #[derive(serde::Deserialize)]
-    struct Description {
-        needs: Vec<String>,
-    }
-    let description = serde_json::from_str::<Description>(description);
-    description.is_ok_and(|of| of.needs.iter().any(|needed| needed == column))
-}
-
 /// Identifies a warm instance (rule R14): it belongs to one version of one mount in one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InstanceKey {

@@ -67,7 +67,7 @@ pub enum PolicyFailure {
     /// The policy trapped, exceeded a limit, or violated its contract.
     #[error("policy fault ({kind}): {message}")]
     Fault {
-        /// The name of a [`crate::plugin::FaultKind`].
+        /// The name of a `FaultKind`, as for recipes.
         kind: String,
         /// The cause, as far as the host can determine it.
         message: String,

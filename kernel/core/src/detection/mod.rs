@@ -27,17 +27,16 @@ pub use self::arrivals::{Figures, History};
 pub use self::brake::{BRAKE_TIMEOUTS, Brake};
 pub(crate) use self::comparison::Differences;
 use self::comparison::Observed;
+pub(crate) use self::subjects::Arrival;
 use self::subjects::{DetectorVerdict, Subject, Subjects};
 pub(crate) use self::tables::Observer;
 use self::tables::{Row, State, Verdict};
-use crate::execution::Arrival;
-use crate::execution::DetectorStanding;
-use crate::execution::Turn;
 use crate::mutation::{self, Mutation};
 use crate::policy::client::{Asker, BackOff, Question};
 use crate::policy::{PolicyAnswer, PolicyCall, PolicyFailure, PolicyWorld};
 use crate::state::{AppliedTxn, Notice, View};
 use crate::transaction::detectors;
+use crate::turn::Turn;
 
 /// Number of timeouts after which a failure detector can no longer delay the expiry of a silent
 /// session.
@@ -94,6 +93,19 @@ struct Detector {
     back_off: BackOff,
     /// It asked to be called at this time, even if no session is silent.
     poll_at: Option<Tick>,
+}
+
+/// The status of a failure detector.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DetectorStanding {
+    /// The group that it serves; empty for the default detector.
+    pub group: String,
+    /// The time of its last result in this term.
+    pub answered_at: Option<Tick>,
+    /// The number of consecutive faults.
+    pub faults: u32,
+    /// The last of these faults.
+    pub problem: Option<Arc<str>>,
 }
 
 /// A session that a detector assesses.
@@ -395,7 +407,7 @@ impl Detection {
 
     /// Asks the detectors about silent sessions, and records their suspicions. `observer` is the
     /// health of the leader itself.
-    pub(crate) fn run(&mut self, turn: &mut Turn<'_>, observer: Observer) {
+    pub(crate) fn run(&mut self, turn: &mut impl Turn, observer: Observer) {
         let more_ms = self.subjects.len() / SUBJECTS_PER_MS;
         let pause_ms = POLL_INTERVAL_MS.max(u64::try_from(more_ms).unwrap_or(u64::MAX));
         self.next_poll = turn.tick().plus_millis(pause_ms);
@@ -417,7 +429,7 @@ impl Detection {
     }
 
     /// Asks each detector that is not busy, and has a session to assess.
-    fn ask_detectors(&mut self, turn: &mut Turn<'_>, observer: Observer) {
+    fn ask_detectors(&mut self, turn: &mut impl Turn, observer: Observer) {
         let (now, active) = (turn.tick(), turn.active());
         self.forget_old_expiries(active);
         let busy: Vec<Asker> = turn.askers().collect();

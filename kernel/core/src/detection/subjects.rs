@@ -6,15 +6,24 @@ use std::collections::BTreeMap;
 use folkmoot_proto::group::{
     MemberRecord, MemberSpec, member_of_live_path, member_of_record_path, members_path,
 };
-use folkmoot_proto::{SessionId, Tick, Zxid};
+use folkmoot_proto::{ServerId, SessionId, Tick, Zxid};
 
 use super::{CEILING_TIMEOUTS, History};
-use crate::execution::Arrival;
 use crate::mutation::{self, Mutation};
 use crate::state::View;
 
 /// The key in a member's metadata that names the class of client.
 const CLASS: &str = "class";
+
+/// The arrival of heartbeats at a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Arrival {
+    pub(crate) server: ServerId,
+    /// The time of arrival, on the server's clock.
+    pub(crate) at: Tick,
+    /// The round-trip time between the server and its client, in microseconds; 0 if unknown.
+    pub(crate) rtt_micros: u32,
+}
 
 /// The data on all sessions. It is only in the leader's memory: a new leader starts without any.
 #[derive(Debug, Default)]

@@ -6,8 +6,8 @@ use folkmoot_proto::{SessionId, Tick, Zxid};
 
 use super::Detection;
 use super::subjects::{Subject, SuspicionState};
-use crate::execution::Turn;
 use crate::transaction::groups;
+use crate::turn::Turn;
 
 /// Interval between two transactions that record suspicions, in milliseconds.
 const UPDATE_INTERVAL_MS: u64 = 200;
@@ -132,7 +132,7 @@ impl Detection {
     }
 
     /// Records in one transaction which members are suspected, and which are no longer.
-    pub(super) fn record_suspicions(&mut self, turn: &mut Turn<'_>, all_read: bool) {
+    pub(super) fn record_suspicions(&mut self, turn: &mut impl Turn, all_read: bool) {
         let now = turn.tick();
         if !turn.may_execute() || now < self.next_update {
             return;

@@ -10,6 +10,7 @@ use folkmoot_proto::{ConnEpoch, Digest, LogIndex, ReadId, ServerId, SessionId, T
 
 use super::ListenerId;
 use crate::consensus::ProposedBatch;
+use crate::detection::DetectorStanding;
 use crate::policy::{PolicyCall, PolicyCallId};
 use crate::state::NodeChange;
 
@@ -218,17 +219,4 @@ pub struct ExecutionStatus {
     pub detectors: Arc<[DetectorStanding]>,
     /// On the leader, what plugins have used since its election.
     pub plugins: Option<Arc<[PluginUsage]>>,
-}
-
-/// The status of a failure detector.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DetectorStanding {
-    /// The group that it serves; empty for the default detector.
-    pub group: String,
-    /// The time of its last result in this term.
-    pub answered_at: Option<Tick>,
-    /// The number of consecutive faults.
-    pub faults: u32,
-    /// The last of these faults.
-    pub problem: Option<Arc<str>>,
 }

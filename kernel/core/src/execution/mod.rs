@@ -36,10 +36,9 @@ use crate::state::{ApplyError, State, View};
 use crate::transaction::components;
 
 pub use action::{
-    ClientEvent, ConnectionId, DetectorStanding, ExecutionAction, ExecutionConfig, ExecutionStatus,
-    Progress, StreamId,
+    ClientEvent, ConnectionId, ExecutionAction, ExecutionConfig, ExecutionStatus, Progress,
+    StreamId,
 };
-pub(crate) use leader::{Arrival, Turn};
 pub use leader::{BadRecording, replay};
 pub use listener::{ListenerId, Recipient};
 pub use watch::Watches;

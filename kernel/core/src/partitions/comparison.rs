@@ -15,9 +15,9 @@ use super::plan_input::Rows;
 use super::preview::Preview;
 use super::roster::MemberCache;
 use super::{Maps, fallback, plan_check};
-use crate::execution::Turn;
 use crate::policy::{PolicyAnswer, Table};
 use crate::state::{State, View};
+use crate::turn::Turn;
 
 /// Maximum number of partitions that the description of a difference lists. Others are counted.
 const LISTED_MAX: usize = 50;
@@ -51,7 +51,7 @@ impl Maps {
     /// Returns the question that a group's policy gets at the moment, with its input tables.
     pub(crate) fn question(
         &self,
-        turn: &Turn<'_>,
+        turn: &impl Turn,
         group: &str,
         trigger: &'static str,
     ) -> Option<(PlanQuestion, Vec<Table>)> {

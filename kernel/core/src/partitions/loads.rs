@@ -14,7 +14,6 @@ use folkmoot_proto::{Digest, SessionId, Tick, Zxid};
 
 use super::Maps;
 use super::plan_input::Rows;
-use crate::plugin::needs_column;
 use crate::policy::{Cells, Table};
 use crate::state::View;
 
@@ -74,7 +73,7 @@ impl Loads {
         }
         self.needed_by = policy.map(|digest| {
             let component = view.component(digest);
-            let needs = component.is_some_and(|of| needs_column(&of.description, LOADS));
+            let needs = component.is_some_and(|component| component.needs_column(LOADS));
             (digest, needs)
         });
     }

@@ -39,12 +39,12 @@ use folkmoot_proto::{LogTime, MapId, Tick, Zxid};
 
 pub(crate) use self::comparison::PlanQuestion;
 use self::loads::Loads;
-pub(crate) use self::operations::{execute, member_forgotten, member_joined};
+pub(crate) use self::operations::execute;
 use self::plan::{Planner, Target};
 pub(crate) use self::preview::Preview;
-use crate::execution::Turn;
 use crate::policy::{PolicyAnswer, PolicyCallId};
 use crate::state::{AppliedTxn, Notice, View};
+use crate::turn::Turn;
 
 /// Maximum number of partitions that one transaction examines, and of moves that it begins, so that
 /// a turn stays short (rule R19). An assignment takes at most 300 bytes, so all of them fit into
@@ -169,7 +169,7 @@ impl Maps {
 
     /// Runs one turn of the controllers: each that has work executes a transaction of steps, as
     /// long as batches have room.
-    pub(crate) fn run(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn run(&mut self, turn: &mut impl Turn) {
         if !turn.may_execute() {
             return;
         }

@@ -11,7 +11,6 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{MapId, RequestId, SessionId, Zxid};
 
 use super::permits;
-use super::plan::put_map;
 use super::preview;
 use super::roster::{MemberCache, MemberView};
 use super::run::Run;
@@ -22,6 +21,7 @@ use crate::state::View;
 use crate::transaction::TransactionBuilder;
 use crate::transaction::components;
 use crate::transaction::groups::make_group;
+use crate::transaction::maps::{number, put_map};
 use crate::transaction::policies;
 use crate::transaction::tree::{check_count, check_limit};
 
@@ -196,30 +196,6 @@ fn remove(draft: &mut TransactionBuilder, map: MapId, record: &MapRecord) -> Res
         )));
     }
     draft.effect(Effect::RemoveMap { map })
-}
-
-pub(super) fn number(record: &MapRecord, name: &str) -> Result<MemberIndex, Refusal> {
-    let known = !name.is_empty();
-    let place = record.members.iter().position(|of| known && of == name);
-    let place = place.and_then(|place| u32::try_from(place).ok());
-    place
-        .map(MemberIndex)
-        .ok_or_else(|| Refusal::UnknownMember {
-            group: record.group.clone(),
-            member: name.chars().take(128).collect(),
-        })
-}
-
-/// Returns the number of a member, or assigns one to a new name.
-pub(super) fn number_or_new(record: &mut MapRecord, name: &str) -> MemberIndex {
-    let place = record.members.iter().position(|of| of == name);
-    let free = || record.members.iter().position(String::is_empty);
-    let place = place.or_else(free).unwrap_or(record.members.len());
-    match record.members.get_mut(place) {
-        Some(taken) => name.clone_into(taken),
-        None => record.members.push(name.to_owned()),
-    }
-    MemberIndex(u32::try_from(place).unwrap_or(u32::MAX))
 }
 
 pub(super) fn known_partition(
@@ -494,53 +470,6 @@ fn released(
 fn is_of(assignment: &Assignment, movement: Zxid) -> bool {
     let id = assignment.movement.as_ref().map(|movement| movement.id);
     id == Some(movement) || (id.is_some() && mutation::is_on(Mutation::LateReportTaken))
-}
-
-/// Gives a member that joined a group a number in the group's map, if there is one.
-pub(crate) fn member_joined(
-    draft: &mut TransactionBuilder,
-    group: &str,
-    member: &str,
-) -> Result<(), Refusal> {
-    let map = draft.view().map_of(group);
-    let Some((map, record)) = map.map(|(map, record)| (map, record.clone())) else {
-        return Ok(());
-    };
-    if record.members.iter().any(|name| name == member) {
-        return Ok(());
-    }
-    let mut record = record;
-    number_or_new(&mut record, member);
-    put_map(draft, map, record)
-}
-
-/// Frees the number of a forgotten member, unless a partition still refers to it.
-pub(crate) fn member_forgotten(
-    draft: &mut TransactionBuilder,
-    group: &str,
-    member: &str,
-) -> Result<(), Refusal> {
-    let map = draft.view().map_of(group);
-    let Some((map, record)) = map.map(|(map, record)| (map, record.clone())) else {
-        return Ok(());
-    };
-    let Ok(number) = number(&record, member) else {
-        return Ok(());
-    };
-    let view = draft.view();
-    let mut partitions = view.partitions(map).into_iter();
-    let names_it = |partition| {
-        let of = view.partition(map, partition).map(|record| &record.spec);
-        of.is_some_and(|spec| spec.pin == Some(number) || spec.allowed.contains(&number))
-    };
-    if !view.held_by(map, number).is_empty() || partitions.any(names_it) {
-        return Ok(());
-    }
-    let mut record = record;
-    if let Some(name) = record.members.get_mut(number.0 as usize) {
-        name.clear();
-    }
-    put_map(draft, map, record)
 }
 
 pub(super) fn bad(reason: String) -> Refusal {

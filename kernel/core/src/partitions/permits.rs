@@ -12,6 +12,7 @@ use super::roster::MemberCache;
 use crate::mutation::{self, Mutation};
 use crate::state::View;
 use crate::transaction::TransactionBuilder;
+use crate::transaction::maps::number;
 use crate::transaction::tree::{check_count, check_limit};
 
 /// Maximum number of reasons in a refusal.
@@ -29,7 +30,7 @@ pub(super) fn permit(
     check_limit("milliseconds of a permit", ttl_ms, PERMIT_MS_MAX)?;
     let mut stopping = BTreeSet::new();
     for name in members {
-        stopping.insert(super::operations::number(record, name)?);
+        stopping.insert(number(record, name)?);
     }
     let now = draft.stamp().log_time;
     let mut ledger = draft.view().ledger(map);

@@ -8,22 +8,20 @@
 use core::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use folkmoot_proto::effect::Effect;
 use folkmoot_proto::partition::{
     MapRecord, MemberIndex, MoveReason, Owner, PartitionId, PolicyConfig,
 };
-use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{MapId, Tick, Zxid};
 
 use super::plan_check::CheckedPlan;
 use super::plan_input::{PlanInput, Rows};
 use super::roster::MemberCache;
 use super::{Controller, STEPS_PER_TXN, fallback, plan_check};
-use crate::execution::Turn;
 use crate::policy::client::{Asker, BackOff};
 use crate::policy::{PolicyAnswer, PolicyCall, PolicyCallId, PolicyFailure, PolicyWorld};
 use crate::state::{Speculative, View};
-use crate::transaction::TransactionBuilder;
+use crate::transaction::maps::put_map;
+use crate::turn::Turn;
 
 /// Minimum interval between two questions about one map, in milliseconds, so that changes that come
 /// together are planned together.
@@ -254,7 +252,7 @@ impl Planner {
 
 impl Controller {
     /// Asks for a plan if one is wanted, and handles one that has arrived.
-    pub(super) fn plan(&mut self, turn: &mut Turn<'_>, map: MapId) {
+    pub(super) fn plan(&mut self, turn: &mut impl Turn, map: MapId) {
         let Some(record) = turn.view().map(map).cloned() else {
             return;
         };
@@ -328,7 +326,7 @@ impl Controller {
     /// false if there is more to gather.
     fn ask_for_plan(
         &mut self,
-        turn: &mut Turn<'_>,
+        turn: &mut impl Turn,
         (map, record): (MapId, &MapRecord),
         choice: PolicyConfig,
         verifies: bool,
@@ -394,7 +392,7 @@ impl Controller {
 
     fn take_answer(
         &mut self,
-        turn: &mut Turn<'_>,
+        turn: &mut impl Turn,
         (map, record): (MapId, &MapRecord),
         asked: Asked,
         answer: PolicyAnswer,
@@ -463,7 +461,7 @@ impl Controller {
     /// Handles a failure of the policy. The kernel finds owners for partitions that have none.
     fn failed(
         &mut self,
-        turn: &mut Turn<'_>,
+        turn: &mut impl Turn,
         (map, record): (MapId, &MapRecord),
         failure: &PolicyFailure,
     ) {
@@ -483,7 +481,7 @@ impl Controller {
     /// owner.
     fn fall_back(
         &mut self,
-        turn: &Turn<'_>,
+        turn: &impl Turn,
         (map, record): (MapId, &MapRecord),
         unowned_only: bool,
     ) {
@@ -522,7 +520,7 @@ impl Controller {
 
 /// Handles the first plan of a policy. If it moves many partitions, it waits for an operator's
 /// approval, except for partitions without an owner.
-fn approve_first(turn: &mut Turn<'_>, (map, record): (MapId, &MapRecord), mut plan: Plan) -> Plan {
+fn approve_first(turn: &mut impl Turn, (map, record): (MapId, &MapRecord), mut plan: Plan) -> Plan {
     let moved = plan
         .iter()
         .filter(|it| it.target.reason != MoveReason::Recovery);
@@ -542,12 +540,12 @@ fn approve_first(turn: &mut Turn<'_>, (map, record): (MapId, &MapRecord), mut pl
 }
 
 /// Stops asking a policy, until an operator approves it.
-fn open_breaker(turn: &mut Turn<'_>, map: MapId, reason: String) {
+fn open_breaker(turn: &mut impl Turn, map: MapId, reason: String) {
     let reason: String = reason.chars().take(500).collect();
     change_map(turn, map, |record| record.breaker = Some(reason));
 }
 
-fn change_map(turn: &mut Turn<'_>, map: MapId, change: impl FnOnce(&mut MapRecord)) {
+fn change_map(turn: &mut impl Turn, map: MapId, change: impl FnOnce(&mut MapRecord)) {
     turn.transact(|draft| {
         let Some(mut record) = draft.view().map(map).cloned() else {
             return Ok(());
@@ -562,28 +560,4 @@ fn change_map(turn: &mut Turn<'_>, map: MapId, change: impl FnOnce(&mut MapRecor
 pub(super) fn held_back(record: &MapRecord, mut plan: Plan) -> Plan {
     plan.retain(|it| !record.frozen || it.target.reason == MoveReason::Recovery);
     plan
-}
-
-/// Writes a map's record, with only those member names that have changed.
-pub(super) fn put_map(
-    draft: &mut TransactionBuilder,
-    map: MapId,
-    record: MapRecord,
-) -> Result<(), Refusal> {
-    let before = draft.view().map(map).map(|before| &before.members[..]);
-    let before = before.unwrap_or_default();
-    let names = (0..).map(MemberIndex).zip(record.members);
-    let is_new =
-        |(number, name): &(MemberIndex, String)| before.get(number.0 as usize) != Some(name);
-    let names = names.filter(is_new).collect();
-    let record = MapRecord {
-        members: Vec::new(),
-        changed: draft.stamp().zxid,
-        ..record
-    };
-    draft.effect(Effect::PutMap {
-        map,
-        record: Box::new(record),
-        names,
-    })
 }

@@ -6,9 +6,9 @@ use folkmoot_proto::{LogTime, MapId};
 use super::plan_input::{PlanInput, Rows};
 use super::roster::MemberCache;
 use super::{Maps, fallback, plan, plan_check};
-use crate::execution::Turn;
 use crate::policy::{PolicyAnswer, Table};
 use crate::state::View;
+use crate::turn::Turn;
 
 /// Maximum size of a preview, in bytes.
 const PREVIEW_BYTES_MAX: usize = 256 * 1024;
@@ -25,7 +25,7 @@ impl Maps {
     /// not exist. `trigger` is the reason for the question.
     pub(crate) fn preview(
         &self,
-        turn: &Turn<'_>,
+        turn: &impl Turn,
         group: &str,
         trigger: &str,
     ) -> Option<(Preview, Vec<Table>)> {
@@ -44,7 +44,7 @@ impl Maps {
 
 impl Preview {
     /// Describes a policy's answer in JSON.
-    pub(crate) fn describe(&self, turn: &Turn<'_>, answer: PolicyAnswer) -> String {
+    pub(crate) fn describe(&self, turn: &impl Turn, answer: PolicyAnswer) -> String {
         let view = turn.view();
         let described = match (view.map(self.map), answer) {
             (None, _) => Err("the partition map was removed".to_owned()),

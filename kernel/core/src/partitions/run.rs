@@ -14,10 +14,10 @@ use super::plan::Target;
 use super::roster::MemberCache;
 use super::steps::{Next, Steps};
 use super::{Controller, POLL_INTERVAL_MS, STEPS_PER_TXN};
-use crate::execution::Turn;
 use crate::mutation::{self, Mutation};
 use crate::state::View;
 use crate::transaction::TransactionBuilder;
+use crate::turn::Turn;
 
 /// One move: budgets are counted in thousandths.
 const MILLI: u64 = 1_000;
@@ -27,10 +27,10 @@ const FILL_MS: u64 = 60_000;
 impl Controller {
     /// Takes the steps that are due in the map, and begins planned moves as far as the budget
     /// allows.
-    pub(super) fn run(&mut self, turn: &mut Turn<'_>, map: MapId) {
+    pub(super) fn run(&mut self, turn: &mut impl Turn, map: MapId) {
         let active = turn.active();
-        self.note_revokes(turn.state(), map, active);
-        self.examine_changed(turn.state(), map);
+        self.note_revokes(turn.view().base(), map, active);
+        self.examine_changed(turn.view().base(), map);
         self.wake(turn.log_time());
         let polls = self.poll_at.take_if(|at| *at <= turn.tick()).is_some();
         if polls {

@@ -9,9 +9,9 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::reply::Refusal;
 
-use super::operations::{bad, known_partition, number_or_new};
-use super::plan::put_map;
+use super::operations::{bad, known_partition};
 use crate::transaction::TransactionBuilder;
+use crate::transaction::maps::{number_or_new, put_map};
 use crate::transaction::tree::check_count;
 
 pub(super) fn change(

@@ -9,6 +9,7 @@ mod applied;
 mod apply;
 mod checkpoint;
 mod committed;
+mod description;
 mod entry;
 mod first_release;
 pub mod kernel_nodes;
@@ -31,15 +32,15 @@ pub use apply::{ApplyError, NodeProblem, Stamp, ephemeral_bytes};
 pub(crate) use checkpoint::LEVEL_OF_REVOCATIONS;
 pub use checkpoint::{Delta, FEATURE_LEVEL};
 pub use committed::{Position, State};
+pub use description::NodeLayout;
 pub use key::{BadKey, Due, Key, PathKey, compare_paths, is_within};
 pub use record::RestoreError;
 pub(crate) use recorded::{decode_recorded, encode_recorded};
 pub(crate) use size::{ITEM_BYTES, PARTITION_BYTES};
 pub use speculative::{Savepoint, Speculative};
 pub use value::{
-    Component, Counters, Directory, EventQueue, Mount, Node, NodeFixed, NodeLayout, NodeRecord,
-    SealedUpload, Session, StoredCompletion, StoredReply, Timer, Upload, Value, Wait, event_bytes,
-    reply_bytes,
+    Component, Counters, Directory, EventQueue, Mount, Node, NodeFixed, NodeRecord, SealedUpload,
+    Session, StoredCompletion, StoredReply, Timer, Upload, Value, Wait, event_bytes, reply_bytes,
 };
 pub use view::View;
 pub use views::{Span, TooManyViews, ViewId, ViewRecords};

@@ -353,24 +353,6 @@ pub struct Counters {
     pub bytes: u64,
 }
 
-impl Component {
-    /// Returns the layout of the recipe's nodes, from the description.
-    #[must_use]
-    pub fn layout(&self) -> NodeLayout {
-        serde_json::from_str(&self.description).unwrap_or_default()
-    }
-}
-
-/// The part of a recipe's description that matters for upgrades.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
-#[serde(default)]
-pub struct NodeLayout {
-    /// The version of the layout; 0 for policies.
-    pub state_version: u64,
-    /// The earlier version to which the recipe can convert its nodes back.
-    pub migrates_back_to: Option<u64>,
-}
-
 /// Returns the size of an event's variable parts.
 #[must_use]
 pub fn event_bytes(event: &MountEvent) -> u64 {

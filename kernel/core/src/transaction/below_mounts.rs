@@ -102,15 +102,8 @@ fn event_of(view: &impl View, mount: MountId, changes: Changes) -> Option<MountE
 
 /// Returns whether the description of a mount's recipe declares the event `nodes-changed`.
 fn handles_changed_nodes(view: &impl View, mount: MountId) -> bool {
-    #[derive(serde::Deserialize)]
-    struct Description {
-        events: Vec<String>,
-    }
-    let component = view.mount(mount).and_then(|of| view.component(of.digest));
-    let description = component.and_then(|of| serde_json::from_str(&of.description).ok());
-    description.is_some_and(|Description { events }| {
-        events
-            .iter()
-            .any(|event| event == MountEvent::NODES_CHANGED)
-    })
+    let recipe = view
+        .mount(mount)
+        .and_then(|mount| view.component(mount.digest));
+    recipe.is_some_and(|recipe| recipe.handles_event(MountEvent::NODES_CHANGED))
 }

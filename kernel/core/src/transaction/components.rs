@@ -11,7 +11,6 @@ use folkmoot_proto::{Digest, RequestId, SessionId, Ticket};
 use super::tree::{check_count, check_limit};
 use super::{KERNEL_MOUNT, TransactionBuilder, detectors};
 use crate::mutation::{self, Mutation};
-use crate::plugin::world_of;
 use crate::policy::PolicyWorld;
 use crate::state::{View, kernel_nodes};
 
@@ -175,7 +174,8 @@ pub(crate) fn world_of_policy(view: &impl View, digest: Digest) -> Result<Policy
             digest: digest.to_string(),
         });
     };
-    PolicyWorld::of(&world_of(&component.description)).ok_or_else(|| Refusal::WrongWorld {
+    let world = component.world().and_then(|name| PolicyWorld::of(&name));
+    world.ok_or_else(|| Refusal::WrongWorld {
         digest: digest.to_string(),
         world: "policy".to_owned(),
     })

@@ -17,9 +17,9 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{SessionId, SessionSecret, split_last};
 
 use super::TransactionBuilder;
+use super::maps::{member_forgotten, member_joined};
 use super::sessions::end_session;
 use super::tree::{check_count, check_limit, check_owner, check_value, delete_unchecked};
-use crate::partitions::{member_forgotten, member_joined};
 use crate::state::View;
 
 /// Default time for which the partitions of an offline member wait for it, in milliseconds. A

@@ -2,7 +2,7 @@
 //! effects. Only the leader executes them; every server applies the effects.
 //!
 //! - `builder`: a transaction during its execution.
-//! - [`detectors`]: the failure detector of each group.
+//! - [`detectors`]: the failure detector of each group. [`maps`]: the record of a partition map.
 //! - [`servers`]: the nodes that list the servers.
 //! - [`tree`]: nodes and guards. [`groups`]: members. [`sessions`]: the end of a session.
 //! - [`below_mounts`]: writes to the nodes of plugins. [`revocations`]: demands of operators.
@@ -14,6 +14,7 @@ mod builder;
 pub(crate) mod components;
 pub(crate) mod detectors;
 pub(crate) mod groups;
+pub(crate) mod maps;
 pub(crate) mod policies;
 pub(crate) mod revocations;
 pub(crate) mod servers;

@@ -18,7 +18,7 @@ use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
 use crate::plugin::{
     CallContext, CallResult, Discard, FaultKind, GuestCall, GuestOutcome, InstanceKey, PluginFault,
-    PluginRuntime, RECIPE, Rejection, world_of,
+    PluginRuntime, RECIPE, Rejection,
 };
 use crate::plugin::{Scope, TxnView, refusal_of};
 use crate::state::kernel_nodes::{self, is_reserved};
@@ -413,8 +413,7 @@ fn check_recipe(draft: &TransactionBuilder, digest: Digest) -> Result<(), Refusa
             digest: digest.to_string(),
         });
     };
-    let world = world_of(&component.description);
-    if world != RECIPE {
+    if let Some(world) = component.world().filter(|world| world != RECIPE) {
         let reason = format!("it is a {world}, but only a {RECIPE} can be mounted");
         return Err(Refusal::ComponentRefused { reason });
     }

@@ -4,15 +4,15 @@ use folkmoot_proto::MountId;
 use folkmoot_proto::effect::{Effect, MountEvent, WaitEndCause};
 use folkmoot_proto::reply::Refusal;
 
-use super::executor::Turn;
 use crate::state::{Due, View};
 use crate::transaction::TransactionBuilder;
+use crate::turn::Turn;
 
 /// Maximum number of waits and timers in one transaction.
 const DUE_PER_TXN: usize = 256;
 
 /// Ends the waits, and fires the timers, that are due at the log time of the transaction.
-pub(super) fn run(turn: &mut Turn<'_>) {
+pub(super) fn run(turn: &mut impl Turn) {
     if !turn.may_execute() || turn.view().due(turn.log_time(), 1).is_empty() {
         return;
     }

@@ -6,12 +6,12 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::{Digest, Ticket};
 
 use super::Leader;
-use super::executor::Turn;
 use crate::execution::ExecutionAction;
 use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
 use crate::state::{Upload, View};
 use crate::transaction::components::finish_install;
+use crate::turn::Turn;
 
 impl Leader {
     /// Requests the examination of every committed, sealed upload that is not being examined. A new
@@ -33,7 +33,7 @@ impl Leader {
 }
 
 /// Drops uploads without progress, and those for whose installation no request waits any longer.
-pub(crate) fn drop_due_uploads(turn: &mut Turn<'_>) {
+pub(crate) fn drop_due_uploads(turn: &mut impl Turn) {
     if !turn.may_execute()
         || mutation::is_on(Mutation::UploadsStay)
         || turn.view().due_uploads(turn.log_time()).is_empty()
@@ -52,7 +52,7 @@ pub(crate) fn drop_due_uploads(turn: &mut Turn<'_>) {
 /// Installs or refuses an examined component, and completes the request that waits for it. The
 /// result applies to the bytes, whichever session uploaded them.
 pub(crate) fn install_examined(
-    turn: &mut Turn<'_>,
+    turn: &mut impl Turn,
     digest: Digest,
     result: Result<String, String>,
 ) {

@@ -3,7 +3,7 @@
 use folkmoot_proto::batch::{Batch, Origin};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::reply::Refusal;
-use folkmoot_proto::{LogIndex, LogTime, Term, Tick, WallTime, Zxid};
+use folkmoot_proto::{LogIndex, LogTime, Term, Tick, Zxid};
 
 use super::batch::Batches;
 use super::recorder::Recorder;
@@ -13,8 +13,9 @@ use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
 use crate::policy::client::Asker;
 use crate::policy::{PolicyCall, PolicyCallId};
-use crate::state::{Speculative, Stamp, State, View};
+use crate::state::{Speculative, Stamp, View};
 use crate::transaction::TransactionBuilder;
+use crate::turn::Turn;
 
 /// Maximum number of changes in the overlay at which requests are executed. This limits the overlay
 /// to some 100 MB: a request of a few bytes can create a map with 131,072 partitions.
@@ -185,55 +186,76 @@ impl Executor {
     }
 }
 
-/// A turn of a part of the leader: it reads the state, executes transactions, and asks policies.
+/// The executor, together with the server on which it executes.
 #[derive(Debug)]
-pub(crate) struct Turn<'a> {
+pub(super) struct LeaderTurn<'a> {
     cx: &'a mut Context,
     executor: &'a mut Executor,
 }
 
-impl<'a> Turn<'a> {
+impl<'a> LeaderTurn<'a> {
     pub(super) fn new(cx: &'a mut Context, executor: &'a mut Executor) -> Self {
         Self { cx, executor }
     }
 
-    /// Returns the state with everything that was executed.
-    pub(crate) fn view(&self) -> &Speculative {
+    /// Begins the next transaction, with the times of the open batch.
+    pub(super) fn begin(&mut self) -> TransactionBuilder {
+        let clock = self.executor.log_time(self.cx);
+        let times = self.executor.batches.times();
+        let (log_time, wall_time) = times.unwrap_or((clock, self.cx.now().wall));
+        let speculative = self.cx.take_overlay();
+        let stamp = Stamp {
+            zxid: speculative.zxid().next(),
+            log_time,
+            wall_time,
+        };
+        TransactionBuilder::new(speculative, stamp, clock)
+    }
+
+    /// Adds the transaction to the open batch.
+    pub(super) fn commit(&mut self, draft: TransactionBuilder, origin: Option<Origin>) {
+        let stamp = draft.stamp();
+        let (speculative, txn, bytes) = draft.finish(origin);
+        let (now, recorder) = (self.cx.tick(), &mut self.executor.recorder);
+        recorder.take_if(|recorder| recorder.is_abandoned(now, &*speculative));
+        if let Some(recorder) = recorder {
+            recorder.committed(&speculative);
+        }
+        self.cx.return_overlay(speculative);
+        let base = Zxid(stamp.zxid.0 - 1);
+        let times = (stamp.log_time, stamp.wall_time);
+        let due = now.plus_millis(self.cx.config.batch_linger_ms);
+        self.executor.batches.push(base, times, txn, bytes, due);
+    }
+
+    /// Abandons a transaction without effects, which consumes no zxid.
+    pub(super) fn abandon(&mut self, draft: TransactionBuilder) {
+        self.cx.return_overlay(draft.into_speculative());
+    }
+}
+
+impl Turn for LeaderTurn<'_> {
+    fn view(&self) -> &Speculative {
         self.cx.overlay()
     }
 
-    /// Returns the applied state.
-    pub(crate) fn state(&self) -> &State {
-        self.cx.state()
-    }
-
-    /// Returns the time on the monotonic clock.
-    pub(crate) fn tick(&self) -> Tick {
+    fn tick(&self) -> Tick {
         self.cx.tick()
     }
 
-    /// Returns the wall time, for the lives of nodes.
-    pub(crate) fn wall_time(&self) -> WallTime {
-        self.cx.now().wall
-    }
-
-    /// Returns the time on the clock of session deadlines.
-    pub(crate) fn active(&self) -> Tick {
+    fn active(&self) -> Tick {
         self.executor.active()
     }
 
-    /// Returns the log time of the next transaction.
-    pub(crate) fn log_time(&self) -> LogTime {
+    fn log_time(&self) -> LogTime {
         self.executor.next_log_time(self.cx)
     }
 
-    pub(crate) fn may_execute(&self) -> bool {
+    fn may_execute(&self) -> bool {
         self.executor.may_execute(self.cx)
     }
 
-    /// Executes a transaction of the kernel itself. Returns none if it is refused or changes
-    /// nothing.
-    pub(crate) fn transact(
+    fn transact(
         &mut self,
         body: impl FnOnce(&mut TransactionBuilder) -> Result<(), Refusal>,
     ) -> Option<Stamp> {
@@ -251,43 +273,7 @@ impl<'a> Turn<'a> {
         Some(stamp)
     }
 
-    /// Begins the next transaction, with the times of the open batch.
-    pub(crate) fn begin(&mut self) -> TransactionBuilder {
-        let clock = self.executor.log_time(self.cx);
-        let times = self.executor.batches.times();
-        let (log_time, wall_time) = times.unwrap_or((clock, self.cx.now().wall));
-        let speculative = self.cx.take_overlay();
-        let stamp = Stamp {
-            zxid: speculative.zxid().next(),
-            log_time,
-            wall_time,
-        };
-        TransactionBuilder::new(speculative, stamp, clock)
-    }
-
-    /// Adds the transaction to the open batch.
-    pub(crate) fn commit(&mut self, draft: TransactionBuilder, origin: Option<Origin>) {
-        let stamp = draft.stamp();
-        let (speculative, txn, bytes) = draft.finish(origin);
-        let (now, recorder) = (self.cx.tick(), &mut self.executor.recorder);
-        recorder.take_if(|recorder| recorder.is_abandoned(now, &*speculative));
-        if let Some(recorder) = recorder {
-            recorder.committed(&speculative);
-        }
-        self.cx.return_overlay(speculative);
-        let base = Zxid(stamp.zxid.0 - 1);
-        let times = (stamp.log_time, stamp.wall_time);
-        let due = now.plus_millis(self.cx.config.batch_linger_ms);
-        self.executor.batches.push(base, times, txn, bytes, due);
-    }
-
-    /// Abandons a transaction without effects, which consumes no zxid.
-    pub(crate) fn abandon(&mut self, draft: TransactionBuilder) {
-        self.cx.return_overlay(draft.into_speculative());
-    }
-
-    /// Calls a policy. `asker` gets the answer, or a failure if there is none in time.
-    pub(crate) fn ask(&mut self, asker: Asker, call: PolicyCall) -> PolicyCallId {
+    fn ask(&mut self, asker: Asker, call: PolicyCall) -> PolicyCallId {
         let now = (self.cx.tick(), self.executor.active());
         let id = self
             .cx
@@ -298,8 +284,7 @@ impl<'a> Turn<'a> {
         id
     }
 
-    /// Returns the askers that wait for an answer.
-    pub(crate) fn askers(&self) -> impl Iterator<Item = Asker> {
+    fn askers(&self) -> impl Iterator<Item = Asker> {
         self.cx.questions.askers()
     }
 }

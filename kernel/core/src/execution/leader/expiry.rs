@@ -12,6 +12,7 @@ use crate::mutation::{self, Mutation};
 use crate::state::View;
 use crate::transaction::revocations;
 use crate::transaction::sessions::end_session;
+use crate::turn::Turn;
 
 /// Maximum number of sessions that one step expires, each in its own transaction.
 const EXPIRIES_PER_STEP: usize = 64;

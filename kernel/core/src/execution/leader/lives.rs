@@ -6,9 +6,9 @@ use core::ops::ControlFlow;
 use folkmoot_proto::zookeeper::Life;
 use folkmoot_proto::{Tick, WallTime};
 
-use super::executor::Turn;
 use crate::state::{Key, Node, PathKey, Value, View};
 use crate::transaction::tree;
+use crate::turn::Turn;
 
 /// The time between two searches, in milliseconds. ZooKeeper has the same default: a client that has
 /// created a container gets some time to create a child.
@@ -38,7 +38,7 @@ impl Lives {
     }
 
     /// Examines the next nodes, and deletes those whose life has ended.
-    pub(super) fn run(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn run(&mut self, turn: &mut impl Turn, now: WallTime) {
         if turn.tick() < self.next || !turn.may_execute() {
             return;
         }
@@ -47,7 +47,6 @@ impl Lives {
         let mut examined = 0;
         let mut ended = Vec::new();
         let view = turn.view();
-        let now = turn.wall_time();
         view.scan(&from, &mut |key, value| {
             let (Key::Attributes(path), Value::Attributes(attributes)) = (key, value) else {
                 return ControlFlow::Break(());

@@ -11,7 +11,7 @@
 //! - `recorder`: the calls of a mount, for a client that records them. `replay`: the same calls with
 //!   another component, without a cluster.
 //! - `detection` and `partitions`: failure detectors, and the controllers of partition maps. They
-//!   use only a [`Turn`](executor::Turn).
+//!   use only a [`Turn`].
 
 mod batch;
 mod calls;
@@ -45,7 +45,7 @@ use folkmoot_proto::{
     ConnEpoch, Digest, LogIndex, MountId, ServerId, SessionId, Term, Tick, Ticket,
 };
 
-use self::executor::Executor;
+use self::executor::{Executor, LeaderTurn};
 use self::expiry::Deadlines;
 use self::health::MountHealth;
 use self::lives::Lives;
@@ -55,10 +55,9 @@ use self::recorder::RecordingReads;
 use self::shadow::Shadow;
 use self::touches::Touches;
 use self::usage::{Ended, Usage};
-use super::DetectorStanding;
 use super::clock::PULSE_MS;
 use super::context::Context;
-use crate::detection::{self, Detection};
+use crate::detection::{self, Arrival, Detection, DetectorStanding};
 use crate::mutation::{self, Mutation};
 use crate::partitions::Maps;
 use crate::plugin::{CallCost, PluginRuntime};
@@ -66,11 +65,10 @@ use crate::policy::client::{Asker, Question, timeout};
 use crate::policy::{PolicyAnswer, PolicyFailure};
 use crate::state::{AppliedTxn, Notice, Speculative, View};
 use crate::transaction::servers;
+use crate::turn::Turn;
 
-pub(crate) use self::executor::Turn;
 pub use self::recording::BadRecording;
 pub use self::replay::replay;
-pub(crate) use self::touches::Arrival;
 
 /// The leader. Nothing here is replicated: it is created when this server is elected, and discarded
 /// when it is deposed.
@@ -188,8 +186,8 @@ impl Leader {
         self.maps.timeout(now, |time| self.executor.tick_of(time))
     }
 
-    fn turn<'a>(&'a mut self, cx: &'a mut Context) -> Turn<'a> {
-        Turn::new(cx, &mut self.executor)
+    fn turn<'a>(&'a mut self, cx: &'a mut Context) -> LeaderTurn<'a> {
+        LeaderTurn::new(cx, &mut self.executor)
     }
 
     /// Handles a message from the frontend of a server.
@@ -353,14 +351,15 @@ impl Leader {
             self.policy_answered(cx, question, Err(failure));
         }
         self.begin_touch_round(cx);
-        let mut turn = Turn::new(cx, &mut self.executor);
+        let wall_time = cx.now().wall;
+        let mut turn = LeaderTurn::new(cx, &mut self.executor);
         due::run(&mut turn);
         examinations::drop_due_uploads(&mut turn);
-        self.lives.run(&mut turn);
+        self.lives.run(&mut turn, wall_time);
         self.publish_servers(cx);
         self.detect(cx);
         self.expire_sessions(cx);
-        let mut turn = Turn::new(cx, &mut self.executor);
+        let mut turn = LeaderTurn::new(cx, &mut self.executor);
         let shadow = self.shadow.as_ref().map(|of| of.ticket);
         self.policy_requests.run(&mut turn, &self.maps, shadow);
         self.maps.run(&mut turn);
@@ -402,7 +401,7 @@ impl Leader {
             fsync: cx.log_write_ms,
             backlog: u64::try_from(self.queue.len()).unwrap_or(u64::MAX),
         };
-        let mut turn = Turn::new(cx, &mut self.executor);
+        let mut turn = LeaderTurn::new(cx, &mut self.executor);
         self.detection.run(&mut turn, observer);
     }
 

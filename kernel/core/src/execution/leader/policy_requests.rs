@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::{Tick, Ticket};
 
-use super::executor::Turn;
 use crate::partitions::{Maps, Preview};
 use crate::policy::client::{Asker, timeout};
 use crate::policy::{PolicyAnswer, PolicyCall, PolicyCallId, PolicyFailure};
@@ -17,6 +16,7 @@ use crate::state::View;
 use crate::transaction::KERNEL_MOUNT;
 use crate::transaction::components::world_of_policy;
 use crate::transaction::policies::{Memo, memo_of};
+use crate::turn::Turn;
 
 /// Time for which a policy that is not compiled yet is asked again, in milliseconds.
 const COMPILE_MS: u64 = 10_000;
@@ -98,7 +98,7 @@ impl PolicyRequests {
 
     /// Starts waiting requests, and completes those whose answers have arrived.
     /// `shadow` is the wait for the comparison in progress.
-    pub(super) fn run(&mut self, turn: &mut Turn<'_>, maps: &Maps, shadow: Option<Ticket>) {
+    pub(super) fn run(&mut self, turn: &mut impl Turn, maps: &Maps, shadow: Option<Ticket>) {
         if !turn.may_execute() {
             return;
         }
@@ -126,7 +126,7 @@ impl PolicyRequests {
     }
 
     /// Advances a wait by one step, unless it has ended.
-    fn advance(&mut self, turn: &mut Turn<'_>, maps: &Maps, ticket: Ticket, waiting: Waiting) {
+    fn advance(&mut self, turn: &mut impl Turn, maps: &Maps, ticket: Ticket, waiting: Waiting) {
         let Waiting { since, step } = waiting;
         let Some(memo) = memo_of(turn.view(), ticket) else {
             return;
@@ -161,7 +161,7 @@ impl PolicyRequests {
     }
 }
 
-fn complete(turn: &mut Turn<'_>, ticket: Ticket, reply: Reply) {
+fn complete(turn: &mut impl Turn, ticket: Ticket, reply: Reply) {
     turn.transact(|draft| {
         let Some(wait) = draft.view().wait(ticket).cloned() else {
             return Ok(());
@@ -171,7 +171,7 @@ fn complete(turn: &mut Turn<'_>, ticket: Ticket, reply: Reply) {
 }
 
 /// Sends a question to its policy.
-fn ask(turn: &mut Turn<'_>, maps: &Maps, ticket: Ticket, memo: Memo) -> Result<Step, Refusal> {
+fn ask(turn: &mut impl Turn, maps: &Maps, ticket: Ticket, memo: Memo) -> Result<Step, Refusal> {
     let (about, choice, tables) = match memo {
         Memo::Preview { group, choice } => {
             let Some((preview, tables)) = maps.preview(turn, &group, "request") else {

@@ -12,7 +12,6 @@ use folkmoot_proto::{Digest, Tick, Ticket, Zxid};
 use serde_json::Value;
 
 use super::Leader;
-use super::executor::Turn;
 use super::shadow::Subject;
 use crate::detection::{Detection, Differences};
 use crate::execution::context::Context;
@@ -21,6 +20,7 @@ use crate::plugin::CallCost;
 use crate::policy::client::Asker;
 use crate::policy::{PolicyAnswer, PolicyCall, PolicyCallId, PolicyFailure, PolicyWorld, Table};
 use crate::state::View;
+use crate::turn::Turn;
 
 /// Pause after a comparison, as a multiple of its duration: the comparisons use a tenth of the time.
 const PAUSE_FACTOR: u64 = 9;
@@ -94,7 +94,7 @@ impl PolicyShadow {
     /// Begins the next question, if the active policy has been asked since the last one.
     fn begin(
         &mut self,
-        turn: &mut Turn<'_>,
+        turn: &mut impl Turn,
         (maps, detection): (&mut Maps, &mut Detection),
         (ticket, candidate): (Ticket, Digest),
     ) -> Option<Question> {
@@ -182,7 +182,7 @@ impl PolicyShadow {
 
 impl Question {
     /// Asks the next policy. Returns false if there is none.
-    fn ask_next(&mut self, turn: &mut Turn<'_>, ticket: Ticket, world: PolicyWorld) -> bool {
+    fn ask_next(&mut self, turn: &mut impl Turn, ticket: Ticket, world: PolicyWorld) -> bool {
         let Some(policy) = self.to_ask.pop_front() else {
             return false;
         };
@@ -201,7 +201,7 @@ impl Question {
 impl Leader {
     /// Advances the comparison of two policies, if there is one.
     pub(super) fn compare_policies(&mut self, cx: &mut Context) {
-        let mut turn = Turn::new(cx, &mut self.executor);
+        let mut turn = super::executor::LeaderTurn::new(cx, &mut self.executor);
         let Some(shadow) = self.shadow.as_mut().filter(|_| turn.may_execute()) else {
             return;
         };

@@ -16,6 +16,7 @@ use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
 use crate::state::{Session, View};
 use crate::transaction::tree::check_guards;
+use crate::turn::Turn;
 
 /// Maximum number of attached streams that the leader remembers for a session. A client can leave
 /// several behind, at servers that have not noticed it yet.

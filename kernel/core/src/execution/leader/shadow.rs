@@ -23,6 +23,7 @@ use crate::transaction::components::world_of_policy;
 use crate::transaction::policies::Memo;
 use crate::transaction::tree::{check_count, parse};
 use crate::transaction::{KERNEL_MOUNT, TransactionBuilder};
+use crate::turn::Turn;
 
 /// Maximum duration, in milliseconds.
 const MILLIS_MAX: u32 = 600_000;

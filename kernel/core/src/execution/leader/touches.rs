@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use folkmoot_proto::peer::{FrontendMessage, ReadContext};
-use folkmoot_proto::{ConnEpoch, ServerId, SessionId, Tick, Zxid};
+use folkmoot_proto::{ConnEpoch, SessionId, Tick, Zxid};
 
 use super::Leader;
+use crate::detection::Arrival;
 use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
 use crate::state::View;
@@ -13,16 +14,6 @@ use crate::state::View;
 /// Maximum number of touches that wait for a round. Further ones are dropped: clients send
 /// heartbeats regularly.
 const WAITING_MAX: usize = 16 * 1024;
-
-/// The arrival of heartbeats at a server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Arrival {
-    pub(crate) server: ServerId,
-    /// The time of arrival, on the server's clock.
-    pub(crate) at: Tick,
-    /// The round-trip time between the server and its client, in microseconds; 0 if unknown.
-    pub(crate) rtt_micros: u32,
-}
 
 /// Heartbeats of clients that one server forwards together.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -252,6 +243,8 @@ impl Leader {
 
 #[cfg(test)]
 mod tests {
+    use folkmoot_proto::ServerId;
+
     use super::*;
 
     fn context(sequence: u64) -> ReadContext {

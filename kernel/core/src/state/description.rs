@@ -1,0 +1,56 @@
+//! The fields of a component's description that the kernel reads. Each is decoded separately,
+//! because descriptions of earlier releases lack some of them.
+
+use serde::Deserialize;
+
+use super::Component;
+
+/// The part of a recipe's description that matters for upgrades.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[serde(default)]
+pub struct NodeLayout {
+    /// The version of the layout; 0 for policies.
+    pub state_version: u64,
+    /// The earlier version to which the recipe can convert its nodes back.
+    pub migrates_back_to: Option<u64>,
+}
+
+impl Component {
+    /// Returns the layout of the recipe's nodes.
+    #[must_use]
+    pub fn layout(&self) -> NodeLayout {
+        self.described().unwrap_or_default()
+    }
+
+    /// Returns the world that the description names. Descriptions that are older than policies name
+    /// none: their components are recipes.
+    pub(crate) fn world(&self) -> Option<String> {
+        #[derive(Deserialize)]
+        struct Field {
+            world: String,
+        }
+        self.described().map(|Field { world }| world)
+    }
+
+    /// Returns whether the policy lists this column, written as `table.column`, as required.
+    pub(crate) fn needs_column(&self, column: &str) -> bool {
+        #[derive(Deserialize)]
+        struct Field {
+            needs: Vec<String>,
+        }
+        (self.described()).is_some_and(|Field { needs }| needs.iter().any(|name| name == column))
+    }
+
+    /// Returns whether the recipe declares an optional event.
+    pub(crate) fn handles_event(&self, event: &str) -> bool {
+        #[derive(Deserialize)]
+        struct Field {
+            events: Vec<String>,
+        }
+        (self.described()).is_some_and(|Field { events }| events.iter().any(|name| name == event))
+    }
+
+    fn described<T: serde::de::DeserializeOwned>(&self) -> Option<T> {
+        serde_json::from_str(&self.description).ok()
+    }
+}

@@ -1,0 +1,40 @@
+//! The interface through which partition maps, failure detection and inspection work for the leader.
+
+use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::{LogTime, Tick};
+
+use crate::policy::client::Asker;
+use crate::policy::{PolicyCall, PolicyCallId};
+use crate::state::{Speculative, Stamp};
+use crate::transaction::TransactionBuilder;
+
+/// A turn of a part of the leader: it reads the state, executes transactions, and asks policies.
+pub(crate) trait Turn {
+    /// Returns the state with everything that was executed. Its base is the applied state.
+    fn view(&self) -> &Speculative;
+
+    /// Returns the time on the monotonic clock.
+    fn tick(&self) -> Tick;
+
+    /// Returns the time on the clock of session deadlines.
+    fn active(&self) -> Tick;
+
+    /// Returns the log time of the next transaction.
+    fn log_time(&self) -> LogTime;
+
+    /// Returns whether another transaction can be executed now.
+    fn may_execute(&self) -> bool;
+
+    /// Executes a transaction of the kernel itself. Returns none if it is refused or changes
+    /// nothing.
+    fn transact(
+        &mut self,
+        body: impl FnOnce(&mut TransactionBuilder) -> Result<(), Refusal>,
+    ) -> Option<Stamp>;
+
+    /// Calls a policy. `asker` gets the answer, or a failure if there is none in time.
+    fn ask(&mut self, asker: Asker, call: PolicyCall) -> PolicyCallId;
+
+    /// Returns the askers that wait for an answer.
+    fn askers(&self) -> impl Iterator<Item = Asker>;
+}
