@@ -22,6 +22,7 @@ pub mod consensus;
 pub mod detection;
 pub mod driver;
 pub mod execution;
+pub mod inspection;
 pub mod log;
 pub mod partitions;
 pub mod plugin;

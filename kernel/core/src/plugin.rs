@@ -4,13 +4,15 @@
 //! The data of a Wasm store must be `'static`. The [`TxnView`] therefore owns the state during a
 //! call: it is moved into the runtime and returned with the result.
 
+mod call;
 mod view;
 
 use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::{Digest, LogTime, MountId, SessionId, Term, Zxid};
 
+pub(crate) use self::call::{Call, Called};
+pub(crate) use self::view::refusal_of;
 pub use self::view::{CHILDREN_MAX, TreeError, TxnView};
-pub(crate) use self::view::{Scope, refusal_of};
 
 /// The number of host calls in one call of a recipe. A call that makes more is a plugin fault.
 pub const HOST_CALLS_MAX: u32 = 1_000;

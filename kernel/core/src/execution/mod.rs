@@ -39,7 +39,6 @@ pub use action::{
     ClientEvent, ConnectionId, ExecutionAction, ExecutionConfig, ExecutionStatus, Progress,
     StreamId,
 };
-pub use leader::{BadRecording, replay};
 pub use listener::{ListenerId, Recipient};
 pub use watch::Watches;
 

@@ -39,17 +39,17 @@ struct TxnViewInner {
 
 /// The parameters of a view.
 #[derive(Clone, Debug)]
-pub(crate) struct Scope {
-    pub(crate) context: CallContext,
-    pub(crate) mount: MountId,
+pub(super) struct Scope {
+    pub(super) context: CallContext,
+    pub(super) mount: MountId,
     /// The path of the mount.
-    pub(crate) root: NodePath,
+    pub(super) root: NodePath,
     /// Whether writes are refused, as in `configure`.
-    pub(crate) read_only: bool,
+    pub(super) read_only: bool,
 }
 
 impl TxnView {
-    pub(crate) fn new(draft: TransactionBuilder, scope: Scope) -> Self {
+    pub(super) fn new(draft: TransactionBuilder, scope: Scope) -> Self {
         Self(Box::new(TxnViewInner {
             draft,
             scope,
@@ -60,7 +60,7 @@ impl TxnView {
     }
 
     /// Returns the transaction and the logged lines after the call.
-    pub(crate) fn into_parts(self) -> (TransactionBuilder, Vec<String>) {
+    pub(super) fn into_parts(self) -> (TransactionBuilder, Vec<String>) {
         (self.0.draft, self.0.log)
     }
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
-use folkmoot_core::execution::replay;
+use folkmoot_core::inspection::replay;
 use folkmoot_host::WasmRuntime;
 use folkmoot_proto::Digest;
 use serde_json::Value;

@@ -11,16 +11,14 @@ use folkmoot_proto::zookeeper::permission;
 use folkmoot_proto::{Digest, MountId, NodePath, RequestId, SessionId, Ticket, Zxid};
 
 use super::Leader;
-use super::shadow::Done;
 use super::usage::Ended;
 use crate::execution::ExecutionAction;
 use crate::execution::context::Context;
+use crate::inspection::Done;
 use crate::mutation::{self, Mutation};
 use crate::plugin::{
-    CallContext, CallResult, Discard, FaultKind, GuestCall, GuestOutcome, InstanceKey, PluginFault,
-    PluginRuntime, RECIPE, Rejection,
+    Call, Called, Discard, FaultKind, GuestCall, GuestOutcome, PluginRuntime, RECIPE, refusal_of,
 };
-use crate::plugin::{Scope, TxnView, refusal_of};
 use crate::state::kernel_nodes::{self, is_reserved};
 use crate::state::{Component, Mount, NodeLayout, View, reply_bytes};
 use crate::transaction::tree::{self, check_count, parse};
@@ -47,7 +45,7 @@ impl Leader {
     pub(super) fn call_for(
         &mut self,
         cx: &mut Context,
-        draft: TransactionBuilder,
+        mut draft: TransactionBuilder,
         session: SessionId,
         request: Request,
         plugins: &mut dyn PluginRuntime,
@@ -66,21 +64,25 @@ impl Leader {
                 let call = GuestCall::Invoke { operation, payload };
                 self.invoke(cx, draft, caller, &mount, call, plugins)
             }
-            Operation::ZooKeeperCall(of) => {
-                let allowed =
-                    check_permission(&draft, &of.mount, &of.identities, permission::CREATE);
+            Operation::ZooKeeperCall(request) => {
+                let allowed = check_permission(
+                    &draft,
+                    &request.mount,
+                    &request.identities,
+                    permission::CREATE,
+                );
                 if let Err(refusal) = allowed {
                     return (draft, Err(refusal));
                 }
                 let call = GuestCall::Invoke {
-                    operation: of.operation,
-                    payload: of.argument,
+                    operation: request.operation,
+                    payload: request.argument,
                 };
                 let caller = Caller {
                     keeps_result: true,
                     ..caller
                 };
-                self.invoke(cx, draft, caller, &of.mount, call, plugins)
+                self.invoke(cx, draft, caller, &request.mount, call, plugins)
             }
             Operation::Mount {
                 path,
@@ -107,9 +109,10 @@ impl Leader {
                 digest,
                 millis,
             } => {
-                let mut draft = draft;
-                let of = (session, request.id);
-                let begun = self.begin_shadow(cx.tick(), &mut draft, of, &mount, (digest, millis));
+                let (waiter, candidate) = ((session, request.id), (digest, millis));
+                let begun = self
+                    .shadow
+                    .begin(cx.tick(), &mut draft, waiter, &mount, candidate);
                 (draft, begun)
             }
             other => panic!("{other:?} does not call a guest"),
@@ -132,14 +135,14 @@ impl Leader {
             Ok(mount) => mount,
             Err(refusal) => return (draft, Err(refusal)),
         };
-        let (draft, candidate) =
-            self.call_candidate(cx.tick(), draft, &mount, Some(session), &call, plugins);
-        let recorded = self.call_to_record(mount.id, &call);
-        let (mut draft, result, wrote) =
-            self.call_guest(cx, draft, &mount, Some(session), call, plugins);
-        let cost = plugins.last_call();
-        self.record_call(recorded, Some(session), &draft, (&result, cost));
-        self.compare(candidate, || Done::of(&result, &draft, cost));
+        let call = Call {
+            term: self.term(),
+            mount: &mount,
+            session: Some(session),
+            function: call,
+        };
+        let (mut draft, called) = self.call_recipe(cx, draft, call, plugins);
+        let (result, cost) = (called.result, called.cost);
         let faulted = result.is_err();
         self.health.called(mount.id, cx.tick(), cost, faulted);
         // The guest instance may remember the effects of a successful call, which can still be
@@ -150,19 +153,15 @@ impl Leader {
             Ok(Ok(GuestOutcome::Wait { deadline, memo })) => draft
                 .begin_wait(session, request, mount.id, deadline, memo)
                 .map(|()| Outcome::Waiting(Ticket(draft.stamp().zxid.0))),
-            Ok(Ok(GuestOutcome::Done)) => {
-                Err(fault_refusal(&contract("the call returned no outcome")))
-            }
+            Ok(Ok(GuestOutcome::Done)) => Err(fault_refusal(
+                FaultKind::Contract,
+                "the call returned no outcome".to_owned(),
+            )),
             Ok(Err(rejection)) => Err(refusal_of(rejection)),
-            Err(fault) => Err(fault_refusal(&fault)),
+            Err(fault) => Err(fault_refusal(fault.kind, fault.message)),
         };
         let limit = u64::from(draft.view().limits().value_bytes_max);
-        let too_large = |message: String| {
-            Err(fault_refusal(&PluginFault {
-                kind: FaultKind::TooLarge,
-                message,
-            }))
-        };
+        let too_large = |message| Err(fault_refusal(FaultKind::TooLarge, message));
         let reply = match draft.check_reply(&reply) {
             _ if reply_bytes(&reply) > limit => {
                 too_large(format!("the reply is larger than {limit} bytes"))
@@ -184,7 +183,7 @@ impl Leader {
         };
         let plugin = CalledPlugin::Mount(mount.id);
         self.usage.called(plugin, cost, ended);
-        let rolled_back = reply.is_err() && (wrote || faulted || succeeded);
+        let rolled_back = reply.is_err() && (called.wrote || faulted || succeeded);
         if rolled_back && !mutation::is_on(Mutation::KeepInstanceAfterRejection) {
             plugins.discard(Discard::Mount(mount.id));
         }
@@ -224,82 +223,27 @@ impl Leader {
         self.health.is_throttled(account, cx.tick()) && !mutation::is_on(Mutation::NoThrottle)
     }
 
-    /// Calls a guest with the draft, and logs its lines. Returns the draft, the result, and whether
-    /// the call wrote something.
-    pub(super) fn call_guest(
-        &self,
+    /// Calls a mount's recipe for a request or an event. A shadow and a recording see this call.
+    pub(super) fn call_recipe(
+        &mut self,
         cx: &mut Context,
         draft: TransactionBuilder,
-        mount: &Mount,
-        session: Option<SessionId>,
-        call: GuestCall,
+        call: Call<'_>,
         plugins: &mut dyn PluginRuntime,
-    ) -> (TransactionBuilder, CallResult, bool) {
-        let (draft, result, wrote, lines) = self.run_guest(draft, mount, session, call, plugins);
-        for line in lines {
-            cx.act(ExecutionAction::GuestLog {
-                mount: mount.path.clone(),
-                line,
-            });
-        }
-        // The caller gets the fault too, but a fault in the handler of an event has no caller.
-        if let Err(fault) = &result {
-            let mut line = format!("plugin fault: {fault}");
-            line.truncate(line.floor_char_boundary(FAULT_BYTES_MAX));
-            cx.act(ExecutionAction::GuestLog {
-                mount: mount.path.clone(),
-                line,
-            });
-        }
-        (draft, result, wrote)
-    }
-
-    /// Calls a guest with the draft. Returns the draft, the result, whether the call wrote
-    /// something, and its lines for the log. A call whose writes do not fit into the transaction is
-    /// a fault.
-    pub(super) fn run_guest(
-        &self,
-        draft: TransactionBuilder,
-        mount: &Mount,
-        session: Option<SessionId>,
-        call: GuestCall,
-        plugins: &mut dyn PluginRuntime,
-    ) -> (TransactionBuilder, CallResult, bool, Vec<String>) {
-        let scope = Scope {
-            context: CallContext {
-                session,
-                zxid: draft.stamp().zxid,
-                now: draft.stamp().log_time,
-            },
-            mount: mount.id,
-            root: root_of(mount),
-            read_only: call == GuestCall::Configure,
-        };
-        let key = InstanceKey {
-            mount: mount.id,
-            version: mount.version,
-            term: self.term(),
-            digest: mount.digest,
-        };
-        // Another call of this transaction can have completed waits, when a mount is changed.
-        let ended_before = draft.written().1.len();
-        let view = TxnView::new(draft, scope);
-        let (view, result) = plugins.call(key, &mount.config, call, view);
-        let wrote = view.wrote();
-        let ended_waits = view.written().1.len() > ended_before;
-        let (draft, lines) = view.into_parts();
-        let result = if draft.has_overflowed() {
-            Err(PluginFault {
-                kind: FaultKind::TooLarge,
-                message: "the call's writes do not fit into a transaction".to_owned(),
-            })
-        } else {
-            match result {
-                Ok(Err(rejection)) if ended_waits => Err(contract(&undone(&rejection))),
-                result => result,
+    ) -> (TransactionBuilder, Called) {
+        let (draft, candidate) = self.shadow.call_candidate(cx.tick(), draft, &call, plugins);
+        let recorder = &mut self.executor.recorder;
+        let is_inspected = candidate.is_some() || recorder.records_calls(call.mount.id);
+        let inspected = is_inspected.then(|| call.clone());
+        let (draft, called) = call_and_log(cx, draft, call, plugins);
+        if let Some(call) = inspected {
+            let done = Done::new(&called, &draft);
+            if let Some(candidate) = candidate {
+                self.shadow.compare(&call.function, &done, &candidate);
             }
-        };
-        (draft, result, wrote, lines)
+            recorder.called(call, draft.stamp(), done);
+        }
+        (draft, called)
     }
 
     /// Creates a mount, or changes the component or configuration of one, and undoes everything.
@@ -336,7 +280,10 @@ impl Leader {
             Err(refusal) => return (draft, Err(refusal)),
         };
         let calls = takeover(&draft, &mount);
-        if !calls.iter().all(|(of, _)| plugins.is_ready(of.digest)) {
+        if !calls
+            .iter()
+            .all(|(callee, _)| plugins.is_ready(callee.digest))
+        {
             return (draft, Err(Refusal::PluginLoading { mount: mount.path }));
         }
         if self.is_throttled(cx, MOUNTING) {
@@ -345,17 +292,21 @@ impl Leader {
         let id = mount.id;
         let mut wrote = false;
         let mut reply = Ok(());
-        for (of, call) in calls {
-            let (result, wrote_now);
-            (draft, result, wrote_now) =
-                self.call_guest(cx, draft, &of, Some(session), call, plugins);
-            let cost = plugins.last_call();
-            self.health.called(MOUNTING, cx.tick(), cost, false);
-            wrote |= wrote_now;
-            reply = match result {
+        for (mount, function) in calls {
+            let call = Call {
+                term: self.term(),
+                mount: &mount,
+                session: Some(session),
+                function,
+            };
+            let called;
+            (draft, called) = call_and_log(cx, draft, call, plugins);
+            self.health.called(MOUNTING, cx.tick(), called.cost, false);
+            wrote |= called.wrote;
+            reply = match called.result {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(rejection)) => Err(refusal_of(rejection)),
-                Err(fault) => Err(fault_refusal(&fault)),
+                Err(fault) => Err(fault_refusal(fault.kind, fault.message)),
             };
             if reply.is_err() {
                 break;
@@ -369,6 +320,28 @@ impl Leader {
         }
         (draft, reply)
     }
+}
+
+/// Makes a call, and passes its lines to the server's log.
+fn call_and_log(
+    cx: &mut Context,
+    draft: TransactionBuilder,
+    call: Call<'_>,
+    plugins: &mut dyn PluginRuntime,
+) -> (TransactionBuilder, Called) {
+    let path = &call.mount.path;
+    let (draft, mut called) = call.make(draft, plugins);
+    // The caller gets the fault too, but a fault in the handler of an event has no caller.
+    if let Err(fault) = &called.result {
+        let mut line = format!("plugin fault: {fault}");
+        line.truncate(line.floor_char_boundary(FAULT_BYTES_MAX));
+        called.lines.push(line);
+    }
+    for line in called.lines.drain(..) {
+        let mount = path.clone();
+        cx.act(ExecutionAction::GuestLog { mount, line });
+    }
+    (draft, called)
 }
 
 /// Returns the mount to create or change. Its path cannot be above or below that of another mount.
@@ -482,8 +455,8 @@ fn node_changes(effects: &[Effect]) -> NodeChanges {
         };
         nodes.entry(path).or_insert((existed, exists)).1 = exists;
     }
-    let count = |of| {
-        let nodes = nodes.values().filter(|node| **node == of);
+    let count = |change| {
+        let nodes = nodes.values().filter(|node| **node == change);
         u32::try_from(nodes.count()).unwrap_or(u32::MAX)
     };
     NodeChanges {
@@ -513,33 +486,7 @@ fn put_mount(draft: &mut TransactionBuilder, mount: Mount) -> Result<(), Refusal
     Ok(())
 }
 
-fn root_of(mount: &Mount) -> NodePath {
-    let Ok(root) = NodePath::parse(&mount.path) else {
-        panic!("mount {} has the invalid path {:?}", mount.id, mount.path);
-    };
-    root
-}
-
-/// Describes a rejection that would silently undo replies to other requests. No event would follow,
-/// so their clients could wait forever.
-fn undone(rejection: &Rejection) -> String {
-    format!(
-        "the call completed waits of other requests, and was then rejected with {}: {}. This undoes \
-         the completions. Reject a call before it completes a wait",
-        rejection.code, rejection.message
-    )
-}
-
-fn contract(what: &str) -> PluginFault {
-    PluginFault {
-        kind: FaultKind::Contract,
-        message: what.to_owned(),
-    }
-}
-
-fn fault_refusal(fault: &PluginFault) -> Refusal {
-    Refusal::PluginFault {
-        kind: fault.kind.name().to_owned(),
-        message: fault.message.clone(),
-    }
+fn fault_refusal(kind: FaultKind, message: String) -> Refusal {
+    let kind = kind.name().to_owned();
+    Refusal::PluginFault { kind, message }
 }

@@ -4,11 +4,10 @@ use folkmoot_proto::effect::{Effect, MountEvent};
 use folkmoot_proto::{MountId, Tick};
 
 use super::Leader;
-use super::shadow::Done;
 use super::usage::Ended;
 use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
-use crate::plugin::{Discard, GuestCall, GuestOutcome, PluginRuntime};
+use crate::plugin::{Call, Called, Discard, GuestCall, GuestOutcome, PluginRuntime};
 use crate::state::{Mount, View};
 
 /// Maximum number of mounts that are searched for a deliverable event.
@@ -73,18 +72,18 @@ impl Leader {
     ) {
         let mut draft = self.turn(cx).begin();
         let mark = draft.mark();
-        let call = GuestCall::OnEvent { event };
+        let call = Call {
+            term: self.term(),
+            mount,
+            session: None,
+            function: GuestCall::OnEvent { event },
+        };
         let dequeue = Effect::DequeueEvents {
             mount: mount.id,
             count: 1,
         };
         let dequeued = draft.effect(dequeue.clone());
-        let (draft, candidate) = self.call_candidate(cx.tick(), draft, mount, None, &call, plugins);
-        let recorded = self.call_to_record(mount.id, &call);
-        let (mut draft, result, _) = self.call_guest(cx, draft, mount, None, call, plugins);
-        let cost = plugins.last_call();
-        self.record_call(recorded, None, &draft, (&result, cost));
-        self.compare(candidate, || Done::of(&result, &draft, cost));
+        let (mut draft, Called { result, cost, .. }) = self.call_recipe(cx, draft, call, plugins);
         let faulted = dequeued.is_err()
             || !cx.room.fits_event(&draft)
             || !matches!(result, Ok(Ok(GuestOutcome::Done)));

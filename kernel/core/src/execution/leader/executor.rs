@@ -6,10 +6,10 @@ use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{LogIndex, LogTime, Term, Tick, Zxid};
 
 use super::batch::Batches;
-use super::recorder::Recorder;
 use crate::execution::ExecutionAction;
 use crate::execution::clock::{ActiveClock, Health, LogClock};
 use crate::execution::context::Context;
+use crate::inspection::Recorder;
 use crate::mutation::{self, Mutation};
 use crate::policy::client::Asker;
 use crate::policy::{PolicyCall, PolicyCallId};
@@ -37,7 +37,7 @@ pub(in crate::execution) struct Executor {
     /// Transactions that are executed and not applied yet.
     batches: Batches,
     /// The recording of a mount's calls, which every transaction can add to.
-    pub(super) recorder: Option<Recorder>,
+    pub(super) recorder: Recorder,
 }
 
 impl Executor {
@@ -55,14 +55,15 @@ impl Executor {
             clock: None,
             active: ActiveClock::starting(now),
             batches: Batches::new(term, batches_in_flight_max),
-            recorder: None,
+            recorder: Recorder::default(),
         }
     }
 
     /// Returns a new executor of the same term, or none if this one may have executed something.
     pub(super) fn restarted(&self, now: Tick) -> Option<Self> {
         let in_flight_max = self.batches.in_flight_max();
-        let restarted = Self::new(self.term, self.execute_after, now, in_flight_max);
+        let mut restarted = Self::new(self.term, self.execute_after, now, in_flight_max);
+        restarted.recorder = self.recorder.restarted();
         self.clock.is_none().then_some(restarted)
     }
 
@@ -157,8 +158,7 @@ impl Executor {
     pub(super) fn drop_batches(&mut self, last_appended: LogIndex) {
         self.batches.refused();
         self.batches.drop_all();
-        // It contains transactions that never take effect.
-        self.recorder = None;
+        self.recorder.overlay_dropped();
         self.execute_after = self.execute_after.max(last_appended);
         self.dropped = true;
     }
@@ -216,11 +216,8 @@ impl<'a> LeaderTurn<'a> {
     pub(super) fn commit(&mut self, draft: TransactionBuilder, origin: Option<Origin>) {
         let stamp = draft.stamp();
         let (speculative, txn, bytes) = draft.finish(origin);
-        let (now, recorder) = (self.cx.tick(), &mut self.executor.recorder);
-        recorder.take_if(|recorder| recorder.is_abandoned(now, &*speculative));
-        if let Some(recorder) = recorder {
-            recorder.committed(&speculative);
-        }
+        let now = self.cx.tick();
+        self.executor.recorder.committed(now, &speculative);
         self.cx.return_overlay(speculative);
         let base = Zxid(stamp.zxid.0 - 1);
         let times = (stamp.log_time, stamp.wall_time);

@@ -6,12 +6,8 @@
 //! - `touches` and `expiry`: heartbeats, and the end of sessions without them.
 //! - `lives`: containers and nodes with a time to live.
 //! - `events`: events and timers of mounts. `health`: the limits of each mount. `usage`: what
-//!   plugins have used, for operators. `shadow` and `policy_shadow`: a candidate that runs beside a
-//!   recipe or a policy.
-//! - `recorder`: the calls of a mount, for a client that records them. `replay`: the same calls with
-//!   another component, without a cluster.
-//! - `detection` and `partitions`: failure detectors, and the controllers of partition maps. They
-//!   use only a [`Turn`].
+//!   plugins have used, for operators. `examinations`: uploaded components.
+//! - Failure detection, the controllers of partition maps and a shadow use only a [`Turn`].
 
 mod batch;
 mod calls;
@@ -24,13 +20,8 @@ mod health;
 mod lives;
 mod operations;
 mod policy_requests;
-mod policy_shadow;
 mod queue;
-mod recorder;
-mod recording;
-mod replay;
 mod requests;
-mod shadow;
 mod touches;
 mod usage;
 
@@ -51,13 +42,12 @@ use self::health::MountHealth;
 use self::lives::Lives;
 use self::policy_requests::PolicyRequests;
 use self::queue::{Pauses, Queue, QueuedCommand};
-use self::recorder::RecordingReads;
-use self::shadow::Shadow;
 use self::touches::Touches;
 use self::usage::{Ended, Usage};
 use super::clock::PULSE_MS;
 use super::context::Context;
 use crate::detection::{self, Arrival, Detection, DetectorStanding};
+use crate::inspection::Shadow;
 use crate::mutation::{self, Mutation};
 use crate::partitions::Maps;
 use crate::plugin::{CallCost, PluginRuntime};
@@ -66,9 +56,6 @@ use crate::policy::{PolicyAnswer, PolicyFailure};
 use crate::state::{AppliedTxn, Notice, Speculative, View};
 use crate::transaction::servers;
 use crate::turn::Turn;
-
-pub use self::recording::BadRecording;
-pub use self::replay::replay;
 
 /// The leader. Nothing here is replicated: it is created when this server is elected, and discarded
 /// when it is deposed.
@@ -93,8 +80,7 @@ pub(in crate::execution) struct Leader {
     /// The circuit breakers and time shares of mounts.
     health: MountHealth,
     usage: Usage,
-    shadow: Option<Shadow>,
-    recording_reads: RecordingReads,
+    shadow: Shadow,
     /// The mount that got the last event.
     last_event: MountId,
     /// Whether the next guest call is for an event: events and requests take turns.
@@ -137,8 +123,7 @@ impl Leader {
             detection: Detection::default(),
             health: MountHealth::default(),
             usage: Usage::default(),
-            shadow: None,
-            recording_reads: RecordingReads::default(),
+            shadow: Shadow::default(),
             last_event: MountId::ZERO,
             events_turn: true,
             maps: Maps::default(),
@@ -153,8 +138,6 @@ impl Leader {
     pub(in crate::execution) fn restarted(&self, now: Tick) -> Option<Self> {
         let mut leader = Self::starting(self.executor.restarted(now)?, now);
         leader.takes_writes = self.takes_writes;
-        // Other servers wait for the replies.
-        leader.recording_reads.clone_from(&self.recording_reads);
         Some(leader)
     }
 
@@ -267,7 +250,7 @@ impl Leader {
                 by_client,
             } => {
                 // The session may have been attached again since.
-                let attached = cx.overlay().session(session).map(|of| of.epoch);
+                let attached = cx.overlay().session(session).map(|open| open.epoch);
                 if attached == Some(epoch) {
                     self.detection.stream_ended(session, by_client);
                 }
@@ -281,7 +264,11 @@ impl Leader {
                 self.maps
                     .loads_reported(cx.overlay(), active, session, &group, loads);
             }
-            LeaderMessage::ReadRecording(read) => self.read_recording(cx, from, *read),
+            LeaderMessage::ReadRecording(read) => {
+                if let Some(refusal) = self.executor.recorder.queue_read(from, *read) {
+                    cx.send_to_frontend(from, refusal);
+                }
+            }
         }
     }
 
@@ -335,7 +322,7 @@ impl Leader {
             }
             Asker::Map(map) => self.maps.answered(map, question.id, answer),
             Asker::Request(ticket) => self.policy_requests.answered(ticket, question.id, answer),
-            Asker::Shadow(_) => self.shadow_answered(question.id, answer, nanos),
+            Asker::Shadow(_) => self.shadow.answered(question.id, answer, nanos),
         }
     }
 
@@ -360,11 +347,11 @@ impl Leader {
         self.detect(cx);
         self.expire_sessions(cx);
         let mut turn = LeaderTurn::new(cx, &mut self.executor);
-        let shadow = self.shadow.as_ref().map(|of| of.ticket);
-        self.policy_requests.run(&mut turn, &self.maps, shadow);
+        self.policy_requests
+            .run(&mut turn, &self.maps, self.shadow.ticket());
         self.maps.run(&mut turn);
-        self.compare_policies(cx);
-        self.end_shadow(cx, plugins);
+        let live = (&mut self.maps, &mut self.detection);
+        self.shadow.run(&mut turn, live, plugins);
         self.answer_recording_read(cx);
         self.run_calls_and_queue(cx, plugins);
         let more_follow = self.queue.has_next_in_order() && self.executor.may_execute_requests(cx);
@@ -375,14 +362,22 @@ impl Leader {
         (event_ready && self.executor.may_execute(cx)) || request_ready
     }
 
+    fn answer_recording_read(&mut self, cx: &mut Context) {
+        let is_settled = self.executor.is_settled(cx);
+        let recorder = &mut self.executor.recorder;
+        if let Some((server, reply)) = recorder.poll_reply(cx.tick(), cx.overlay(), is_settled) {
+            cx.send_to_frontend(server, reply);
+        }
+    }
+
     /// Updates the nodes of the servers once a change of the servers is complete.
     fn publish_servers(&mut self, cx: &mut Context) {
-        let members = cx.state().members();
-        if self.servers_changed && self.executor.may_execute(cx) && !members.is_joint() {
+        let current = cx.state().members();
+        if self.servers_changed && self.executor.may_execute(cx) && !current.is_joint() {
             self.servers_changed = false;
-            let members = members.clone();
+            let current = current.clone();
             self.turn(cx)
-                .transact(|draft| servers::publish(draft, &members));
+                .transact(|draft| servers::publish(draft, &current));
         }
     }
 
@@ -440,7 +435,7 @@ impl Leader {
                 }
                 Notice::MountRemoved { mount } => {
                     self.health.forget(mount);
-                    self.usage.retain_mounts(|of| of != mount);
+                    self.usage.retain_mounts(|other| other != mount);
                 }
                 _ => {}
             }
@@ -489,7 +484,7 @@ impl Leader {
         self.detection.overlay_dropped(base, exists);
         self.health.retain(|mount| mount.0 <= base.0);
         self.usage.retain_mounts(|mount| mount.0 <= base.0);
-        self.shadow.take_if(|shadow| shadow.is_after(base));
+        self.shadow.overlay_dropped(base);
         self.examining.clear();
         self.attempts.clear();
         self.rewinds_sent.clear();
@@ -507,7 +502,7 @@ impl Leader {
         }
         self.arm_all(cx);
         self.examine_sealed(cx);
-        let servers = cx.state().members().servers.iter().map(|of| of.id);
+        let servers = cx.state().members().servers.iter().map(|server| server.id);
         for server in servers.collect::<Vec<_>>() {
             cx.send_to_frontend(server, FrontendMessage::RewindAll);
         }
@@ -518,7 +513,7 @@ impl Leader {
         let round = self.may_accept_touches(cx).then(|| self.touches.timeout());
         let pulse = (self.deadlines.next()).map(|_| cx.tick().plus_millis(PULSE_MS / 2));
         let execution = self.executor.may_execute(cx).then(|| self.next_due(cx));
-        let recording = self.recording_reads.timeout();
+        let recording = self.executor.recorder.timeout();
         let batch = self.executor.timeout();
         let times = [
             round.flatten(),
@@ -540,7 +535,7 @@ impl Leader {
             self.maps
                 .timeout(cx.tick(), |time| self.executor.tick_of(time)),
             self.policy_requests.timeout(),
-            self.shadow.as_ref().map(Shadow::ends),
+            self.shadow.timeout(),
             self.lives.timeout(cx.overlay()),
             cx.questions.next_late(),
         ];

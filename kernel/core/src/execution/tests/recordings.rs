@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::clients::{Client, create, create_ephemeral, invoke};
 use super::cluster::{Cluster, server};
 use super::plugins::{TestPlugins, rejection};
-use crate::execution::{BadRecording, replay};
+use crate::inspection::{BadRecording, replay};
 use crate::plugin::TxnView;
 use crate::plugin::{CallResult, FaultKind, GuestCall, GuestOutcome, PluginFault};
 

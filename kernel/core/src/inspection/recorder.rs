@@ -14,13 +14,10 @@ use folkmoot_proto::client::{ReadOutcome, ReadRefusal, RecordingEnd, RecordingPa
 use folkmoot_proto::peer::{FrontendMessage, RecordingReader};
 use folkmoot_proto::{ClusterId, MountId, ServerId, SessionId, Tick, Ticket, WallTime, split_last};
 
-use super::Leader;
+use super::Done;
 use super::recording::{Item, RecordedCall, frame, head};
-use super::shadow::Done;
-use crate::execution::context::Context;
-use crate::plugin::{CallCost, CallResult, FaultKind, GuestCall};
-use crate::state::{Key, Mount, PathKey, Speculative, View, encode_recorded};
-use crate::transaction::TransactionBuilder;
+use crate::plugin::{Call, FaultKind};
+use crate::state::{Key, Mount, PathKey, Speculative, Stamp, View, encode_recorded};
 
 /// Bytes that can wait for the client. Beyond this, the recording ends.
 const UNREAD_BYTES_MAX: u32 = 16 * 1024 * 1024;
@@ -39,23 +36,16 @@ const WAITING_READS_MAX: usize = 64;
 /// tenth of the leader's time.
 const READ_EVERY_MS: u64 = 10;
 
-/// The clients' reads of recordings, which the leader answers one by one.
-#[derive(Clone, Debug, Default)]
-pub(super) struct RecordingReads {
-    waiting: VecDeque<(ServerId, RecordingReader, RecordingPart)>,
-    next_at: Tick,
+/// The recording in progress, and the clients' reads, which the leader answers one by one.
+#[derive(Debug, Default)]
+pub(crate) struct Recorder {
+    recording: Option<Recording>,
+    reads: VecDeque<(ServerId, RecordingReader, RecordingPart)>,
+    next_read_at: Tick,
 }
 
-impl RecordingReads {
-    /// Returns when the next read is answered.
-    pub(super) fn timeout(&self) -> Option<Tick> {
-        (!self.waiting.is_empty()).then_some(self.next_at)
-    }
-}
-
-/// The recording in progress.
 #[derive(Debug)]
-pub(super) struct Recorder {
+struct Recording {
     /// The session that reads it, and the session's number of the recording.
     reader: (SessionId, u64),
     mount: MountId,
@@ -80,102 +70,124 @@ enum Progress {
     Everything,
 }
 
-impl Leader {
-    /// Handles a client's read of a recording.
-    pub(super) fn read_recording(
+impl Recorder {
+    /// Returns a recorder with only the waiting reads: other servers wait for the replies.
+    pub(crate) fn restarted(&self) -> Self {
+        Self {
+            recording: None,
+            reads: self.reads.clone(),
+            next_read_at: self.next_read_at,
+        }
+    }
+
+    /// Ends the recording, because it contains transactions that never take effect.
+    pub(crate) fn overlay_dropped(&mut self) {
+        self.recording = None;
+    }
+
+    /// Queues a read of a server's client. Returns the refusal if too many wait.
+    pub(crate) fn queue_read(
         &mut self,
-        cx: &mut Context,
         from: ServerId,
         (reader, part): (RecordingReader, RecordingPart),
-    ) {
-        let waiting = &mut self.recording_reads.waiting;
-        if waiting.len() < WAITING_READS_MAX {
-            return waiting.push_back((from, reader, part));
+    ) -> Option<FrontendMessage> {
+        if self.reads.len() < WAITING_READS_MAX {
+            self.reads.push_back((from, reader, part));
+            return None;
         }
         let refused = Box::new((reader, Err(ReadRefusal::TooManyReads)));
-        cx.send_to_frontend(from, FrontendMessage::Recording(refused));
+        Some(FrontendMessage::Recording(refused))
     }
 
-    /// Answers the next read of a recording, if it is due.
-    pub(super) fn answer_recording_read(&mut self, cx: &mut Context) {
-        let reads = &mut self.recording_reads;
-        if cx.tick() >= reads.next_at
-            && let Some((from, reader, part)) = reads.waiting.pop_front()
-        {
-            reads.next_at = cx.tick().plus_millis(READ_EVERY_MS);
-            let result = Box::new((reader, self.recorded(cx, reader.session, &part)));
-            cx.send_to_frontend(from, FrontendMessage::Recording(result));
-        }
+    /// Returns when the next read is answered.
+    pub(crate) fn timeout(&self) -> Option<Tick> {
+        (!self.reads.is_empty()).then_some(self.next_read_at)
     }
 
-    fn recorded(
+    /// Returns the reply to the next read, if it is due. A recording can begin only if the overlay
+    /// `is_settled`, so that it reflects every entry of the log.
+    pub(crate) fn poll_reply(
         &mut self,
-        cx: &Context,
+        now: Tick,
+        view: &Speculative,
+        is_settled: bool,
+    ) -> Option<(ServerId, FrontendMessage)> {
+        if now < self.next_read_at {
+            return None;
+        }
+        let (from, reader, part) = self.reads.pop_front()?;
+        self.next_read_at = now.plus_millis(READ_EVERY_MS);
+        let result = self.read(now, view, is_settled, reader.session, &part);
+        Some((from, FrontendMessage::Recording(Box::new((reader, result)))))
+    }
+
+    fn read(
+        &mut self,
+        now: Tick,
+        view: &Speculative,
+        is_settled: bool,
         session: SessionId,
         part: &RecordingPart,
     ) -> Result<ReadOutcome, ReadRefusal> {
         let refused = |reason| Err(ReadRefusal::NotRecorded { reason });
-        let (now, view) = (cx.tick(), cx.overlay());
         let reader = (session, part.recording);
-        let present = self.executor.recorder.as_ref();
-        let own = present.filter(|of| of.reader.0 == session);
+        let present = self.recording.as_ref();
+        let own = present.filter(|present| present.reader.0 == session);
         // A first read can be repeated, and can arrive after those of a later recording.
-        if part.from == 0 && own.is_none_or(|of| of.reader < reader) {
-            if !self.executor.is_settled(cx) {
+        if part.from == 0 && own.is_none_or(|own| own.reader < reader) {
+            if !is_settled {
                 return Err(ReadRefusal::NoLeader);
             }
-            if own.is_none() && present.is_some_and(|of| !of.is_abandoned(now, view)) {
+            if own.is_none() && present.is_some_and(|other| !other.is_abandoned(now, view)) {
                 return refused(RecordingEnd::Busy);
             }
             let Some(mount) = view.mount_at(&part.mount) else {
                 let mount = part.mount.clone();
                 return refused(RecordingEnd::UnknownMount { mount });
             };
-            self.executor.recorder = Some(Recorder::new(reader, mount, view));
+            self.recording = Some(Recording::new(reader, mount, view));
         }
-        let present = self.executor.recorder.as_mut();
-        match present.filter(|of| of.reader == reader) {
-            Some(recorder) => recorder.read(now, view, part.from).or_else(refused),
-            None => refused(RecordingEnd::LeaderChanged),
+        match &mut self.recording {
+            Some(own) if own.reader == reader => own.read(now, view, part.from).or_else(refused),
+            _ => refused(RecordingEnd::LeaderChanged),
         }
     }
 
-    /// Returns a copy of a call that is to be recorded.
-    pub(super) fn call_to_record(&self, mount: MountId, call: &GuestCall) -> Option<GuestCall> {
-        let recorder = self.executor.recorder.as_ref();
-        let records = recorder.is_some_and(|of| of.mount == mount && of.records_calls());
-        records.then(|| call.clone())
+    /// Returns whether the calls of this mount are recorded.
+    pub(crate) fn records_calls(&self, mount: MountId) -> bool {
+        (self.recording.as_ref()).is_some_and(|recording| recording.records_calls(mount))
     }
 
     /// Records a call and its result, before its transaction ends.
-    pub(super) fn record_call(
-        &mut self,
-        call: Option<GuestCall>,
-        session: Option<SessionId>,
-        draft: &TransactionBuilder,
-        (result, cost): (&CallResult, CallCost),
-    ) {
+    pub(crate) fn called(&mut self, call: Call<'_>, stamp: Stamp, done: Done) {
         // A timeout depends on the machine, so that no replay can repeat it.
-        let timed_out = matches!(result, Err(fault) if fault.kind == FaultKind::Timeout);
-        if let Some(call) = call
-            && let Some(recorder) = &mut self.executor.recorder
+        let timed_out = matches!(&done.result, Err(fault) if fault.kind == FaultKind::Timeout);
+        if let Some(recording) = &mut self.recording
+            && recording.records_calls(call.mount.id)
             && !timed_out
         {
-            let stamp = draft.stamp();
             let call = Box::new(RecordedCall {
                 zxid: stamp.zxid,
                 log_time: stamp.log_time,
-                session,
-                call,
-                done: Done::of(result, draft, cost),
+                session: call.session,
+                call: call.function,
+                done,
             });
-            recorder.calls += 1;
-            recorder.push(&Item::Call { call });
+            recording.calls += 1;
+            recording.push(&Item::Call { call });
+        }
+    }
+
+    /// Records the changes of the last transaction, or ends a recording that nobody reads.
+    pub(crate) fn committed(&mut self, now: Tick, view: &Speculative) {
+        match &mut self.recording {
+            Some(recording) if !recording.is_abandoned(now, view) => recording.committed(view),
+            _ => self.recording = None,
         }
     }
 }
 
-impl Recorder {
+impl Recording {
     fn new(reader: (SessionId, u64), mount: &Mount, view: &impl View) -> Self {
         // Only the limits matter. A recording must not contain the addresses of the servers.
         let server = BootstrapServer {
@@ -191,7 +203,7 @@ impl Recorder {
             restored: None,
         };
         let root = Key::Node(PathKey::new(&mount.path));
-        let mut recorder = Self {
+        let mut recording = Self {
             reader,
             mount: mount.id,
             path: mount.path.clone(),
@@ -202,22 +214,22 @@ impl Recorder {
             calls: 0,
             read_at: Tick::ZERO,
         };
-        recorder.push(&Item::Begin {
+        recording.push(&Item::Begin {
             bootstrap: bootstrap.to_bytes(),
             mount: mount.id,
         });
-        recorder.push_records(vec![encode_recorded(view, &root)]);
-        recorder
+        recording.push_records(vec![encode_recorded(view, &root)]);
+        recording
     }
 
     /// Returns whether nobody reads the recording any more.
-    pub(super) fn is_abandoned(&self, now: Tick, view: &impl View) -> bool {
+    fn is_abandoned(&self, now: Tick, view: &impl View) -> bool {
         now.millis_since(self.read_at) > IDLE_MS || view.session(self.reader.0).is_none()
     }
 
-    /// Returns whether the initial state is complete, so that calls can be replayed on it.
-    fn records_calls(&self) -> bool {
-        matches!(self.progress, Progress::Everything) && !self.overflowed
+    /// Calls are recorded once the initial state is complete, so that they can be replayed on it.
+    fn records_calls(&self, mount: MountId) -> bool {
+        self.mount == mount && matches!(self.progress, Progress::Everything) && !self.overflowed
     }
 
     /// Returns the bytes after `position`, and forgets those before it.
@@ -270,7 +282,7 @@ impl Recorder {
     }
 
     /// Records the changes of the last transaction.
-    pub(super) fn committed(&mut self, view: &Speculative) {
+    fn committed(&mut self, view: &Speculative) {
         if self.overflowed {
             return;
         }

@@ -14,7 +14,7 @@ use folkmoot_proto::codec::{Compact, DecodeError, Input};
 use folkmoot_proto::{LogTime, MountId, SessionId, Zxid};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::shadow::Done;
+use super::Done;
 use crate::plugin::{CallCost, FaultKind, GuestCall, GuestOutcome, PluginFault, Rejection};
 use crate::state::Directory;
 

@@ -11,10 +11,7 @@ use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{Digest, Tick, Ticket, Zxid};
 use serde_json::Value;
 
-use super::Leader;
-use super::shadow::Subject;
 use crate::detection::{Detection, Differences};
-use crate::execution::context::Context;
 use crate::partitions::{Maps, PlanQuestion};
 use crate::plugin::CallCost;
 use crate::policy::client::Asker;
@@ -91,6 +88,33 @@ impl PolicyShadow {
         self.world
     }
 
+    /// Asks the next policy if that is due. Returns the result once both have answered.
+    pub(super) fn run(
+        &mut self,
+        turn: &mut impl Turn,
+        (maps, detection): (&mut Maps, &mut Detection),
+        (ticket, candidate): (Ticket, Digest),
+    ) -> Option<Compared> {
+        if self.question.is_none() && turn.tick() >= self.pause_until {
+            self.question = self.begin(turn, (maps, detection), (ticket, candidate));
+        }
+        let mut question = self.question.take_if(|question| question.asked.is_none())?;
+        if question.ask_next(turn, ticket, self.world) {
+            self.question = Some(question);
+            return None;
+        }
+        self.compare(question, turn.tick(), detection)
+    }
+
+    pub(super) fn answered(&mut self, id: PolicyCallId, answer: PolicyAnswer, nanos: u64) {
+        if let Some(question) = &mut self.question
+            && question.asked == Some(id)
+        {
+            question.asked = None;
+            question.answers.push((answer, nanos));
+        }
+    }
+
     /// Begins the next question, if the active policy has been asked since the last one.
     fn begin(
         &mut self,
@@ -115,7 +139,7 @@ impl PolicyShadow {
                 (None, question.tables, question.active)
             }
         };
-        let configuration = active.as_ref().map(|of| of.configuration.clone());
+        let configuration = active.as_ref().map(|policy| policy.configuration.clone());
         let candidate = PolicyConfig {
             digest: candidate,
             configuration: configuration.unwrap_or_default(),
@@ -161,7 +185,7 @@ impl PolicyShadow {
                 detection.compare(&self.group, &question.tables, answers, &mut self.known)
             }
         };
-        let difference = difference.filter(|of| self.last.as_ref() != Some(of));
+        let difference = difference.filter(|new| self.last.as_ref() != Some(new));
         if difference.is_some() {
             self.last.clone_from(&difference);
         }
@@ -195,43 +219,5 @@ impl Question {
         };
         self.asked = Some(turn.ask(Asker::Shadow(ticket), call));
         true
-    }
-}
-
-impl Leader {
-    /// Advances the comparison of two policies, if there is one.
-    pub(super) fn compare_policies(&mut self, cx: &mut Context) {
-        let mut turn = super::executor::LeaderTurn::new(cx, &mut self.executor);
-        let Some(shadow) = self.shadow.as_mut().filter(|_| turn.may_execute()) else {
-            return;
-        };
-        let of = (shadow.ticket, shadow.candidate);
-        let Subject::Policy(policies) = &mut shadow.subject else {
-            return;
-        };
-        if policies.question.is_none() && turn.tick() >= policies.pause_until {
-            let live = (&mut self.maps, &mut self.detection);
-            policies.question = policies.begin(&mut turn, live, of);
-        }
-        let Some(mut question) = policies.question.take_if(|of| of.asked.is_none()) else {
-            return;
-        };
-        if question.ask_next(&mut turn, of.0, policies.world) {
-            policies.question = Some(question);
-        } else if let Some(compared) = policies.compare(question, turn.tick(), &self.detection) {
-            shadow.calls += 1;
-            shadow.add(compared);
-        }
-    }
-
-    /// Handles the answer of one of the compared policies.
-    pub(super) fn shadow_answered(&mut self, id: PolicyCallId, answer: PolicyAnswer, nanos: u64) {
-        if let Some(shadow) = &mut self.shadow
-            && let Subject::Policy(policies) = &mut shadow.subject
-            && let Some(question) = policies.question.as_mut().filter(|of| of.asked == Some(id))
-        {
-            question.asked = None;
-            question.answers.push((answer, nanos));
-        }
     }
 }

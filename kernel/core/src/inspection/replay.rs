@@ -6,13 +6,12 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::{Digest, LogIndex, LogTime, Term, Tick, WallTime, Zxid};
+use folkmoot_proto::{Digest, LogTime, Term, WallTime, Zxid};
 use serde_json::json;
 
-use super::Leader;
+use super::Done;
 use super::recording::{BadRecording, Item, Items, RecordedCall};
-use super::shadow::Done;
-use crate::plugin::{GuestCall, PluginRuntime};
+use crate::plugin::{Call, GuestCall, PluginRuntime};
 use crate::state::{Key, Mount, PathKey, Speculative, Stamp, State, Value, View, decode_recorded};
 use crate::transaction::TransactionBuilder;
 
@@ -48,8 +47,6 @@ fn compare(
     let state = State::new(bootstrap.into()).map_err(|_| damaged)?;
     let mut state = Box::new(Speculative::new(state));
     state.move_to(Zxid::ZERO, LogTime::ZERO);
-    // It has no cluster, and only makes calls.
-    let leader = Leader::new(Term::ZERO, LogIndex::ZERO, Tick::ZERO, 1);
     let (mut compared, mut fuel, mut differences) = (0_u64, [0, 0], Vec::new());
     loop {
         let damaged = items.damaged();
@@ -79,7 +76,7 @@ fn compare(
                     ..active.clone()
                 };
                 let done;
-                (state, done) = repeat(&leader, state, &mount, &call, plugins);
+                (state, done) = repeat(state, &mount, &call, plugins);
                 compared += 1;
                 fuel = [fuel[0] + call.done.cost.fuel, fuel[1] + done.cost.fuel];
                 differences.extend(call.done.difference(&done, &call.call));
@@ -99,7 +96,6 @@ fn compare(
 
 /// Makes a recorded call with another component, as the leader does, and undoes its effects.
 fn repeat(
-    leader: &Leader,
     state: Box<Speculative>,
     mount: &Mount,
     recorded: &RecordedCall,
@@ -120,9 +116,13 @@ fn repeat(
         });
         assert!(dequeued.is_ok(), "the first effect fits: {dequeued:?}");
     }
-    let call = recorded.call.clone();
-    let (mut draft, result, ..) = leader.run_guest(draft, mount, recorded.session, call, plugins);
-    let done = Done::of(&result, &draft, plugins.last_call());
+    let call = Call {
+        term: Term::ZERO,
+        mount,
+        session: recorded.session,
+        function: recorded.call.clone(),
+    };
+    let (mut draft, done) = Done::by_trial(draft, call, plugins);
     draft.roll_back(mark);
     (draft.into_speculative(), done)
 }

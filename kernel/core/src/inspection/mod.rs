@@ -1,0 +1,19 @@
+//! The inspection of plugins on live traffic. None of it is replicated, or has any effect.
+//!
+//! - `shadow` and `policy_shadow`: a candidate that runs beside a recipe or a policy.
+//! - `recorder`: the calls of a mount, for a client that records them. `recording`: their format.
+//! - [`replay()`]: the same calls with another component, without a cluster.
+//! - `done`: the result and the effects of a call, which all of them compare.
+
+mod done;
+mod policy_shadow;
+mod recorder;
+mod recording;
+mod replay;
+mod shadow;
+
+pub(crate) use self::done::Done;
+pub(crate) use self::recorder::Recorder;
+pub use self::recording::BadRecording;
+pub use self::replay::replay;
+pub(crate) use self::shadow::Shadow;

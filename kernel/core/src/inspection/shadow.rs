@@ -1,0 +1,284 @@
+//! A candidate that runs beside the recipe of a mount, without effect, to compare the two. For
+//! policies, see `policy_shadow`.
+//!
+//! The leader makes each call with the candidate first, undoes its effects, and then makes the real
+//! call at the same place in the order of transactions. A recipe can only see its transaction, so a
+//! candidate that does the same as the recipe has the same result and the same effects.
+
+use folkmoot_proto::codec::Compact;
+use folkmoot_proto::reply::{Outcome, Refusal};
+use folkmoot_proto::{Digest, MountId, RequestId, SessionId, Tick, Ticket, Zxid};
+use serde_json::{Value, json};
+
+use super::Done;
+use super::policy_shadow::{Compared, PolicyShadow};
+use crate::detection::Detection;
+use crate::partitions::Maps;
+use crate::plugin::{Call, CallCost, Discard, GuestCall, PluginRuntime, RECIPE};
+use crate::policy::{PolicyAnswer, PolicyCallId};
+use crate::state::{Mount, View};
+use crate::transaction::components::world_of_policy;
+use crate::transaction::policies::Memo;
+use crate::transaction::tree::{check_count, parse};
+use crate::transaction::{KERNEL_MOUNT, TransactionBuilder};
+use crate::turn::Turn;
+
+/// Maximum duration, in milliseconds.
+const MILLIS_MAX: u32 = 600_000;
+/// Time after the end in which the leader must report, in milliseconds.
+const REPORT_MS: u64 = 2_000;
+/// Share of time that the candidate can use, in percent. Calls beyond it are not compared.
+const SHARE_PERCENT: u64 = 10;
+/// Maximum size of the reported differences. Further ones are only counted.
+const DIFFERENCES_BYTES_MAX: usize = 256 * 1024;
+
+/// The comparison in progress, if there is one. It is only in the leader's memory, and ends with its
+/// term.
+#[derive(Debug, Default)]
+pub(crate) struct Shadow(Option<Comparison>);
+
+#[derive(Debug)]
+struct Comparison {
+    /// The request that waits for the report.
+    ticket: Ticket,
+    subject: Subject,
+    candidate: Digest,
+    began: Tick,
+    ends: Tick,
+    calls: u64,
+    compared: u64,
+    /// The cost of the compared calls, by the recipe and by the candidate.
+    costs: [CallCost; 2],
+    different: u64,
+    differences: Vec<Value>,
+    differences_bytes: usize,
+}
+
+/// The active plugin that a candidate is compared with.
+#[derive(Debug)]
+enum Subject {
+    /// The recipe of a mount.
+    Mount(MountId),
+    /// The policy of a group.
+    Policy(Box<PolicyShadow>),
+}
+
+impl Shadow {
+    /// Begins to run an installed recipe beside that of a mount, or a policy beside that of a group.
+    /// The request waits for the report.
+    pub(crate) fn begin(
+        &mut self,
+        now: Tick,
+        draft: &mut TransactionBuilder,
+        (session, request): (SessionId, RequestId),
+        name: &str,
+        (candidate, millis): (Digest, u32),
+    ) -> Result<Outcome, Refusal> {
+        let subject = subject_of(draft.view(), name, candidate)?;
+        check_count(
+            "milliseconds of a shadow",
+            millis as usize,
+            MILLIS_MAX as usize,
+        )?;
+        let shadows = 1 + usize::from(self.0.is_some());
+        check_count("shadows of the cluster", shadows, 1)?;
+        let deadline = draft.clock().plus_millis(u64::from(millis) + REPORT_MS);
+        let memo = Memo::Shadow.to_compact();
+        draft.begin_wait(session, request, KERNEL_MOUNT, Some(deadline), memo)?;
+        let ticket = Ticket(draft.stamp().zxid.0);
+        self.0 = Some(Comparison {
+            ticket,
+            subject,
+            candidate,
+            began: now,
+            ends: now.plus_millis(millis.into()),
+            calls: 0,
+            compared: 0,
+            costs: [CallCost::default(); 2],
+            different: 0,
+            differences: Vec::new(),
+            differences_bytes: 0,
+        });
+        Ok(Outcome::Waiting(ticket))
+    }
+
+    /// Returns the wait for the report.
+    pub(crate) fn ticket(&self) -> Option<Ticket> {
+        self.0.as_ref().map(|comparison| comparison.ticket)
+    }
+
+    /// Returns when the report is due.
+    pub(crate) fn timeout(&self) -> Option<Tick> {
+        self.0.as_ref().map(|comparison| comparison.ends)
+    }
+
+    /// Drops a comparison whose request was executed after `base`, with the overlay.
+    pub(crate) fn overlay_dropped(&mut self, base: Zxid) {
+        self.0.take_if(|comparison| comparison.ticket.0 > base.0);
+    }
+
+    /// Makes a call with the candidate, if the mount has one that has time left, and undoes its
+    /// effects.
+    pub(crate) fn call_candidate(
+        &mut self,
+        now: Tick,
+        draft: TransactionBuilder,
+        call: &Call<'_>,
+        plugins: &mut dyn PluginRuntime,
+    ) -> (TransactionBuilder, Option<Done>) {
+        let comparison = match &mut self.0 {
+            Some(comparison) if comparison.is_beside(call.mount.id) => comparison,
+            _ => return (draft, None),
+        };
+        comparison.calls += 1;
+        if !comparison.has_time(now) || !plugins.is_ready(comparison.candidate) {
+            return (draft, None);
+        }
+        let mount = &Mount {
+            digest: comparison.candidate,
+            // The candidate has an instance of its own, even if it is the same component.
+            version: Zxid(comparison.ticket.0),
+            ..call.mount.clone()
+        };
+        let call = Call {
+            mount,
+            ..call.clone()
+        };
+        let (draft, done) = Done::by_trial(draft, call, plugins);
+        (draft, Some(done))
+    }
+
+    /// Compares what the candidate did with what the recipe did.
+    pub(crate) fn compare(&mut self, call: &GuestCall, active: &Done, candidate: &Done) {
+        if let Some(comparison) = &mut self.0 {
+            let difference = active.difference(candidate, call);
+            comparison.add(Compared {
+                costs: [active.cost, candidate.cost],
+                is_different: difference.is_some(),
+                difference,
+            });
+        }
+    }
+
+    /// Handles the answer of one of the compared policies.
+    pub(crate) fn answered(&mut self, id: PolicyCallId, answer: PolicyAnswer, nanos: u64) {
+        if let Some(comparison) = &mut self.0
+            && let Subject::Policy(policies) = &mut comparison.subject
+        {
+            policies.answered(id, answer, nanos);
+        }
+    }
+
+    /// Advances a comparison of policies. Reports any comparison when its time is over, or drops it
+    /// when nobody waits for it any more.
+    pub(crate) fn run(
+        &mut self,
+        turn: &mut impl Turn,
+        (maps, detection): (&mut Maps, &mut Detection),
+        plugins: &mut dyn PluginRuntime,
+    ) {
+        let Some(comparison) = &mut self.0 else {
+            return;
+        };
+        let candidate = (comparison.ticket, comparison.candidate);
+        if let Subject::Policy(policies) = &mut comparison.subject
+            && turn.may_execute()
+            && let Some(compared) = policies.run(turn, (maps, detection), candidate)
+        {
+            comparison.calls += 1;
+            comparison.add(compared);
+        }
+        let wait = turn.view().wait(comparison.ticket).cloned();
+        let is_due = comparison.ends <= turn.tick() && turn.may_execute();
+        if wait.is_some() && !is_due {
+            return;
+        }
+        match comparison.subject {
+            // Frees the instance of the candidate.
+            Subject::Mount(mount) => plugins.discard(Discard::Mount(mount)),
+            Subject::Policy(_) => drop(detection.take_question()),
+        }
+        let report = comparison.report(turn.tick()).to_string().into_bytes();
+        self.0 = None;
+        if let Some(wait) = wait {
+            turn.transact(|draft| draft.complete(&wait, Ok(Outcome::Invoked(report))));
+        }
+    }
+}
+
+/// Returns what a candidate is to be compared with: `name` is the path of a mount for a recipe, and the
+/// name of a group for a policy.
+fn subject_of(view: &impl View, name: &str, candidate: Digest) -> Result<Subject, Refusal> {
+    let world = match world_of_policy(view, candidate) {
+        Ok(world) => Some(world),
+        Err(Refusal::WrongWorld { .. }) => None,
+        Err(refusal) => return Err(refusal),
+    };
+    let refused = |reason| Err(Refusal::ComponentRefused { reason });
+    match (name.starts_with('/'), world) {
+        (true, None) => match view.mount_at(parse(name)?.as_str()) {
+            Some(mount) => Ok(Subject::Mount(mount.id)),
+            None => Err(Refusal::UnknownMount {
+                mount: name.to_owned(),
+            }),
+        },
+        (false, Some(world)) => {
+            let policies = PolicyShadow::new(view, name, world)?;
+            Ok(Subject::Policy(Box::new(policies)))
+        }
+        (true, Some(world)) => refused(format!(
+            "it is a {}: give the name of a group instead of a path",
+            world.name()
+        )),
+        (false, None) => refused(format!(
+            "it is a {RECIPE}: give the path of a mount, which begins with /"
+        )),
+    }
+}
+
+impl Comparison {
+    fn is_beside(&self, mount: MountId) -> bool {
+        matches!(self.subject, Subject::Mount(subject) if subject == mount)
+    }
+
+    fn has_time(&self, now: Tick) -> bool {
+        let [_, spent] = self.costs;
+        let micros = now.0.saturating_sub(self.began.0);
+        spent.nanos <= micros.saturating_mul(10 * SHARE_PERCENT)
+    }
+
+    fn add(&mut self, compared: Compared) {
+        self.compared += 1;
+        self.different += u64::from(compared.is_different);
+        for (total, cost) in self.costs.iter_mut().zip(compared.costs) {
+            total.nanos += cost.nanos;
+            total.fuel += cost.fuel;
+        }
+        if let Some(difference) = compared.difference {
+            let bytes = difference.to_string().len();
+            if self.differences_bytes + bytes <= DIFFERENCES_BYTES_MAX {
+                self.differences_bytes += bytes;
+                self.differences.push(difference);
+            }
+        }
+    }
+
+    fn report(&self, now: Tick) -> Value {
+        let cost = |cost: CallCost| json!({ "nanos": cost.nanos, "fuel": cost.fuel });
+        let [active, candidate] = self.costs;
+        let kind = match &self.subject {
+            Subject::Mount(_) => RECIPE,
+            Subject::Policy(policies) => policies.world().name(),
+        };
+        json!({
+            "kind": kind,
+            "millis": now.millis_since(self.began),
+            "calls": self.calls,
+            "compared": self.compared,
+            "different": self.different,
+            "active": cost(active),
+            "candidate": cost(candidate),
+            "differences": self.differences,
+        })
+    }
+}
