@@ -82,11 +82,17 @@ impl Detection {
 
     /// Copies the question to a detector, if that was requested.
     pub(super) fn copy_question(&mut self, detector: Zxid, tables: &[Table]) {
-        let group = self.observed.as_ref().map(|of| of.group.as_str());
+        let group = self
+            .observed
+            .as_ref()
+            .map(|observed| observed.group.as_str());
         if group.and_then(|group| self.serves(group)) != Some(detector) {
             return;
         }
-        let active = self.detectors.get(&detector).map(|of| of.choice.clone());
+        let active = self
+            .detectors
+            .get(&detector)
+            .map(|chosen| chosen.choice.clone());
         if let Some(observed) = &mut self.observed {
             observed.question = Some(DetectorQuestion {
                 active,
@@ -129,22 +135,25 @@ impl Detection {
         };
         let sessions: BTreeSet<&SessionId> = active.keys().chain(candidate.keys()).collect();
         let both = |session: &SessionId| {
-            let by = |of: &Decisions| of.get(session).map(|(of, _)| *of).unwrap_or_default();
+            let by = |all: &Decisions| all.get(session).map(|(made, _)| *made).unwrap_or_default();
             [by(&active), by(&candidate)]
         };
-        let differences = sessions.into_iter().map(|of| (*of, both(of)));
+        let differences = sessions
+            .into_iter()
+            .map(|session| (*session, both(session)));
         let differences: Differences = differences.filter(|(_, [a, b])| a != b).collect();
         let before = core::mem::replace(known, differences);
         let new = known
             .iter()
-            .filter(|(of, both)| before.get(of) != Some(both));
+            .filter(|(session, both)| before.get(session) != Some(both));
         let new: Vec<SessionId> = new.map(|(session, _)| *session).collect();
         if new.is_empty() {
             return (!known.is_empty(), None);
         }
         if let Some(fields) = difference.as_object_mut() {
             let listed = new.iter().take(LISTED_MAX);
-            let listed = listed.map(|of| self.describe(*of, tables, [&active, &candidate]));
+            let listed =
+                listed.map(|session| self.describe(*session, tables, [&active, &candidate]));
             fields.insert("differently".to_owned(), json!(new.len()));
             fields.insert("members".to_owned(), listed.collect());
         }
@@ -153,20 +162,21 @@ impl Detection {
 
     fn memberships(&self, session: SessionId) -> &[Membership] {
         let subject = self.subjects.get(session);
-        let placement = subject.and_then(|of| of.placement.as_ref());
-        placement.map_or(&[], |of| of.memberships.as_slice())
+        let placement = subject.and_then(|subject| subject.placement.as_ref());
+        placement.map_or(&[], |placement| placement.memberships.as_slice())
     }
 
     fn is_member(&self, session: SessionId, group: &str) -> bool {
         let mut memberships = self.memberships(session).iter();
-        memberships.any(|of| of.group == group)
+        memberships.any(|membership| membership.group == group)
     }
 
     fn describe(&self, session: SessionId, tables: &[Table], by: [&Decisions; 2]) -> Value {
         let memberships = self.memberships(session).iter();
-        let names = memberships.map(|of| format!("{}/{}", of.group, of.member));
+        let names =
+            memberships.map(|membership| format!("{}/{}", membership.group, membership.member));
         let [active, candidate] = by.map(|by| match by.get(&session) {
-            Some((of, why)) => described(*of, why),
+            Some((decision, why)) => described(*decision, why),
             None => described(Decision::default(), ""),
         });
         let [_, silent_ms, timeout_ms] = subject(session, tables).unwrap_or_default();
@@ -181,8 +191,8 @@ impl Detection {
     }
 }
 
-fn described(of: Decision, why: &str) -> Value {
-    json!({ "suspects": of.suspects, "delays_expiry": of.delays_expiry, "says": why })
+fn described(decision: Decision, why: &str) -> Value {
+    json!({ "suspects": decision.suspects, "delays_expiry": decision.delays_expiry, "says": why })
 }
 
 /// Reads the verdicts that have an effect.
@@ -210,8 +220,8 @@ fn decisions(answer: PolicyAnswer, tables: &[Table]) -> Result<Decisions, String
 fn subject(session: SessionId, tables: &[Table]) -> Option<[u64; 3]> {
     let subjects = tables.iter().find(|table| table.name == "subjects")?;
     let row = u64s(subjects, "key").ok()?.binary_search(&session.0).ok()?;
-    let of = |column| u64s(subjects, column).ok()?.get(row).copied();
-    Some([of("touch")?, of("silent-ms")?, of("timeout-ms")?])
+    let cell = |column| u64s(subjects, column).ok()?.get(row).copied();
+    Some([cell("touch")?, cell("silent-ms")?, cell("timeout-ms")?])
 }
 
 fn summary(decisions: &Result<Decisions, String>) -> Value {
@@ -219,7 +229,12 @@ fn summary(decisions: &Result<Decisions, String>) -> Value {
         Ok(decisions) => decisions.values(),
         Err(problem) => return json!({ "problem": problem }),
     };
-    let suspects = decisions.clone().filter(|(of, _)| of.suspects).count();
-    let delayed = decisions.filter(|(of, _)| of.delays_expiry).count();
+    let suspects = decisions
+        .clone()
+        .filter(|(decision, _)| decision.suspects)
+        .count();
+    let delayed = decisions
+        .filter(|(decision, _)| decision.delays_expiry)
+        .count();
     json!({ "suspects": suspects, "delays": delayed })
 }

@@ -165,7 +165,7 @@ impl Detection {
         let placement = self
             .subjects
             .get(session)
-            .and_then(|of| of.placement.as_ref());
+            .and_then(|subject| subject.placement.as_ref());
         if let Some(placement) = placement
             && !placement.zone.is_empty()
         {
@@ -195,7 +195,7 @@ impl Detection {
         let memberships = placement
             .into_iter()
             .flat_map(|placement| &placement.memberships);
-        let of_groups = memberships.filter_map(|of| self.serves(&of.group));
+        let of_groups = memberships.filter_map(|membership| self.serves(&membership.group));
         let in_none = placement.filter(|placement| placement.memberships.is_empty());
         let by_default = in_none.and_then(|_| self.serves(""));
         of_groups.chain(by_default)
@@ -216,7 +216,10 @@ impl Detection {
         now: Tick,
     ) -> Option<&'a DetectorVerdict> {
         let answered = self.detectors.get(&detector)?.answered?;
-        let verdict = subject.verdicts.iter().find(|of| of.detector == detector)?;
+        let verdict = subject
+            .verdicts
+            .iter()
+            .find(|verdict| verdict.detector == detector)?;
         let of_touch =
             verdict.touch == subject.touch || mutation::is_on(Mutation::VerdictOfOldTouch);
         let counts = of_touch && verdict.asked_at == answered && is_fresh(answered, now);
@@ -229,11 +232,11 @@ impl Detection {
         self.add_stand_in(&mut chosen);
         let before = self.detectors.len();
         self.detectors
-            .retain(|zxid, _| chosen.iter().any(|(_, of)| of == zxid));
+            .retain(|zxid, _| chosen.iter().any(|(_, other)| other == zxid));
         if self.detectors.len() < before {
             let detectors = &self.detectors;
             self.subjects
-                .retain_verdicts(|of| detectors.contains_key(&of));
+                .retain_verdicts(|zxid| detectors.contains_key(&zxid));
         }
         for (group, zxid) in &chosen {
             if !self.detectors.contains_key(zxid)
@@ -270,7 +273,10 @@ impl Detection {
     /// none of their sessions is silent, unless they asked to be called now.
     fn judged(&self, by: &[Zxid], now: Tick, active: Tick) -> BTreeMap<Zxid, Vec<Judged<'_>>> {
         let is_due = |zxid: &Zxid| {
-            let poll_at = self.detectors.get(zxid).and_then(|of| of.poll_at);
+            let poll_at = self
+                .detectors
+                .get(zxid)
+                .and_then(|detector| detector.poll_at);
             poll_at.is_some_and(|at| at <= now)
         };
         let start = |zxid: &Zxid| (*zxid, (Vec::new(), is_due(zxid)));
@@ -290,7 +296,7 @@ impl Detection {
         }
         let worth_it = judged
             .into_iter()
-            .filter(|(_, (of, is_worth_it))| *is_worth_it && !of.is_empty());
+            .filter(|(_, (judged, is_worth_it))| *is_worth_it && !judged.is_empty());
         worth_it
             .map(|(zxid, (sessions, _))| (zxid, sessions))
             .collect()
@@ -305,11 +311,11 @@ impl Detection {
     ) -> Row<'a> {
         let arrived = subject.arrived.map(|arrival| arrival.server);
         let record = view.session(session);
-        let server = arrived.or_else(|| record.map(|of| of.server));
+        let server = arrived.or_else(|| record.map(|record| record.server));
         Row {
             session,
             subject,
-            opened: record.map_or(LogTime::ZERO, |of| of.opened),
+            opened: record.map_or(LogTime::ZERO, |record| record.opened),
             state: self.state_of(subject, detector, now, active),
             server: server.map_or(0, |server| server.0),
         }
@@ -433,8 +439,8 @@ impl Detection {
         let (now, active) = (turn.tick(), turn.active());
         self.forget_old_expiries(active);
         let busy: Vec<Asker> = turn.askers().collect();
-        let is_free = |(zxid, of): &(&Zxid, &Detector)| {
-            of.back_off.until() <= now && !busy.contains(&Asker::Detector(**zxid))
+        let is_free = |(zxid, detector): &(&Zxid, &Detector)| {
+            detector.back_off.until() <= now && !busy.contains(&Asker::Detector(**zxid))
         };
         let free = self.detectors.iter().filter(is_free);
         let free = free.map(|(zxid, _)| *zxid).chain(self.stand_in());
@@ -442,7 +448,7 @@ impl Detection {
         let expiries = self.expiries_by_zone();
         let mut questions = Vec::new();
         for (zxid, sessions) in self.judged(&free, now, active) {
-            let row = |of| self.row(turn.view(), of, zxid, (now, active));
+            let row = |session| self.row(turn.view(), session, zxid, (now, active));
             let rows: Vec<Row<'_>> = sessions.into_iter().map(row).collect();
             let times = (active, turn.log_time());
             questions.push((zxid, tables::input(&rows, times, &expiries, observer)));

@@ -192,12 +192,15 @@ impl Subjects {
     }
 
     pub(super) fn remove(&mut self, session: SessionId) {
-        let placement = self.by_session.remove(&session).and_then(|of| of.placement);
-        for of in placement
+        let placement = self
+            .by_session
+            .remove(&session)
+            .and_then(|subject| subject.placement);
+        for membership in placement
             .into_iter()
             .flat_map(|placement| placement.memberships)
         {
-            let path = live_path_of(&of.group, &of.member);
+            let path = live_path_of(&membership.group, &membership.member);
             if self.by_live_path.get(&path) == Some(&session) {
                 self.by_live_path.remove(&path);
             }
@@ -256,11 +259,14 @@ impl Subjects {
         let mut unknown = unknown.filter(|(_, subject)| subject.stale);
         for (session, subject) in unknown.by_ref().take(limit) {
             let placement = read_placement(view, *session);
-            for of in &placement.memberships {
-                let path = live_path_of(&of.group, &of.member);
+            for membership in &placement.memberships {
+                let path = live_path_of(&membership.group, &membership.member);
                 self.by_live_path.insert(path, *session);
             }
-            let is_marked = placement.memberships.iter().any(|of| of.suspect);
+            let is_marked = placement
+                .memberships
+                .iter()
+                .any(|membership| membership.suspect);
             if is_marked && subject.suspicion.last.is_none() {
                 subject.suspicion.last = Some((now, subject.touch));
             }
@@ -303,7 +309,7 @@ fn live_path_of(group: &str, member: &str) -> String {
 fn pause_ms(view: &impl View, memberships: &[Membership]) -> u64 {
     let records = memberships
         .iter()
-        .filter_map(|of| member_record(view, &of.group, &of.member));
+        .filter_map(|membership| member_record(view, &membership.group, &membership.member));
     let pauses = records.filter_map(|record| record.restart_delay_ms);
     pauses.max().unwrap_or_default()
 }

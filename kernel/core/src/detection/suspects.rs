@@ -64,27 +64,27 @@ impl Detection {
             let memberships = placement
                 .into_iter()
                 .flat_map(|placement| &placement.memberships);
-            for of in memberships {
-                any_marked |= of.suspect;
-                let detector = self.serves(&of.group);
+            for membership in memberships {
+                any_marked |= membership.suspect;
+                let detector = self.serves(&membership.group);
                 let verdict =
                     detector.and_then(|detector| self.current_verdict(subject, detector, now));
                 let why = verdict
                     .filter(|verdict| verdict.suspect)
                     .map(|verdict| verdict.why.clone());
-                if why.is_some() && of.suspect {
+                if why.is_some() && membership.suspect {
                     still_suspected.push(session);
                 }
                 let is_over = || self.may_trust(subject, detector, now);
                 let is_changed = match &why {
-                    Some(_) => !of.suspect,
-                    None => of.suspect && is_over(),
+                    Some(_) => !membership.suspect,
+                    None => membership.suspect && is_over(),
                 };
                 if is_changed && changes.len() < CHANGES_PER_TXN {
                     changes.push(SuspicionChange {
                         session,
-                        group: of.group.clone(),
-                        member: of.member.clone(),
+                        group: membership.group.clone(),
+                        member: membership.member.clone(),
                         why,
                     });
                 }
@@ -125,7 +125,7 @@ impl Detection {
             .into_iter()
             .flat_map(|placement| &mut placement.memberships);
         let membership =
-            memberships.find(|of| of.group == change.group && of.member == change.member);
+            memberships.find(|other| other.group == change.group && other.member == change.member);
         if let Some(membership) = membership {
             membership.suspect = change.why.is_some();
         }

@@ -146,19 +146,19 @@ fn subject_table(
         .with("state", u32s(&|row| row.state as u32))
         .with(
             "arrivals-n",
-            Cells::U32s(figures.iter().map(|of| of.n).collect()),
+            Cells::U32s(figures.iter().map(|row| row.n).collect()),
         )
         .with(
             "arrivals-mean-ms",
-            Cells::F64s(figures.iter().map(|of| of.mean_ms).collect()),
+            Cells::F64s(figures.iter().map(|row| row.mean_ms).collect()),
         )
         .with(
             "arrivals-sd-ms",
-            Cells::F64s(figures.iter().map(|of| of.sd_ms).collect()),
+            Cells::F64s(figures.iter().map(|row| row.sd_ms).collect()),
         )
         .with(
             "arrivals-p99-ms",
-            Cells::F64s(figures.iter().map(|of| of.p99_ms).collect()),
+            Cells::F64s(figures.iter().map(|row| row.p99_ms).collect()),
         )
         .with("rtt-ms", Cells::F64s(rows.iter().map(rtt_ms).collect()))
         .with("connection", u32s(&|row| row.subject.connection as u32))
@@ -232,7 +232,9 @@ pub(super) fn read(answer: &[Table]) -> Result<Vec<Verdict>, String> {
             touch: *touch.get(row)?,
             suspect: *suspect.get(row)? != 0,
             hold_ms: *hold_ms.get(row)?,
-            look_ms: look_ms.and_then(|cells| cells.get(row)).map_or(0, |of| *of),
+            look_ms: look_ms
+                .and_then(|cells| cells.get(row))
+                .map_or(0, |millis| *millis),
             why: why
                 .and_then(|cells| cells.get(row))
                 .cloned()

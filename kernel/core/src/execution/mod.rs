@@ -180,7 +180,7 @@ impl Execution {
                 last_appended,
                 ..
             } => {
-                if let Some(leader) = self.leader.as_mut().filter(|of| of.term() == term) {
+                if let Some(leader) = self.leader.as_mut().filter(|leader| leader.term() == term) {
                     leader.propose_refused(&mut self.cx, last_appended);
                 }
             }

@@ -112,7 +112,7 @@ impl PlanQuestion {
         }
         if let Some(fields) = difference.as_object_mut() {
             let listed = elsewhere.iter().take(LISTED_MAX);
-            let listed = listed.map(|of| self.describe(*of, active, candidate));
+            let listed = listed.map(|partition| self.describe(*partition, active, candidate));
             fields.insert("elsewhere".to_owned(), json!(elsewhere.len()));
             fields.insert("partitions".to_owned(), listed.collect());
         }
@@ -130,16 +130,16 @@ impl PlanQuestion {
     fn check(&mut self, answer: PolicyAnswer) -> Result<Accepted, String> {
         let answer = answer.map_err(|failure| failure.to_string())?;
         let record = self.record().clone();
-        let (of, roster) = ((self.map, &record), &mut self.roster);
-        let read = plan_check::read(&answer, &self.rows, &self.state, of, roster, self.now);
+        let (map, roster) = ((self.map, &record), &mut self.roster);
+        let read = plan_check::read(&answer, &self.rows, &self.state, map, roster, self.now);
         let read = read.map_err(|reason| format!("the kernel refuses the plan: {reason}"))?;
         Ok(Accepted::new(read.plan, &answer))
     }
 
     fn kernel_plan(&mut self) -> Result<Accepted, String> {
         let record = self.record().clone();
-        let (of, roster) = ((self.map, &record), &mut self.roster);
-        let plan = fallback::plan(&self.state, of, roster, self.now, false);
+        let (map, roster) = ((self.map, &record), &mut self.roster);
+        let plan = fallback::plan(&self.state, map, roster, self.now, false);
         Ok(Accepted::new(plan, &[]))
     }
 
@@ -147,8 +147,11 @@ impl PlanQuestion {
     fn elsewhere(&self, active: &Accepted, candidate: &Accepted) -> Vec<PartitionId> {
         let planned = active.plan.keys().chain(candidate.plan.keys());
         let planned: BTreeSet<PartitionId> = planned.copied().collect();
-        let differs = |of: &PartitionId| {
-            let (one, other) = (self.members(*of, active), self.members(*of, candidate));
+        let differs = |partition: &PartitionId| {
+            let (one, other) = (
+                self.members(*partition, active),
+                self.members(*partition, candidate),
+            );
             !same_members(&one, &other)
         };
         planned.into_iter().filter(differs).collect()
@@ -165,11 +168,11 @@ impl PlanQuestion {
     /// Returns the present members of a partition, the owner first.
     fn present(&self, partition: PartitionId) -> Vec<MemberIndex> {
         let record = self.state.partition(self.map, partition);
-        let Some(of) = record.map(|record| &record.assignment) else {
+        let Some(assignment) = record.map(|record| &record.assignment) else {
             return Vec::new();
         };
-        let owner = of.owner.map(|owner| owner.member);
-        let replicas = of.replicas.iter().map(|replica| replica.member);
+        let owner = assignment.owner.map(|owner| owner.member);
+        let replicas = assignment.replicas.iter().map(|replica| replica.member);
         let others = replicas.filter(|member| Some(*member) != owner);
         owner.into_iter().chain(others).collect()
     }
@@ -182,9 +185,12 @@ impl PlanQuestion {
                 .filter_map(|it| record.members.get(it.0 as usize));
             names.map(String::as_str).collect()
         };
-        let after = |of: &Accepted| {
-            let says = of.plan.get(&partition).map_or("", |it| &it.explanation);
-            json!({ "members": names(self.members(partition, of)), "says": says })
+        let after = |accepted: &Accepted| {
+            let says = accepted
+                .plan
+                .get(&partition)
+                .map_or("", |it| &it.explanation);
+            json!({ "members": names(self.members(partition, accepted)), "says": says })
         };
         json!({
             "partition": partition,
@@ -208,10 +214,10 @@ impl Accepted {
 
 fn summary(plan: &Result<Accepted, String>) -> Value {
     match plan {
-        Ok(of) => json!({
-            "moves": of.plan.len(),
-            "unplaced": of.unplaced,
-            "scores": of.scores,
+        Ok(accepted) => json!({
+            "moves": accepted.plan.len(),
+            "unplaced": accepted.unplaced,
+            "scores": accepted.scores,
         }),
         Err(problem) => json!({ "problem": problem }),
     }

@@ -21,18 +21,18 @@ pub(super) fn plan(
     unowned_only: bool,
 ) -> Plan {
     let facts = roster.all(view, record).clone();
-    let takers = facts.iter().filter(|(_, of)| of.accepts_partitions());
-    let takers = takers.map(|(member, of)| {
+    let takers = facts.iter().filter(|(_, taker)| taker.accepts_partitions());
+    let takers = takers.map(|(member, taker)| {
         let count = view.held_by(map, *member).len();
-        (*member, of.zone(), count)
+        (*member, taker.zone(), count)
     });
     let mut counts = Counts::of(takers);
     let mut plan = Plan::new();
     for partition in view.partitions(map) {
-        let Some(of) = view.partition(map, partition) else {
+        let Some(stored) = view.partition(map, partition) else {
             continue;
         };
-        let target = target((record, of), &facts, now, &mut counts, unowned_only);
+        let target = target((record, stored), &facts, now, &mut counts, unowned_only);
         plan.extend(target.map(|target| planned(partition, target)));
     }
     plan
@@ -48,13 +48,13 @@ fn planned(partition: PartitionId, target: Target) -> Planned {
 }
 
 fn target(
-    (map, of): (&MapRecord, &PartitionRecord),
+    (map, partition): (&MapRecord, &PartitionRecord),
     facts: &BTreeMap<MemberIndex, MemberView>,
     now: LogTime,
     counts: &mut Counts<'_>,
     unowned_only: bool,
 ) -> Option<Target> {
-    let assignment = &of.assignment;
+    let assignment = &partition.assignment;
     if assignment.movement.is_some() {
         return None;
     }
@@ -98,13 +98,13 @@ fn target(
     }
     members.truncate(wanted);
     while members.len() < wanted {
-        let Some(member) = fewest(facts, of, &members, counts) else {
+        let Some(member) = fewest(facts, partition, &members, counts) else {
             break;
         };
         counts.add(member);
         members.push(member);
     }
-    if let Some(pin) = of.spec.pin.filter(|pin| lives(*pin).is_some()) {
+    if let Some(pin) = partition.spec.pin.filter(|pin| lives(*pin).is_some()) {
         let takes = facts.get(&pin).is_some_and(MemberView::accepts_partitions);
         if !takes && !had.contains(&pin) {
             // The partition must be on the pinned member, which accepts none at the moment.
@@ -138,7 +138,7 @@ fn target(
 struct Counts<'a> {
     /// Fewest replicas first.
     by_count: BTreeSet<(usize, MemberIndex)>,
-    of: BTreeMap<MemberIndex, usize>,
+    by_member: BTreeMap<MemberIndex, usize>,
     zones: BTreeSet<&'a str>,
 }
 
@@ -146,19 +146,19 @@ impl<'a> Counts<'a> {
     fn of(takers: impl Iterator<Item = (MemberIndex, &'a str, usize)>) -> Self {
         let mut counts = Self {
             by_count: BTreeSet::new(),
-            of: BTreeMap::new(),
+            by_member: BTreeMap::new(),
             zones: BTreeSet::new(),
         };
         for (member, zone, count) in takers {
             counts.by_count.insert((count, member));
-            counts.of.insert(member, count);
+            counts.by_member.insert(member, count);
             counts.zones.insert(zone);
         }
         counts
     }
 
     fn add(&mut self, member: MemberIndex) {
-        if let Some(count) = self.of.get_mut(&member) {
+        if let Some(count) = self.by_member.get_mut(&member) {
             self.by_count.remove(&(*count, member));
             *count += 1;
             self.by_count.insert((*count, member));
@@ -170,18 +170,18 @@ impl<'a> Counts<'a> {
 /// replica if there is one.
 fn fewest(
     facts: &BTreeMap<MemberIndex, MemberView>,
-    of: &PartitionRecord,
+    partition: &PartitionRecord,
     members: &[MemberIndex],
     counts: &Counts<'_>,
 ) -> Option<MemberIndex> {
     let zone = |member: &MemberIndex| facts.get(member).map_or("", MemberView::zone);
     let zones: Vec<&str> = members.iter().map(zone).collect();
     let allowed = |member: &MemberIndex| {
-        of.spec.allowed.is_empty() || of.spec.allowed.binary_search(member).is_ok()
+        partition.spec.allowed.is_empty() || partition.spec.allowed.binary_search(member).is_ok()
     };
     let has_room = |member: &MemberIndex, count: usize| {
         let capacity = facts.get(member).and_then(|facts| facts.capacity.first());
-        let weight = of.spec.weights.first().copied().unwrap_or(1);
+        let weight = partition.spec.weights.first().copied().unwrap_or(1);
         capacity.is_none_or(|capacity| (count as u64 + 1).saturating_mul(weight) <= *capacity)
     };
     let mut in_same_zone = None;

@@ -71,10 +71,10 @@ impl Invariants {
     pub fn check(
         &mut self,
         placement: &mut impl Placement,
-        of: PartitionFacts<'_>,
+        before: PartitionFacts<'_>,
         members: &[MemberIndex],
     ) -> Result<(), String> {
-        let refuse = |what: &str| Err(format!("partition {}: {what}", of.partition));
+        let refuse = |what: &str| Err(format!("partition {}: {what}", before.partition));
         let distinct: BTreeSet<&MemberIndex> = members.iter().collect();
         if members.is_empty() {
             return refuse("it is assigned to no member");
@@ -85,9 +85,9 @@ impl Invariants {
         if members.len() > placement.replicas() {
             return refuse("it has more replicas than it should");
         }
-        let spec = of.spec;
+        let spec = before.spec;
         for member in members {
-            if of.members.contains(member) {
+            if before.members.contains(member) {
                 continue;
             }
             let allowed = spec.allowed.is_empty() || spec.allowed.binary_search(member).is_ok();
@@ -105,11 +105,11 @@ impl Invariants {
         if pinned.is_some() && owner != pinned {
             return refuse("it is pinned to another member");
         }
-        if spec.frozen && of.owner.is_some() && of.owner != owner {
+        if spec.frozen && before.owner.is_some() && before.owner != owner {
             return refuse("it is frozen");
         }
-        self.check_zones(placement, of, members)?;
-        self.planned.insert(of.partition, members.to_vec());
+        self.check_zones(placement, before, members)?;
+        self.planned.insert(before.partition, members.to_vec());
         Ok(())
     }
 
@@ -118,10 +118,10 @@ impl Invariants {
     fn check_zones(
         &self,
         placement: &mut impl Placement,
-        of: PartitionFacts<'_>,
+        before: PartitionFacts<'_>,
         members: &[MemberIndex],
     ) -> Result<(), String> {
-        let is_bound = of.spec.frozen || !of.spec.allowed.is_empty();
+        let is_bound = before.spec.frozen || !before.spec.allowed.is_empty();
         if members.len() < 2 || self.zones == 0 || is_bound {
             return Ok(());
         }
@@ -134,7 +134,7 @@ impl Invariants {
             if *count > most {
                 return Err(format!(
                     "partition {}: {count} replicas are in one zone",
-                    of.partition
+                    before.partition
                 ));
             }
         }
@@ -156,10 +156,14 @@ impl Invariants {
             if placement.member(member).capacity.is_empty() {
                 continue;
             }
-            let given = self.planned.iter().filter(|(_, of)| of.contains(&member));
-            let mut partitions: BTreeSet<PartitionId> = given.map(|(of, _)| *of).collect();
+            let given = self
+                .planned
+                .iter()
+                .filter(|(_, members)| members.contains(&member));
+            let mut partitions: BTreeSet<PartitionId> =
+                given.map(|(partition, _)| *partition).collect();
             let held = placement.held_by(member).into_iter();
-            partitions.extend(held.filter(|of| !self.planned.contains_key(of)));
+            partitions.extend(held.filter(|partition| !self.planned.contains_key(partition)));
             let mut carried = [0_u64; MEMBER_CAPACITIES_MAX];
             for partition in partitions {
                 let weights = placement.spec(partition).map(|spec| &spec.weights);

@@ -50,9 +50,9 @@ struct Load {
 impl Loads {
     fn take(&mut self, reported: Vec<PartitionLoad>, at: Tick) {
         self.new |= !reported.is_empty();
-        let known = reported.into_iter().map(|of| {
-            let load = of.load;
-            (of.partition, Load { load, at })
+        let known = reported.into_iter().map(|report| {
+            let load = report.load;
+            (report.partition, Load { load, at })
         });
         self.known.extend(known);
     }
@@ -116,14 +116,18 @@ impl Loads {
         };
         // Both are in ascending order of ids.
         let mut known = self.known.iter().peekable();
-        let mut of = |partition| {
+        let mut load_and_age = |partition| {
             while known.next_if(|(other, _)| *other < partition).is_some() {}
             match known.next_if(|(other, _)| *other == partition) {
-                Some((_, of)) => (of.load as f64, active.millis_since(of.at)),
+                Some((_, last)) => (last.load as f64, active.millis_since(last.at)),
                 None => (0.0, u64::MAX),
             }
         };
-        let (loads, ages) = rows.partitions.iter().map(|(id, _)| of(id)).unzip();
+        let (loads, ages) = rows
+            .partitions
+            .iter()
+            .map(|(id, _)| load_and_age(id))
+            .unzip();
         table.add("load", Cells::F64s(loads));
         table.add("load-age", Cells::U64s(ages));
     }

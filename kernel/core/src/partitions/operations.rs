@@ -203,8 +203,8 @@ pub(super) fn known_partition(
     (map, record): (MapId, &MapRecord),
     partition: PartitionId,
 ) -> Result<PartitionRecord, Refusal> {
-    let of = draft.view().partition(map, partition).cloned();
-    of.ok_or_else(|| Refusal::UnknownPartition {
+    let known = draft.view().partition(map, partition).cloned();
+    known.ok_or_else(|| Refusal::UnknownPartition {
         group: record.group.clone(),
         partition: partition.0,
     })
@@ -231,8 +231,8 @@ fn move_partition(
     partition: PartitionId,
     members: &[String],
 ) -> Result<(), Refusal> {
-    let of = known_partition(draft, (map, record), partition)?;
-    if of.assignment.movement.is_some() {
+    let before = known_partition(draft, (map, record), partition)?;
+    if before.assignment.movement.is_some() {
         return Err(busy(record, partition, "it is already moving"));
     }
     check_limit("replicas", members.len() as u64, MAP_REPLICAS_MAX as u64)?;
@@ -257,7 +257,7 @@ fn move_partition(
         if target.contains(&member) {
             return Err(bad(format!("{name} is named twice")));
         }
-        let allowed = &of.spec.allowed;
+        let allowed = &before.spec.allowed;
         if !allowed.is_empty() && !allowed.contains(&member) {
             return Err(busy(
                 record,
@@ -267,16 +267,20 @@ fn move_partition(
         }
         target.push(member);
     }
-    if of.spec.pin.is_some_and(|pin| target.first() != Some(&pin)) {
+    if before
+        .spec
+        .pin
+        .is_some_and(|pin| target.first() != Some(&pin))
+    {
         return Err(busy(record, partition, "it is pinned to another member"));
     }
-    if of.spec.frozen {
+    if before.spec.frozen {
         return Err(busy(record, partition, "it is frozen"));
     }
     run.begin(
         draft,
         partition,
-        &of.assignment,
+        &before.assignment,
         target,
         MoveReason::Request,
     )?;
@@ -308,21 +312,21 @@ fn split(
     (map, record): (MapId, &MapRecord),
     partition: PartitionId,
 ) -> Result<(), Refusal> {
-    let of = known_partition(draft, (map, record), partition)?;
-    let PartitionKey::Range { first, last } = of.key else {
+    let whole = known_partition(draft, (map, record), partition)?;
+    let PartitionKey::Range { first, last } = whole.key else {
         return Err(bad("only a range can be split".to_owned()));
     };
     if first == last {
         return Err(bad("the range has only one hash".to_owned()));
     }
-    if of.assignment.movement.is_some() {
+    if whole.assignment.movement.is_some() {
         return Err(busy(record, partition, "it is moving"));
     }
     let (partitions, limit) = (record.partitions as usize + 1, MAP_PARTITIONS_MAX);
     check_count("partitions of a map", partitions, limit)?;
     check_partitions(draft, 1)?;
     let zxid = draft.stamp().zxid;
-    let owner = of.assignment.owner.filter(|owner| {
+    let owner = whole.assignment.owner.filter(|owner| {
         let name = record.members.get(owner.member.0 as usize);
         let lives = name.and_then(|name| draft.view().incarnation(&record.group, name));
         lives == Some(owner.incarnation)
@@ -337,12 +341,12 @@ fn split(
     let middle = first + (last - first) / 2;
     let part = |first: u64, last: u64| PartitionRecord {
         key: PartitionKey::Range { first, last },
-        spec: of.spec.clone(),
+        spec: whole.spec.clone(),
         assignment: Assignment {
             owner: Some(Owner { token, ..owner }),
             since: draft.stamp().log_time,
             why: MoveReason::Split,
-            ..of.assignment.clone()
+            ..whole.assignment.clone()
         },
         created: zxid,
         changed: zxid,
@@ -358,7 +362,7 @@ fn split(
 /// Returns the plan that a policy would make. Without a policy, returns the kernel's own plan.
 fn preview(
     draft: &mut TransactionBuilder,
-    of: (SessionId, RequestId),
+    waiter: (SessionId, RequestId),
     (map, record): (MapId, &MapRecord),
     policy: Option<PolicyConfig>,
 ) -> Result<Outcome, Refusal> {
@@ -373,7 +377,7 @@ fn preview(
     };
     check_policy(draft, &choice)?;
     draft.charge(4 * record.partitions as usize);
-    policies::begin_preview(draft, of, record.group.clone(), choice)
+    policies::begin_preview(draft, waiter, record.group.clone(), choice)
 }
 
 /// Handles a member's reports on its partitions. Reports about another move, token or incarnation

@@ -78,17 +78,21 @@ fn reasons(
     for member in asked {
         let name = roster.of(view, record, *member).name.clone();
         for partition in view.held_by(map, *member) {
-            let Some(of) = view.partition(map, partition) else {
+            let Some(held) = view.partition(map, partition) else {
                 continue;
             };
             let mut stays = |member: MemberIndex| {
-                let replica = of.assignment.replicas.iter().find(|it| it.member == member);
+                let replica = held
+                    .assignment
+                    .replicas
+                    .iter()
+                    .find(|it| it.member == member);
                 let incarnation = roster.of(view, record, member).incarnation;
                 let ready =
                     replica.is_some_and(|it| it.ready && Some(it.incarnation) == incarnation);
                 ready && !stopping.contains(&member)
             };
-            let survives = of.assignment.replicas.iter().any(|it| stays(it.member));
+            let survives = held.assignment.replicas.iter().any(|it| stays(it.member));
             if survives || !seen.insert(partition) {
                 continue;
             }

@@ -169,11 +169,13 @@ impl Planner {
             .iter()
             .filter(|it| it.target.reason == MoveReason::Balance);
         for partition in balanced.map(|it| it.partition) {
-            let of = view
+            let assignment = view
                 .partition(map, partition)
                 .map(|record| &record.assignment);
-            let of = of.filter(|of| of.why == MoveReason::Balance);
-            let token = of.and_then(|of| of.owner).map(|owner| owner.token);
+            let assignment = assignment.filter(|last| last.why == MoveReason::Balance);
+            let token = assignment
+                .and_then(|assignment| assignment.owner)
+                .map(|owner| owner.token);
             let Some(token) = token.filter(|token| *token > self.reason) else {
                 continue;
             };
@@ -224,7 +226,7 @@ impl Planner {
     /// Records new loads. They are a reason for further moves, so the final question is dropped,
     /// unless a part of the plan was left out.
     pub(super) fn measured(&mut self) {
-        self.final_replan = self.final_replan.filter(|of| !of.is_whole);
+        self.final_replan = self.final_replan.filter(|replan| !replan.is_whole);
     }
 
     /// Returns when the planner has work if no input arrives before.
@@ -289,7 +291,7 @@ impl Controller {
                 if planner.unowned && planner.back_off.is_failing() && !planner.gathers() {
                     self.fall_back(turn, (map, &record), true);
                 }
-                let verifies = final_replan.is_some_and(|of| of.is_whole);
+                let verifies = final_replan.is_some_and(|replan| replan.is_whole);
                 if !self.ask_for_plan(turn, (map, &record), choice, verifies) {
                     return;
                 }
@@ -314,8 +316,8 @@ impl Controller {
     /// completed.
     fn final_replan(&self, view: &Speculative, map: MapId) -> Option<FinalReplan> {
         let final_replan = self.planner.final_replan;
-        final_replan.filter(|of| {
-            of.generation == self.planner.generation
+        final_replan.filter(|replan| {
+            replan.generation == self.planner.generation
                 && self.targets.is_empty()
                 && view.moving(map).is_empty()
                 && view.overlay_txns() == 0
@@ -332,9 +334,13 @@ impl Controller {
         verifies: bool,
     ) -> bool {
         let planner = &mut self.planner;
-        let is_current =
-            |of: &mut PlanInputBuilder| of.generation == planner.generation && of.choice == choice;
-        let restarts = planner.gathering.as_ref().map_or(0, |of| of.restarts + 1);
+        let is_current = |input: &mut PlanInputBuilder| {
+            input.generation == planner.generation && input.choice == choice
+        };
+        let restarts = planner
+            .gathering
+            .as_ref()
+            .map_or(0, |input| input.restarts + 1);
         let mut gathering = match planner.gathering.take_if(is_current) {
             Some(gathering) => gathering,
             None => {
@@ -412,8 +418,8 @@ impl Controller {
         self.loads.answered(turn.tick(), &tables);
         let mut roster = MemberCache::new(record);
         let (view, log_time) = (turn.view(), turn.log_time());
-        let of = (map, record);
-        let plan = plan_check::read(&tables, &asked.rows, view, of, &mut roster, log_time);
+        let planned = (map, record);
+        let plan = plan_check::read(&tables, &asked.rows, view, planned, &mut roster, log_time);
         let is_current = asked.generation == self.planner.generation;
         let CheckedPlan { plan, left_out } = match plan {
             Ok(read) => read,
@@ -486,9 +492,9 @@ impl Controller {
         unowned_only: bool,
     ) {
         let mut roster = MemberCache::new(record);
-        let of = (map, record);
+        let planned = (map, record);
         let (view, now) = (turn.view(), turn.log_time());
-        let plan = fallback::plan(view, of, &mut roster, now, unowned_only);
+        let plan = fallback::plan(view, planned, &mut roster, now, unowned_only);
         let plan = held_back(record, plan);
         if unowned_only {
             self.add(plan);

@@ -226,16 +226,20 @@ impl<'a, V: View> Checks<'a, V> {
         let Some(record) = state.view.partition(state.map, partition) else {
             return Ok(None);
         };
-        let of = &record.assignment;
+        let assignment = &record.assignment;
         let mut as_seen = seen.iter();
-        let as_seen = as_seen.all(|(member, of)| state.facts(*member).incarnation == *of);
-        if (!as_seen || of.owner != owner) && !mutation::is_on(Mutation::StalePlan) {
+        let as_seen = as_seen.all(|(member, seen)| state.facts(*member).incarnation == *seen);
+        if (!as_seen || assignment.owner != owner) && !mutation::is_on(Mutation::StalePlan) {
             self.left_out = true;
             return Ok(None);
         }
-        let owner = of.owner.map(|owner| owner.member);
-        let owns = state.owns(of.owner);
-        let kept: Vec<MemberIndex> = of.replicas.iter().map(|replica| replica.member).collect();
+        let owner = assignment.owner.map(|owner| owner.member);
+        let owns = state.owns(assignment.owner);
+        let kept: Vec<MemberIndex> = assignment
+            .replicas
+            .iter()
+            .map(|replica| replica.member)
+            .collect();
         let members: Vec<MemberIndex> = seen.into_iter().map(|(member, _)| member).collect();
         let facts = PartitionFacts {
             partition,
@@ -254,10 +258,13 @@ impl<'a, V: View> Checks<'a, V> {
             }
         }
         let InState { view, record, .. } = *state;
-        if state.roster.expects(view, record, of.owner, self.now) {
+        if state
+            .roster
+            .expects(view, record, assignment.owner, self.now)
+        {
             return Ok(None);
         }
-        if let Some(movement) = &of.movement {
+        if let Some(movement) = &assignment.movement {
             self.left_out |= !same_members(&movement.target, &lives);
             return Ok(None);
         }
@@ -279,7 +286,7 @@ impl<'a, V: View> Checks<'a, V> {
         Ok(Some(Target {
             members: lives,
             incarnations,
-            owner: of.owner,
+            owner: assignment.owner,
             reason,
             replicas: members.len(),
         }))
@@ -288,8 +295,8 @@ impl<'a, V: View> Checks<'a, V> {
 
 /// Returns whether both have the same members, and the same one first.
 pub(super) fn same_members(a: &[MemberIndex], b: &[MemberIndex]) -> bool {
-    let rest = |of: &[MemberIndex]| {
-        let mut rest: Vec<MemberIndex> = of.iter().skip(1).copied().collect();
+    let rest = |members: &[MemberIndex]| {
+        let mut rest: Vec<MemberIndex> = members.iter().skip(1).copied().collect();
         rest.sort_unstable();
         rest
     };
@@ -310,14 +317,14 @@ pub(super) fn describe(
         .map(|it| {
             let partition = view.partition(map, it.partition);
             let has = partition
-                .map(|of| of.assignment.replicas.as_slice())
+                .map(|record| record.assignment.replicas.as_slice())
                 .unwrap_or_default();
             let new = it
                 .target
                 .members
                 .iter()
-                .filter(|to| has.iter().all(|of| of.member != **to));
-            let of_one = partition.map_or(0, |of| of.spec.move_cost);
+                .filter(|to| has.iter().all(|replica| replica.member != **to));
+            let of_one = partition.map_or(0, |record| record.spec.move_cost);
             cost += of_one * u64::try_from(new.count()).unwrap_or(u64::MAX);
             serde_json::json!({
                 "partition": it.partition,

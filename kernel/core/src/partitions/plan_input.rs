@@ -106,10 +106,10 @@ impl PlanInput {
         let map = self.map;
         let mut left = most;
         view.scan(&Key::Partition(map, first), &mut |key, value| {
-            let (&Key::Partition(of, id), Value::Partition(record)) = (key, value) else {
+            let (&Key::Partition(other, id), Value::Partition(record)) = (key, value) else {
                 return ControlFlow::Break(());
             };
-            if of != map {
+            if other != map {
                 return ControlFlow::Break(());
             }
             if left == 0 {
@@ -211,26 +211,29 @@ impl Replicas {
             &BTreeMap<MemberIndex, u32>,
         ),
     ) {
-        let of = &record.assignment;
+        let assignment = &record.assignment;
         let mut add = |member: MemberIndex, leads: bool| {
             let Some(member_row) = row_of.get(&member) else {
                 return;
             };
             let lives = members.get(&member).and_then(|facts| facts.incarnation);
             let is_ready = |it: &Replica| it.ready && lives == Some(it.incarnation);
-            let replica = of.replicas.iter().find(|replica| replica.member == member);
+            let replica = assignment
+                .replicas
+                .iter()
+                .find(|replica| replica.member == member);
             self.partition.push(row);
             self.member.push(*member_row);
             self.role.push(u32::from(!leads));
             self.ready.push(u32::from(replica.is_some_and(is_ready)));
         };
-        if let Some(movement) = &of.movement {
+        if let Some(movement) = &assignment.movement {
             for (place, member) in movement.target.iter().enumerate() {
                 add(*member, place == 0);
             }
         } else {
-            let owner = of.owner.map(|owner| owner.member);
-            for replica in &of.replicas {
+            let owner = assignment.owner.map(|owner| owner.member);
+            for replica in &assignment.replicas {
                 add(replica.member, Some(replica.member) == owner);
             }
         }
@@ -255,13 +258,13 @@ impl Allowed {
 
 impl Moves {
     fn add(&mut self, row: u32, record: &PartitionRecord, row_of: &BTreeMap<MemberIndex, u32>) {
-        let of = &record.assignment;
-        let Some(movement) = &of.movement else {
+        let assignment = &record.assignment;
+        let Some(movement) = &assignment.movement else {
             return;
         };
         let first = movement.target.first();
         if let Some(first) = first.and_then(|member| row_of.get(member)) {
-            let owner = of.owner.and_then(|owner| row_of.get(&owner.member));
+            let owner = assignment.owner.and_then(|owner| row_of.get(&owner.member));
             self.id.push(movement.id.0);
             self.partition.push(row);
             self.from.push(owner.copied().unwrap_or(NONE));
@@ -315,8 +318,8 @@ fn member_table(facts: &BTreeMap<MemberIndex, MemberView>, now: LogTime) -> Tabl
 }
 
 /// Returns a member's capacity in a dimension.
-pub(super) fn capacity(of: &MemberView, dimension: usize) -> u64 {
-    of.capacity.get(dimension).copied().unwrap_or(u64::MAX)
+pub(super) fn capacity(member: &MemberView, dimension: usize) -> u64 {
+    member.capacity.get(dimension).copied().unwrap_or(u64::MAX)
 }
 
 fn request_table(map: MapId, trigger: &str, now: LogTime) -> Table {

@@ -60,13 +60,13 @@ impl MemberView {
 }
 
 impl<'a> From<&'a MemberView> for MemberFacts<'a> {
-    fn from(of: &'a MemberView) -> Self {
+    fn from(member: &'a MemberView) -> Self {
         Self {
-            name: &of.name,
-            zone: of.zone(),
-            capacity: &of.capacity,
-            lives: of.lives(),
-            accepts_partitions: of.accepts_partitions(),
+            name: &member.name,
+            zone: member.zone(),
+            capacity: &member.capacity,
+            lives: member.lives(),
+            accepts_partitions: member.accepts_partitions(),
         }
     }
 }

@@ -72,7 +72,8 @@ impl Controller {
         for partition in moving {
             let record = applied.partition(map, partition);
             let movement = record.and_then(|record| record.assignment.movement.as_ref());
-            let Some(movement) = movement.filter(|of| of.phase == MovePhase::Revoking) else {
+            let Some(movement) = movement.filter(|movement| movement.phase == MovePhase::Revoking)
+            else {
                 continue;
             };
             let noted = self.revoked.get(&partition);
@@ -199,7 +200,7 @@ impl Run {
         &mut self,
         draft: &TransactionBuilder,
         controller: &Controller,
-        (partition, of): (PartitionId, &Assignment),
+        (partition, assignment): (PartitionId, &Assignment),
     ) -> bool {
         let Some((generation, planned)) = controller.short.get(&partition) else {
             return false;
@@ -209,8 +210,8 @@ impl Run {
         }
         let (roster, record) = (&mut self.roster, &self.record);
         let mut lives = |member| roster.of(draft.view(), record, member).lives();
-        let mut replicas = of.replicas.iter().map(|replica| replica.member);
-        of.replicas.len() == planned.len()
+        let mut replicas = assignment.replicas.iter().map(|replica| replica.member);
+        assignment.replicas.len() == planned.len()
             && replicas.all(|member| planned.contains(&member) && lives(member))
     }
 
@@ -218,7 +219,9 @@ impl Run {
         let record = draft.view().partition(self.map, partition);
         let movement = record.and_then(|record| record.assignment.movement.as_ref());
         let late = |deadline: LogTime| deadline <= draft.stamp().log_time;
-        movement.is_some_and(|of| of.phase == MovePhase::Revoking && late(of.deadline))
+        movement.is_some_and(|movement| {
+            movement.phase == MovePhase::Revoking && late(movement.deadline)
+        })
     }
 
     /// Returns whether one timeout of the owner's session has passed since this leader applied the
@@ -336,7 +339,10 @@ impl Run {
         let mut incarnations = target.members.iter().zip(&target.incarnations);
         let (roster, record) = (&mut self.roster, &self.record);
         incarnations.all(|(member, incarnation)| {
-            let has = before.replicas.iter().any(|of| of.member == *member);
+            let has = before
+                .replicas
+                .iter()
+                .any(|replica| replica.member == *member);
             let facts = roster.of(draft.view(), record, *member);
             facts.incarnation == Some(*incarnation) && (has || facts.accepts_partitions())
         })
@@ -355,7 +361,12 @@ impl Run {
         }
         let config = &self.record.config;
         let owner = before.owner.map(|owner| owner.member);
-        let has = |member: &MemberIndex| before.replicas.iter().any(|of| of.member == *member);
+        let has = |member: &MemberIndex| {
+            before
+                .replicas
+                .iter()
+                .any(|replica| replica.member == *member)
+        };
         let gains = target.members.iter().filter(|member| !has(member));
         let mut concerned = gains.copied().chain(owner);
         let in_progress = |member| self.by_member.get(&member).copied().unwrap_or_default();
@@ -453,9 +464,9 @@ impl Run {
         for member in concerned(&after) {
             *self.by_member.entry(member).or_default() += 1;
         }
-        let revokes = |of: &Assignment| {
-            let movement = of.movement.as_ref();
-            let movement = movement.filter(|of| of.phase == MovePhase::Revoking);
+        let revokes = |assignment: &Assignment| {
+            let movement = assignment.movement.as_ref();
+            let movement = movement.filter(|movement| movement.phase == MovePhase::Revoking);
             movement.map(|movement| movement.id)
         };
         if revokes(&after).is_some() && revokes(&after) != revokes(before) {
@@ -526,20 +537,20 @@ fn filled(bucket: Bucket, per_minute: u32, now: LogTime) -> u64 {
 
 /// Returns the number of moves that count against the limits. A member that returns and catches up
 /// with its former partitions does not count, as it must not delay finding owners for others.
-fn counted(of: &Assignment) -> usize {
-    let movement = of.movement.as_ref();
+fn counted(assignment: &Assignment) -> usize {
+    let movement = assignment.movement.as_ref();
     usize::from(movement.is_some_and(|movement| movement.reason != MoveReason::Rejoin))
 }
 
 /// Returns the members that a move counts for: the owner, and all that are to get the partition.
-fn concerned(of: &Assignment) -> BTreeSet<MemberIndex> {
-    let movement = of.movement.as_ref();
+fn concerned(assignment: &Assignment) -> BTreeSet<MemberIndex> {
+    let movement = assignment.movement.as_ref();
     let Some(movement) = movement.filter(|movement| movement.reason != MoveReason::Rejoin) else {
         return BTreeSet::new();
     };
-    let catches_up = of.replicas.iter().filter(|replica| !replica.ready);
+    let catches_up = assignment.replicas.iter().filter(|replica| !replica.ready);
     let catches_up = catches_up.map(|replica| replica.member);
-    let owner = of.owner.map(|owner| owner.member);
+    let owner = assignment.owner.map(|owner| owner.member);
     let leads = movement.target.first().copied();
     catches_up.chain(owner).chain(leads).collect()
 }

@@ -45,25 +45,25 @@ pub(super) fn change(
         put_map(draft, map, record.clone())?;
     }
     for &partition in partitions {
-        let mut of = known_partition(draft, (map, &record), partition)?;
+        let mut changed = known_partition(draft, (map, &record), partition)?;
         if let Some(weights) = &change.weights {
-            of.spec.weights.clone_from(weights);
+            changed.spec.weights.clone_from(weights);
         }
-        of.spec.move_cost = change.move_cost.unwrap_or(of.spec.move_cost);
-        of.spec.frozen = change.frozen.unwrap_or(of.spec.frozen);
-        of.spec.pin = pin.unwrap_or(of.spec.pin);
+        changed.spec.move_cost = change.move_cost.unwrap_or(changed.spec.move_cost);
+        changed.spec.frozen = change.frozen.unwrap_or(changed.spec.frozen);
+        changed.spec.pin = pin.unwrap_or(changed.spec.pin);
         if change.allowed.is_some() {
-            of.spec.allowed.clone_from(&allowed);
+            changed.spec.allowed.clone_from(&allowed);
         }
-        if let Some(pin) = of.spec.pin
-            && !of.spec.allowed.is_empty()
-            && !of.spec.allowed.contains(&pin)
+        if let Some(pin) = changed.spec.pin
+            && !changed.spec.allowed.is_empty()
+            && !changed.spec.allowed.contains(&pin)
         {
             return Err(bad(format!(
                 "partition {partition} is pinned to a member that is not allowed to have it"
             )));
         }
-        put(draft, map, partition, of)?;
+        put(draft, map, partition, changed)?;
     }
     Ok(())
 }
@@ -77,9 +77,9 @@ pub(super) fn label(
     check_count("partitions of a request", partitions.len(), MAP_NAMED_MAX)?;
     check_text("a label", label).map_err(bad)?;
     for &partition in partitions {
-        let mut of = known_partition(draft, (map, record), partition)?;
-        label.clone_into(&mut of.spec.label);
-        put(draft, map, partition, of)?;
+        let mut changed = known_partition(draft, (map, record), partition)?;
+        label.clone_into(&mut changed.spec.label);
+        put(draft, map, partition, changed)?;
     }
     Ok(())
 }

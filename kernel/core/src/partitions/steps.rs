@@ -117,8 +117,8 @@ impl<V: View> Steps<'_, V> {
         is_ready && self.incarnation(replica.member) == Some(replica.incarnation)
     }
 
-    fn ready_member(&mut self, of: &Assignment, member: MemberIndex) -> bool {
-        let replica = of.replicas.iter().find(|it| it.member == member);
+    fn ready_member(&mut self, assignment: &Assignment, member: MemberIndex) -> bool {
+        let replica = assignment.replicas.iter().find(|it| it.member == member);
         replica.is_some_and(|replica| self.is_ready(replica))
     }
 
@@ -172,10 +172,10 @@ impl<V: View> Steps<'_, V> {
         }
     }
 
-    fn with_owner_first(&mut self, of: &Assignment) -> Vec<MemberIndex> {
-        let owner = of.owner.map(|owner| owner.member);
+    fn with_owner_first(&mut self, assignment: &Assignment) -> Vec<MemberIndex> {
+        let owner = assignment.owner.map(|owner| owner.member);
         let mut target: Vec<MemberIndex> = owner.into_iter().collect();
-        let others = of.replicas.iter().map(|replica| replica.member);
+        let others = assignment.replicas.iter().map(|replica| replica.member);
         target.extend(others.filter(|member| Some(*member) != owner));
         target.retain(|member| self.facts(*member).lives());
         target
@@ -209,8 +209,8 @@ impl<V: View> Steps<'_, V> {
     }
 
     /// Returns the ready replica to promote: the first one that is not draining, or else the first.
-    fn best_ready(&mut self, of: &Assignment) -> Option<MemberIndex> {
-        let replicas = of.replicas.iter();
+    fn best_ready(&mut self, assignment: &Assignment) -> Option<MemberIndex> {
+        let replicas = assignment.replicas.iter();
         let mut ready: Vec<MemberIndex> = replicas
             .filter(|replica| self.is_ready(replica))
             .map(|replica| replica.member)
@@ -224,7 +224,10 @@ impl<V: View> Steps<'_, V> {
             let Some(incarnation) = self.incarnation(*member) else {
                 panic!("the target of a move is not alive: {member:?}");
             };
-            let replica = after.replicas.iter_mut().find(|of| of.member == *member);
+            let replica = after
+                .replicas
+                .iter_mut()
+                .find(|replica| replica.member == *member);
             match replica {
                 Some(replica) if replica.incarnation == incarnation => {}
                 Some(replica) => {
@@ -254,7 +257,10 @@ impl<V: View> Steps<'_, V> {
         let Some(movement) = after.movement.clone() else {
             return Next::Nothing;
         };
-        let lost = movement.target.iter().any(|of| !self.facts(*of).lives());
+        let lost = movement
+            .target
+            .iter()
+            .any(|member| !self.facts(*member).lives());
         let late = movement.deadline <= self.stamp.log_time;
         if lost || late {
             let nobody = !self.owns(after.owner) && self.fenced_until(after.owner).is_none();
@@ -302,8 +308,10 @@ impl<V: View> Steps<'_, V> {
         Next::Wait(deadline)
     }
 
-    fn all_ready(&mut self, of: &Assignment, members: &[MemberIndex]) -> bool {
-        members.iter().all(|member| self.ready_member(of, *member))
+    fn all_ready(&mut self, assignment: &Assignment, members: &[MemberIndex]) -> bool {
+        members
+            .iter()
+            .all(|member| self.ready_member(assignment, *member))
     }
 
     /// Waits until the owner has released the partition. It loses the partition only by its own
@@ -357,7 +365,10 @@ impl<V: View> Steps<'_, V> {
             panic!("the promoted member is not alive: {member:?}");
         };
         if mutation::is_on(Mutation::PromoteUnready)
-            && let Some(replica) = after.replicas.iter_mut().find(|of| of.member == member)
+            && let Some(replica) = after
+                .replicas
+                .iter_mut()
+                .find(|replica| replica.member == member)
         {
             replica.ready = true;
         }
@@ -386,8 +397,8 @@ impl<V: View> Steps<'_, V> {
     fn finish(&mut self, after: &mut Assignment, target: &[MemberIndex]) {
         let now = self.stamp.log_time;
         let had = core::mem::take(&mut after.replicas);
-        let of = |member: &MemberIndex| had.iter().find(|it| it.member == *member);
-        after.replicas = target.iter().filter_map(of).copied().collect();
+        let replica_of = |member: &MemberIndex| had.iter().find(|it| it.member == *member);
+        after.replicas = target.iter().filter_map(replica_of).copied().collect();
         for replica in &had {
             let has_room = after.replicas.len() < self.map.config.replicas as usize;
             let is_in = target.contains(&replica.member);
@@ -408,7 +419,12 @@ impl<V: View> Steps<'_, V> {
             !lives || replica.ready || Some(replica.member) == owner
         });
         // The owner comes first. Offline members only keep their places, and come last.
-        replicas.sort_by_key(|of| (Some(of.member) != owner, !self.facts(of.member).lives()));
+        replicas.sort_by_key(|replica| {
+            (
+                Some(replica.member) != owner,
+                !self.facts(replica.member).lives(),
+            )
+        });
         replicas.truncate((self.map.config.replicas as usize).max(1));
         after.replicas = replicas;
     }

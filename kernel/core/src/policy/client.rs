@@ -114,7 +114,8 @@ impl Questions {
     /// Forgets the questions of askers that were created after `base`, because the overlay that
     /// contained them was discarded. Others can get the same ids.
     pub(crate) fn overlay_dropped(&mut self, base: Zxid) {
-        self.open.retain(|_, of| of.asker.created() <= base);
+        self.open
+            .retain(|_, question| question.asker.created() <= base);
     }
 
     /// Continues after the ids of `former`, so that none is reused.
@@ -185,7 +186,7 @@ mod tests {
         let second = ask(Asker::Detector(Zxid(9)), Tick(5));
         assert!(questions.take_late(Tick(ANSWER_MS * 1000 - 1)).is_none());
         let late = questions.take_late(Tick(ANSWER_MS * 1000));
-        assert_eq!(late.map(|of| of.id), Some(first));
+        assert_eq!(late.map(|question| question.id), Some(first));
         assert!(questions.answered(first).is_none());
         questions.overlay_dropped(Zxid(8));
         assert!(questions.answered(second).is_none());

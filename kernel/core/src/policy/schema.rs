@@ -291,8 +291,8 @@ fn check_column(
         return Err("has a number that is not finite".to_owned());
     }
     let rows = table.rows as usize;
-    let expected = if let Some(of) = name.strip_suffix(".offsets") {
-        let listed = table.column(of).map_or(0, Cells::len);
+    let expected = if let Some(list) = name.strip_suffix(".offsets") {
+        let listed = table.column(list).map_or(0, Cells::len);
         check_offsets(cells, listed)?;
         rows + 1
     } else if table.column(&format!("{name}.offsets")).is_some() {
@@ -312,7 +312,7 @@ fn check_offsets(cells: &Cells, listed: usize) -> Result<(), String> {
     let Cells::U32s(offsets) = cells else {
         return Err("does not have U32 cells".to_owned());
     };
-    let ends = |of: Option<&u32>| of.map(|offset| *offset as usize);
+    let ends = |offset: Option<&u32>| offset.map(|offset| *offset as usize);
     if ends(offsets.first()) == Some(0)
         && ends(offsets.last()) == Some(listed)
         && offsets.is_sorted()

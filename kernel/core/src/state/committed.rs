@@ -223,15 +223,15 @@ impl State {
     /// Restores a record of a checkpoint, with its indexes. Records arrive in ascending order of
     /// their keys, so that a node's parent exists before it.
     pub(super) fn restore(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
-        let of = Key::decode(key)?;
-        if let Key::Node(path) = of {
+        let decoded = Key::decode(key)?;
+        if let Key::Node(path) = decoded {
             return self.restore_node(path, key, value);
         }
-        let value = decode_value(&of, value)?;
-        for (index, value) in indexes(&of, &value) {
+        let value = decode_value(&decoded, value)?;
+        for (index, value) in indexes(&decoded, &value) {
             self.put(index, Some(value));
         }
-        self.put(of, Some(value));
+        self.put(decoded, Some(value));
         Ok(())
     }
 

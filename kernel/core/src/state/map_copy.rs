@@ -18,7 +18,7 @@ impl State {
         let mut copy = Self::empty(view.bootstrap().clone(), Bytes::new());
         for first in [Key::Map(map), Key::Partition(map, PartitionId(0))] {
             view.scan(&first, &mut |key, value| match *key {
-                Key::Map(of) | Key::Partition(of, _) if of == map => {
+                Key::Map(other) | Key::Partition(other, _) if other == map => {
                     copy.records.extend(indexes(key, value));
                     copy.records.insert(key.clone(), value.clone());
                     ControlFlow::Continue(())

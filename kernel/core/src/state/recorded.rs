@@ -25,7 +25,7 @@ pub(crate) fn encode_recorded(view: &impl View, key: &Key) -> (Vec<u8>, Option<V
         }
         Key::Session(id) => {
             let session = view.session(*id);
-            let owned = session.map(|of| (of.ephemerals, of.ephemeral_bytes));
+            let owned = session.map(|open| (open.ephemerals, open.ephemeral_bytes));
             owned.map(|owned| owned.encode(&mut bytes)).is_some()
         }
         key => {

@@ -62,7 +62,7 @@ impl Slots {
     pub(super) fn get_node(&self, path: &str) -> Option<&Slot> {
         self.get_at(
             path,
-            |key| matches!(key, Key::Node(of) if of.as_str() == path),
+            |key| matches!(key, Key::Node(other) if other.as_str() == path),
         )
     }
 
@@ -70,7 +70,7 @@ impl Slots {
     pub(super) fn get_attributes(&self, path: &str) -> Option<&Slot> {
         self.get_at(
             path,
-            |key| matches!(key, Key::Attributes(of) if of.as_str() == path),
+            |key| matches!(key, Key::Attributes(other) if other.as_str() == path),
         )
     }
 

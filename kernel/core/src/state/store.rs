@@ -93,7 +93,11 @@ fn partition_indexes(
     record: &PartitionRecord,
 ) -> Vec<(Key, Value)> {
     let assignment = &record.assignment;
-    let mut members: Vec<MemberIndex> = assignment.replicas.iter().map(|of| of.member).collect();
+    let mut members: Vec<MemberIndex> = assignment
+        .replicas
+        .iter()
+        .map(|replica| replica.member)
+        .collect();
     members.extend(assignment.owner.map(|owner| owner.member));
     let mut keys = vec![Key::ChangedAt(map, record.changed, partition)];
     if let Some(movement) = &assignment.movement {

@@ -100,7 +100,8 @@ impl Span {
             (_, Key::Node(path)) => path,
             _ => return false,
         };
-        let is_child_of = |parent: &str| path.split_last().is_some_and(|(of, _)| of == parent);
+        let is_child_of =
+            |parent: &str| path.split_last().is_some_and(|(above, _)| above == parent);
         match self {
             Self::Everything => true,
             Self::Node(at) => path.as_str() == at,

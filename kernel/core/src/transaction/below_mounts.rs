@@ -45,7 +45,10 @@ pub(super) fn check_not_waiting(view: &impl View, path: &str) -> Result<(), Refu
 /// Returns the paths of the guards that belong to no session. A holder ends such a grant by deleting
 /// its node under its guard, as a worker does with the delivery of a queue.
 pub(crate) fn receipts(view: &impl View, guards: &[Guard]) -> Vec<String> {
-    let is_receipt = |guard: &&Guard| view.node(&guard.path).is_some_and(|of| !of.is_ephemeral());
+    let is_receipt = |guard: &&Guard| {
+        view.node(&guard.path)
+            .is_some_and(|node| !node.is_ephemeral())
+    };
     let receipts = guards.iter().filter(is_receipt);
     receipts.map(|guard| guard.path.clone()).collect()
 }

@@ -36,7 +36,7 @@ pub(crate) fn take_chunk(
     {
         return Err(refused("another session is uploading it: try again later"));
     }
-    let (received, known_size) = upload.map_or((0, size), |of| (of.received, of.size));
+    let (received, known_size) = upload.map_or((0, size), |begun| (begun.received, begun.size));
     let end = u32::try_from(data.len())
         .ok()
         .and_then(|len| offset.checked_add(len));
@@ -79,7 +79,9 @@ pub(crate) fn take_chunk(
 fn check_room(draft: &TransactionBuilder, session: SessionId, size: u32) -> Result<(), Refusal> {
     let limits = draft.view().limits();
     let uploads = draft.view().uploads();
-    let of_session = uploads.iter().filter(|(_, of)| of.session == session);
+    let of_session = uploads
+        .iter()
+        .filter(|(_, upload)| upload.session == session);
     check_count(
         "uploads of a session",
         of_session.count() + 1,

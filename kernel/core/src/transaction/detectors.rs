@@ -73,7 +73,7 @@ pub(crate) fn choice(view: &impl View, group: &str) -> Option<PolicyConfig> {
 
 /// Returns a choice that uses the component, as text for a refusal.
 pub(crate) fn user_of(view: &impl View, digest: Digest) -> Option<String> {
-    let has = |group: &String| choice(view, group).is_some_and(|of| of.digest == digest);
+    let has = |group: &String| choice(view, group).is_some_and(|policy| policy.digest == digest);
     let mut groups = chosen(view).into_iter().map(|(group, _)| group);
     let group = groups.find(has)?;
     Some(match group.is_empty() {

@@ -35,18 +35,18 @@ pub(crate) fn execute(
 ) -> Result<Outcome, Refusal> {
     check_name("group", group).map_err(bad_member)?;
     check_name("member", member).map_err(bad_member)?;
-    let of = Member::new(group, member);
+    let member = Member::new(group, member);
     match operation {
         GroupOperation::Join { spec, predecessor } => {
-            of.join(draft, session, &spec, predecessor)?
+            member.join(draft, session, &spec, predecessor)?
         }
-        GroupOperation::Leave => of.leave(draft, session)?,
-        GroupOperation::Drain { drain } => of.drain(draft, drain)?,
+        GroupOperation::Leave => member.leave(draft, session)?,
+        GroupOperation::Drain { drain } => member.drain(draft, drain)?,
         GroupOperation::Report {
             healthy,
             restart_delay_ms,
-        } => of.report(draft, session, healthy, restart_delay_ms)?,
-        GroupOperation::Forget => of.forget(draft)?,
+        } => member.report(draft, session, healthy, restart_delay_ms)?,
+        GroupOperation::Forget => member.forget(draft)?,
     }
     Ok(Outcome::GroupChanged)
 }
@@ -60,8 +60,8 @@ pub(crate) fn live_node_removed(
     let Some((group, member)) = member_of_live_path(path) else {
         return Ok(());
     };
-    let of = Member::new(group, member);
-    let Some(mut record) = of.record(draft) else {
+    let member = Member::new(group, member);
+    let Some(mut record) = member.record(draft) else {
         panic!("live node {path} has no member record");
     };
     let stamp = draft.stamp();
@@ -75,7 +75,7 @@ pub(crate) fn live_node_removed(
         "session-closed"
     };
     record.end(why, until, stamp.wall_time);
-    of.put_record(draft, &record)
+    member.put_record(draft, &record)
 }
 
 /// Marks a member as suspect, or removes the mark (rule R41). Does nothing if the member now lives
@@ -87,8 +87,8 @@ pub(crate) fn set_suspect(
     suspect: bool,
     why: &str,
 ) -> Result<(), Refusal> {
-    let of = Member::new(group, member);
-    let Some(mut record) = of.record(draft) else {
+    let member = Member::new(group, member);
+    let Some(mut record) = member.record(draft) else {
         return Ok(());
     };
     if record.session != Some(session) || record.suspect == suspect {
@@ -96,7 +96,7 @@ pub(crate) fn set_suspect(
     }
     record.suspect = suspect;
     record.update_state(why, draft.stamp().wall_time);
-    of.put_record(draft, &record)
+    member.put_record(draft, &record)
 }
 
 struct Member<'a> {
@@ -189,10 +189,10 @@ impl<'a> Member<'a> {
             let Some((group, member)) = member_of_live_path(path) else {
                 continue;
             };
-            let of = Member::new(group, member);
-            let mut record = of.known(draft)?;
+            let member = Member::new(group, member);
+            let mut record = member.known(draft)?;
             record.fenced_until = record.fenced_until.max(Some(fenced_until));
-            of.put_record(draft, &record)?;
+            member.put_record(draft, &record)?;
         }
         Ok(())
     }

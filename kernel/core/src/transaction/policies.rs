@@ -38,23 +38,23 @@ folkmoot_proto::compact_enum!(Memo {
 /// Makes a request wait for the plan that a policy would make for a group's map.
 pub(crate) fn begin_preview(
     draft: &mut TransactionBuilder,
-    of: (SessionId, RequestId),
+    waiter: (SessionId, RequestId),
     group: String,
     choice: PolicyConfig,
 ) -> Result<Outcome, Refusal> {
     check_configuration(&choice)?;
-    begin(draft, of, &Memo::Preview { group, choice })
+    begin(draft, waiter, &Memo::Preview { group, choice })
 }
 
 /// Makes a request wait until a policy, of any world, has checked a configuration.
 pub(crate) fn begin_try(
     draft: &mut TransactionBuilder,
-    of: (SessionId, RequestId),
+    waiter: (SessionId, RequestId),
     choice: PolicyConfig,
 ) -> Result<Outcome, Refusal> {
     world_of_policy(draft.view(), choice.digest)?;
     check_configuration(&choice)?;
-    begin(draft, of, &Memo::Try { choice })
+    begin(draft, waiter, &Memo::Try { choice })
 }
 
 fn check_configuration(choice: &PolicyConfig) -> Result<(), Refusal> {

@@ -204,9 +204,9 @@ fn copy(draft: &mut TransactionBuilder, new: NewNode) -> Result<Written, Refusal
 }
 
 /// Returns the number of children that a node has ever had in this cluster.
-fn children_ever(path: &str, of: &AclStat) -> u32 {
+fn children_ever(path: &str, node: &AclStat) -> u32 {
     // `cversion` counts creations and deletions, and the children are those that were not deleted.
-    let created = (of.stat.cversion + of.stat.num_children) / 2;
+    let created = (node.stat.cversion + node.stat.num_children) / 2;
     match path {
         // ZooKeeper does not count its own node `/zookeeper`.
         ROOT => created.saturating_sub(1) as u32,

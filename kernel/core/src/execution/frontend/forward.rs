@@ -72,11 +72,11 @@ impl Frontend {
         attachment.expected = id.next();
         let bytes = request_bytes(&request.operation, &request.guards);
         if let Some(ExecutionMessage::ToLeader(LeaderMessage::Requests {
-            session: of,
+            session: sender,
             epoch: at,
             requests,
         })) = cx.last_message(leader)
-            && (*of, *at) == (session, epoch)
+            && (*sender, *at) == (session, epoch)
             && self.joined_bytes + bytes <= MESSAGE_BYTES_TARGET
             && requests.len() < REQUESTS_PER_MESSAGE
         {

@@ -35,7 +35,7 @@ impl Heartbeats {
     }
 
     pub(super) fn forget(&mut self, connection: ConnectionId) {
-        self.waiting.retain(|_, (of, _)| *of != connection);
+        self.waiting.retain(|_, (other, _)| *other != connection);
     }
 
     /// Drops all waiting heartbeats, because they may be lost. The clients send new ones.
@@ -61,10 +61,10 @@ impl Frontend {
             let stream = self.streams.stream(self.streams.serving(*session)?)?;
             match stream {
                 Stream {
-                    connection: of,
+                    connection: serving,
                     phase: Phase::Attached(attachment),
                     ..
-                } if *of == connection && attachment.client_epoch == *epoch => {
+                } if *serving == connection && attachment.client_epoch == *epoch => {
                     Some((*session, attachment.epoch))
                 }
                 _ => None,

@@ -121,7 +121,7 @@ impl Frontend {
 
     /// Ends the listings of a stream that ended.
     pub(super) fn forget_listings(&mut self, cx: &mut Context, stream: StreamId) {
-        self.end_listings(cx, |of, _| of == stream);
+        self.end_listings(cx, |other, _| other == stream);
     }
 
     /// Ends listings whose next page has not been requested for too long.
@@ -136,7 +136,7 @@ impl Frontend {
         let ended = self
             .listings
             .open
-            .extract_if(.., |(of, _), listing| which(*of, listing));
+            .extract_if(.., |(stream, _), listing| which(*stream, listing));
         for (_, listing) in ended.collect::<Vec<_>>() {
             cx.state_mut().close_view(listing.view);
         }

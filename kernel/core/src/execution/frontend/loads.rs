@@ -64,7 +64,7 @@ impl Frontend {
             );
         }
         let attachment = self.streams.attachment_mut(session);
-        let has_room = attachment.is_some_and(|of| of.loads.take(cx.tick(), loads.len()));
+        let has_room = attachment.is_some_and(|served| served.loads.take(cx.tick(), loads.len()));
         if has_room {
             let loads = LeaderMessage::Loads {
                 session,

@@ -103,7 +103,7 @@ impl Frontend {
             Notice::SessionOpened { .. } => {}
             Notice::SessionAttached { session, .. } => {
                 let before = attached.len();
-                attached.retain(|(of, _)| *of != session);
+                attached.retain(|(other, _)| *other != session);
                 self.attached_elsewhere(cx, session, attached.len() < before);
             }
             Notice::SessionClosed { session, expired } => {
@@ -112,7 +112,7 @@ impl Frontend {
                     cx.send_frame(stream, ServerFrame::SessionEnded { expired });
                     self.end_stream(cx, stream);
                 }
-                attached.retain(|(of, _)| *of != session);
+                attached.retain(|(other, _)| *other != session);
                 self.review_closed(cx, session);
             }
             _ => {}

@@ -174,7 +174,12 @@ impl Frontend {
             return;
         }
         let context = cx.request_barrier();
-        for waiting in self.reads.waiting.values_mut().filter(|of| is_wanted(of)) {
+        for waiting in self
+            .reads
+            .waiting
+            .values_mut()
+            .filter(|read| is_wanted(read))
+        {
             waiting.barrier = Barrier::Asked(context);
             waiting.asked += 1;
         }
@@ -307,7 +312,9 @@ impl Frontend {
                 let path = parse(path)?;
                 self.list(cx, stream, id, &path, after, limit)
             }
-            Query::Sessions(of) => Ok(ReadOutcome::Sessions(super::sessions::list(state, *of))),
+            Query::Sessions(query) => {
+                Ok(ReadOutcome::Sessions(super::sessions::list(state, *query)))
+            }
             Query::ZooKeeper(read) => Self::find(cx, session, *read),
             Query::Recording(_) => Err(ReadRefusal::NoLeader),
         }

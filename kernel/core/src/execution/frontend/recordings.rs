@@ -40,7 +40,7 @@ impl Frontend {
             stream: stream.0,
             read,
         };
-        let of_stream = |of: &&RecordingReader| of.stream == stream.0;
+        let of_stream = |other: &&RecordingReader| other.stream == stream.0;
         if self.recordings.0.iter().filter(of_stream).count() >= OF_STREAM_MAX {
             return self.send_read(cx, stream, read, Err(ReadRefusal::TooManyReads));
         }

@@ -259,7 +259,7 @@ impl Streams {
 
     /// Returns the streams that wait for the attachment of this session, with any secret.
     pub(super) fn resuming(&self, session: SessionId) -> Vec<StreamId> {
-        of(&self.resuming, session).collect()
+        under(&self.resuming, session).collect()
     }
 
     /// Returns the stream that waits for a read barrier.
@@ -269,11 +269,11 @@ impl Streams {
 
     /// Returns the streams that wait for a new session with this secret.
     pub(super) fn opening(&self, secret: SecretHash) -> Vec<StreamId> {
-        of(&self.opening, secret).collect()
+        under(&self.opening, secret).collect()
     }
 
     pub(super) fn of_connection(&self, connection: ConnectionId) -> Vec<StreamId> {
-        of(&self.of_connection, connection).collect()
+        under(&self.of_connection, connection).collect()
     }
 
     /// Records that the leader was asked to attach a stream.
@@ -288,7 +288,11 @@ impl Streams {
 
     /// Returns the streams for which the leader must be asked again.
     pub(super) fn to_ask(&self, now: Tick) -> Vec<StreamId> {
-        let is_due = |id: &&StreamId| self.streams.get(id).is_some_and(|of| of.ask_at <= now);
+        let is_due = |id: &&StreamId| {
+            self.streams
+                .get(id)
+                .is_some_and(|stream| stream.ask_at <= now)
+        };
         self.pending.iter().filter(is_due).copied().collect()
     }
 
@@ -382,7 +386,7 @@ impl Streams {
 }
 
 /// Returns the streams under one key of an index.
-fn of<K: Copy + Ord>(
+fn under<K: Copy + Ord>(
     index: &BTreeSet<(K, StreamId)>,
     key: K,
 ) -> impl Iterator<Item = StreamId> + use<'_, K> {

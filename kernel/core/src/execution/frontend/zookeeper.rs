@@ -45,8 +45,8 @@ impl Frontend {
         Ok(found(match kind {
             ReadKind::Stat | ReadKind::Exists | ReadKind::Ephemerals => Found::Stat(stat),
             ReadKind::Data => {
-                let is_null =
-                    node.data.is_empty() && state.attributes(&path).is_some_and(|of| of.is_null);
+                let is_null = node.data.is_empty()
+                    && state.attributes(&path).is_some_and(|stored| stored.is_null);
                 Found::Data((!is_null).then(|| node.data.to_vec()), stat)
             }
             ReadKind::Acl => Found::Acl {

@@ -116,7 +116,7 @@ impl Deadlines {
 
     pub(super) fn is_armed(&self, session: SessionId) -> bool {
         let armed = self.by_session.get(&session);
-        armed.is_some_and(|of| self.by_time.contains(&(of.deadline, session)))
+        armed.is_some_and(|armed| self.by_time.contains(&(armed.deadline, session)))
     }
 
     /// Returns the earliest deadline.
@@ -159,7 +159,7 @@ impl Leader {
             if expired == EXPIRIES_PER_STEP || !self.executor.may_execute(cx) {
                 return;
             }
-            let Some(timeout_ms) = cx.overlay().session(session).map(|of| of.timeout_ms) else {
+            let Some(timeout_ms) = cx.overlay().session(session).map(|open| open.timeout_ms) else {
                 self.deadlines.remove(session);
                 continue;
             };

@@ -132,7 +132,7 @@ impl MountHealth {
     /// Returns whether the mount has used up its time for long calls, and others are called.
     fn has_long_debt(&self, mount: MountId, now: Tick) -> bool {
         let health = self.mounts.get(&mount);
-        let mut others = self.mounts.iter().filter(|(of, _)| **of != mount);
+        let mut others = self.mounts.iter().filter(|(other, _)| **other != mount);
         health.is_some_and(|health| health.after(now, 0).long_nanos > LONG_BURST_NANOS)
             && others.any(|(_, other)| other.is_active(now))
     }

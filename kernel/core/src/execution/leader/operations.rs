@@ -65,8 +65,8 @@ pub(super) fn execute(
         Operation::SetDetector { group, choice } => {
             detectors::choose(draft, &group, choice.as_ref())
         }
-        Operation::ZooKeeper(of) => write(draft, guards, |draft| {
-            zookeeper::execute(draft, session, *of)
+        Operation::ZooKeeper(operations) => write(draft, guards, |draft| {
+            zookeeper::execute(draft, session, *operations)
         }),
         Operation::CheckPolicy { choice } => policies::begin_try(draft, (session, request), choice),
         call @ (Operation::Invoke { .. }

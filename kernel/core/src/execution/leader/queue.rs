@@ -208,7 +208,9 @@ impl Queue {
     /// session.
     fn set_aside(&mut self, yields: impl Fn(&str) -> bool) {
         while let Some(next) = self.commands.front() {
-            let followed = next.session().and_then(|of| self.yielding_of.get(&of));
+            let followed = next
+                .session()
+                .and_then(|session| self.yielding_of.get(&session));
             let followed = followed.map(|(path, _)| path.as_str());
             let called = next.called_mount().filter(|path| yields(path));
             let Some(path) = followed.or(called).map(str::to_owned) else {
@@ -218,8 +220,8 @@ impl Queue {
                 return;
             };
             if let Some(session) = command.session() {
-                let of = self.yielding_of.entry(session);
-                of.or_insert_with(|| (path.clone(), 0)).1 += 1;
+                let yielding = self.yielding_of.entry(session);
+                yielding.or_insert_with(|| (path.clone(), 0)).1 += 1;
             }
             self.yielding.entry(path).or_default().push_back(command);
             self.yielding_count += 1;
@@ -355,7 +357,10 @@ mod tests {
     fn r7_the_calls_of_a_mount_have_their_turn_when_it_has_paid() {
         let mut queue = queue([call(1, "/busy"), call(2, "/quiet"), call(3, "/quiet")]);
         let first = queue.pop(true, |mount| mount == "/busy");
-        assert_eq!(first.and_then(|of| of.session()), Some(SessionId(2)));
+        assert_eq!(
+            first.and_then(|command| command.session()),
+            Some(SessionId(2))
+        );
         assert_eq!(taken(&mut queue, |_| false), [1, 3]);
     }
 
@@ -378,9 +383,11 @@ mod tests {
         for (slow, light) in [("/a", "/b"), ("/b", "/a")] {
             let mut queue = queue([call(1, slow), call(2, light)]);
             (3..8).for_each(|session| queue.push(call(session, "/quiet")));
-            let mut next = |of: &[&str]| {
-                let command = queue.pop(true, |mount| of.contains(&mount));
-                command.and_then(|of| of.session()).map(|session| session.0)
+            let mut next = |mounts: &[&str]| {
+                let command = queue.pop(true, |mount| mounts.contains(&mount));
+                command
+                    .and_then(|command| command.session())
+                    .map(|session| session.0)
             };
             assert_eq!(next(&[slow, light]), Some(3));
             let then = [next(&[slow]), next(&[slow])];
@@ -395,7 +402,9 @@ mod tests {
         let mut step = || {
             let command = queue.pop(true, |_| true);
             assert!(queue.pop(false, |_| true).is_none());
-            command.and_then(|of| of.session()).map(|session| session.0)
+            command
+                .and_then(|command| command.session())
+                .map(|session| session.0)
         };
         assert_eq!([step(), step(), step(), step()], [1, 2, 1, 2].map(Some));
     }

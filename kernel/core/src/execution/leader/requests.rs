@@ -51,8 +51,8 @@ impl Leader {
             request,
         } = command
         {
-            let of = (server, session, epoch);
-            refuse(cx, of, request.id, NotAdmitted::Overloaded);
+            let sender = (server, session, epoch);
+            refuse(cx, sender, request.id, NotAdmitted::Overloaded);
         }
     }
 
@@ -151,7 +151,7 @@ impl Leader {
         }
         let (epoch, timeout_ms) = (session.epoch, session.timeout_ms);
         let applied = cx.state().session(id).map(|session| session.epoch);
-        let in_progress = session.server == server && applied.is_none_or(|of| of < epoch);
+        let in_progress = session.server == server && applied.is_none_or(|applied| applied < epoch);
         if self.knows(id, attempt) || in_progress {
             // This attempt has been attached already, and the session may have moved on since. An
             // attachment that is not applied yet also serves a newer stream of the same server. If
@@ -184,16 +184,16 @@ impl Leader {
     fn run_request(
         &mut self,
         cx: &mut Context,
-        of: (ServerId, SessionId, ConnEpoch),
+        sender: (ServerId, SessionId, ConnEpoch),
         request: Request,
         plugins: &mut dyn PluginRuntime,
     ) -> bool {
-        let (_, session, epoch) = of;
+        let (_, session, epoch) = sender;
         match self.check_request(cx, session, epoch, &request) {
             RequestCheck::Repeated | RequestCheck::Stale => {}
-            RequestCheck::Gap(next) => self.request_rewind(cx, of, next),
-            RequestCheck::Full => refuse(cx, of, request.id, NotAdmitted::SessionFull),
-            RequestCheck::Paused => refuse(cx, of, request.id, NotAdmitted::Overloaded),
+            RequestCheck::Gap(next) => self.request_rewind(cx, sender, next),
+            RequestCheck::Full => refuse(cx, sender, request.id, NotAdmitted::SessionFull),
+            RequestCheck::Paused => refuse(cx, sender, request.id, NotAdmitted::Overloaded),
             RequestCheck::Execute => {
                 let began = cx.overlay().touched();
                 let called = self.execute(cx, session, request, plugins);
@@ -249,7 +249,7 @@ impl Leader {
         let (id, acked_up_to) = (request.id, request.acked_up_to);
         let mut draft = self.turn(cx).begin();
         let kept = draft.view().session(session);
-        let acked_up_to = kept.map_or(RequestId::ZERO, |of| acknowledged(of, acked_up_to));
+        let acked_up_to = kept.map_or(RequestId::ZERO, |kept| acknowledged(kept, acked_up_to));
         let mark = draft.mark();
         let takes_room = takes_room(&request.operation);
         let (size, _) = draft.state_bytes();

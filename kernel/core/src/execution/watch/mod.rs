@@ -172,7 +172,9 @@ impl Watches {
             return self.end_frame(key, WatchEnd::BadPath { error });
         }
         let mut of_stream = self.watchers.range((stream, WatchId::ZERO)..);
-        let of_stream = of_stream.by_ref().take_while(|((of, _), _)| *of == stream);
+        let of_stream = of_stream
+            .by_ref()
+            .take_while(|((other, _), _)| *other == stream);
         let bytes = self.watcher_bytes + watcher_bytes(&watch.path);
         if of_stream.count() >= self.watches_max
             || self.watchers.contains_key(&key)
@@ -204,7 +206,7 @@ impl Watches {
     /// Removes the watches and frames of a stream that has ended.
     pub fn close_stream(&mut self, state: &mut State, stream: StreamId) {
         let of_stream = self.watchers.range((stream, WatchId::ZERO)..);
-        let of_stream = of_stream.take_while(|((of, _), _)| *of == stream);
+        let of_stream = of_stream.take_while(|((other, _), _)| *other == stream);
         let keys: Vec<_> = of_stream.map(|(&key, _)| key).collect();
         for key in keys {
             self.remove(state, key);
@@ -214,7 +216,7 @@ impl Watches {
             self.queued_bytes -= queue.iter().map(|queued| queued.bytes).sum::<usize>();
             self.behind.append(&mut self.without_room);
         }
-        self.frames.retain(|(of, _)| *of != stream);
+        self.frames.retain(|(other, _)| *other != stream);
     }
 
     /// Records that `bytes` bytes of a stream were sent.

@@ -173,8 +173,12 @@ fn check_assignment(zxid: Zxid, before: &Assignment, after: &Assignment) -> Resu
         && before.owner != Some(owner)
     {
         check(owner.token == zxid, "a promotion needs a new token")?;
-        let has = after.replicas.iter().find(|of| of.member == owner.member);
-        let ready = has.is_some_and(|of| of.ready && of.incarnation == owner.incarnation);
+        let has = after
+            .replicas
+            .iter()
+            .find(|replica| replica.member == owner.member);
+        let ready =
+            has.is_some_and(|replica| replica.ready && replica.incarnation == owner.incarnation);
         check(ready, "only a ready replica can be promoted")?;
     }
     if let Some(movement) = &after.movement {
@@ -182,7 +186,11 @@ fn check_assignment(zxid: Zxid, before: &Assignment, after: &Assignment) -> Resu
         let known = id == Some(movement.id) || movement.id == zxid;
         check(known, "the id of a new move is not the transaction's zxid")?;
     }
-    let mut members: Vec<_> = after.replicas.iter().map(|of| of.member).collect();
+    let mut members: Vec<_> = after
+        .replicas
+        .iter()
+        .map(|replica| replica.member)
+        .collect();
     members.sort_unstable();
     members.dedup();
     check(

@@ -186,7 +186,8 @@ pub(super) fn complete<S: Store>(
     completion: &Completion,
 ) -> Result<(), ApplyError> {
     let ticket = completion.ticket;
-    let ended = |effect: &Effect| matches!(effect, Effect::EndWait { ticket: of } if *of == ticket);
+    let ended =
+        |effect: &Effect| matches!(effect, Effect::EndWait { ticket: other } if *other == ticket);
     if !txn.effects.iter().any(ended) {
         return Err(ApplyError::BadWait {
             ticket,
