@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use folkmoot_proto::client::{ReadOutcome, ServerFrame};
+use folkmoot_proto::client::{ReadOutcome, ReadRefusal, ServerFrame};
 use folkmoot_proto::peer::{ExecutionMessage, FrontendMessage, LeaderMessage, ReadContext};
 use folkmoot_proto::zookeeper::Found;
-use folkmoot_proto::{Digest, LogIndex, Now, RequestId, ServerId, SessionId, Tick};
+use folkmoot_proto::{Digest, LogIndex, Now, ReadId, RequestId, ServerId, SessionId, Tick};
 
 use super::room::Room;
 use super::{ExecutionAction, ExecutionConfig, StreamId};
@@ -17,13 +17,13 @@ use crate::state::{AppliedTxn, Notice, Speculative, State, View};
 /// The server that the leader and the frontend belong to. Each call passes it to them; they do not
 /// know each other, and exchange messages as if they were on different servers.
 #[derive(Debug)]
-pub(crate) struct Context {
+pub(super) struct Context {
     pub(super) config: ExecutionConfig,
     /// The time of the present input. The tick never goes back.
     now: Now,
     /// `None` while a transaction or a guest owns it.
     speculative: Option<Box<Speculative>>,
-    pub(crate) questions: Questions,
+    pub(super) questions: Questions,
     /// Components that are being compiled.
     not_ready: BTreeSet<Digest>,
     /// Warm instances to drop in the next step.
@@ -87,21 +87,21 @@ impl Context {
     }
 
     /// Returns the time of the present input.
-    pub(crate) fn now(&self) -> Now {
+    pub(super) fn now(&self) -> Now {
         self.now
     }
 
     /// Returns the monotonic time of the present input.
-    pub(crate) fn tick(&self) -> Tick {
+    pub(super) fn tick(&self) -> Tick {
         self.now.tick
     }
 
-    pub(crate) fn server(&self) -> ServerId {
+    pub(super) fn server(&self) -> ServerId {
         self.config.server
     }
 
     /// Returns the applied state.
-    pub(crate) fn state(&self) -> &State {
+    pub(super) fn state(&self) -> &State {
         self.overlay().base()
     }
 
@@ -110,12 +110,12 @@ impl Context {
     }
 
     /// Returns the last applied entry.
-    pub(crate) fn applied(&self) -> LogIndex {
+    pub(super) fn applied(&self) -> LogIndex {
         self.state().position().index
     }
 
     /// Returns the applied state with everything that the leader has executed since.
-    pub(crate) fn overlay(&self) -> &Speculative {
+    pub(super) fn overlay(&self) -> &Speculative {
         let Some(speculative) = &self.speculative else {
             panic!("a transaction owns the state");
         };
@@ -130,26 +130,26 @@ impl Context {
     }
 
     /// Takes the state for a transaction, which returns it.
-    pub(crate) fn take_overlay(&mut self) -> Box<Speculative> {
+    pub(super) fn take_overlay(&mut self) -> Box<Speculative> {
         let Some(speculative) = self.speculative.take() else {
             panic!("a transaction owns the state");
         };
         speculative
     }
 
-    pub(crate) fn return_overlay(&mut self, speculative: Box<Speculative>) {
+    pub(super) fn return_overlay(&mut self, speculative: Box<Speculative>) {
         self.speculative = Some(speculative);
     }
 
     /// Discards the overlay, and the warm instances, which may remember it (rule R14).
-    pub(crate) fn drop_overlay(&mut self) {
+    pub(super) fn drop_overlay(&mut self) {
         self.overlay_mut().reset();
         if !mutation::is_on(Mutation::KeepInstances) {
             self.discards.push(Discard::All);
         }
     }
 
-    pub(crate) fn act(&mut self, action: ExecutionAction) {
+    pub(super) fn act(&mut self, action: ExecutionAction) {
         self.actions.push_back(action);
     }
 
@@ -173,6 +173,17 @@ impl Context {
             self.read_bytes += read_bytes(outcome);
         }
         self.act(ExecutionAction::ToStream { stream, frame });
+    }
+
+    /// Sends the reply to a read of the applied state.
+    pub(super) fn send_read(
+        &mut self,
+        stream: StreamId,
+        id: ReadId,
+        result: Result<ReadOutcome, ReadRefusal>,
+    ) {
+        let zxid = self.state().zxid();
+        self.send_frame(stream, ServerFrame::ReadReply { id, zxid, result });
     }
 
     /// Sends a message to the leader on a server.

@@ -20,7 +20,7 @@ mod room;
 mod tests;
 mod watch;
 
-use folkmoot_proto::entry::{Entry, EntryKind};
+use folkmoot_proto::entry::Entry;
 use folkmoot_proto::peer::{ExecutionMessage, ReadContext};
 use folkmoot_proto::{Digest, LogIndex, Now, ServerId, Term, Tick};
 
@@ -394,10 +394,7 @@ impl Execution {
         }
         self.frontend.applied(cx, txns);
         if let Some(leader) = &mut self.leader {
-            leader.resume(cx);
-            if entry.kind == EntryKind::Batch {
-                leader.examine_sealed(cx);
-            }
+            leader.published(cx, entry);
         }
         self.handle_own_messages();
     }

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use folkmoot_proto::client::{ReadOutcome, ReadRefusal, Stat};
+use folkmoot_proto::client::{ReadOutcome, ReadRefusal, ServerFrame, Stat};
 use folkmoot_proto::limits::CHUNK_BYTES_MAX;
 use folkmoot_proto::{NodePath, ReadId, Tick, Zxid};
 
-use super::Frontend;
 use crate::execution::StreamId;
 use crate::execution::context::Context;
 use crate::state::{Span, View, ViewId};
@@ -35,10 +34,7 @@ struct Listing {
     asked_at: Tick,
 }
 
-/// A page, with the zxid that it reflects.
-type Page = (Zxid, Result<ReadOutcome, ReadRefusal>);
-
-impl Frontend {
+impl Listings {
     /// Returns the first page of a listing. If more pages follow, the listing keeps a view open.
     pub(super) fn list(
         &mut self,
@@ -75,27 +71,28 @@ impl Frontend {
             left: limit,
             asked_at: cx.tick(),
         };
-        if let Some(older) = self.listings.open.insert((stream, read), listing) {
+        if let Some(older) = self.open.remove(&(stream, read)) {
             cx.state_mut().close_view(older.view);
         }
-        self.page(cx, stream, read).1
+        Ok(self.page(cx, (stream, read), listing))
     }
 
-    /// Returns the next page of a listing, or `None` if there is no such listing.
-    pub(super) fn next_page(
+    /// Sends the next page of a listing, if there is such a listing.
+    pub(super) fn send_more(&mut self, cx: &mut Context, stream: StreamId, id: ReadId) {
+        if let Some(listing) = self.open.remove(&(stream, id)) {
+            let zxid = listing.zxid;
+            let result = Ok(self.page(cx, (stream, id), listing));
+            cx.send_frame(stream, ServerFrame::ReadReply { id, zxid, result });
+        }
+    }
+
+    /// Reads the next page, and keeps the listing if more follow.
+    fn page(
         &mut self,
         cx: &mut Context,
-        stream: StreamId,
-        read: ReadId,
-    ) -> Option<Page> {
-        let is_open = self.listings.open.contains_key(&(stream, read));
-        is_open.then(|| self.page(cx, stream, read))
-    }
-
-    fn page(&mut self, cx: &mut Context, stream: StreamId, read: ReadId) -> Page {
-        let Some(mut listing) = self.listings.open.remove(&(stream, read)) else {
-            return (cx.state().zxid(), Err(ReadRefusal::TooManyViews));
-        };
+        key: (StreamId, ReadId),
+        mut listing: Listing,
+    ) -> ReadOutcome {
         let mut names = Vec::new();
         let mut bytes = 0;
         let at_end = cx
@@ -109,32 +106,31 @@ impl Frontend {
             });
         listing.left -= names.len();
         listing.asked_at = cx.tick();
-        let (zxid, stat) = (listing.zxid, listing.stat);
+        let stat = listing.stat;
         let more = !at_end && listing.left > 0;
         if more {
-            self.listings.open.insert((stream, read), listing);
+            self.open.insert(key, listing);
         } else {
             cx.state_mut().close_view(listing.view);
         }
-        (zxid, Ok(ReadOutcome::Children { names, stat, more }))
+        ReadOutcome::Children { names, stat, more }
     }
 
     /// Ends the listings of a stream that ended.
-    pub(super) fn forget_listings(&mut self, cx: &mut Context, stream: StreamId) {
-        self.end_listings(cx, |other, _| other == stream);
+    pub(super) fn forget(&mut self, cx: &mut Context, stream: StreamId) {
+        self.end_where(cx, |other, _| other == stream);
     }
 
     /// Ends listings whose next page has not been requested for too long.
-    pub(super) fn end_idle_listings(&mut self, cx: &mut Context) {
+    pub(super) fn end_idle(&mut self, cx: &mut Context) {
         let now = cx.tick();
-        self.end_listings(cx, |_, listing| {
+        self.end_where(cx, |_, listing| {
             now.millis_since(listing.asked_at) > IDLE_MS_MAX
         });
     }
 
-    fn end_listings(&mut self, cx: &mut Context, which: impl Fn(StreamId, &Listing) -> bool) {
+    fn end_where(&mut self, cx: &mut Context, which: impl Fn(StreamId, &Listing) -> bool) {
         let ended = self
-            .listings
             .open
             .extract_if(.., |(stream, _), listing| which(*stream, listing));
         for (_, listing) in ended.collect::<Vec<_>>() {

@@ -16,9 +16,8 @@ use folkmoot_proto::partition::{
     FullBody, MapDetail, MapRecord, MapUpdate, MemberIndex, PartitionId, PartitionRecord,
     RoutedMember, RoutedPartition, RoutingBody,
 };
-use folkmoot_proto::{MapId, SessionId, Zxid};
+use folkmoot_proto::{MapId, Zxid};
 
-use super::Frontend;
 use crate::execution::StreamId;
 use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
@@ -38,13 +37,13 @@ pub(super) struct MapWatches {
     /// For each group, the streams that watch its map, and the zxid up to which each has received
     /// it.
     groups: BTreeMap<String, BTreeMap<(StreamId, MapDetail), Option<Zxid>>>,
-    streams: BTreeMap<StreamId, OfStream>,
+    streams: BTreeMap<StreamId, Receiver>,
     /// The groups of maps, to find the group of a map that was removed.
     names: BTreeMap<MapId, String>,
 }
 
 #[derive(Debug, Default)]
-struct OfStream {
+struct Receiver {
     watched: BTreeSet<(String, MapDetail)>,
     /// The number of bytes that wait to be sent.
     backlog: usize,
@@ -53,11 +52,12 @@ struct OfStream {
 }
 
 impl MapWatches {
-    fn forget(&mut self, stream: StreamId) {
-        let Some(of) = self.streams.remove(&stream) else {
+    /// Removes the map watches of a stream.
+    pub(super) fn forget(&mut self, stream: StreamId) {
+        let Some(receiver) = self.streams.remove(&stream) else {
             return;
         };
-        for (group, detail) in of.watched {
+        for (group, detail) in receiver.watched {
             self.remove(&group, (stream, detail));
         }
     }
@@ -70,11 +70,9 @@ impl MapWatches {
             }
         }
     }
-}
 
-impl Frontend {
     /// Handles a client's request to watch a partition map.
-    pub(super) fn watch_map(
+    pub(super) fn watch(
         &mut self,
         cx: &mut Context,
         stream: StreamId,
@@ -82,9 +80,9 @@ impl Frontend {
         detail: MapDetail,
         since: Option<Zxid>,
     ) {
-        let of = self.maps.streams.entry(stream).or_default();
-        let many =
-            of.watched.len() >= STREAM_MAPS_MAX && !of.watched.contains(&(group.clone(), detail));
+        let receiver = self.streams.entry(stream).or_default();
+        let many = receiver.watched.len() >= STREAM_MAPS_MAX
+            && !receiver.watched.contains(&(group.clone(), detail));
         let refused = match check_name("group", &group) {
             Err(reason) => Some(reason),
             Ok(()) if many => Some(format!(
@@ -100,42 +98,37 @@ impl Frontend {
             };
             return cx.send_frame(stream, refused);
         }
-        of.watched.insert((group.clone(), detail));
-        let watchers = self.maps.groups.entry(group.clone()).or_default();
+        receiver.watched.insert((group.clone(), detail));
+        let watchers = self.groups.entry(group.clone()).or_default();
         watchers.insert((stream, detail), since);
         self.send_map(cx, &group, Some((stream, detail)));
     }
 
     /// Handles a client's request to end the watch of a partition map.
-    pub(super) fn unwatch_map(&mut self, stream: StreamId, group: &str, detail: MapDetail) {
-        if let Some(of) = self.maps.streams.get_mut(&stream) {
-            of.watched.remove(&(group.to_owned(), detail));
+    pub(super) fn unwatch(&mut self, stream: StreamId, group: &str, detail: MapDetail) {
+        if let Some(receiver) = self.streams.get_mut(&stream) {
+            receiver.watched.remove(&(group.to_owned(), detail));
         }
-        self.maps.remove(group, (stream, detail));
-    }
-
-    /// Removes the map watches of a stream.
-    pub(super) fn forget_maps(&mut self, stream: StreamId) {
-        self.maps.forget(stream);
+        self.remove(group, (stream, detail));
     }
 
     /// Records that bytes of a stream were sent.
-    pub(super) fn maps_drained(&mut self, cx: &mut Context, stream: StreamId, bytes: usize) {
-        let Some(of) = self.maps.streams.get_mut(&stream) else {
+    pub(super) fn drained(&mut self, cx: &mut Context, stream: StreamId, bytes: usize) {
+        let Some(receiver) = self.streams.get_mut(&stream) else {
             return;
         };
-        of.backlog = of.backlog.saturating_sub(bytes);
-        if of.behind && of.backlog <= BACKLOG_BYTES_MAX / 2 {
-            of.behind = false;
-            for (group, detail) in of.watched.clone() {
+        receiver.backlog = receiver.backlog.saturating_sub(bytes);
+        if receiver.behind && receiver.backlog <= BACKLOG_BYTES_MAX / 2 {
+            receiver.behind = false;
+            for (group, detail) in receiver.watched.clone() {
                 self.send_map(cx, &group, Some((stream, detail)));
             }
         }
     }
 
     /// Sends the changes of partition maps in an entry, before anything that reflects them.
-    pub(super) fn publish_maps(&mut self, cx: &mut Context, txns: &[AppliedTxn]) {
-        if cx.state().counters().maps == 0 && self.maps.names.is_empty() {
+    pub(super) fn publish(&mut self, cx: &mut Context, txns: &[AppliedTxn]) {
+        if cx.state().counters().maps == 0 && self.names.is_empty() {
             return;
         }
         let mut changed = BTreeSet::new();
@@ -155,7 +148,7 @@ impl Frontend {
             changed.extend(groups.map(str::to_owned));
         }
         for group in changed {
-            if self.maps.groups.contains_key(&group) {
+            if self.groups.contains_key(&group) {
                 self.send_map(cx, &group, None);
             }
         }
@@ -165,10 +158,10 @@ impl Frontend {
     fn group_of(&mut self, cx: &mut Context, map: MapId) -> Option<String> {
         match cx.state().map(map).map(|record| record.group.clone()) {
             Some(group) => {
-                self.maps.names.insert(map, group.clone());
+                self.names.insert(map, group.clone());
                 Some(group)
             }
-            None => self.maps.names.remove(&map),
+            None => self.names.remove(&map),
         }
     }
 
@@ -178,9 +171,9 @@ impl Frontend {
         // The name must be known before the map is removed, also if the map is older than this run.
         let map = cx.state().map_of(group).map(|(map, _)| map);
         if let Some(map) = map {
-            self.maps.names.insert(map, group.to_owned());
+            self.names.insert(map, group.to_owned());
         }
-        let watchers = self.maps.groups.get(group);
+        let watchers = self.groups.get(group);
         let mut watchers: Vec<_> = watchers
             .into_iter()
             .flatten()
@@ -192,7 +185,11 @@ impl Frontend {
         type Known = (MapDetail, Option<Zxid>);
         let mut encoded: Option<(Known, Vec<MapUpdate>)> = None;
         for ((stream, detail), sent) in watchers {
-            if self.maps.streams.get(&stream).is_none_or(|of| of.behind) {
+            if self
+                .streams
+                .get(&stream)
+                .is_none_or(|receiver| receiver.behind)
+            {
                 continue;
             }
             let same = encoded
@@ -208,7 +205,7 @@ impl Frontend {
             for update in updates.clone() {
                 self.send_update(cx, stream, update);
             }
-            let watchers = self.maps.groups.get_mut(group);
+            let watchers = self.groups.get_mut(group);
             if let Some(sent) = watchers.and_then(|all| all.get_mut(&(stream, detail))) {
                 *sent = Some(applied);
             }
@@ -216,9 +213,9 @@ impl Frontend {
     }
 
     fn send_update(&mut self, cx: &mut Context, stream: StreamId, update: MapUpdate) {
-        if let Some(of) = self.maps.streams.get_mut(&stream) {
-            of.backlog += update.body.len() + update.group.len() + ENVELOPE_BYTES;
-            of.behind = of.backlog > BACKLOG_BYTES_MAX;
+        if let Some(receiver) = self.streams.get_mut(&stream) {
+            receiver.backlog += update.body.len() + update.group.len() + ENVELOPE_BYTES;
+            receiver.behind = receiver.backlog > BACKLOG_BYTES_MAX;
         }
         cx.send_frame(stream, ServerFrame::Map(update));
     }
@@ -233,26 +230,30 @@ impl Frontend {
     /// received everything applied here, including all revokes up to `revoked`, so that a map at
     /// this position contains them. Maps at a lower zxid have not changed since. They get an empty
     /// update up to the position, so that idle maps reach it too.
-    pub(super) fn map_position(
+    pub(super) fn position(
         &mut self,
         cx: &mut Context,
-        session: SessionId,
+        stream: StreamId,
+        is_resuming: bool,
         revoked: Zxid,
     ) -> Option<Zxid> {
-        let stream = self.streams.serving(session)?;
-        let of = self.maps.streams.get(&stream)?;
+        let receiver = self.streams.get(&stream)?;
         if mutation::is_on(Mutation::LeaseWithoutPosition) {
             return Some(Zxid::ZERO);
         }
         // Until the client has listed the maps that it resumes, one may be missing.
-        if of.behind || self.watches.holds_back(stream) || cx.state().zxid() < revoked {
+        if receiver.behind || is_resuming || cx.state().zxid() < revoked {
             return None;
         }
         let is_full = |(_, detail): &&(String, MapDetail)| *detail == MapDetail::Full;
-        let sent = of.watched.iter().filter(is_full).map(|(group, detail)| {
-            let sent = self.maps.groups.get(group)?.get(&(stream, *detail))?;
-            Some((group.clone(), (*sent)?))
-        });
+        let sent = receiver
+            .watched
+            .iter()
+            .filter(is_full)
+            .map(|(group, detail)| {
+                let sent = self.groups.get(group)?.get(&(stream, *detail))?;
+                Some((group.clone(), (*sent)?))
+            });
         // The stream is not behind, so that all of its maps were sent. Without that, there is no
         // position.
         let sent: Vec<(String, Zxid)> = sent.collect::<Option<_>>()?;
@@ -284,7 +285,7 @@ impl Frontend {
             layout <= sent && !changed,
             "changes of the map of {group} after {sent} were not sent to {stream:?}"
         );
-        let watchers = self.maps.groups.get_mut(&group);
+        let watchers = self.groups.get_mut(&group);
         if let Some(sent) = watchers.and_then(|all| all.get_mut(&(stream, MapDetail::Full))) {
             *sent = Some(through);
         }
@@ -331,8 +332,8 @@ fn updates(
         through,
         body,
     };
-    let Some((id, record)) = map else {
-        let body = body(view, None, detail, base, &[]);
+    let Some((id, _)) = map else {
+        let body = body(view, None, (detail, base), true, &[]);
         return vec![update(None, through, body)];
     };
     let partitions = match base {
@@ -345,30 +346,27 @@ fn updates(
     }
     let last = parts.len() - 1;
     let part = |(place, part): (usize, &[PartitionId])| {
-        let of_part = if place == 0 { base } else { Some(from) };
-        let is_first = (place == 0).then_some(base);
-        let body = match is_first {
-            Some(base) => body(view, Some((id, record)), detail, base, part),
-            None => rest_of_body(view, (id, record), (detail, base), part),
-        };
-        update(of_part, if place == last { through } else { from }, body)
+        let body = body(view, map, (detail, base), place == 0, part);
+        let base = if place == 0 { base } else { Some(from) };
+        update(base, if place == last { through } else { from }, body)
     };
     parts.into_iter().enumerate().map(part).collect()
 }
 
-/// Encodes the first update, which also contains the map and its members.
+/// Encodes an update. Only the first one contains the map and its members.
 fn body(
     view: &impl View,
     map: Option<(MapId, &MapRecord)>,
-    detail: MapDetail,
-    base: Option<Zxid>,
+    (detail, base): (MapDetail, Option<Zxid>),
+    is_first: bool,
     partitions: &[PartitionId],
 ) -> Vec<u8> {
     let layout = map.map_or(Zxid::ZERO, |(_, record)| record.layout);
-    let members = map.map_or_else(Vec::new, |(_, record)| members(view, record, base));
+    let record = map.map(|(_, record)| record).filter(|_| is_first);
+    let members = record.map_or_else(Vec::new, |record| members(view, record, base));
     match detail {
         MapDetail::Routing => {
-            let routed = |map| routed(view, map, base.is_none(), partitions);
+            let routed = |(id, _)| routed(view, id, base.is_none(), partitions);
             let body = RoutingBody {
                 layout,
                 members,
@@ -378,44 +376,15 @@ fn body(
         }
         MapDetail::Full => {
             let changed = |record: &&MapRecord| base.is_none_or(|base| record.changed > base);
-            let record = map.map(|(_, record)| record).filter(changed);
             let without_members = |record: &MapRecord| MapRecord {
                 members: Vec::new(),
                 ..record.clone()
             };
             let body = FullBody {
                 layout,
-                map: record.map(without_members),
+                map: record.filter(changed).map(without_members),
                 members,
                 partitions: map.map_or_else(Vec::new, |(id, _)| full(view, id, partitions)),
-            };
-            body.to_compact()
-        }
-    }
-}
-
-/// Encodes a further update, which contains only partitions.
-fn rest_of_body(
-    view: &impl View,
-    (map, record): (MapId, &MapRecord),
-    (detail, base): (MapDetail, Option<Zxid>),
-    partitions: &[PartitionId],
-) -> Vec<u8> {
-    match detail {
-        MapDetail::Routing => {
-            let partitions = routed(view, (map, record), base.is_none(), partitions);
-            let body = RoutingBody {
-                layout: record.layout,
-                partitions,
-                ..RoutingBody::default()
-            };
-            body.to_compact()
-        }
-        MapDetail::Full => {
-            let body = FullBody {
-                layout: record.layout,
-                partitions: full(view, map, partitions),
-                ..FullBody::default()
             };
             body.to_compact()
         }
@@ -436,7 +405,7 @@ fn full(
 
 fn routed(
     view: &impl View,
-    (map, _): (MapId, &MapRecord),
+    map: MapId,
     with_keys: bool,
     partitions: &[PartitionId],
 ) -> Vec<RoutedPartition> {

@@ -25,7 +25,7 @@ mod zookeeper;
 use folkmoot_proto::client::{ClientFrame, ControlReply, ServerFrame, request_bytes};
 use folkmoot_proto::limits::REQUEST_BYTES_MAX;
 use folkmoot_proto::peer::{FrontendMessage, LeaderMessage, ReadContext};
-use folkmoot_proto::{LogIndex, ServerId, SessionId, Tick};
+use folkmoot_proto::{LogIndex, ServerId, SessionId, Tick, Zxid};
 
 use self::heartbeats::Heartbeats;
 use self::listings::Listings;
@@ -113,7 +113,7 @@ impl Frontend {
             }
             ClientEvent::Drained { stream, bytes } => {
                 self.watches.drained(stream, bytes);
-                self.maps_drained(cx, stream, bytes);
+                self.maps.drained(cx, stream, bytes);
             }
             ClientEvent::Heartbeat {
                 connection,
@@ -121,7 +121,17 @@ impl Frontend {
                 arrived,
                 rtt_micros,
                 sessions,
-            } => self.heartbeat(cx, (connection, sequence), (arrived, rtt_micros), &sessions),
+            } => {
+                if let Some(leader) = self.known_leader {
+                    let touch = LeaderMessage::Touch {
+                        sequence: self.heartbeats.push(connection, sequence),
+                        arrived,
+                        rtt_micros,
+                        sessions: self.streams.touched(connection, &sessions),
+                    };
+                    cx.send_to_leader(leader, touch);
+                }
+            }
             ClientEvent::ConnectionClosed { connection } => {
                 self.heartbeats.forget(connection);
                 for stream in self.streams.of_connection(connection) {
@@ -158,13 +168,13 @@ impl Frontend {
             ClientFrame::Read(read) => self.read(cx, stream, session, read),
             ClientFrame::Watch(watch) => self.watch(cx, stream, &watch),
             ClientFrame::Unwatch { watch } => self.unwatch(cx, stream, watch),
-            ClientFrame::More { read } => self.more(cx, stream, read),
+            ClientFrame::More { read } => self.listings.send_more(cx, stream, read),
             ClientFrame::WatchMap {
                 group,
                 detail,
                 since,
-            } => self.watch_map(cx, stream, group, detail, since),
-            ClientFrame::UnwatchMap { group, detail } => self.unwatch_map(stream, &group, detail),
+            } => self.maps.watch(cx, stream, group, detail, since),
+            ClientFrame::UnwatchMap { group, detail } => self.maps.unwatch(stream, &group, detail),
             ClientFrame::WatchesResumed => self.watches_resumed(cx, stream),
             ClientFrame::Loads { group, loads } => {
                 self.report_loads(cx, (stream, session), group, loads);
@@ -232,8 +242,34 @@ impl Frontend {
                 sessions,
                 revoked,
             } => self.handle_touch_ack(cx, sequence, sessions, revoked),
-            FrontendMessage::Recording(part) => self.recorded(cx, part.0, part.1),
+            FrontendMessage::Recording(part) => self.recordings.answered(cx, part.0, part.1),
         }
+    }
+
+    /// Acknowledges a heartbeat. `revoked` is the last revoke that the leader had applied when the
+    /// quorum round began.
+    fn handle_touch_ack(
+        &mut self,
+        cx: &mut Context,
+        number: u64,
+        sessions: Vec<SessionId>,
+        revoked: Zxid,
+    ) {
+        let Some((connection, sequence)) = self.heartbeats.acknowledged(number) else {
+            return;
+        };
+        let with_position = |session| {
+            let position = self.streams.serving(session).and_then(|stream| {
+                let is_resuming = self.watches.holds_back(stream);
+                self.maps.position(cx, stream, is_resuming, revoked)
+            });
+            (session, position)
+        };
+        let sessions = sessions.into_iter().map(with_position).collect();
+        cx.act(ExecutionAction::ToControl {
+            connection,
+            reply: ControlReply::HeartbeatAck { sequence, sessions },
+        });
     }
 
     /// Sends a message to the leader. Without one, the message is lost.
@@ -245,7 +281,7 @@ impl Frontend {
 
     pub(super) fn leader_changed(&mut self, cx: &mut Context, leader: Option<ServerId>) {
         self.known_leader = leader;
-        self.repeat_recordings(cx);
+        self.recordings.repeat(cx);
         self.heartbeats.clear();
         cx.act(ExecutionAction::ToAllControls {
             reply: ControlReply::Leader { leader },
@@ -262,7 +298,7 @@ impl Frontend {
     /// from it may be lost.
     pub(super) fn peer_stream_lost(&mut self, cx: &mut Context, peer: ServerId) {
         if self.known_leader == Some(peer) && peer != cx.server() {
-            self.repeat_recordings(cx);
+            self.recordings.repeat(cx);
             self.heartbeats.clear();
             self.rewind_all(cx);
             self.ask_again(cx);
@@ -280,10 +316,6 @@ impl Frontend {
         }
     }
 
-    pub(super) fn barrier_lost(&mut self, cx: &mut Context, context: ReadContext) {
-        self.read_barrier_lost(cx, context);
-    }
-
     /// Does the periodic work, such as repeating requests whose answers may be lost, and sends more
     /// to watches that are behind. Returns whether there is more to send immediately.
     pub(super) fn step(&mut self, cx: &mut Context) -> bool {
@@ -291,7 +323,7 @@ impl Frontend {
             self.next_round = cx.tick().plus_millis(ROUND_MS);
             self.rewind_lost(cx);
             self.ask_due(cx);
-            self.end_idle_listings(cx);
+            self.listings.end_idle(cx);
             self.end_idle_snapshots(cx);
             self.mark_watches(cx);
         }
@@ -334,9 +366,9 @@ impl Frontend {
         self.streams.remove(stream);
         self.reads.forget(stream);
         self.recordings.forget(stream);
-        self.forget_listings(cx, stream);
+        self.listings.forget(cx, stream);
         self.forget_watches(cx, stream);
-        self.forget_maps(stream);
+        self.maps.forget(stream);
     }
 
     /// Sends a frame on a session's stream, after the events of watches that have not caught up

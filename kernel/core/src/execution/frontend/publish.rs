@@ -19,7 +19,7 @@ impl Frontend {
     /// Sends everything that clients of this server get because of an applied entry.
     pub(in crate::execution) fn applied(&mut self, cx: &mut Context, txns: Vec<AppliedTxn>) {
         let mut attached: Vec<AttachedHere> = Vec::new();
-        self.publish_maps(cx, &txns);
+        self.maps.publish(cx, &txns);
         for txn in txns {
             let late_events = mutation::is_on(Mutation::ReplyBeforeEvents).then(|| txn.clone());
             if late_events.is_none() {

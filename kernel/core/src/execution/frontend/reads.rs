@@ -4,11 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use folkmoot_proto::client::{Query, Read, ReadOutcome, ReadRefusal, ServerFrame};
+use folkmoot_proto::client::{Query, Read, ReadOutcome, ReadRefusal};
 use folkmoot_proto::peer::ReadContext;
 use folkmoot_proto::{LogIndex, NodePath, ReadId, RequestId, SessionId};
 
-use super::Frontend;
+use super::{Frontend, sessions, zookeeper};
 use crate::execution::StreamId;
 use crate::execution::context::Context;
 use crate::state::View;
@@ -128,7 +128,8 @@ impl Frontend {
         read: Read,
     ) {
         if let Query::Recording(part) = read.query {
-            return self.read_recording(cx, (stream, read.id), session, *part);
+            let (leader, reader) = (self.known_leader, (stream, read.id));
+            return self.recordings.read(cx, leader, reader, session, *part);
         }
         let barrier = if read.linearizable {
             Barrier::Wanted
@@ -136,7 +137,7 @@ impl Frontend {
             Barrier::NotNeeded
         };
         if barrier == Barrier::Wanted && self.known_leader.is_none() {
-            return self.send_read(cx, stream, read.id, Err(ReadRefusal::NoLeader));
+            return cx.send_read(stream, read.id, Err(ReadRefusal::NoLeader));
         }
         let waiting = Waiting {
             stream,
@@ -149,7 +150,7 @@ impl Frontend {
             return self.serve_read(cx, waiting);
         }
         if !self.reads.has_room(session) {
-            return self.send_read(cx, stream, waiting.read.id, Err(ReadRefusal::TooManyReads));
+            return cx.send_read(stream, waiting.read.id, Err(ReadRefusal::TooManyReads));
         }
         let is_executed = self.is_executed(cx, &waiting);
         self.reads.push(waiting, is_executed);
@@ -185,28 +186,25 @@ impl Frontend {
         }
     }
 
-    /// Handles a barrier that holds at `index`. Returns false if no read waits for it.
+    /// Handles a barrier that holds at `index`.
     pub(super) fn read_barrier_at(
         &mut self,
         cx: &mut Context,
         context: ReadContext,
         index: LogIndex,
-    ) -> bool {
-        let mut found = false;
+    ) {
         for waiting in self.reads.waiting.values_mut() {
             if waiting.barrier == Barrier::Asked(context) {
                 waiting.barrier = Barrier::At(index);
-                found = true;
             }
         }
         self.ask_barrier(cx);
         self.serve_reads(cx);
-        found
     }
 
     /// Handles a barrier that was lost with its leader: its reads request another one, with a new
     /// id.
-    pub(super) fn read_barrier_lost(&mut self, cx: &mut Context, context: ReadContext) {
+    pub(in crate::execution) fn barrier_lost(&mut self, cx: &mut Context, context: ReadContext) {
         let no_leader = self.known_leader.is_none();
         let mut refused = Vec::new();
         for (number, waiting) in &mut self.reads.waiting {
@@ -219,7 +217,7 @@ impl Frontend {
         }
         for number in refused {
             if let Some(Waiting { stream, read, .. }) = self.reads.remove(number) {
-                self.send_read(cx, stream, read.id, Err(ReadRefusal::NoLeader));
+                cx.send_read(stream, read.id, Err(ReadRefusal::NoLeader));
             }
         }
         self.ask_barrier(cx);
@@ -250,7 +248,7 @@ impl Frontend {
             _ if cx.read_bytes >= cx.config.read_bytes_max => Err(ReadRefusal::TooManyReads),
             query => self.query(cx, (stream, read.id), session, query),
         };
-        self.send_read(cx, stream, read.id, result);
+        cx.send_read(stream, read.id, result);
     }
 
     pub(super) fn read_without_session(
@@ -262,8 +260,8 @@ impl Frontend {
     ) {
         let result = self.query(cx, (stream, id), SessionId::ZERO, query);
         // Only a session can request the next page.
-        self.forget_listings(cx, stream);
-        self.send_read(cx, stream, id, result);
+        self.listings.forget(cx, stream);
+        cx.send_read(stream, id, result);
     }
 
     /// Returns whether the request that a read follows is executed, or never will be.
@@ -310,32 +308,12 @@ impl Frontend {
             }
             Query::Children { path, after, limit } => {
                 let path = parse(path)?;
-                self.list(cx, stream, id, &path, after, limit)
+                self.listings.list(cx, stream, id, &path, after, limit)
             }
-            Query::Sessions(query) => {
-                Ok(ReadOutcome::Sessions(super::sessions::list(state, *query)))
-            }
-            Query::ZooKeeper(read) => Self::find(cx, session, *read),
+            Query::Sessions(query) => Ok(ReadOutcome::Sessions(sessions::list(state, *query))),
+            Query::ZooKeeper(read) => zookeeper::find(cx, session, *read),
             Query::Recording(_) => Err(ReadRefusal::NoLeader),
         }
-    }
-
-    /// Sends the next page of a listing.
-    pub(super) fn more(&mut self, cx: &mut Context, stream: StreamId, id: ReadId) {
-        if let Some((zxid, result)) = self.next_page(cx, stream, id) {
-            cx.send_frame(stream, ServerFrame::ReadReply { id, zxid, result });
-        }
-    }
-
-    pub(super) fn send_read(
-        &mut self,
-        cx: &mut Context,
-        stream: StreamId,
-        id: ReadId,
-        result: Result<ReadOutcome, ReadRefusal>,
-    ) {
-        let zxid = cx.state().zxid();
-        cx.send_frame(stream, ServerFrame::ReadReply { id, zxid, result });
     }
 }
 

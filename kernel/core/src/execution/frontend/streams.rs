@@ -229,6 +229,24 @@ impl Streams {
         }
     }
 
+    /// Returns the sessions of a heartbeat that this connection serves with the epoch that the client
+    /// named, and the epochs of their attachments in the log.
+    pub(super) fn touched(
+        &self,
+        connection: ConnectionId,
+        sessions: &[(SessionId, ConnEpoch)],
+    ) -> Vec<(SessionId, ConnEpoch)> {
+        let served = sessions.iter().filter_map(|&(session, epoch)| {
+            let stream = self.streams.get(self.serving.get(&session)?)?;
+            let Phase::Attached(attachment) = &stream.phase else {
+                return None;
+            };
+            let is_named = stream.connection == connection && attachment.client_epoch == epoch;
+            is_named.then_some((session, attachment.epoch))
+        });
+        served.collect()
+    }
+
     pub(super) fn all(&self) -> Vec<StreamId> {
         self.streams.keys().copied().collect()
     }

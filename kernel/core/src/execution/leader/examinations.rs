@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::{Digest, Ticket};
 
-use super::Leader;
 use crate::execution::ExecutionAction;
 use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
@@ -13,27 +12,37 @@ use crate::state::{Upload, View};
 use crate::transaction::components::finish_install;
 use crate::turn::Turn;
 
-impl Leader {
+/// Components that are being examined, and the wait for each. An upload of the same bytes that is
+/// sealed later is examined again.
+#[derive(Debug, Default)]
+pub(super) struct Examinations(BTreeMap<Digest, Ticket>);
+
+impl Examinations {
+    #[cfg(test)]
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     /// Requests the examination of every committed, sealed upload that is not being examined. A new
     /// leader begins all examinations again.
-    pub(crate) fn examine_sealed(&mut self, cx: &mut Context) {
+    pub(super) fn examine_sealed(&mut self, cx: &mut Context) {
         let uploads = cx.state().uploads().into_iter();
         let ticket = |upload: &Upload| upload.sealed.as_ref().map(|sealed| sealed.ticket);
         let sealed: BTreeMap<Digest, Ticket> = uploads
             .filter_map(|(digest, upload)| Some((digest, ticket(upload)?)))
             .collect();
         for (&digest, ticket) in &sealed {
-            if self.examining.get(&digest) != Some(ticket) {
+            if self.0.get(&digest) != Some(ticket) {
                 let bytes = cx.state().component_bytes(digest).into();
                 cx.act(ExecutionAction::ExamineComponent { digest, bytes });
             }
         }
-        self.examining = sealed;
+        self.0 = sealed;
     }
 }
 
 /// Drops uploads without progress, and those for whose installation no request waits any longer.
-pub(crate) fn drop_due_uploads(turn: &mut impl Turn) {
+pub(super) fn drop_due_uploads(turn: &mut impl Turn) {
     if !turn.may_execute()
         || mutation::is_on(Mutation::UploadsStay)
         || turn.view().due_uploads(turn.log_time()).is_empty()
@@ -51,7 +60,7 @@ pub(crate) fn drop_due_uploads(turn: &mut impl Turn) {
 
 /// Installs or refuses an examined component, and completes the request that waits for it. The
 /// result applies to the bytes, whichever session uploaded them.
-pub(crate) fn install_examined(
+pub(super) fn install_examined(
     turn: &mut impl Turn,
     digest: Digest,
     result: Result<String, String>,

@@ -32,16 +32,15 @@ use folkmoot_proto::batch::Batch;
 use folkmoot_proto::client::{CalledPlugin, PluginUsage};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::peer::{AttachAttempt, FrontendMessage, LeaderMessage};
-use folkmoot_proto::{
-    ConnEpoch, Digest, LogIndex, MountId, ServerId, SessionId, Term, Tick, Ticket,
-};
+use folkmoot_proto::{ConnEpoch, Digest, LogIndex, MountId, ServerId, SessionId, Term, Tick};
 
+use self::examinations::Examinations;
 use self::executor::{Executor, LeaderTurn};
 use self::expiry::Deadlines;
 use self::health::MountHealth;
 use self::lives::Lives;
 use self::policy_requests::PolicyRequests;
-use self::queue::{Pauses, Queue, QueuedCommand};
+use self::queue::{Pauses, Queue, QueuedCommand, Sender};
 use self::touches::Touches;
 use self::usage::{Ended, Usage};
 use super::clock::PULSE_MS;
@@ -90,9 +89,7 @@ pub(in crate::execution) struct Leader {
     /// Whether the nodes of the servers may differ from the servers.
     servers_changed: bool,
     policy_requests: PolicyRequests,
-    /// Components that are being examined, and the wait for each. An upload of the same bytes that
-    /// is sealed later is examined again.
-    examining: BTreeMap<Digest, Ticket>,
+    examinations: Examinations,
 }
 
 /// A stream that asks for a session, and its server.
@@ -130,7 +127,7 @@ impl Leader {
             lives: Lives::starting(now),
             servers_changed: true,
             policy_requests: PolicyRequests::default(),
-            examining: BTreeMap::new(),
+            examinations: Examinations::default(),
         }
     }
 
@@ -160,7 +157,7 @@ impl Leader {
     /// Returns the number of components that are being examined.
     #[cfg(test)]
     pub(in crate::execution) fn examining(&self) -> usize {
-        self.examining.len()
+        self.examinations.len()
     }
 
     /// Returns when a controller of a partition map has work.
@@ -221,14 +218,13 @@ impl Leader {
                 epoch,
                 requests,
             } => {
+                let sender = Sender {
+                    server: from,
+                    session,
+                    epoch,
+                };
                 for request in requests {
-                    let command = QueuedCommand::Request {
-                        server: from,
-                        session,
-                        epoch,
-                        request,
-                    };
-                    self.enqueue(cx, command);
+                    self.enqueue(cx, QueuedCommand::Request { sender, request });
                 }
             }
             LeaderMessage::Touch {
@@ -453,7 +449,7 @@ impl Leader {
     pub(in crate::execution) fn start_clocks(&mut self, cx: &mut Context) {
         self.executor.start_clock(cx);
         self.arm_all(cx);
-        self.examine_sealed(cx);
+        self.examinations.examine_sealed(cx);
     }
 
     /// Discards the overlay, because a batch was not appended and later transactions build on it
@@ -485,7 +481,7 @@ impl Leader {
         self.health.retain(|mount| mount.0 <= base.0);
         self.usage.retain_mounts(|mount| mount.0 <= base.0);
         self.shadow.overlay_dropped(base);
-        self.examining.clear();
+        self.examinations = Examinations::default();
         self.attempts.clear();
         self.rewinds_sent.clear();
         // The controllers may hold state from the overlay: they start over.
@@ -494,14 +490,22 @@ impl Leader {
         self.servers_changed = true;
     }
 
+    /// Continues after the clients of this server have received the results of an applied entry.
+    pub(in crate::execution) fn published(&mut self, cx: &mut Context, entry: &Entry) {
+        self.resume(cx);
+        if entry.kind == EntryKind::Batch {
+            self.examinations.examine_sealed(cx);
+        }
+    }
+
     /// Resumes execution after the overlay was discarded, if that is possible now, and asks the
     /// servers to resend the lost requests.
-    pub(in crate::execution) fn resume(&mut self, cx: &mut Context) {
+    fn resume(&mut self, cx: &mut Context) {
         if !self.executor.resume(cx) {
             return;
         }
         self.arm_all(cx);
-        self.examine_sealed(cx);
+        self.examinations.examine_sealed(cx);
         let servers = cx.state().members().servers.iter().map(|server| server.id);
         for server in servers.collect::<Vec<_>>() {
             cx.send_to_frontend(server, FrontendMessage::RewindAll);

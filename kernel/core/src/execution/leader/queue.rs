@@ -47,9 +47,7 @@ pub(super) enum QueuedCommand {
         secret: SecretHash,
     },
     Request {
-        server: ServerId,
-        session: SessionId,
-        epoch: ConnEpoch,
+        sender: Sender,
         request: Request,
     },
     /// The examination of a component has ended.
@@ -57,6 +55,14 @@ pub(super) enum QueuedCommand {
         digest: Digest,
         result: Result<String, String>,
     },
+}
+
+/// The session that has sent a request, and its attachment to the server that has forwarded it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sender {
+    pub(super) server: ServerId,
+    pub(super) session: SessionId,
+    pub(super) epoch: ConnEpoch,
 }
 
 impl QueuedCommand {
@@ -76,7 +82,7 @@ impl QueuedCommand {
     /// wait for them: older requests are then refused, and the client sends them again (rule R15).
     fn session(&self) -> Option<SessionId> {
         match self {
-            Self::Request { session, .. } => Some(*session),
+            Self::Request { sender, .. } => Some(sender.session),
             Self::Attach { .. } | Self::Open { .. } | Self::Examined { .. } => None,
         }
     }
@@ -302,9 +308,11 @@ mod tests {
 
     fn request(session: u64, operation: Operation) -> QueuedCommand {
         QueuedCommand::Request {
-            server: ServerId(1),
-            session: SessionId(session),
-            epoch: ConnEpoch(1),
+            sender: Sender {
+                server: ServerId(1),
+                session: SessionId(session),
+                epoch: ConnEpoch(1),
+            },
             request: Request {
                 id: RequestId(1),
                 acked_up_to: RequestId::ZERO,

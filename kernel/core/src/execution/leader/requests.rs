@@ -8,7 +8,7 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{ConnEpoch, RequestId, SecretHash, ServerId, SessionId};
 
-use super::queue::{KEYS_PER_STEP, QueuedCommand, calls_guest};
+use super::queue::{KEYS_PER_STEP, QueuedCommand, Sender, calls_guest};
 use super::{Attempt, Leader, examinations, operations};
 use crate::execution::context::Context;
 use crate::execution::request::{least_growth, takes_room};
@@ -44,14 +44,7 @@ impl Leader {
     pub(super) fn enqueue(&mut self, cx: &mut Context, command: QueuedCommand) {
         if self.queue.has_room(cx.config.queue_requests_max) {
             self.queue.push(command);
-        } else if let QueuedCommand::Request {
-            server,
-            session,
-            epoch,
-            request,
-        } = command
-        {
-            let sender = (server, session, epoch);
+        } else if let QueuedCommand::Request { sender, request } = command {
             refuse(cx, sender, request.id, NotAdmitted::Overloaded);
         }
     }
@@ -87,12 +80,9 @@ impl Leader {
                     session,
                     secret,
                 } => self.attach(cx, attempt, session, secret),
-                QueuedCommand::Request {
-                    server,
-                    session,
-                    epoch,
-                    request,
-                } => called |= self.run_request(cx, (server, session, epoch), request, plugins),
+                QueuedCommand::Request { sender, request } => {
+                    called |= self.run_request(cx, sender, request, plugins)
+                }
                 QueuedCommand::Examined { digest, result } => {
                     examinations::install_examined(&mut self.turn(cx), digest, result);
                 }
@@ -184,11 +174,11 @@ impl Leader {
     fn run_request(
         &mut self,
         cx: &mut Context,
-        sender: (ServerId, SessionId, ConnEpoch),
+        sender: Sender,
         request: Request,
         plugins: &mut dyn PluginRuntime,
     ) -> bool {
-        let (_, session, epoch) = sender;
+        let Sender { session, epoch, .. } = sender;
         match self.check_request(cx, session, epoch, &request) {
             RequestCheck::Repeated | RequestCheck::Stale => {}
             RequestCheck::Gap(next) => self.request_rewind(cx, sender, next),
@@ -300,19 +290,15 @@ impl Leader {
     }
 
     /// Asks a server to have a client resend its requests from `next` on.
-    fn request_rewind(
-        &mut self,
-        cx: &mut Context,
-        (server, session, epoch): (ServerId, SessionId, ConnEpoch),
-        next: RequestId,
-    ) {
+    fn request_rewind(&mut self, cx: &mut Context, sender: Sender, next: RequestId) {
+        let Sender { session, epoch, .. } = sender;
         if self.rewinds_sent.insert(session, epoch) != Some(epoch) {
             let rewind = FrontendMessage::Rewind {
                 session,
                 epoch,
                 next,
             };
-            cx.send_to_frontend(server, rewind);
+            cx.send_to_frontend(sender.server, rewind);
         }
     }
 
@@ -335,19 +321,14 @@ impl Leader {
 }
 
 /// Refuses a request without consuming its id.
-fn refuse(
-    cx: &mut Context,
-    (server, session, epoch): (ServerId, SessionId, ConnEpoch),
-    id: RequestId,
-    reason: NotAdmitted,
-) {
+fn refuse(cx: &mut Context, sender: Sender, id: RequestId, reason: NotAdmitted) {
     let refused = FrontendMessage::NotAdmitted {
-        session,
-        epoch,
+        session: sender.session,
+        epoch: sender.epoch,
         id,
         reason,
     };
-    cx.send_to_frontend(server, refused);
+    cx.send_to_frontend(sender.server, refused);
 }
 
 /// Reports an end of a session that is not committed, for the mutation `ExpiredBeforeCommit`.
