@@ -10,8 +10,8 @@ use folkmoot_proto::{Digest, Zxid};
 
 use super::TransactionBuilder;
 use super::components::check_policy;
-use super::groups::{bad_member, check_children, json, put};
-use super::tree::{check_count, check_value, delete_unchecked};
+use super::groups::{bad_member, json};
+use super::tree::{check_children, check_count, check_value, delete_unchecked, put};
 use crate::policy::PolicyWorld;
 use crate::state::View;
 

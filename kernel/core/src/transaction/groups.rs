@@ -4,7 +4,6 @@
 //! (rules R33, R34, R38). Both are ordinary nodes with ordinary effects, and only this file writes
 //! them.
 
-use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group::{
     GROUPS, GroupOperation, MemberRecord, MemberSpec, check_name, group_path, live_path,
     member_of_live_path, members_path,
@@ -14,12 +13,14 @@ use folkmoot_proto::limits::{
     SESSION_MEMBERSHIPS_MAX,
 };
 use folkmoot_proto::reply::{Outcome, Refusal};
-use folkmoot_proto::{SessionId, SessionSecret, split_last};
+use folkmoot_proto::{SessionId, SessionSecret};
 
 use super::TransactionBuilder;
 use super::maps::{member_forgotten, member_joined};
 use super::sessions::end_session;
-use super::tree::{check_count, check_limit, check_owner, check_value, delete_unchecked};
+use super::tree::{
+    check_children, check_count, check_limit, check_owner, check_value, delete_unchecked, put,
+};
 use crate::state::View;
 
 /// Default time for which the partitions of an offline member wait for it, in milliseconds. A
@@ -334,19 +335,6 @@ pub(crate) fn make_group(draft: &mut TransactionBuilder, group: &str) -> Result<
     Ok(())
 }
 
-pub(crate) fn check_children(
-    what: &str,
-    draft: &TransactionBuilder,
-    path: &str,
-    max: usize,
-) -> Result<(), Refusal> {
-    let children = draft
-        .view()
-        .node(path)
-        .map_or(0, |node| node.stat.num_children);
-    check_limit(what, children + 1, max as u64)
-}
-
 /// Returns whether a former incarnation of the member may still rely on its lease (rule R34).
 pub(crate) fn is_fenced(record: &MemberRecord, draft: &TransactionBuilder) -> bool {
     let now = draft.stamp().log_time;
@@ -362,32 +350,4 @@ pub(crate) fn json(value: &impl serde::Serialize) -> Vec<u8> {
         Ok(bytes) => bytes,
         Err(error) => panic!("cannot encode a plain value as JSON: {error}"),
     }
-}
-
-/// Sets a node's value, or creates the node with this owner.
-pub(crate) fn put(
-    draft: &mut TransactionBuilder,
-    path: &str,
-    data: Vec<u8>,
-    owner: Option<SessionId>,
-) -> Result<(), Refusal> {
-    if let Some(node) = draft.view().node(path) {
-        let version = node.stat.version + 1;
-        return draft.effect(Effect::SetNode {
-            path: path.to_owned(),
-            data,
-            version,
-        });
-    }
-    let parent = split_last(path).and_then(|(parent, _)| draft.view().node(parent));
-    let Some(parent_cversion) = parent.map(|parent| parent.stat.cversion + 1) else {
-        panic!("{path} has no parent");
-    };
-    draft.effect(Effect::CreateNode {
-        path: path.to_owned(),
-        data,
-        owner,
-        parent_cversion,
-        parent_sequence: None,
-    })
 }

@@ -6,7 +6,7 @@
 //! - [`servers`]: the nodes that list the servers.
 //! - [`tree`]: nodes and guards. [`groups`]: members. [`sessions`]: the end of a session.
 //! - [`below_mounts`]: writes to the nodes of plugins. [`revocations`]: demands of operators.
-//! - [`zookeeper`]: the writes of ZooKeeper's clients.
+//! - [`zookeeper`]: what ZooKeeper adds to the operations of the tree.
 //! - [`components`]: uploads and installed components. [`policies`]: questions to policies.
 
 pub(crate) mod below_mounts;

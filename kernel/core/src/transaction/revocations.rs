@@ -12,9 +12,9 @@ use folkmoot_proto::session::{
 use folkmoot_proto::{LogTime, SessionId};
 use serde::de::DeserializeOwned;
 
-use super::groups::{json, put};
+use super::groups::json;
 use super::sessions::end_session;
-use super::tree::{check_guards, check_value, delete_unchecked, writable};
+use super::tree::{check_guards, check_value, delete_unchecked, put, writable};
 use super::{TransactionBuilder, below_mounts};
 use crate::mutation::{self, Mutation};
 use crate::state::{LEVEL_OF_REVOCATIONS, View};

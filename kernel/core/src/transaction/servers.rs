@@ -4,8 +4,8 @@ use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::servers::{ServerRecord, ServerRole, Servers};
 
 use super::TransactionBuilder;
-use super::groups::{json, put};
-use super::tree::delete_unchecked;
+use super::groups::json;
+use super::tree::{delete_unchecked, put};
 use crate::state::View;
 use crate::state::kernel_nodes::{MEMBERS, SERVERS};
 
@@ -20,36 +20,36 @@ struct ServerNode<'a> {
     role: Option<&'static str>,
 }
 
-fn node(member: &ServerRecord) -> Vec<u8> {
+fn node(server: &ServerRecord) -> Vec<u8> {
     json(&ServerNode {
-        id: member.id,
-        peer_address: &member.peer_address,
-        client_address: &member.client_address,
-        role: (member.role != ServerRole::Voter).then(|| member.role.name()),
+        id: server.id,
+        peer_address: &server.peer_address,
+        client_address: &server.client_address,
+        role: (server.role != ServerRole::Voter).then(|| server.role.name()),
     })
 }
 
 /// Writes the nodes that differ from the servers of the cluster.
-pub(crate) fn publish(draft: &mut TransactionBuilder, members: &Servers) -> Result<(), Refusal> {
+pub(crate) fn publish(draft: &mut TransactionBuilder, servers: &Servers) -> Result<(), Refusal> {
     if draft.view().node(MEMBERS).is_some() {
-        publish_in(draft, MEMBERS, members)?;
+        publish_in(draft, MEMBERS, servers)?;
     }
-    publish_in(draft, SERVERS, members)
+    publish_in(draft, SERVERS, servers)
 }
 
 fn publish_in(
     draft: &mut TransactionBuilder,
     directory: &str,
-    members: &Servers,
+    servers: &Servers,
 ) -> Result<(), Refusal> {
     for name in draft.view().children(directory, None, usize::MAX) {
-        let is_member = |member: &ServerRecord| member.id.to_string() == name;
-        if !members.servers.iter().any(is_member) {
+        let is_named = |server: &ServerRecord| server.id.to_string() == name;
+        if !servers.servers.iter().any(is_named) {
             delete_unchecked(draft, &format!("{directory}/{name}"))?;
         }
     }
-    for member in &members.servers {
-        let (path, value) = (format!("{directory}/{}", member.id), node(member));
+    for server in &servers.servers {
+        let (path, value) = (format!("{directory}/{}", server.id), node(server));
         let node = draft.view().node(&path);
         if node.is_none_or(|node| node.data != value) {
             put(draft, &path, value, None)?;

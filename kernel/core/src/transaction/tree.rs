@@ -1,10 +1,11 @@
-//! Operations on the tree by clients and guests: each is checked against what the transaction sees,
-//! and becomes effects.
+//! The operations on the tree: each is checked against what the transaction sees, and becomes
+//! effects. Native and ZooKeeper's clients share [`execute`] and [`multi`]. Recipes and the kernel
+//! call the single operations.
 
-use folkmoot_proto::client::{Guard, TreeOperation};
+use folkmoot_proto::client::{Guard, Stat, TreeOperation};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::limits::{GUARDS_MAX, MULTI_OPERATIONS_MAX};
-use folkmoot_proto::reply::{Outcome, Refusal, TreeOutcome};
+use folkmoot_proto::reply::{Refusal, TreeOutcome};
 use folkmoot_proto::{NodePath, PathError, SessionId, split_last};
 
 use super::TransactionBuilder;
@@ -92,13 +93,38 @@ pub(crate) fn set(
 ) -> Result<u64, Refusal> {
     check_value(draft, &data)?;
     let path = writable(path)?;
-    let version = version_of(draft, path.as_str(), expected)? + 1;
+    let version = check(draft, path.as_str(), expected)?.version + 1;
+    let path = path.to_string();
     draft.effect(Effect::SetNode {
-        path: path.as_str().to_owned(),
+        path,
         data,
         version,
     })?;
     Ok(version)
+}
+
+/// Sets the value of one of the kernel's own nodes, or creates it with this owner. The parent must
+/// exist.
+pub(super) fn put(
+    draft: &mut TransactionBuilder,
+    path: &str,
+    data: Vec<u8>,
+    owner: Option<SessionId>,
+) -> Result<(), Refusal> {
+    draft.effect(match draft.view().node(path) {
+        Some(node) => Effect::SetNode {
+            path: path.to_owned(),
+            data,
+            version: node.stat.version + 1,
+        },
+        None => Effect::CreateNode {
+            path: path.to_owned(),
+            data,
+            owner,
+            parent_cversion: next_cversion(draft, path),
+            parent_sequence: None,
+        },
+    })
 }
 
 /// Deletes a node without children.
@@ -113,9 +139,7 @@ pub(crate) fn delete(
             path: path.to_string(),
         });
     }
-    version_of(draft, path.as_str(), expected)?;
-    let has_children = |node: crate::state::Node<'_>| node.stat.num_children > 0;
-    if draft.view().node(path.as_str()).is_some_and(has_children) {
+    if check(draft, path.as_str(), expected)?.num_children > 0 {
         return Err(Refusal::NotEmpty {
             path: path.to_string(),
         });
@@ -124,16 +148,41 @@ pub(crate) fn delete(
 }
 
 /// Deletes a node that must exist and have no children.
-pub(crate) fn delete_unchecked(draft: &mut TransactionBuilder, path: &str) -> Result<(), Refusal> {
-    let parent = split_last(path).and_then(|(parent, _)| draft.view().node(parent));
-    let cversion = parent.map(|parent| parent.stat.cversion);
-    let Some(cversion) = cversion else {
-        panic!("{path} exists without a parent");
-    };
+pub(super) fn delete_unchecked(draft: &mut TransactionBuilder, path: &str) -> Result<(), Refusal> {
     draft.effect(Effect::DeleteNode {
         path: path.to_owned(),
-        parent_cversion: cversion + 1,
+        parent_cversion: next_cversion(draft, path),
     })
+}
+
+/// Returns the `cversion` of a node's parent after the creation or deletion of the node.
+fn next_cversion(draft: &TransactionBuilder, path: &str) -> u64 {
+    let Some(parent) = split_last(path).and_then(|(parent, _)| draft.view().node(parent)) else {
+        panic!("{path} has no parent");
+    };
+    parent.stat.cversion + 1
+}
+
+/// Returns the stat of the node at a valid path, if it has the expected version.
+fn check(draft: &TransactionBuilder, path: &str, expected: Option<u64>) -> Result<Stat, Refusal> {
+    let Some(node) = draft.view().node(path) else {
+        return Err(Refusal::NoNode {
+            path: path.to_owned(),
+        });
+    };
+    check_version(path, expected, node.stat.version)?;
+    Ok(node.stat)
+}
+
+pub(super) fn check_version(path: &str, expected: Option<u64>, actual: u64) -> Result<(), Refusal> {
+    match expected {
+        Some(expected) if expected != actual => Err(Refusal::BadVersion {
+            path: path.to_owned(),
+            expected,
+            actual,
+        }),
+        _ => Ok(()),
+    }
 }
 
 /// Executes an operation of a client.
@@ -144,8 +193,7 @@ pub(crate) fn execute(
 ) -> Result<TreeOutcome, Refusal> {
     match operation {
         TreeOperation::Check { path, expected } => {
-            let path = parse(&path)?;
-            version_of(draft, path.as_str(), expected)?;
+            check(draft, parse(&path)?.as_str(), expected)?;
             Ok(TreeOutcome::Checked)
         }
         TreeOperation::Create { path, data, kind } => {
@@ -173,31 +221,21 @@ pub(crate) fn execute(
 }
 
 /// Executes all operations or none. Each sees the results of those before it.
-pub(crate) fn multi(
-    draft: &mut TransactionBuilder,
-    session: SessionId,
-    operations: Vec<TreeOperation>,
-) -> Result<Outcome, Refusal> {
-    check_count(
-        "operations of a multi",
-        operations.len(),
-        MULTI_OPERATIONS_MAX,
-    )?;
-    let mut outcomes = Vec::with_capacity(operations.len());
-    for (index, operation) in operations.into_iter().enumerate() {
-        let outcome = execute(draft, session, operation);
-        outcomes.push(outcome.map_err(|refusal| refused_at(index, &refusal))?);
+pub(crate) fn multi<T, R>(
+    operations: Vec<T>,
+    mut execute: impl FnMut(T) -> Result<R, Refusal>,
+) -> Result<Vec<R>, Refusal> {
+    let what = "operations of a multi";
+    check_count(what, operations.len(), MULTI_OPERATIONS_MAX)?;
+    let mut results = Vec::with_capacity(operations.len());
+    for (index, operation) in (0..).zip(operations) {
+        results.push(execute(operation).map_err(|refusal| Refusal::MultiRefused {
+            index,
+            reason: refusal.to_string(),
+            code: refusal.code().to_owned(),
+        })?);
     }
-    Ok(Outcome::Multi(outcomes))
-}
-
-/// Returns the refusal of a transaction because of one of its operations.
-pub(crate) fn refused_at(index: usize, refusal: &Refusal) -> Refusal {
-    Refusal::MultiRefused {
-        index: u32::try_from(index).unwrap_or(u32::MAX),
-        reason: refusal.to_string(),
-        code: refusal.code().to_owned(),
-    }
+    Ok(results)
 }
 
 /// Checks that all guards hold in the state before the transaction's first write (rule R13).
@@ -240,6 +278,20 @@ pub(crate) fn check_limit(what: &str, actual: u64, limit: u64) -> Result<(), Ref
         limit,
         actual,
     })
+}
+
+/// Checks that a node can have another child.
+pub(super) fn check_children(
+    what: &str,
+    draft: &TransactionBuilder,
+    path: &str,
+    max: usize,
+) -> Result<(), Refusal> {
+    let children = draft
+        .view()
+        .node(path)
+        .map_or(0, |node| node.stat.num_children);
+    check_limit(what, children + 1, max as u64)
 }
 
 fn bad_path(text: &str, error: PathError) -> Refusal {
@@ -303,25 +355,4 @@ pub(crate) fn check_owner(
     let bytes = paths * 2 + count * DELETION_BYTES;
     let what = "bytes to delete the ephemeral nodes of a session";
     check_limit(what, bytes, u64::from(limits.txn_bytes_max / 2))
-}
-
-/// Returns the node's version, if it is the expected one.
-fn version_of(
-    draft: &TransactionBuilder,
-    path: &str,
-    expected: Option<u64>,
-) -> Result<u64, Refusal> {
-    let Some(node) = draft.view().node(path) else {
-        return Err(Refusal::NoNode {
-            path: path.to_owned(),
-        });
-    };
-    match expected {
-        Some(expected) if expected != node.stat.version => Err(Refusal::BadVersion {
-            path: path.to_owned(),
-            expected,
-            actual: node.stat.version,
-        }),
-        _ => Ok(node.stat.version),
-    }
 }

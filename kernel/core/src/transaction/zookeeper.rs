@@ -1,8 +1,10 @@
-//! Writes of ZooKeeper's clients. They check the access control lists, and the order of the checks
-//! is that of ZooKeeper, so that a request with several errors is refused for the same reason.
+//! What ZooKeeper adds to the operations of [`tree`]: access control lists and other attributes, its
+//! numbers of sequential nodes, and its results. The order of the checks is that of ZooKeeper, so
+//! that a request with several errors is refused for the same reason.
 
+use folkmoot_proto::client::{NodeKind, TreeOperation};
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::limits::{ACL_ENTRIES_MAX, MULTI_OPERATIONS_MAX};
+use folkmoot_proto::limits::ACL_ENTRIES_MAX;
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::zookeeper::{
     AclEntry, AclStat, Attributes, Identity, NewNode, ROOT, Write, WriteOperation, Written,
@@ -11,31 +13,17 @@ use folkmoot_proto::zookeeper::{
 use folkmoot_proto::{NodePath, SessionId};
 
 use super::TransactionBuilder;
-use super::below_mounts::check_not_waiting;
-use super::tree::{self, check_count, refused_at};
+use super::tree::{self, check_count};
 use crate::state::View;
 
-/// Executes all operations or none. Each sees the results of those before it.
+/// Executes all operations or none.
 pub(crate) fn execute(
     draft: &mut TransactionBuilder,
     session: SessionId,
     write: Write,
 ) -> Result<Outcome, Refusal> {
-    let Write {
-        identities,
-        operations,
-    } = write;
-    check_count(
-        "operations of a multi",
-        operations.len(),
-        MULTI_OPERATIONS_MAX,
-    )?;
-    let mut results = Vec::with_capacity(operations.len());
-    for (index, operation) in operations.into_iter().enumerate() {
-        let written = execute_one(draft, session, &identities, operation);
-        results.push(written.map_err(|refusal| refused_at(index, &refusal))?);
-    }
-    Ok(Outcome::Written(results))
+    let execute = |operation| execute_one(draft, session, &write.identities, operation);
+    tree::multi(write.operations, execute).map(Outcome::Written)
 }
 
 fn execute_one(
@@ -44,17 +32,21 @@ fn execute_one(
     identities: &[Identity],
     operation: WriteOperation,
 ) -> Result<Written, Refusal> {
-    match operation {
-        WriteOperation::Create(new) => create(draft, session, identities, new),
+    // ZooKeeper compares versions before all checks of the tree, which thus has none to compare.
+    let expected = None;
+    let changed = match operation {
+        WriteOperation::Refused(refusal) => return Err(refusal),
+        WriteOperation::Create(new) => return create(draft, session, identities, new),
         WriteOperation::Delete { path, version } => {
-            let parent = parent_of(&path);
-            stat_of(draft, parent)?;
-            check_permission(draft, parent, identities, permission::DELETE)?;
-            let before = stat_of(draft, &path)?;
-            check_version(&path, version, before.stat.version)?;
-            check_not_waiting(draft.view(), &path)?;
-            tree::delete(draft, &path, None)?;
-            Ok(Written::Deleted)
+            permitted(draft, parent_of(&path), identities, permission::DELETE)?;
+            check_version(&path, version, stat_of(draft, &path)?.stat.version)?;
+            tree::execute(draft, session, TreeOperation::Delete { path, expected })?;
+            return Ok(Written::Deleted);
+        }
+        WriteOperation::Check { path, version } => {
+            tree::parse(&path)?;
+            let node = permitted(draft, &path, identities, permission::READ)?;
+            return check_version(&path, version, node.stat.version).map(|()| Written::Checked);
         }
         WriteOperation::Set {
             path,
@@ -62,67 +54,40 @@ fn execute_one(
             version,
         } => {
             tree::parse(&path)?;
-            let before = stat_of(draft, &path)?;
-            check_permission(draft, &path, identities, permission::WRITE)?;
+            let before = permitted(draft, &path, identities, permission::WRITE)?;
             check_version(&path, version, before.stat.version)?;
-            check_not_waiting(draft.view(), &path)?;
-            let is_null = data.is_none();
-            let data = data.unwrap_or_default();
+            let (is_null, data) = (data.is_none(), data.unwrap_or_default());
             let is_empty = data.is_empty();
-            tree::set(draft, &path, data, None)?;
-            let attributes = || draft.view().attributes(&path).cloned().unwrap_or_default();
-            if let Some(before) = is_empty.then(attributes)
-                && before.is_null != is_null
-            {
-                set_attributes(draft, &path, Attributes { is_null, ..before })?;
+            let set = TreeOperation::Set {
+                path: path.clone(),
+                data,
+                expected,
+            };
+            tree::execute(draft, session, set)?;
+            if is_empty {
+                change_attributes(draft, &path, |node| node.is_null = is_null)?;
             }
-            stat_of(draft, &path).map(Written::Set)
+            path
         }
         WriteOperation::SetAcl { path, acl, version } => {
             tree::writable(&path)?;
             check_entries(&acl)?;
-            let before = stat_of(draft, &path)?;
-            check_permission(draft, &path, identities, permission::ADMIN)?;
+            let before = permitted(draft, &path, identities, permission::ADMIN)?;
             check_version(&path, version, u64::from(before.acl_version))?;
-            let attributes = draft.view().attributes(&path).cloned().unwrap_or_default();
-            set_attributes(
-                draft,
-                &path,
-                Attributes {
-                    acl,
-                    acl_version: before.acl_version.wrapping_add(1),
-                    ..attributes
-                },
-            )?;
-            stat_of(draft, &path).map(Written::Set)
+            change_attributes(draft, &path, |node| {
+                (node.acl, node.acl_version) = (acl, before.acl_version.wrapping_add(1));
+            })?;
+            path
         }
-        WriteOperation::Check { path, version } => {
-            tree::parse(&path)?;
-            let before = stat_of(draft, &path)?;
-            check_permission(draft, &path, identities, permission::READ)?;
-            check_version(&path, version, before.stat.version)?;
-            Ok(Written::Checked)
-        }
-        WriteOperation::Refused(refusal) => Err(refusal),
-        WriteOperation::Copy(new) => copy(draft, new),
+        WriteOperation::Copy(new) => copy(draft, new)?,
         WriteOperation::CountChildren { path, children } => {
             tree::writable(&path)?;
-            let counted = children_ever(&path, &stat_of(draft, &path)?);
-            let attributes = draft.view().attributes(&path).cloned().unwrap_or_default();
-            let earlier_children = children.wrapping_sub(counted);
-            if earlier_children != attributes.earlier_children {
-                set_attributes(
-                    draft,
-                    &path,
-                    Attributes {
-                        earlier_children,
-                        ..attributes
-                    },
-                )?;
-            }
-            stat_of(draft, &path).map(Written::Set)
+            let earlier = children.wrapping_sub(children_ever(&path, &stat_of(draft, &path)?));
+            change_attributes(draft, &path, |node| node.earlier_children = earlier)?;
+            path
         }
-    }
+    };
+    stat_of(draft, &changed).map(Written::Set)
 }
 
 fn create(
@@ -132,75 +97,59 @@ fn create(
     new: NewNode,
 ) -> Result<Written, Refusal> {
     check_entries(&new.acl)?;
-    let NewNode {
-        mut path,
-        data,
-        acl,
-        ephemeral,
-        sequential,
-        life,
-    } = new;
-    let parent = parent_of(&path).to_owned();
+    let parent = parent_of(&new.path).to_owned();
     let Ok(directory) = stat_of(draft, &parent) else {
         return Err(Refusal::NoParent { path: parent });
     };
     check_permission(draft, &parent, identities, permission::CREATE)?;
-    let sequence = sequential.then(|| {
+    let sequence = new.sequential.then(|| {
         let earlier = draft.view().attributes(&parent);
         let earlier = earlier.map_or(0, |attributes| attributes.earlier_children);
         children_ever(&parent, &directory).wrapping_add(earlier)
     });
-    if let Some(number) = sequence {
-        path = format!("{path}{:010}", number.cast_signed());
-    }
-    let attributes = Attributes {
-        acl,
-        acl_version: 0,
-        is_null: data.is_none(),
-        life,
-        earlier_children: 0,
+    let path = match sequence {
+        Some(number) => format!("{}{:010}", new.path, number.cast_signed()),
+        None => new.path,
     };
-    let owner = ephemeral.then_some(session);
-    tree::create(draft, &path, data.unwrap_or_default(), owner, false)?;
+    let attributes = Attributes {
+        acl: new.acl,
+        is_null: new.data.is_none(),
+        life: new.life,
+        ..Attributes::default()
+    };
+    let create = TreeOperation::Create {
+        path: path.clone(),
+        data: new.data.unwrap_or_default(),
+        kind: NodeKind {
+            ephemeral: new.ephemeral,
+            sequential: false,
+        },
+    };
+    tree::execute(draft, session, create)?;
     if attributes != Attributes::default() {
-        set_attributes(draft, &path, attributes)?;
+        change_attributes(draft, &path, |node| *node = attributes)?;
     }
     let stat = stat_of(draft, &path)?;
     Ok(Written::Created { sequence, stat })
 }
 
-/// Makes a node the same as `new`, which comes from another cluster.
-fn copy(draft: &mut TransactionBuilder, new: NewNode) -> Result<Written, Refusal> {
+/// Makes a node the same as `new`, which comes from another cluster. Returns its path.
+fn copy(draft: &mut TransactionBuilder, new: NewNode) -> Result<String, Refusal> {
     check_entries(&new.acl)?;
-    let NewNode {
-        path,
-        data,
-        acl,
-        life,
-        ..
-    } = new;
+    let path = new.path;
     tree::writable(&path)?;
-    let is_null = data.is_none();
-    let data = data.unwrap_or_default();
-    let value = draft.view().node(&path).map(|node| node.data == data);
-    match value {
+    let (is_null, data) = (new.data.is_none(), new.data.unwrap_or_default());
+    let is_same = draft.view().node(&path).map(|node| node.data == data);
+    match is_same {
         None => tree::create(draft, &path, data, None, false).map(drop)?,
         Some(false) => tree::set(draft, &path, data, None).map(drop)?,
         Some(true) => {}
     }
-    let before = draft.view().attributes(&path).cloned().unwrap_or_default();
-    let acl_version = before.acl_version + u32::from(value.is_some() && before.acl != acl);
-    let attributes = Attributes {
-        acl,
-        acl_version,
-        is_null,
-        life,
-        ..before.clone()
-    };
-    if attributes != before {
-        set_attributes(draft, &path, attributes)?;
-    }
-    stat_of(draft, &path).map(Written::Set)
+    change_attributes(draft, &path, |node| {
+        node.acl_version += u32::from(is_same.is_some() && node.acl != new.acl);
+        (node.acl, node.is_null, node.life) = (new.acl, is_null, new.life);
+    })?;
+    Ok(path)
 }
 
 /// Returns the number of children that a node has ever had in this cluster.
@@ -228,15 +177,31 @@ fn check_entries(acl: &[AclEntry]) -> Result<(), Refusal> {
     check_count(what, acl.len(), ACL_ENTRIES_MAX)
 }
 
-fn set_attributes(
+/// Changes the attributes of a node. There is no effect if they stay the same.
+fn change_attributes(
     draft: &mut TransactionBuilder,
     path: &str,
-    attributes: Attributes,
+    change: impl FnOnce(&mut Attributes),
 ) -> Result<(), Refusal> {
-    draft.effect(Effect::SetAttributes {
-        path: path.to_owned(),
-        attributes: Box::new(attributes),
-    })
+    let before = draft.view().attributes(path).cloned().unwrap_or_default();
+    let mut attributes = Box::new(before.clone());
+    change(&mut attributes);
+    if *attributes == before {
+        return Ok(());
+    }
+    let path = path.to_owned();
+    draft.effect(Effect::SetAttributes { path, attributes })
+}
+
+/// Returns the stat of a node on which the identities have a permission.
+fn permitted(
+    draft: &TransactionBuilder,
+    path: &str,
+    identities: &[Identity],
+    permission: u32,
+) -> Result<AclStat, Refusal> {
+    let stat = stat_of(draft, path)?;
+    check_permission(draft, path, identities, permission).map(|()| stat)
 }
 
 /// Returns the stat of a node. There is none at an invalid path.
@@ -275,12 +240,6 @@ pub(crate) fn check_permission(
 
 /// Compares a version as ZooKeeper does, with 32 bits.
 fn check_version(path: &str, expected: Option<u32>, actual: u64) -> Result<(), Refusal> {
-    match expected {
-        Some(expected) if expected != actual as u32 => Err(Refusal::BadVersion {
-            path: path.to_owned(),
-            expected: u64::from(expected),
-            actual,
-        }),
-        _ => Ok(()),
-    }
+    let other = expected.filter(|expected| *expected != actual as u32);
+    tree::check_version(path, other.map(u64::from), actual)
 }

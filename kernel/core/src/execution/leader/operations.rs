@@ -29,7 +29,7 @@ pub(super) fn execute(
             tree::execute(draft, session, operation).map(Outcome::Tree)
         }),
         Operation::Multi(operations) => write(draft, guards, |draft| {
-            tree::multi(draft, session, operations)
+            tree::multi(operations, |one| tree::execute(draft, session, one)).map(Outcome::Multi)
         }),
         Operation::Invoke {
             mount,
