@@ -83,15 +83,11 @@ pub trait View {
 
     /// Returns all open sessions in ascending order.
     fn sessions(&self) -> Vec<SessionId> {
-        let mut found = Vec::new();
-        self.scan(&Key::Session(SessionId::ZERO), &mut |key, _| {
-            let &Key::Session(session) = key else {
-                return ControlFlow::Break(());
-            };
-            found.push(session);
-            ControlFlow::Continue(())
-        });
-        found
+        let from = Key::Session(SessionId::ZERO);
+        collect(self, &from, |key, _| match key {
+            &Key::Session(session) => Some(session),
+            _ => None,
+        })
     }
 
     /// Returns the reply to a request, until the client has acknowledged it.
@@ -113,30 +109,22 @@ pub trait View {
     /// Returns the results of waits that the client has not acknowledged, in ascending order of
     /// tickets.
     fn completions(&self, session: SessionId) -> Vec<(Ticket, &StoredCompletion)> {
-        let mut found = Vec::new();
         let from = Key::Completion(session, Ticket::ZERO);
-        self.scan(&from, &mut |key, value| match (key, value) {
-            (&Key::Completion(of, ticket), Value::Completion(stored)) if of == session => {
-                found.push((ticket, &**stored));
-                ControlFlow::Continue(())
+        collect(self, &from, |key, value| match (key, value) {
+            (&Key::Completion(owner, ticket), Value::Completion(stored)) if owner == session => {
+                Some((ticket, &**stored))
             }
-            _ => ControlFlow::Break(()),
-        });
-        found
+            _ => None,
+        })
     }
 
     /// Returns the paths of a session's ephemeral nodes, in the order of [`PathKey`].
     fn ephemerals(&self, session: SessionId) -> Vec<String> {
-        let mut found = Vec::new();
         let from = Key::EphemeralOf(session, PathKey::new("/"));
-        self.scan(&from, &mut |key, _| match key {
-            Key::EphemeralOf(of, path) if *of == session => {
-                found.push(path.as_str().to_owned());
-                ControlFlow::Continue(())
-            }
-            _ => ControlFlow::Break(()),
-        });
-        found
+        collect(self, &from, |key, _| match key {
+            Key::EphemeralOf(owner, path) if *owner == session => Some(path.as_str().to_owned()),
+            _ => None,
+        })
     }
 
     /// Returns a wait that has not ended.
@@ -149,18 +137,11 @@ pub trait View {
 
     /// Returns the waits of a session, oldest first.
     fn waits_of_session(&self, session: SessionId) -> Vec<Ticket> {
-        let mut found = Vec::new();
-        self.scan(
-            &Key::WaitOf(session, Ticket::ZERO),
-            &mut |key, _| match key {
-                &Key::WaitOf(of, ticket) if of == session => {
-                    found.push(ticket);
-                    ControlFlow::Continue(())
-                }
-                _ => ControlFlow::Break(()),
-            },
-        );
-        found
+        let from = Key::WaitOf(session, Ticket::ZERO);
+        collect(self, &from, |key, _| match key {
+            &Key::WaitOf(owner, ticket) if owner == session => Some(ticket),
+            _ => None,
+        })
     }
 
     /// Returns the wait that a request began, if it has not ended.
@@ -172,30 +153,21 @@ pub trait View {
 
     /// Returns the waits of a mount, oldest first.
     fn waits_of_mount(&self, mount: MountId) -> Vec<Ticket> {
-        let mut found = Vec::new();
-        self.scan(&Key::WaitAt(mount, Ticket::ZERO), &mut |key, _| match key {
-            &Key::WaitAt(at, ticket) if at == mount => {
-                found.push(ticket);
-                ControlFlow::Continue(())
-            }
-            _ => ControlFlow::Break(()),
-        });
-        found
+        let from = Key::WaitAt(mount, Ticket::ZERO);
+        collect(self, &from, |key, _| match key {
+            &Key::WaitAt(at, ticket) if at == mount => Some(ticket),
+            _ => None,
+        })
     }
 
     /// Returns the waits and timers that are due at or before `now`, earliest first, at most
     /// `limit`.
     fn due(&self, now: LogTime, limit: usize) -> Vec<Due> {
-        let mut found = Vec::new();
         let from = Key::Due(LogTime::ZERO, Due::Wait(Ticket::ZERO));
-        self.scan(&from, &mut |key, _| match key {
-            Key::Due(time, due) if *time <= now && found.len() < limit => {
-                found.push(due.clone());
-                ControlFlow::Continue(())
-            }
-            _ => ControlFlow::Break(()),
-        });
-        found
+        collect_at_most(self, &from, limit, |key, _| match key {
+            Key::Due(time, due) if *time <= now => Some(due.clone()),
+            _ => None,
+        })
     }
 
     /// Returns the earliest time at which a wait, a timer or an upload is due.
@@ -258,15 +230,11 @@ pub trait View {
 
     /// Returns all mounts in ascending order of their ids.
     fn mounts(&self) -> Vec<&Mount> {
-        let mut found = Vec::new();
-        self.scan(&Key::Mount(MountId::ZERO), &mut |_, value| {
-            let Value::Mount(mount) = value else {
-                return ControlFlow::Break(());
-            };
-            found.push(&**mount);
-            ControlFlow::Continue(())
-        });
-        found
+        let from = Key::Mount(MountId::ZERO);
+        collect(self, &from, |_, value| match value {
+            Value::Mount(mount) => Some(&**mount),
+            _ => None,
+        })
     }
 
     fn timer(&self, mount: MountId, name: &str) -> Option<&Timer> {
@@ -278,15 +246,11 @@ pub trait View {
 
     /// Returns the names of a mount's timers in ascending order, at most `limit`.
     fn timers_of_mount(&self, mount: MountId, limit: usize) -> Vec<String> {
-        let mut found = Vec::new();
-        self.scan(&Key::Timer(mount, String::new()), &mut |key, _| match key {
-            Key::Timer(of, name) if *of == mount && found.len() < limit => {
-                found.push(name.clone());
-                ControlFlow::Continue(())
-            }
-            _ => ControlFlow::Break(()),
-        });
-        found
+        let from = Key::Timer(mount, String::new());
+        collect_at_most(self, &from, limit, |key, _| match key {
+            Key::Timer(owner, name) if *owner == mount => Some(name.clone()),
+            _ => None,
+        })
     }
 
     /// Returns the range of event numbers in a mount's queue.
@@ -326,18 +290,11 @@ pub trait View {
 
     /// Returns the mounts that get an event when this session ends, in ascending order.
     fn followers(&self, session: SessionId) -> Vec<MountId> {
-        let mut found = Vec::new();
-        self.scan(
-            &Key::Follow(session, MountId::ZERO),
-            &mut |key, _| match key {
-                &Key::Follow(of, mount) if of == session => {
-                    found.push(mount);
-                    ControlFlow::Continue(())
-                }
-                _ => ControlFlow::Break(()),
-            },
-        );
-        found
+        let from = Key::Follow(session, MountId::ZERO);
+        collect(self, &from, |key, _| match key {
+            &Key::Follow(followed, mount) if followed == session => Some(mount),
+            _ => None,
+        })
     }
 
     /// Returns whether a mount gets an event when this session ends.
@@ -347,16 +304,11 @@ pub trait View {
 
     /// Returns the sessions that a mount follows, in ascending order.
     fn followed_by(&self, mount: MountId) -> Vec<SessionId> {
-        let mut found = Vec::new();
         let from = Key::FollowedBy(mount, SessionId::ZERO);
-        self.scan(&from, &mut |key, _| match key {
-            &Key::FollowedBy(by, session) if by == mount => {
-                found.push(session);
-                ControlFlow::Continue(())
-            }
-            _ => ControlFlow::Break(()),
-        });
-        found
+        collect(self, &from, |key, _| match key {
+            &Key::FollowedBy(by, session) if by == mount => Some(session),
+            _ => None,
+        })
     }
 
     /// Returns an upload that is not installed yet.
@@ -369,32 +321,20 @@ pub trait View {
 
     /// Returns all uploads, ordered by digest.
     fn uploads(&self) -> Vec<(Digest, &Upload)> {
-        let mut found = Vec::new();
-        self.scan(
-            &Key::Upload(Digest([0; 32])),
-            &mut |key, value| match (key, value) {
-                (&Key::Upload(digest), Value::Upload(upload)) => {
-                    found.push((digest, &**upload));
-                    ControlFlow::Continue(())
-                }
-                _ => ControlFlow::Break(()),
-            },
-        );
-        found
+        let from = Key::Upload(Digest([0; 32]));
+        collect(self, &from, |key, value| match (key, value) {
+            (&Key::Upload(digest), Value::Upload(upload)) => Some((digest, &**upload)),
+            _ => None,
+        })
     }
 
     /// Returns the uploads of a session that are not installed yet.
     fn uploads_of_session(&self, session: SessionId) -> Vec<Digest> {
-        let mut found = Vec::new();
         let from = Key::UploadOf(session, Digest([0; 32]));
-        self.scan(&from, &mut |key, _| match key {
-            &Key::UploadOf(of, digest) if of == session => {
-                found.push(digest);
-                ControlFlow::Continue(())
-            }
-            _ => ControlFlow::Break(()),
-        });
-        found
+        collect(self, &from, |key, _| match key {
+            &Key::UploadOf(owner, digest) if owner == session => Some(digest),
+            _ => None,
+        })
     }
 
     /// Returns when an upload is dropped, if neither a chunk nor its seal arrives first. A sealed
@@ -423,47 +363,30 @@ pub trait View {
 
     /// Returns all installed components, ordered by digest.
     fn components(&self) -> Vec<(Digest, &Component)> {
-        let mut found = Vec::new();
-        self.scan(
-            &Key::Component(Digest([0; 32])),
-            &mut |key, value| match (key, value) {
-                (&Key::Component(digest), Value::Component(component)) => {
-                    found.push((digest, &**component));
-                    ControlFlow::Continue(())
-                }
-                _ => ControlFlow::Break(()),
-            },
-        );
-        found
+        let from = Key::Component(Digest([0; 32]));
+        collect(self, &from, |key, value| match (key, value) {
+            (&Key::Component(digest), Value::Component(component)) => Some((digest, &**component)),
+            _ => None,
+        })
     }
 
     /// Returns the offsets of the chunks of an upload or component, in ascending order.
     fn chunk_offsets(&self, digest: Digest) -> Vec<u32> {
-        let mut found = Vec::new();
-        self.scan(&Key::Chunk(digest, 0), &mut |key, _| match key {
-            &Key::Chunk(of, offset) if of == digest => {
-                found.push(offset);
-                ControlFlow::Continue(())
-            }
-            _ => ControlFlow::Break(()),
-        });
-        found
+        let from = Key::Chunk(digest, 0);
+        collect(self, &from, |key, _| match key {
+            &Key::Chunk(whole, offset) if whole == digest => Some(offset),
+            _ => None,
+        })
     }
 
     /// Returns the bytes of a component, or of an upload as far as they were received.
     fn component_bytes(&self, digest: Digest) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        self.scan(
-            &Key::Chunk(digest, 0),
-            &mut |key, value| match (key, value) {
-                (Key::Chunk(of, _), Value::Chunk(chunk)) if *of == digest => {
-                    bytes.extend_from_slice(chunk);
-                    ControlFlow::Continue(())
-                }
-                _ => ControlFlow::Break(()),
-            },
-        );
-        bytes
+        let from = Key::Chunk(digest, 0);
+        let chunks = collect(self, &from, |key, value| match (key, value) {
+            (Key::Chunk(whole, _), Value::Chunk(chunk)) if *whole == digest => Some(&**chunk),
+            _ => None,
+        });
+        chunks.concat()
     }
 
     fn map(&self, map: MapId) -> Option<&MapRecord> {
@@ -486,15 +409,11 @@ pub trait View {
 
     /// Returns all partition maps in ascending order.
     fn maps(&self) -> Vec<MapId> {
-        let mut found = Vec::new();
-        self.scan(&Key::Map(MapId::ZERO), &mut |key, _| match key {
-            &Key::Map(map) => {
-                found.push(map);
-                ControlFlow::Continue(())
-            }
-            _ => ControlFlow::Break(()),
-        });
-        found
+        let from = Key::Map(MapId::ZERO);
+        collect(self, &from, |key, _| match key {
+            &Key::Map(map) => Some(map),
+            _ => None,
+        })
     }
 
     /// Returns the part of a map that changes often.
@@ -527,63 +446,38 @@ pub trait View {
 
     /// Returns the partitions of a map in ascending order.
     fn partitions(&self, map: MapId) -> Vec<PartitionId> {
-        let mut found = Vec::new();
-        self.scan(
-            &Key::Partition(map, PartitionId(0)),
-            &mut |key, _| match key {
-                &Key::Partition(of, partition) if of == map => {
-                    found.push(partition);
-                    ControlFlow::Continue(())
-                }
-                _ => ControlFlow::Break(()),
-            },
-        );
-        found
+        let from = Key::Partition(map, PartitionId(0));
+        collect(self, &from, |key, _| match key {
+            &Key::Partition(within, partition) if within == map => Some(partition),
+            _ => None,
+        })
     }
 
     /// Returns the moving partitions of a map in ascending order.
     fn moving(&self, map: MapId) -> Vec<PartitionId> {
-        let mut found = Vec::new();
-        self.scan(&Key::Moving(map, PartitionId(0)), &mut |key, _| match key {
-            &Key::Moving(of, partition) if of == map => {
-                found.push(partition);
-                ControlFlow::Continue(())
-            }
-            _ => ControlFlow::Break(()),
-        });
-        found
+        let from = Key::Moving(map, PartitionId(0));
+        collect(self, &from, |key, _| match key {
+            &Key::Moving(within, partition) if within == map => Some(partition),
+            _ => None,
+        })
     }
 
     /// Returns the partitions that a member holds or is a move's target for, in ascending order.
     fn held_by(&self, map: MapId, member: MemberIndex) -> Vec<PartitionId> {
-        let mut found = Vec::new();
-        self.scan(
-            &Key::HeldBy(map, member, PartitionId(0)),
-            &mut |key, _| match key {
-                &Key::HeldBy(of, by, partition) if (of, by) == (map, member) => {
-                    found.push(partition);
-                    ControlFlow::Continue(())
-                }
-                _ => ControlFlow::Break(()),
-            },
-        );
-        found
+        let from = Key::HeldBy(map, member, PartitionId(0));
+        collect(self, &from, |key, _| match key {
+            &Key::HeldBy(within, by, partition) if (within, by) == (map, member) => Some(partition),
+            _ => None,
+        })
     }
 
     /// Returns the partitions of a map that changed after `zxid`, in the order of their changes.
     fn changed_after(&self, map: MapId, zxid: Zxid) -> Vec<PartitionId> {
-        let mut found = Vec::new();
-        self.scan(
-            &Key::ChangedAt(map, zxid.next(), PartitionId(0)),
-            &mut |key, _| match key {
-                &Key::ChangedAt(of, _, partition) if of == map => {
-                    found.push(partition);
-                    ControlFlow::Continue(())
-                }
-                _ => ControlFlow::Break(()),
-            },
-        );
-        found
+        let from = Key::ChangedAt(map, zxid.next(), PartitionId(0));
+        collect(self, &from, |key, _| match key {
+            &Key::ChangedAt(within, _, partition) if within == map => Some(partition),
+            _ => None,
+        })
     }
 
     /// Returns the current incarnation of a live member (rule R34).
@@ -605,4 +499,30 @@ pub trait View {
         let lives = self.incarnation(group, member) == Some(owner.incarnation);
         lives.then_some(owner.token)
     }
+}
+
+/// Collects what `item` returns for the records from `from` on, until it returns none.
+fn collect<'a, T>(
+    view: &'a (impl View + ?Sized),
+    from: &Key,
+    item: impl Fn(&'a Key, &'a Value) -> Option<T>,
+) -> Vec<T> {
+    collect_at_most(view, from, usize::MAX, item)
+}
+
+fn collect_at_most<'a, T>(
+    view: &'a (impl View + ?Sized),
+    from: &Key,
+    limit: usize,
+    item: impl Fn(&'a Key, &'a Value) -> Option<T>,
+) -> Vec<T> {
+    let mut found = Vec::new();
+    view.scan(from, &mut |key, value| match item(key, value) {
+        Some(item) if found.len() < limit => {
+            found.push(item);
+            ControlFlow::Continue(())
+        }
+        _ => ControlFlow::Break(()),
+    });
+    found
 }
