@@ -7,7 +7,7 @@ use folkmoot_proto::{SessionId, Zxid};
 use serde_json::{Value, json};
 
 use super::Detection;
-use super::subjects::Membership;
+use super::subjects::{Membership, Subject};
 use super::tables::{self, Verdict, u64s};
 use crate::policy::{PolicyAnswer, Table};
 
@@ -82,20 +82,12 @@ impl Detection {
 
     /// Copies the question to a detector, if that was requested.
     pub(super) fn copy_question(&mut self, detector: Zxid, tables: &[Table]) {
-        let group = self
-            .observed
-            .as_ref()
-            .map(|observed| observed.group.as_str());
-        if group.and_then(|group| self.serves(group)) != Some(detector) {
-            return;
-        }
-        let active = self
-            .detectors
-            .get(&detector)
-            .map(|chosen| chosen.choice.clone());
-        if let Some(observed) = &mut self.observed {
+        let observed = self.observed.as_ref();
+        let serving = observed.and_then(|observed| self.serves(&observed.group));
+        if let Some(observed) = self.observed.as_mut().filter(|_| serving == Some(detector)) {
+            let chosen = self.detectors.get(&detector);
             observed.question = Some(DetectorQuestion {
-                active,
+                active: chosen.map(|chosen| chosen.choice.clone()),
                 tables: tables.to_vec(),
             });
         }
@@ -161,9 +153,7 @@ impl Detection {
     }
 
     fn memberships(&self, session: SessionId) -> &[Membership] {
-        let subject = self.subjects.get(session);
-        let placement = subject.and_then(|subject| subject.placement.as_ref());
-        placement.map_or(&[], |placement| placement.memberships.as_slice())
+        self.subjects.get(session).map_or(&[], Subject::memberships)
     }
 
     fn is_member(&self, session: SessionId, group: &str) -> bool {

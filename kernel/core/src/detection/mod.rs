@@ -162,14 +162,9 @@ impl Detection {
 
     pub(crate) fn expired(&mut self, session: SessionId, active: Tick) {
         self.brake.expired(active.0 / 1000);
-        let placement = self
-            .subjects
-            .get(session)
-            .and_then(|subject| subject.placement.as_ref());
-        if let Some(placement) = placement
-            && !placement.zone.is_empty()
-        {
-            self.expiries.push_back((active, placement.zone.clone()));
+        let zone = self.subjects.get(session).map_or("", Subject::zone);
+        if !zone.is_empty() {
+            self.expiries.push_back((active, zone.to_owned()));
             if self.expiries.len() > RECENT_EXPIRIES_MAX {
                 self.expiries.pop_front();
             }
@@ -192,9 +187,7 @@ impl Detection {
     /// its groups are unknown, and may return a detector more than once.
     fn serving(&self, subject: &Subject) -> impl Iterator<Item = Zxid> {
         let placement = subject.placement.as_ref();
-        let memberships = placement
-            .into_iter()
-            .flat_map(|placement| &placement.memberships);
+        let memberships = subject.memberships().iter();
         let of_groups = memberships.filter_map(|membership| self.serves(&membership.group));
         let in_none = placement.filter(|placement| placement.memberships.is_empty());
         let by_default = in_none.and_then(|_| self.serves(""));
@@ -273,11 +266,8 @@ impl Detection {
     /// none of their sessions is silent, unless they asked to be called now.
     fn judged(&self, by: &[Zxid], now: Tick, active: Tick) -> BTreeMap<Zxid, Vec<Judged<'_>>> {
         let is_due = |zxid: &Zxid| {
-            let poll_at = self
-                .detectors
-                .get(zxid)
-                .and_then(|detector| detector.poll_at);
-            poll_at.is_some_and(|at| at <= now)
+            let detector = self.detectors.get(zxid);
+            detector.is_some_and(|detector| detector.poll_at.is_some_and(|at| at <= now))
         };
         let start = |zxid: &Zxid| (*zxid, (Vec::new(), is_due(zxid)));
         let mut judged: BTreeMap<Zxid, (Vec<Judged<'_>>, bool)> = by.iter().map(start).collect();

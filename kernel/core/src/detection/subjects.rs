@@ -192,14 +192,8 @@ impl Subjects {
     }
 
     pub(super) fn remove(&mut self, session: SessionId) {
-        let placement = self
-            .by_session
-            .remove(&session)
-            .and_then(|subject| subject.placement);
-        for membership in placement
-            .into_iter()
-            .flat_map(|placement| placement.memberships)
-        {
+        let subject = self.by_session.remove(&session);
+        for membership in subject.iter().flat_map(Subject::memberships) {
             let path = live_path_of(&membership.group, &membership.member);
             if self.by_live_path.get(&path) == Some(&session) {
                 self.by_live_path.remove(&path);
@@ -295,6 +289,18 @@ impl Subjects {
 }
 
 impl Subject {
+    /// Returns its memberships as last read.
+    pub(super) fn memberships(&self) -> &[Membership] {
+        self.placement
+            .as_ref()
+            .map_or(&[], |read| &read.memberships)
+    }
+
+    /// Returns its zone, which is empty if it is unknown.
+    pub(super) fn zone(&self) -> &str {
+        self.placement.as_ref().map_or("", |read| &read.zone)
+    }
+
     /// Returns how long the session has been silent at `active`, in milliseconds.
     pub(super) fn silent_ms(&self, active: Tick) -> u64 {
         active.millis_since(self.seen_at)
@@ -348,8 +354,6 @@ fn read_placement(view: &impl View, session: SessionId) -> Placement {
 
 #[cfg(test)]
 mod tests {
-    use folkmoot_proto::ServerId;
-
     use super::*;
 
     const SESSION: SessionId = SessionId(1);

@@ -60,11 +60,7 @@ impl Detection {
         let (mut changes, mut any_marked) = (Vec::new(), false);
         let mut still_suspected = Vec::new();
         for (session, subject) in self.subjects.iter() {
-            let placement = subject.placement.as_ref().filter(|_| !subject.stale);
-            let memberships = placement
-                .into_iter()
-                .flat_map(|placement| &placement.memberships);
-            for membership in memberships {
+            for membership in subject.memberships().iter().filter(|_| !subject.stale) {
                 any_marked |= membership.suspect;
                 let detector = self.serves(&membership.group);
                 let verdict =

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use folkmoot_proto::{LogTime, SessionId, Tick};
 
-use super::CEILING_TIMEOUTS;
 use super::subjects::Subject;
+use super::{CEILING_TIMEOUTS, Figures};
 use crate::policy::{Cells, Table};
 
 /// The row number that stands for no row.
@@ -66,8 +66,8 @@ pub(super) fn input(
     for (zone, count) in expiries {
         zones.entry(zone).or_default().expired = *count;
     }
-    for row in rows.iter().filter(|row| !row.zone().is_empty()) {
-        let zone = zones.entry(row.zone()).or_default();
+    for row in rows.iter().filter(|row| !row.subject.zone().is_empty()) {
+        let zone = zones.entry(row.subject.zone()).or_default();
         zone.population += 1;
         zone.suspects += u32::from(row.state != State::Fine);
     }
@@ -91,11 +91,6 @@ struct Zone {
 }
 
 impl Row<'_> {
-    fn zone(&self) -> &str {
-        let placement = self.subject.placement.as_ref();
-        placement.map_or("", |placement| &placement.zone)
-    }
-
     fn class(&self) -> &str {
         let placement = self.subject.placement.as_ref();
         placement.map_or("", |placement| &placement.class)
@@ -114,8 +109,9 @@ fn subject_table(
         .iter()
         .map(|row| row.subject.history.figures())
         .collect();
+    let f64s = |cell: fn(&Figures) -> f64| Cells::F64s(figures.iter().map(cell).collect());
     let classes = rows.iter().map(|row| row.class().to_owned());
-    let zone = |row: &Row<'_>| match row.zone() {
+    let zone = |row: &Row<'_>| match row.subject.zone() {
         "" => NONE,
         name => zones.get(name).map_or(NONE, |zone| zone.row),
     };
@@ -148,18 +144,9 @@ fn subject_table(
             "arrivals-n",
             Cells::U32s(figures.iter().map(|row| row.n).collect()),
         )
-        .with(
-            "arrivals-mean-ms",
-            Cells::F64s(figures.iter().map(|row| row.mean_ms).collect()),
-        )
-        .with(
-            "arrivals-sd-ms",
-            Cells::F64s(figures.iter().map(|row| row.sd_ms).collect()),
-        )
-        .with(
-            "arrivals-p99-ms",
-            Cells::F64s(figures.iter().map(|row| row.p99_ms).collect()),
-        )
+        .with("arrivals-mean-ms", f64s(|row| row.mean_ms))
+        .with("arrivals-sd-ms", f64s(|row| row.sd_ms))
+        .with("arrivals-p99-ms", f64s(|row| row.p99_ms))
         .with("rtt-ms", Cells::F64s(rows.iter().map(rtt_ms).collect()))
         .with("connection", u32s(&|row| row.subject.connection as u32))
         .with("declared-pause-ms", u64s(&pause_ms))

@@ -9,6 +9,7 @@ use folkmoot_proto::partition::{MapRecord, MemberIndex, PartitionId, PolicyConfi
 use folkmoot_proto::{LogTime, MapId};
 use serde_json::{Value, json};
 
+use super::assignment::owner_first;
 use super::plan::{Plan, Planned};
 use super::plan_check::{same_members, scores};
 use super::plan_input::Rows;
@@ -57,7 +58,7 @@ impl Maps {
     ) -> Option<(PlanQuestion, Vec<Table>)> {
         let (Preview { map, rows }, tables) = self.preview(turn, group, trigger)?;
         let record = turn.view().map(map)?;
-        let mut roster = MemberCache::new(record);
+        let mut roster = MemberCache::default();
         roster.all(turn.view(), record);
         let question = PlanQuestion {
             map,
@@ -168,13 +169,7 @@ impl PlanQuestion {
     /// Returns the present members of a partition, the owner first.
     fn present(&self, partition: PartitionId) -> Vec<MemberIndex> {
         let record = self.state.partition(self.map, partition);
-        let Some(assignment) = record.map(|record| &record.assignment) else {
-            return Vec::new();
-        };
-        let owner = assignment.owner.map(|owner| owner.member);
-        let replicas = assignment.replicas.iter().map(|replica| replica.member);
-        let others = replicas.filter(|member| Some(*member) != owner);
-        owner.into_iter().chain(others).collect()
+        record.map_or_else(Vec::new, |record| owner_first(&record.assignment))
     }
 
     fn describe(&self, partition: PartitionId, active: &Accepted, candidate: &Accepted) -> Value {

@@ -16,6 +16,7 @@
 //! All of it is in the memory of one leader, and only determines when something is done.
 //! Assignments, moves, budgets and permits are replicated.
 
+mod assignment;
 mod comparison;
 mod fallback;
 pub mod invariants;

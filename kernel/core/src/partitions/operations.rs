@@ -10,11 +10,13 @@ use folkmoot_proto::partition::{
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{MapId, RequestId, SessionId, Zxid};
 
+use super::assignment::revoking;
 use super::permits;
 use super::preview;
 use super::roster::{MemberCache, MemberView};
 use super::run::Run;
 use super::settings;
+use super::steps::Next;
 use crate::mutation::{self, Mutation};
 use crate::policy::PolicyWorld;
 use crate::state::View;
@@ -185,7 +187,7 @@ fn remove(draft: &mut TransactionBuilder, map: MapId, record: &MapRecord) -> Res
             record.group
         )));
     }
-    let mut roster = MemberCache::new(record);
+    let mut roster = MemberCache::default();
     let now = draft.stamp().log_time;
     let fenced = |facts: &&MemberView| facts.fenced_until.is_some_and(|until| until > now);
     let members = roster.all(draft.view(), record);
@@ -277,13 +279,10 @@ fn move_partition(
     if before.spec.frozen {
         return Err(busy(record, partition, "it is frozen"));
     }
-    run.begin(
-        draft,
-        partition,
-        &before.assignment,
-        target,
-        MoveReason::Request,
-    )?;
+    let after = run
+        .steps(draft)
+        .begin(&before.assignment, target, MoveReason::Request);
+    run.assign(draft, partition, &before.assignment, after)?;
     run.finish(draft)
 }
 
@@ -301,7 +300,8 @@ fn cancel(
         return Err(busy(record, partition, reason));
     }
     let mut run = run(draft, map);
-    run.cancel(draft, partition, &before)?;
+    let after = run.steps(draft).cancelled(&before);
+    run.assign(draft, partition, &before, after)?;
     run.finish(draft)
 }
 
@@ -447,7 +447,11 @@ fn ready(
         return Ok(false);
     };
     replica.ready = true;
-    run.advance(draft, partition, &before, changed)?;
+    // The step that has become possible is taken in the same transaction.
+    if let Next::Assign(after) = run.steps(draft).next(&changed, false) {
+        changed = after;
+    }
+    run.assign(draft, partition, &before, changed)?;
     Ok(true)
 }
 
@@ -461,12 +465,12 @@ fn released(
     let Some(before) = run.assignment(draft, partition) else {
         return Ok(false);
     };
-    let revokes = |it: &folkmoot_proto::partition::Move| it.phase == MovePhase::Revoking;
-    let is_revoked = before.movement.as_ref().is_some_and(revokes) && before.owner == Some(owner);
+    let is_revoked = revoking(&before).is_some() && before.owner == Some(owner);
     if !is_revoked || !is_of(&before, movement) {
         return Ok(false);
     }
-    run.released(draft, partition, &before)?;
+    let after = run.steps(draft).released(&before);
+    run.assign(draft, partition, &before, after)?;
     Ok(true)
 }
 

@@ -8,6 +8,7 @@ use folkmoot_proto::limits::{MAP_PERMITS_MAX, PERMIT_MEMBERS_MAX, PERMIT_MS_MAX}
 use folkmoot_proto::partition::{MapRecord, MemberIndex, Permit};
 use folkmoot_proto::reply::{Outcome, Refusal};
 
+use super::assignment::replica_on;
 use super::roster::MemberCache;
 use crate::mutation::{self, Mutation};
 use crate::state::View;
@@ -71,7 +72,7 @@ fn reasons(
     stopping: &BTreeSet<MemberIndex>,
 ) -> Vec<String> {
     let view = draft.view();
-    let mut roster = MemberCache::new(record);
+    let mut roster = MemberCache::default();
     let mut reasons = Vec::new();
     let mut more = 0;
     let mut seen = BTreeSet::new();
@@ -82,11 +83,7 @@ fn reasons(
                 continue;
             };
             let mut stays = |member: MemberIndex| {
-                let replica = held
-                    .assignment
-                    .replicas
-                    .iter()
-                    .find(|it| it.member == member);
+                let replica = replica_on(&held.assignment, member);
                 let incarnation = roster.of(view, record, member).incarnation;
                 let ready =
                     replica.is_some_and(|it| it.ready && Some(it.incarnation) == incarnation);

@@ -169,13 +169,9 @@ impl Planner {
             .iter()
             .filter(|it| it.target.reason == MoveReason::Balance);
         for partition in balanced.map(|it| it.partition) {
-            let assignment = view
-                .partition(map, partition)
-                .map(|record| &record.assignment);
-            let assignment = assignment.filter(|last| last.why == MoveReason::Balance);
-            let token = assignment
-                .and_then(|assignment| assignment.owner)
-                .map(|owner| owner.token);
+            let stored = view.partition(map, partition);
+            let stored = stored.filter(|stored| stored.assignment.why == MoveReason::Balance);
+            let token = stored.and_then(|stored| Some(stored.assignment.owner?.token));
             let Some(token) = token.filter(|token| *token > self.reason) else {
                 continue;
             };
@@ -416,10 +412,16 @@ impl Controller {
             }
         };
         self.loads.answered(turn.tick(), &tables);
-        let mut roster = MemberCache::new(record);
+        let mut roster = MemberCache::default();
         let (view, log_time) = (turn.view(), turn.log_time());
-        let planned = (map, record);
-        let plan = plan_check::read(&tables, &asked.rows, view, planned, &mut roster, log_time);
+        let plan = plan_check::read(
+            &tables,
+            &asked.rows,
+            view,
+            (map, record),
+            &mut roster,
+            log_time,
+        );
         let is_current = asked.generation == self.planner.generation;
         let CheckedPlan { plan, left_out } = match plan {
             Ok(read) => read,
@@ -491,10 +493,9 @@ impl Controller {
         (map, record): (MapId, &MapRecord),
         unowned_only: bool,
     ) {
-        let mut roster = MemberCache::new(record);
-        let planned = (map, record);
+        let mut roster = MemberCache::default();
         let (view, now) = (turn.view(), turn.log_time());
-        let plan = fallback::plan(view, planned, &mut roster, now, unowned_only);
+        let plan = fallback::plan(view, (map, record), &mut roster, now, unowned_only);
         let plan = held_back(record, plan);
         if unowned_only {
             self.add(plan);

@@ -9,6 +9,7 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::{LogTime, MapId, Zxid};
 
+use super::assignment::replica_on;
 use super::roster::{MemberCache, MemberView};
 use crate::policy::{Cells, Table};
 use crate::state::{Key, Value, View};
@@ -83,7 +84,7 @@ struct Moves {
 impl PlanInput {
     /// Begins the tables of a map, with its members.
     pub(super) fn new(view: &impl View, (map, record): (MapId, &MapRecord)) -> Self {
-        let members = MemberCache::new(record).into_all(view, record);
+        let members = MemberCache::default().into_all(view, record);
         let row_of = members.keys().copied().zip(0..).collect();
         Self {
             map,
@@ -218,10 +219,7 @@ impl Replicas {
             };
             let lives = members.get(&member).and_then(|facts| facts.incarnation);
             let is_ready = |it: &Replica| it.ready && lives == Some(it.incarnation);
-            let replica = assignment
-                .replicas
-                .iter()
-                .find(|replica| replica.member == member);
+            let replica = replica_on(assignment, member);
             self.partition.push(row);
             self.member.push(*member_row);
             self.role.push(u32::from(!leads));

@@ -50,7 +50,7 @@ impl Preview {
             (None, _) => Err("the partition map was removed".to_owned()),
             (_, Err(failure)) => Err(failure.to_string()),
             (Some(record), Ok(answer)) => {
-                let mut roster = MemberCache::new(record);
+                let mut roster = MemberCache::default();
                 let map = (self.map, record);
                 plan_check::read(&answer, &self.rows, view, map, &mut roster, turn.log_time())
                     .map(|read| plan_check::describe(&read.plan, &answer, view, map))
@@ -68,7 +68,7 @@ pub(super) fn kernel_plan(
     (map, record): (MapId, &MapRecord),
     now: LogTime,
 ) -> String {
-    let mut roster = MemberCache::new(record);
+    let mut roster = MemberCache::default();
     let plan = fallback::plan(view, (map, record), &mut roster, now, false);
     let plan = plan::held_back(record, plan);
     bounded(&plan_check::describe(&plan, &[], view, (map, record)))

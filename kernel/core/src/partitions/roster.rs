@@ -72,20 +72,12 @@ impl<'a> From<&'a MemberView> for MemberFacts<'a> {
 }
 
 /// The members of a map as of one transaction, each looked up once.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct MemberCache {
-    group: String,
     facts: BTreeMap<MemberIndex, MemberView>,
 }
 
 impl MemberCache {
-    pub(super) fn new(map: &MapRecord) -> Self {
-        Self {
-            group: map.group.clone(),
-            facts: BTreeMap::new(),
-        }
-    }
-
     /// Returns the state of a member, which is empty for a number that is not in use.
     pub(super) fn of(
         &mut self,
@@ -93,7 +85,7 @@ impl MemberCache {
         map: &MapRecord,
         member: MemberIndex,
     ) -> &MemberView {
-        let group = &self.group;
+        let group = &map.group;
         self.facts.entry(member).or_insert_with(|| {
             let name = map.members.get(member.0 as usize);
             name.map_or_else(MemberView::default, |name| look_up(view, group, name))

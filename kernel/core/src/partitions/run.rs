@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::limits::MOVES_IN_FLIGHT_MAX;
 use folkmoot_proto::partition::{
-    Assignment, Bucket, MapLedger, MapRecord, MemberIndex, MovePhase, MoveReason, PartitionId,
+    Assignment, Bucket, MapLedger, MapRecord, MemberIndex, MoveReason, PartitionId,
 };
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{LogTime, MapId, Tick};
 
+use super::assignment::{replica_on, revoking};
 use super::plan::Target;
 use super::roster::MemberCache;
 use super::steps::{Next, Steps};
@@ -71,9 +72,7 @@ impl Controller {
             .retain(|partition, _| moving.binary_search(partition).is_ok());
         for partition in moving {
             let record = applied.partition(map, partition);
-            let movement = record.and_then(|record| record.assignment.movement.as_ref());
-            let Some(movement) = movement.filter(|movement| movement.phase == MovePhase::Revoking)
-            else {
+            let Some(movement) = record.and_then(|record| revoking(&record.assignment)) else {
                 continue;
             };
             let noted = self.revoked.get(&partition);
@@ -140,7 +139,7 @@ impl Run {
         }
         Some(Self {
             map,
-            roster: MemberCache::new(&record),
+            roster: MemberCache::default(),
             record,
             before: ledger.clone(),
             ledger,
@@ -217,11 +216,8 @@ impl Run {
 
     fn is_late(&self, draft: &TransactionBuilder, partition: PartitionId) -> bool {
         let record = draft.view().partition(self.map, partition);
-        let movement = record.and_then(|record| record.assignment.movement.as_ref());
-        let late = |deadline: LogTime| deadline <= draft.stamp().log_time;
-        movement.is_some_and(|movement| {
-            movement.phase == MovePhase::Revoking && late(movement.deadline)
-        })
+        let movement = record.and_then(|record| revoking(&record.assignment));
+        movement.is_some_and(|movement| movement.deadline <= draft.stamp().log_time)
     }
 
     /// Returns whether one timeout of the owner's session has passed since this leader applied the
@@ -315,13 +311,9 @@ impl Run {
             // Recovery has a budget of its own. If it is used up, other moves can still begin.
             return Ok(if recovers { Begun::Later } else { Begun::Full });
         }
-        self.begin(
-            draft,
-            partition,
-            &before,
-            target.members.clone(),
-            target.reason,
-        )?;
+        let members = target.members.clone();
+        let after = self.steps(draft).begin(&before, members, target.reason);
+        self.assign(draft, partition, &before, after)?;
         Ok(Begun::Yes)
     }
 
@@ -339,10 +331,7 @@ impl Run {
         let mut incarnations = target.members.iter().zip(&target.incarnations);
         let (roster, record) = (&mut self.roster, &self.record);
         incarnations.all(|(member, incarnation)| {
-            let has = before
-                .replicas
-                .iter()
-                .any(|replica| replica.member == *member);
+            let has = replica_on(before, *member).is_some();
             let facts = roster.of(draft.view(), record, *member);
             facts.incarnation == Some(*incarnation) && (has || facts.accepts_partitions())
         })
@@ -361,14 +350,8 @@ impl Run {
         }
         let config = &self.record.config;
         let owner = before.owner.map(|owner| owner.member);
-        let has = |member: &MemberIndex| {
-            before
-                .replicas
-                .iter()
-                .any(|replica| replica.member == *member)
-        };
-        let gains = target.members.iter().filter(|member| !has(member));
-        let mut concerned = gains.copied().chain(owner);
+        let gains = |member: &MemberIndex| replica_on(before, *member).is_none();
+        let mut concerned = target.members.iter().copied().filter(gains).chain(owner);
         let in_progress = |member| self.by_member.get(&member).copied().unwrap_or_default();
         concerned.all(|member| in_progress(member) < config.member_moves_in_flight_max)
     }
@@ -395,58 +378,8 @@ impl Run {
         true
     }
 
-    /// Begins a move, regardless of the budget.
-    pub(super) fn begin(
-        &mut self,
-        draft: &mut TransactionBuilder,
-        partition: PartitionId,
-        before: &Assignment,
-        members: Vec<MemberIndex>,
-        reason: MoveReason,
-    ) -> Result<(), Refusal> {
-        let after = self.steps(draft).begin(before, members, reason);
-        self.assign(draft, partition, before, after)
-    }
-
-    /// Continues a move whose owner has released the partition.
-    pub(super) fn released(
-        &mut self,
-        draft: &mut TransactionBuilder,
-        partition: PartitionId,
-        before: &Assignment,
-    ) -> Result<(), Refusal> {
-        let after = self.steps(draft).released(before);
-        self.assign(draft, partition, before, after)
-    }
-
-    pub(super) fn cancel(
-        &mut self,
-        draft: &mut TransactionBuilder,
-        partition: PartitionId,
-        before: &Assignment,
-    ) -> Result<(), Refusal> {
-        let after = self.steps(draft).cancelled(before);
-        self.assign(draft, partition, before, after)
-    }
-
-    /// Takes the step that is possible immediately after a change. `before` is the assignment
-    /// before this transaction, and `changed` the current one.
-    pub(super) fn advance(
-        &mut self,
-        draft: &mut TransactionBuilder,
-        partition: PartitionId,
-        before: &Assignment,
-        changed: Assignment,
-    ) -> Result<(), Refusal> {
-        let after = match self.steps(draft).next(&changed, false) {
-            Next::Assign(after) => after,
-            _ => changed,
-        };
-        self.assign(draft, partition, before, after)
-    }
-
     /// Writes a new assignment, and updates the number of moves.
-    fn assign(
+    pub(super) fn assign(
         &mut self,
         draft: &mut TransactionBuilder,
         partition: PartitionId,
@@ -464,11 +397,7 @@ impl Run {
         for member in concerned(&after) {
             *self.by_member.entry(member).or_default() += 1;
         }
-        let revokes = |assignment: &Assignment| {
-            let movement = assignment.movement.as_ref();
-            let movement = movement.filter(|movement| movement.phase == MovePhase::Revoking);
-            movement.map(|movement| movement.id)
-        };
+        let revokes = |assignment| revoking(assignment).map(|movement| movement.id);
         if revokes(&after).is_some() && revokes(&after) != revokes(before) {
             self.ledger.last_revoke = draft.stamp().zxid;
         }
@@ -503,7 +432,8 @@ impl Run {
         &mut self.roster
     }
 
-    fn steps<'a>(&'a mut self, draft: &'a TransactionBuilder) -> Steps<'a, impl View> {
+    /// Returns the steps that are possible in this transaction. They ignore the budget.
+    pub(super) fn steps<'a>(&'a mut self, draft: &'a TransactionBuilder) -> Steps<'a, impl View> {
         Steps {
             view: draft.view(),
             map: &self.record,

@@ -9,6 +9,7 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::{LogTime, Zxid};
 
+use super::assignment::{owner_first, replica_on};
 use super::roster::{MemberCache, MemberView};
 use crate::mutation::{self, Mutation};
 use crate::state::{Stamp, View};
@@ -118,8 +119,7 @@ impl<V: View> Steps<'_, V> {
     }
 
     fn ready_member(&mut self, assignment: &Assignment, member: MemberIndex) -> bool {
-        let replica = assignment.replicas.iter().find(|it| it.member == member);
-        replica.is_some_and(|replica| self.is_ready(replica))
+        replica_on(assignment, member).is_some_and(|replica| self.is_ready(replica))
     }
 
     /// Updates the replicas of a moving partition: a member that returned in another incarnation
@@ -173,10 +173,7 @@ impl<V: View> Steps<'_, V> {
     }
 
     fn with_owner_first(&mut self, assignment: &Assignment) -> Vec<MemberIndex> {
-        let owner = assignment.owner.map(|owner| owner.member);
-        let mut target: Vec<MemberIndex> = owner.into_iter().collect();
-        let others = assignment.replicas.iter().map(|replica| replica.member);
-        target.extend(others.filter(|member| Some(*member) != owner));
+        let mut target = owner_first(assignment);
         target.retain(|member| self.facts(*member).lives());
         target
     }
@@ -195,11 +192,8 @@ impl<V: View> Steps<'_, V> {
             return Next::Nothing;
         }
         let now = self.stamp.log_time;
-        let owner = after.owner.map(|owner| owner.member);
-        let replicas = after.replicas.iter().map(|replica| replica.member);
-        let members: Vec<MemberIndex> = owner.into_iter().chain(replicas).collect();
         let mut waits = Next::Unowned;
-        for member in members {
+        for member in owner_first(after) {
             let facts = self.facts(member);
             if facts.is_within_offline_delay(now) {
                 waits = waits.sooner(facts.offline_until);

@@ -92,11 +92,6 @@ impl Speculative {
         &mut self.base
     }
 
-    #[must_use]
-    pub fn into_base(self) -> State {
-        self.base
-    }
-
     /// Returns the number of transactions in the overlay.
     #[must_use]
     pub fn overlay_txns(&self) -> usize {

@@ -1,0 +1,22 @@
+//! Questions about the assignment of a partition, which steps and plans share.
+
+use folkmoot_proto::partition::{Assignment, MemberIndex, Move, MovePhase, Replica};
+
+/// Returns the replica on a member.
+pub(super) fn replica_on(assignment: &Assignment, member: MemberIndex) -> Option<&Replica> {
+    assignment.replicas.iter().find(|it| it.member == member)
+}
+
+/// Returns the move that is revoking the partition from its owner.
+pub(super) fn revoking(assignment: &Assignment) -> Option<&Move> {
+    let movement = assignment.movement.as_ref();
+    movement.filter(|movement| movement.phase == MovePhase::Revoking)
+}
+
+/// Returns the owner, and then the other members with a replica.
+pub(super) fn owner_first(assignment: &Assignment) -> Vec<MemberIndex> {
+    let owner = assignment.owner.map(|owner| owner.member);
+    let replicas = assignment.replicas.iter().map(|replica| replica.member);
+    let others = replicas.filter(|member| Some(*member) != owner);
+    owner.into_iter().chain(others).collect()
+}
