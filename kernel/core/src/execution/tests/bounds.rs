@@ -14,7 +14,7 @@ use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
 use folkmoot_proto::reply::{Outcome, Refusal, TreeOutcome};
 use folkmoot_proto::{Digest, LogIndex, ReadId, RequestId, Ticket, frame};
 
-use super::clients::{Client, create, invoke, replies};
+use super::clients::{Client, create, invoke, invoke_with, mount, replies};
 use super::cluster::{Cluster, Proposals, server};
 use crate::consensus::ConsensusEvent;
 use crate::execution::ExecutionAction;
@@ -22,14 +22,6 @@ use crate::state::View;
 
 fn value(path: &str, bytes: usize) -> Operation {
     TreeOperation::create(path, vec![7; bytes], NodeKind::PERSISTENT_SEQUENTIAL).into()
-}
-
-fn call_with(mount: &str, operation: &str, payload: Vec<u8>) -> Operation {
-    Operation::Invoke {
-        mount: mount.to_owned(),
-        operation: operation.to_owned(),
-        payload,
-    }
 }
 
 /// While too few disks have room, clients' writes are refused, except for those that end or delete
@@ -137,7 +129,7 @@ fn r5_every_batch_fits_into_a_frame() {
     for _ in 0..200 {
         cluster.send(&mut client, value("/v", 1000));
     }
-    cluster.send(&mut client, call_with("/h", "write", vec![4]));
+    cluster.send(&mut client, invoke_with("/h", "write", vec![4]));
     cluster.send(&mut client, create("/b"));
     cluster.run();
     while let Some(batch) = cluster.proposed.front() {
@@ -160,14 +152,7 @@ fn a_leader_forgets_sessions_that_have_ended() {
     let mut cluster = Cluster::new(3);
     for _ in 0..10 {
         let client = cluster.open_for(server(2), 1_000);
-        let (session, epoch) = (client.session, client.epoch);
-        let request = folkmoot_proto::client::Request {
-            id: RequestId(7),
-            acked_up_to: RequestId::ZERO,
-            guards: Vec::new(),
-            operation: Operation::Sync,
-        };
-        cluster.forward(server(2), session, epoch, request);
+        cluster.forward(&client, 7, Operation::Sync);
         cluster.run();
     }
     let kept = |cluster: &mut Cluster| {
@@ -185,14 +170,11 @@ fn r5_a_plugins_writes_and_reply_fit_into_one_transaction() {
     let mut cluster = Cluster::new(1);
     let mut client = cluster.open(server(1));
     cluster.install_and_mount(&mut client, "hostile", "/h");
-    let reply = cluster.call(&mut client, call_with("/h", "write-and-reply", vec![4]));
-    assert!(
-        matches!(reply, Err(Refusal::PluginFault { .. })),
-        "{reply:?}"
-    );
+    let reply = cluster.call(&mut client, invoke_with("/h", "write-and-reply", vec![4]));
+    assert_matches!(reply, Err(Refusal::PluginFault { .. }));
     assert!(cluster.state(server(1)).node("/h/w0").is_none());
-    let reply = cluster.call(&mut client, call_with("/h", "write-and-reply", vec![2]));
-    assert!(matches!(reply, Ok(Outcome::Invoked(_))), "{reply:?}");
+    let reply = cluster.call(&mut client, invoke_with("/h", "write-and-reply", vec![2]));
+    assert_matches!(reply, Ok(Outcome::Invoked(_)));
 }
 
 /// Each timer fits into a transaction, but all that are due together do not.
@@ -204,7 +186,7 @@ fn r12_timers_that_exceed_one_transaction_still_fire() {
     for name in 0..5 {
         let payload = vec![name; 1_000_000];
         cluster
-            .call(&mut client, call_with("/h", "timer", payload))
+            .call(&mut client, invoke_with("/h", "timer", payload))
             .expect("set");
     }
     cluster.pass_ms(1000);
@@ -239,10 +221,7 @@ fn r2_forwarded_requests_fit_into_a_frame() {
     cluster.send(&mut client, value("/v", FRAME_BYTES_MAX - 1000));
     cluster.run();
     let closing = cluster.frames(&client).pop();
-    assert!(
-        matches!(closing, Some(ServerFrame::Closing { .. })),
-        "{closing:?}"
-    );
+    assert_matches!(closing, Some(ServerFrame::Closing { .. }));
 }
 
 fn upload(cluster: &mut Cluster, client: &mut Client, bytes: &[u8]) -> Operation {
@@ -268,14 +247,11 @@ fn r31_a_component_that_was_refused_is_examined_again() {
     for _ in 0..2 {
         let install = upload(&mut cluster, &mut client, b"bad");
         let waiting = cluster.call(&mut client, install);
-        assert!(matches!(waiting, Ok(Outcome::Waiting(_))), "{waiting:?}");
+        assert_matches!(waiting, Ok(Outcome::Waiting(_)));
         let completion = cluster.next_frame(&client);
-        assert!(
-            matches!(
-                completion,
-                Some(ServerFrame::Completion { reply: Err(_), .. })
-            ),
-            "{completion:?}"
+        assert_matches!(
+            completion,
+            Some(ServerFrame::Completion { reply: Err(_), .. })
         );
     }
 }
@@ -289,21 +265,18 @@ fn r31_a_component_that_cannot_be_installed_is_refused() {
     cluster.hold_examinations = true;
     let install = upload(&mut cluster, &mut client, b"lock");
     let waiting = cluster.call(&mut client, install);
-    assert!(matches!(waiting, Ok(Outcome::Waiting(_))), "{waiting:?}");
+    assert_matches!(waiting, Ok(Outcome::Waiting(_)));
     let (now, digest) = (cluster.now(), Digest::of(b"lock"));
     let execution = &mut cluster.server(server(1)).execution;
     execution.handle_examined(now, digest, Ok("x".repeat(1024 * 1024)));
     cluster.run();
     let completion = cluster.frames(&client).pop();
-    assert!(
-        matches!(
-            completion,
-            Some(ServerFrame::Completion {
-                reply: Err(Refusal::ComponentRefused { .. }),
-                ..
-            })
-        ),
-        "{completion:?}"
+    assert_matches!(
+        completion,
+        Some(ServerFrame::Completion {
+            reply: Err(Refusal::ComponentRefused { .. }),
+            ..
+        })
     );
     assert!(cluster.state(server(1)).upload(digest).is_none());
     let execution = &cluster.server(server(1)).execution;
@@ -317,20 +290,9 @@ fn a_configuration_fits_into_the_node_of_its_mount() {
     let mut cluster = Cluster::new(1);
     let mut client = cluster.open(server(1));
     let digest = cluster.install(&mut client, "lock");
-    let mut mount = |config: Vec<u8>| {
-        let path = "/lock".to_owned();
-        let mount = Operation::Mount {
-            path,
-            digest,
-            config,
-        };
-        cluster.call(&mut client, mount)
-    };
+    let mut mount = |config: Vec<u8>| cluster.call(&mut client, mount("/lock", digest, &config));
     let refused = mount(vec![1; 200_000]);
-    assert!(
-        matches!(refused, Err(Refusal::TooLarge { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(Refusal::TooLarge { .. }));
     assert_eq!(mount(vec![1; 100_000]), Ok(Outcome::Mounted));
     assert_eq!(mount(vec![b'x'; 1_000_000]), Ok(Outcome::Mounted));
 }
@@ -370,8 +332,8 @@ fn r12_the_events_of_a_mount_are_limited_in_bytes() {
     cluster.server(server(1)).plugins.faults_left = 1_000;
     for name in 0..40 {
         let payload = vec![name; 1_000_000];
-        let set = cluster.call(&mut client, call_with("/h", "timer", payload));
-        assert!(matches!(set, Ok(Outcome::Invoked(_))), "{set:?}");
+        let set = cluster.call(&mut client, invoke_with("/h", "timer", payload));
+        assert_matches!(set, Ok(Outcome::Invoked(_)));
         cluster.pass_ms(100);
         let state = cluster.state(server(1));
         let mount = state.mount_at("/h").expect("it is mounted").id;
@@ -397,20 +359,17 @@ fn r31_a_new_leader_repeats_an_unfinished_examination() {
     cluster.hold_examinations = true;
     let install = upload(&mut cluster, &mut client, b"lock");
     let waiting = cluster.call(&mut client, install);
-    assert!(matches!(waiting, Ok(Outcome::Waiting(_))), "{waiting:?}");
+    assert_matches!(waiting, Ok(Outcome::Waiting(_)));
     cluster.hold_examinations = false;
     cluster.elect(server(2));
     cluster.run();
     let completion = cluster.frames(&client).pop();
-    assert!(
-        matches!(
-            completion,
-            Some(ServerFrame::Completion {
-                reply: Ok(Outcome::Installed),
-                ..
-            })
-        ),
-        "{completion:?}"
+    assert_matches!(
+        completion,
+        Some(ServerFrame::Completion {
+            reply: Ok(Outcome::Installed),
+            ..
+        })
     );
 }
 
@@ -482,10 +441,7 @@ fn r32_a_session_has_few_uploads_and_their_chunks_are_large() {
         data: vec![0],
     };
     let refused = cluster.call(&mut client, tiny);
-    assert!(
-        matches!(refused, Err(Refusal::ComponentRefused { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(Refusal::ComponentRefused { .. }));
 }
 
 /// One session's reads wait for a request that is never sent. Another session's reads are served.
@@ -510,23 +466,17 @@ fn r2_reads_of_one_session_leave_room_for_those_of_others() {
     cluster.frame(server(1), other.stream, read(1, 0));
     cluster.run();
     let served = cluster.frames(&other);
-    assert!(
-        matches!(
-            served.as_slice(),
-            [ServerFrame::ReadReply { result: Ok(_), .. }]
-        ),
-        "{served:?}"
+    assert_matches!(
+        served.as_slice(),
+        [ServerFrame::ReadReply { result: Ok(_), .. }]
     );
     let refused = cluster.frames(&client);
-    assert!(
-        matches!(
-            refused.first(),
-            Some(ServerFrame::ReadReply {
-                result: Err(ReadRefusal::TooManyReads),
-                ..
-            })
-        ),
-        "{refused:?}"
+    assert_matches!(
+        refused.first(),
+        Some(ServerFrame::ReadReply {
+            result: Err(ReadRefusal::TooManyReads),
+            ..
+        })
     );
 }
 
@@ -542,8 +492,5 @@ fn r7_the_tickets_of_an_acknowledgement_are_limited() {
         Ok(Outcome::Acknowledged)
     );
     let refused = cluster.call(&mut client, acknowledge(100_000));
-    assert!(
-        matches!(refused, Err(Refusal::TooLarge { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(Refusal::TooLarge { .. }));
 }

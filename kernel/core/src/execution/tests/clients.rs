@@ -196,7 +196,11 @@ impl Cluster {
         self.send_guarded(client, id, guards, operation);
         self.run();
         match self.next_frame(client) {
-            Some(ServerFrame::Reply { id: of, reply, .. }) if of == id => reply,
+            Some(ServerFrame::Reply {
+                id: answered,
+                reply,
+                ..
+            }) if answered == id => reply,
             other => panic!("expected a reply to {id}: {other:?}"),
         }
     }
@@ -234,7 +238,7 @@ impl Cluster {
 
     /// Returns the sequence numbers of the client's acknowledged heartbeats.
     pub(super) fn acknowledged(&self, client: &Client) -> Vec<u64> {
-        let of = |control: &(ServerId, ConnectionId, ControlReply)| match control {
+        let sequence = |control: &(ServerId, ConnectionId, ControlReply)| match control {
             (_, connection, ControlReply::HeartbeatAck { sequence, sessions })
                 if connection.0 == client.stream.0
                     && sessions
@@ -245,7 +249,7 @@ impl Cluster {
             }
             _ => None,
         };
-        self.controls.iter().filter_map(of).collect()
+        self.controls.iter().filter_map(sequence).collect()
     }
 
     /// Same as [`Cluster::call`], but first discards earlier frames, such as a rewind.
@@ -257,14 +261,7 @@ impl Cluster {
     /// Installs and mounts the test plugin with this name.
     pub(super) fn install_and_mount(&mut self, client: &mut Client, name: &str, path: &str) {
         let digest = self.install(client, name);
-        let mounted = self.call(
-            client,
-            Operation::Mount {
-                path: path.to_owned(),
-                digest,
-                config: Vec::new(),
-            },
-        );
+        let mounted = self.call(client, mount(path, digest, b""));
         assert_eq!(mounted, Ok(Outcome::Mounted));
     }
 
@@ -281,20 +278,14 @@ impl Cluster {
         assert_eq!(self.call(client, chunk), Ok(Outcome::ChunkStored));
         let name = name.to_owned();
         let waiting = self.call(client, Operation::Install { digest, name });
-        assert!(matches!(waiting, Ok(Outcome::Waiting(_))), "{waiting:?}");
+        assert_matches!(waiting, Ok(Outcome::Waiting(_)));
         let completion = self.next_frame(client);
-        let is_installed = |frame: &ServerFrame| {
-            matches!(
-                frame,
-                ServerFrame::Completion {
-                    reply: Ok(Outcome::Installed),
-                    ..
-                }
-            )
-        };
-        assert!(
-            completion.as_ref().is_some_and(is_installed),
-            "{completion:?}"
+        assert_matches!(
+            completion,
+            Some(ServerFrame::Completion {
+                reply: Ok(Outcome::Installed),
+                ..
+            })
         );
         digest
     }
@@ -314,10 +305,22 @@ pub(super) fn created() -> Reply {
 }
 
 pub(super) fn invoke(mount: &str, operation: &str) -> Operation {
+    invoke_with(mount, operation, Vec::new())
+}
+
+pub(super) fn invoke_with(mount: &str, operation: &str, payload: Vec<u8>) -> Operation {
     Operation::Invoke {
         mount: mount.to_owned(),
         operation: operation.to_owned(),
-        payload: Vec::new(),
+        payload,
+    }
+}
+
+pub(super) fn mount(path: &str, digest: Digest, config: &[u8]) -> Operation {
+    Operation::Mount {
+        path: path.to_owned(),
+        digest,
+        config: config.to_vec(),
     }
 }
 

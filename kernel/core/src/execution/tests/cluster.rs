@@ -4,15 +4,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
-use folkmoot_proto::client::{ControlReply, Request, ServerFrame};
+use folkmoot_proto::client::{ControlReply, Operation, Request, ServerFrame};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage, ReadContext};
 use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{
-    ClusterId, ConnEpoch, Digest, LogIndex, Now, ServerId, SessionId, Term, Tick, WallTime, Zxid,
+    ClusterId, Digest, LogIndex, Now, RequestId, ServerId, Term, Tick, WallTime, Zxid,
 };
 
+use super::clients::Client;
 use super::plugins::TestPlugins;
 use crate::consensus::{ConsensusEvent, ProposeRefused, ProposedBatch};
 use crate::execution::{
@@ -447,22 +448,22 @@ impl Cluster {
         execution.replace_state(now, state);
     }
 
-    /// Delivers a client's request to server 1, as if `from` had sent it.
-    pub(super) fn forward(
-        &mut self,
-        from: ServerId,
-        session: SessionId,
-        epoch: ConnEpoch,
-        request: Request,
-    ) {
+    /// Delivers a client's request to server 1, as if server 2 had sent it.
+    pub(super) fn forward(&mut self, client: &Client, id: u64, operation: Operation) {
+        let request = Request {
+            id: RequestId(id),
+            acked_up_to: RequestId::ZERO,
+            guards: Vec::new(),
+            operation,
+        };
         let message = LeaderMessage::Requests {
-            session,
-            epoch,
+            session: client.session,
+            epoch: client.epoch,
             requests: vec![request],
         };
         let now = self.now();
         let execution = &mut self.server(ServerId(1)).execution;
-        execution.handle_peer(now, from, ExecutionMessage::ToLeader(message));
+        execution.handle_peer(now, ServerId(2), ExecutionMessage::ToLeader(message));
     }
 
     /// Breaks the ordered stream between two servers, and notifies both.

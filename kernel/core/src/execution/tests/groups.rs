@@ -102,10 +102,7 @@ fn r34_a_returning_id_is_a_new_incarnation() {
     assert!(cluster.state(server(3)).session(paused.session).is_none());
     let (guard, write) = guarded_write(before);
     let refused = cluster.call_guarded(&mut started, vec![guard], write);
-    assert!(
-        matches!(refused, Err(Refusal::GuardFailed { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(Refusal::GuardFailed { .. }));
     let (guard, write) = guarded_write(after);
     let done = cluster.call_guarded(&mut started, vec![guard], write);
     assert_eq!(done, created());
@@ -134,10 +131,7 @@ fn draining_outlives_the_session() {
     let (mut worker, mut operator) = (cluster.open(server(2)), cluster.open(server(1)));
     let drain = |drain| group(GroupOperation::Drain { drain });
     let unknown = cluster.call(&mut operator, drain(true));
-    assert!(
-        matches!(unknown, Err(Refusal::UnknownMember { .. })),
-        "{unknown:?}"
-    );
+    assert_matches!(unknown, Err(Refusal::UnknownMember { .. }));
     assert_eq!(cluster.call(&mut worker, join()), CHANGED);
     assert_eq!(cluster.call(&mut operator, drain(true)), CHANGED);
     assert_eq!(record(&cluster).state, MemberState::Draining);
@@ -166,10 +160,7 @@ fn a_member_reports_its_health_and_restart_delay() {
         })
     };
     let too_long = cluster.call(&mut worker, report(u64::MAX));
-    assert!(
-        matches!(too_long, Err(Refusal::TooLarge { .. })),
-        "{too_long:?}"
-    );
+    assert_matches!(too_long, Err(Refusal::TooLarge { .. }));
     assert_eq!(cluster.call(&mut worker, report(120_000)), CHANGED);
     assert!(!record(&cluster).healthy);
     let version = |cluster: &Cluster| {
@@ -207,10 +198,7 @@ fn the_record_of_an_offline_member_can_be_removed() {
     );
     assert_eq!(cluster.call(&mut worker, forget.clone()), CHANGED);
     let unknown = cluster.call(&mut worker, forget);
-    assert!(
-        matches!(unknown, Err(Refusal::UnknownMember { .. })),
-        "{unknown:?}"
-    );
+    assert_matches!(unknown, Err(Refusal::UnknownMember { .. }));
 }
 
 #[test]
@@ -231,10 +219,7 @@ fn names_and_specs_are_checked_and_a_refusal_leaves_nothing() {
     };
     for bad in [bad_spec, bad_name] {
         let refused = cluster.call(&mut worker, bad);
-        assert!(
-            matches!(refused, Err(Refusal::BadMember { .. })),
-            "{refused:?}"
-        );
+        assert_matches!(refused, Err(Refusal::BadMember { .. }));
     }
     let groups = cluster
         .state(server(3))
@@ -272,10 +257,7 @@ fn the_spec_of_a_member_has_the_limit_of_values() {
         group(GroupOperation::Join { spec, predecessor })
     };
     let refused = cluster.call(&mut worker, join(4 * 1024));
-    assert!(
-        matches!(refused, Err(Refusal::TooLarge { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(Refusal::TooLarge { .. }));
     assert_eq!(cluster.call(&mut worker, join(2 * 1024)), CHANGED);
 }
 
@@ -318,10 +300,7 @@ fn joined_until_refused(limits: Limits) -> usize {
             refused => break refused,
         }
     };
-    assert!(
-        matches!(refused, Err(Refusal::TooLarge { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(Refusal::TooLarge { .. }));
     let closed = cluster.call(&mut worker, Operation::CloseSession);
     assert_eq!(closed, Ok(Outcome::SessionClosed));
     assert_same_state(&cluster);

@@ -1,6 +1,13 @@
 //! Tests of execution: clusters of real execution machines over a fake consensus, which commits
 //! proposals, refuses them or deposes the leader as a test requires.
 
+/// Asserts that a value matches a pattern, and shows the value if it does not.
+macro_rules! assert_matches {
+    ($value:expr, $($pattern:tt)+) => {
+        assert!(matches!($value, $($pattern)+), "{:?}", &$value)
+    };
+}
+
 mod clients;
 mod cluster;
 #[cfg(feature = "mutants")]

@@ -38,7 +38,7 @@ impl Operator {
     /// Sends a request that waits for the policy.
     fn begin(&mut self, configuration: &str) {
         let waits = self.check_policy(self.digest, configuration);
-        assert!(matches!(waits, Ok(Outcome::Waiting(_))), "{waits:?}");
+        assert_matches!(waits, Ok(Outcome::Waiting(_)));
     }
 
     /// Returns the questions to policies since the last call.
@@ -152,10 +152,7 @@ fn a_policy_has_ten_seconds_to_answer() {
     assert_eq!(operator.completed(), None);
     operator.cluster.pass_ms(2_000);
     let reply = operator.completed();
-    assert!(
-        matches!(&reply, Some(Err(Refusal::PluginFault { kind, .. })) if kind == "timeout"),
-        "{reply:?}"
-    );
+    assert_matches!(&reply, Some(Err(Refusal::PluginFault { kind, .. })) if kind == "timeout");
     // A late answer has no effect.
     operator.answer_one(Ok(Vec::new()));
     assert_eq!(operator.completed(), None);
@@ -180,21 +177,15 @@ fn a_new_leader_asks_again() {
 fn other_components_and_long_configurations_are_refused() {
     let mut operator = Operator::new();
     let unknown = operator.check_policy(Digest([9; 32]), "");
-    assert!(
-        matches!(unknown, Err(Refusal::UnknownComponent { .. })),
-        "{unknown:?}"
-    );
+    assert_matches!(unknown, Err(Refusal::UnknownComponent { .. }));
     let recipe = operator.cluster.install(&mut operator.client, "lock");
     let recipe = operator.check_policy(recipe, "");
-    assert!(
-        matches!(recipe, Err(Refusal::WrongWorld { .. })),
-        "{recipe:?}"
-    );
+    assert_matches!(recipe, Err(Refusal::WrongWorld { .. }));
     let most = "x".repeat(POLICY_CONFIG_BYTES_MAX);
     operator.begin(&most);
     assert_eq!(operator.questions().len(), 1);
     let above = operator.check_policy(operator.digest, &format!("{most}x"));
-    assert!(matches!(above, Err(Refusal::TooLarge { .. })), "{above:?}");
+    assert_matches!(above, Err(Refusal::TooLarge { .. }));
     assert!(operator.questions().is_empty());
 }
 
@@ -260,7 +251,7 @@ fn an_answer_completes_no_lock_request_with_the_same_ticket() {
     let held = operator
         .cluster
         .call(&mut holder, invoke("/lock", "acquire"));
-    assert!(matches!(held, Ok(Outcome::Invoked(_))), "{held:?}");
+    assert_matches!(held, Ok(Outcome::Invoked(_)));
     operator.cluster.proposals = Proposals::Hold;
     let operation = check_policy(operator.digest, "{}");
     operator.cluster.send(&mut operator.client, operation);
@@ -271,7 +262,7 @@ fn an_answer_completes_no_lock_request_with_the_same_ticket() {
     let waits = operator
         .cluster
         .call(&mut second, invoke("/lock", "acquire"));
-    assert!(matches!(waits, Ok(Outcome::Waiting(_))), "{waits:?}");
+    assert_matches!(waits, Ok(Outcome::Waiting(_)));
     operator.answer(at, id, Ok(Vec::new()));
     let completed = completion(operator.cluster.frames(&second));
     assert_eq!(completed, None, "the lock is held by another");
@@ -311,10 +302,7 @@ fn a_policy_that_is_removed_while_it_loads_is_reported() {
     assert_eq!(removed, Ok(Outcome::ComponentRemoved));
     operator.cluster.pass_ms(1_000);
     let reply = operator.completed();
-    assert!(
-        matches!(reply, Some(Err(Refusal::UnknownComponent { .. }))),
-        "{reply:?}"
-    );
+    assert_matches!(reply, Some(Err(Refusal::UnknownComponent { .. })));
 }
 
 /// A few questions are asked at a time, and not all in one turn.
@@ -354,7 +342,7 @@ fn a_machine_from_a_snapshot_reuses_no_question_ids() {
     assert_eq!(operator.completed(), Some(Err(Refusal::WaitCancelled)));
     let good = check_policy(operator.digest, "good");
     let waits = operator.cluster.call(&mut other, good);
-    assert!(matches!(waits, Ok(Outcome::Waiting(_))), "{waits:?}");
+    assert_matches!(waits, Ok(Outcome::Waiting(_)));
     // The former leader lags, gets a snapshot, and leads again.
     operator.cluster.replace_machine(server(1));
     operator.questions();

@@ -80,13 +80,7 @@ pub(super) fn r2_only_the_next_request_is_executed() {
     let mut cluster = Cluster::new(3);
     let client = cluster.open(server(1));
     for id in 2..5 {
-        let request = folkmoot_proto::client::Request {
-            id: RequestId(id),
-            acked_up_to: RequestId::ZERO,
-            guards: Vec::new(),
-            operation: create(&format!("/n{id}")),
-        };
-        cluster.forward(server(2), client.session, client.epoch, request);
+        cluster.forward(&client, id, create(&format!("/n{id}")));
     }
     cluster.run();
     assert!(cluster.state(server(1)).node("/n2").is_none());

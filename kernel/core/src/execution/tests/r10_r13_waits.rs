@@ -1,8 +1,6 @@
 //! Rules R10–R13: exactly-once execution, waits, plugin events and guards.
 
-use folkmoot_proto::client::{
-    ClientFrame, Guard, NodeKind, Operation, Request, ServerFrame, TreeOperation,
-};
+use folkmoot_proto::client::{ClientFrame, Guard, NodeKind, Operation, ServerFrame, TreeOperation};
 use folkmoot_proto::effect::{MountEvent, WaitEndCause};
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
@@ -155,10 +153,7 @@ pub(super) fn r10_a_session_with_too_many_replies_must_acknowledge_some_first() 
     cluster.send_as(&client, RequestId(4), create("/d"));
     cluster.run();
     let frames = cluster.frames(&client);
-    assert!(
-        matches!(frames.as_slice(), [ServerFrame::NotAdmitted { .. }]),
-        "{frames:?}"
-    );
+    assert_matches!(frames.as_slice(), [ServerFrame::NotAdmitted { .. }]);
     client.acked = RequestId(1);
     cluster.send_as(&client, RequestId(4), create("/d"));
     cluster.run();
@@ -187,7 +182,7 @@ pub(super) fn r10_completions_are_kept_until_acknowledged() {
         .call(&mut first, invoke("/lock", "release"))
         .expect("released");
     let sent = completion(&cluster.frames(&second));
-    assert_eq!(sent.as_ref().map(|(of, _)| *of), Some(ticket));
+    assert_eq!(sent.as_ref().map(|(ticket, _)| *ticket), Some(ticket));
     // The completion is sent again after the move, as it is not acknowledged.
     let mut moved = cluster.resume(&second, server(1));
     assert_eq!(completion(&cluster.frames(&moved)), sent);
@@ -210,8 +205,8 @@ pub(super) fn r11_a_contended_acquire_is_granted_in_the_transaction_that_release
     cluster
         .call(&mut first, invoke("/lock", "release"))
         .expect("released");
-    let (of, reply) = completion(&cluster.frames(&second)).expect("a grant");
-    assert_eq!(of, ticket);
+    let (granted, reply) = completion(&cluster.frames(&second)).expect("a grant");
+    assert_eq!(granted, ticket);
     let holder = cluster
         .state(server(1))
         .node("/lock/holder")
@@ -243,7 +238,7 @@ pub(super) fn r11_a_deadline_ends_a_wait_and_the_next_one_gets_the_grant() {
     locked(&mut cluster, &mut first);
     let due = cluster.state(server(1)).log_time().plus_millis(700);
     let waiting = cluster.call(&mut second, invoke("/lock", &format!("acquire-by:{due}")));
-    assert!(matches!(waiting, Ok(Outcome::Waiting(_))), "{waiting:?}");
+    assert_matches!(waiting, Ok(Outcome::Waiting(_)));
     waits(&mut cluster, &mut third);
     cluster.pass_ms(1000);
     let (_, reply) = completion(&cluster.frames(&second)).expect("an end");
@@ -303,12 +298,9 @@ pub(super) fn r11_waits_and_unacknowledged_completions_share_a_limit() {
     cluster.install_and_mount(&mut client, "hostile", "/h");
     // The completion of the installation counts as well.
     let waiting = cluster.call(&mut client, invoke("/h", "wait"));
-    assert!(matches!(waiting, Ok(Outcome::Waiting(_))), "{waiting:?}");
+    assert_matches!(waiting, Ok(Outcome::Waiting(_)));
     let refused = cluster.call(&mut client, invoke("/h", "wait"));
-    assert!(
-        matches!(refused, Err(Refusal::TooLarge { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(Refusal::TooLarge { .. }));
 }
 
 #[test]
@@ -431,21 +423,9 @@ pub(super) fn r13_a_guard_holds_only_for_the_grant_it_names() {
     let (_, reply) = completion(&cluster.frames(&second)).expect("a grant");
     let current = token(&reply);
     for (token, operation, holds) in [(stale, "/x", false), (current, "/y", true)] {
-        let request = Request {
-            id: first.next,
-            acked_up_to: RequestId::ZERO,
-            guards: vec![Guard {
-                path: "/lock/holder".to_owned(),
-                token,
-            }],
-            operation: create(operation),
-        };
-        first.next = first.next.next();
-        let stream = first.stream;
-        cluster.frame(server(2), stream, ClientFrame::Request(request));
-        cluster.run();
-        let frames = cluster.frames(&first);
-        let (_, reply) = replies(&frames).pop().expect("a reply");
+        let path = "/lock/holder".to_owned();
+        let guards = vec![Guard { path, token }];
+        let reply = cluster.call_guarded(&mut first, guards, create(operation));
         assert_eq!(reply.is_ok(), holds, "{reply:?}");
     }
 }
@@ -467,20 +447,10 @@ pub(super) fn r13_guards_of_a_multi_see_the_state_before_it() {
         TreeOperation::delete("/grant", None),
         TreeOperation::create("/grant", "", NodeKind::EPHEMERAL),
     ]);
-    for (id, holds) in [(2, true), (3, false)] {
-        let request = Request {
-            id: RequestId(id),
-            acked_up_to: RequestId::ZERO,
-            guards: vec![Guard {
-                path: "/grant".to_owned(),
-                token,
-            }],
-            operation: delete_and_create.clone(),
-        };
-        let stream = client.stream;
-        cluster.frame(server(1), stream, ClientFrame::Request(request));
-        cluster.run();
-        let (_, reply) = replies(&cluster.frames(&client)).pop().expect("a reply");
+    for holds in [true, false] {
+        let path = "/grant".to_owned();
+        let guards = vec![Guard { path, token }];
+        let reply = cluster.call_guarded(&mut client, guards, delete_and_create.clone());
         assert_eq!(reply.is_ok(), holds, "{reply:?}");
     }
 }

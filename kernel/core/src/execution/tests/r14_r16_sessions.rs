@@ -4,7 +4,7 @@ use folkmoot_proto::client::{AttachRefused, Operation, ServerFrame};
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{Digest, RequestId, SessionId};
 
-use super::clients::{Client, create, create_ephemeral, invoke, replies};
+use super::clients::{Client, create, create_ephemeral, invoke, mount, replies};
 use super::cluster::{Cluster, Proposals, assert_same_state, server};
 use crate::state::View;
 
@@ -24,22 +24,13 @@ pub(super) fn r7_a_mount_that_keeps_faulting_is_throttled() {
     cluster.install_and_mount(&mut client, "hostile", "/h");
     for _ in 0..3 {
         let fault = cluster.call(&mut client, invoke("/h", "trap"));
-        assert!(
-            matches!(fault, Err(Refusal::PluginFault { .. })),
-            "{fault:?}"
-        );
+        assert_matches!(fault, Err(Refusal::PluginFault { .. }));
     }
     let throttled = cluster.call(&mut client, invoke("/h", "trap"));
-    assert!(
-        matches!(throttled, Err(Refusal::MountThrottled { .. })),
-        "{throttled:?}"
-    );
+    assert_matches!(throttled, Err(Refusal::MountThrottled { .. }));
     cluster.pass_ms(200);
     let fault = cluster.call(&mut client, invoke("/h", "trap"));
-    assert!(
-        matches!(fault, Err(Refusal::PluginFault { .. })),
-        "{fault:?}"
-    );
+    assert_matches!(fault, Err(Refusal::PluginFault { .. }));
     assert!(cluster.state(server(1)).node("/h/trace").is_none());
 }
 
@@ -83,7 +74,7 @@ fn r7_repeated_mounting_is_throttled() {
             0 => "/h".to_owned(),
             _ => format!("/new/{number}"),
         };
-        cluster.send(&mut client, mount(&path, "hostile"));
+        cluster.send(&mut client, mount(&path, Digest::of(b"hostile"), b""));
     }
     cluster.run();
     let calls = cluster.server(server(1)).plugins.calls - before;
@@ -104,16 +95,8 @@ fn r7_a_mount_that_is_throttled_can_be_upgraded() {
     }
     let throttled = cluster.call(&mut client, invoke("/h", "trap"));
     assert!(matches!(throttled, Err(Refusal::MountThrottled { .. })));
-    let mounted = cluster.call(&mut client, mount("/h", "memory"));
+    let mounted = cluster.call(&mut client, mount("/h", Digest::of(b"memory"), b""));
     assert_eq!(mounted, Ok(Outcome::Mounted));
-}
-
-fn mount(path: &str, component: &str) -> Operation {
-    Operation::Mount {
-        path: path.to_owned(),
-        digest: Digest::of(component.as_bytes()),
-        config: Vec::new(),
-    }
 }
 
 #[test]
@@ -140,10 +123,7 @@ pub(super) fn r14_an_instance_forgets_a_call_that_was_rolled_back() {
     let mut client = cluster.open(server(1));
     cluster.install_and_mount(&mut client, "memory", "/m");
     let rejected = cluster.call(&mut client, invoke("/m", "reject"));
-    assert!(
-        matches!(rejected, Err(Refusal::Rejected { .. })),
-        "{rejected:?}"
-    );
+    assert_matches!(rejected, Err(Refusal::Rejected { .. }));
     assert_eq!(total(&mut cluster, &mut client), 1);
 }
 
@@ -156,10 +136,7 @@ fn r14_an_instance_forgets_a_wait_that_was_refused() {
     cluster.install_and_mount(&mut client, "memory", "/m");
     assert_eq!(total(&mut cluster, &mut client), 1);
     let refused = cluster.call(&mut client, invoke("/m", "wait"));
-    assert!(
-        matches!(refused, Err(Refusal::TooLarge { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(Refusal::TooLarge { .. }));
     assert_eq!(total(&mut cluster, &mut client), 2);
 }
 
@@ -171,15 +148,9 @@ fn a_guest_stays_in_its_mount_and_within_a_transaction() {
     let escaped = cluster.call(&mut client, invoke("/h", "escape"));
     assert_eq!(escaped, Ok(Outcome::Invoked(vec![1; 5])));
     let flood = cluster.call(&mut client, invoke("/h", "flood"));
-    assert!(
-        matches!(&flood, Err(Refusal::PluginFault { kind, .. }) if kind == "too-large"),
-        "{flood:?}"
-    );
+    assert_matches!(&flood, Err(Refusal::PluginFault { kind, .. }) if kind == "too-large");
     let wrong = cluster.call(&mut client, invoke("/h", "wrong"));
-    assert!(
-        matches!(wrong, Err(Refusal::PluginFault { .. })),
-        "{wrong:?}"
-    );
+    assert_matches!(wrong, Err(Refusal::PluginFault { .. }));
     assert_eq!(
         cluster.state(server(1)).children("/h", None, 10),
         Vec::<String>::new()
@@ -195,21 +166,11 @@ pub(super) fn r15_requests_of_an_older_attachment_are_refused() {
     cluster.call(&mut client, create("/a")).expect("created");
     let moved = cluster.resume(&client, server(3));
     assert!(moved.epoch > client.epoch);
-    let stale = folkmoot_proto::client::Request {
-        id: RequestId(2),
-        acked_up_to: RequestId::ZERO,
-        guards: Vec::new(),
-        operation: create("/stale"),
-    };
-    let (session, epoch) = (client.session, client.epoch);
-    cluster.forward(server(2), session, epoch, stale);
+    cluster.forward(&client, 2, create("/stale"));
     cluster.run();
     assert!(cluster.state(server(1)).node("/stale").is_none());
     let old = cluster.frames(&client);
-    assert!(
-        matches!(old.as_slice(), [ServerFrame::Closing { .. }]),
-        "{old:?}"
-    );
+    assert_matches!(old.as_slice(), [ServerFrame::Closing { .. }]);
     assert!(cluster.closed.contains(&client.stream));
 }
 
@@ -415,9 +376,9 @@ fn r16_a_new_leader_that_lags_acknowledges_no_session_that_has_ended() {
     let mut holder = cluster.open_for(server(2), 1_000);
     let mut waiter = cluster.open(server(3));
     let granted = cluster.call(&mut holder, invoke("/lock", "acquire"));
-    assert!(matches!(granted, Ok(Outcome::Invoked(_))), "{granted:?}");
+    assert_matches!(granted, Ok(Outcome::Invoked(_)));
     let waits = cluster.call(&mut waiter, invoke("/lock", "acquire"));
-    assert!(matches!(waits, Ok(Outcome::Waiting(_))), "{waits:?}");
+    assert_matches!(waits, Ok(Outcome::Waiting(_)));
     cluster.server(server(2)).lags = true;
     cluster.pass_ms(1_300);
     let frames = cluster.frames(&waiter);

@@ -17,7 +17,7 @@ fn attachments(cluster: &Cluster, session: SessionId) -> usize {
         .iter()
         .filter(|entry| entry.kind == EntryKind::Batch);
     let txns = batches.flat_map(|entry| Batch::decode(&entry.payload).expect("a batch").txns);
-    let attaches = |effect: &Effect| matches!(effect, Effect::AttachSession { session: of, .. } if *of == session);
+    let attaches = |effect: &Effect| matches!(effect, Effect::AttachSession { session: other, .. } if *other == session);
     txns.flat_map(|txn| txn.effects).filter(attaches).count()
 }
 
@@ -50,7 +50,7 @@ pub(super) fn r15_an_abandoned_stream_does_not_get_its_session_back() {
         cluster
             .state(server(1))
             .session(client.session)
-            .map(|of| of.server),
+            .map(|session| session.server),
         Some(server(3))
     );
     cluster.call(&mut moved, create("/a")).expect("created");
@@ -95,10 +95,7 @@ pub(super) fn r15_waiting_streams_are_notified_only_of_their_own_session() {
     let (stream, waiting) = (ahead(&mut cluster, &client), ahead(&mut cluster, &other));
     client = cluster.resume(&client, server(3));
     let closed = cluster.frames_of(stream);
-    assert!(
-        matches!(closed.as_slice(), [ServerFrame::Closing { .. }]),
-        "{closed:?}"
-    );
+    assert_matches!(closed.as_slice(), [ServerFrame::Closing { .. }]);
     let again = ahead(&mut cluster, &client);
     let end = folkmoot_proto::client::Operation::CloseSession;
     let mut owner = cluster.open(server(1));

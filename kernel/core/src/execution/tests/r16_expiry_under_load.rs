@@ -40,7 +40,7 @@ pub(super) fn r16_a_session_expires_and_its_mount_is_notified_under_saturating_w
         .call(&mut holder, invoke("/l", "acquire"))
         .expect("the lock");
     let waiting = cluster.call(&mut waiter, invoke("/l", "acquire"));
-    assert!(matches!(waiting, Ok(Outcome::Waiting(_))), "{waiting:?}");
+    assert_matches!(waiting, Ok(Outcome::Waiting(_)));
     let mut writers: Vec<_> = (0..3).map(|_| cluster.open(server(1))).collect();
     cluster.proposals = Proposals::Hold;
     let mut completed = false;

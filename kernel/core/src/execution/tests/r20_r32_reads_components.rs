@@ -10,7 +10,7 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::servers::ServerRole;
 use folkmoot_proto::{Digest, LogIndex, ReadId, RequestId, Zxid};
 
-use super::clients::{create, create_ephemeral, invoke};
+use super::clients::{create, create_ephemeral, invoke, invoke_with, mount};
 use super::cluster::{Cluster, Proposals, assert_same_state, server};
 use crate::execution::ExecutionAction;
 use crate::state::View;
@@ -94,12 +94,9 @@ pub(super) fn r20_a_read_after_a_move_waits_for_the_answer_too() {
     cluster.send_as(&moved, RequestId(2), create("/b"));
     cluster.run();
     let frames = cluster.frames(&moved);
-    assert!(
-        matches!(
-            frames.as_slice(),
-            [ServerFrame::Reply { .. }, ServerFrame::ReadReply { .. }]
-        ),
-        "{frames:?}"
+    assert_matches!(
+        frames.as_slice(),
+        [ServerFrame::Reply { .. }, ServerFrame::ReadReply { .. }]
     );
 }
 
@@ -147,15 +144,12 @@ pub(super) fn r20_a_linearizable_read_without_a_leader_is_refused() {
     );
     cluster.run();
     let frames = cluster.frames(&client);
-    assert!(
-        matches!(
-            frames.as_slice(),
-            [ServerFrame::ReadReply {
-                result: Err(ReadRefusal::NoLeader),
-                ..
-            }]
-        ),
-        "{frames:?}"
+    assert_matches!(
+        frames.as_slice(),
+        [ServerFrame::ReadReply {
+            result: Err(ReadRefusal::NoLeader),
+            ..
+        }]
     );
 }
 
@@ -260,33 +254,24 @@ pub(super) fn r31_a_bad_component_is_refused_and_its_upload_is_dropped() {
         Ok(Outcome::ChunkStored)
     );
     let gap = cluster.call(&mut client, chunk(5001, &second[1..]));
-    assert!(
-        matches!(gap, Err(Refusal::ComponentRefused { .. })),
-        "{gap:?}"
-    );
+    assert_matches!(gap, Err(Refusal::ComponentRefused { .. }));
     let name = "bad".to_owned();
     let install = Operation::Install { digest, name };
     let early = cluster.call(&mut client, install.clone());
-    assert!(
-        matches!(early, Err(Refusal::ComponentRefused { .. })),
-        "{early:?}"
-    );
+    assert_matches!(early, Err(Refusal::ComponentRefused { .. }));
     assert_eq!(
         cluster.call(&mut client, chunk(5000, second)),
         Ok(Outcome::ChunkStored)
     );
     let waiting = cluster.call(&mut client, install);
-    assert!(matches!(waiting, Ok(Outcome::Waiting(_))), "{waiting:?}");
+    assert_matches!(waiting, Ok(Outcome::Waiting(_)));
     let completion = cluster.next_frame(&client);
-    assert!(
-        matches!(
-            completion,
-            Some(ServerFrame::Completion {
-                reply: Err(Refusal::ComponentRefused { .. }),
-                ..
-            })
-        ),
-        "{completion:?}"
+    assert_matches!(
+        completion,
+        Some(ServerFrame::Completion {
+            reply: Err(Refusal::ComponentRefused { .. }),
+            ..
+        })
     );
     assert!(cluster.state(server(1)).upload(digest).is_none());
     assert_same_state(&cluster);
@@ -318,35 +303,15 @@ pub(super) fn r31_mounts_cannot_nest_and_need_an_installed_component() {
     cluster.call(&mut client, create("/b")).expect("created");
     cluster.install_and_mount(&mut client, "hostile", "/b/c");
     let digest = Digest::of(b"lock");
-    let mut mount = |path: &str, digest| {
-        let path = path.to_owned();
-        let config = Vec::new();
-        cluster.call(
-            &mut client,
-            Operation::Mount {
-                path,
-                digest,
-                config,
-            },
-        )
-    };
+    let mut mount = |path: &str, digest| cluster.call(&mut client, mount(path, digest, b""));
     for path in ["/a/x", "/b"] {
         let refused = mount(path, digest);
-        assert!(
-            matches!(refused, Err(Refusal::MountExists { .. })),
-            "{refused:?}"
-        );
+        assert_matches!(refused, Err(Refusal::MountExists { .. }));
     }
     let refused = mount("/folkmoot/x", digest);
-    assert!(
-        matches!(refused, Err(Refusal::Reserved { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(Refusal::Reserved { .. }));
     let refused = mount("/d", Digest([9; 32]));
-    assert!(
-        matches!(refused, Err(Refusal::UnknownComponent { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(Refusal::UnknownComponent { .. }));
     assert_eq!(mount("/a", Digest::of(b"hostile")), Ok(Outcome::Mounted));
 }
 
@@ -364,10 +329,7 @@ pub(super) fn r32_the_ephemeral_nodes_of_a_session_are_limited() {
             .expect("created");
     }
     let refused = cluster.call(&mut client, create_ephemeral("/c"));
-    assert!(
-        matches!(refused, Err(Refusal::TooLarge { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(Refusal::TooLarge { .. }));
 }
 
 /// A session whose end does not fit into an entry would live forever. This one owns as much as it
@@ -387,12 +349,7 @@ pub(super) fn r32_the_largest_session_ends_in_one_entry() {
     for number in 0..mounts {
         client.acked = RequestId(client.next.0 - 1);
         let (path, digest) = (format!("/m{number}"), Digest::of(b"hostile"));
-        let config = Vec::new();
-        let mount = Operation::Mount {
-            path: path.clone(),
-            digest,
-            config,
-        };
+        let mount = mount(&path, digest, b"");
         assert_eq!(cluster.call(&mut client, mount), Ok(Outcome::Mounted));
         let followed = cluster.call(&mut client, invoke(&path, "follow"));
         assert_eq!(followed, Ok(Outcome::Invoked(Vec::new())));
@@ -411,11 +368,7 @@ pub(super) fn r32_the_largest_session_ends_in_one_entry() {
     let payload = vec![7; 1024];
     loop {
         client.acked = RequestId(client.next.0 - 1);
-        let wait = Operation::Invoke {
-            mount: "/h".to_owned(),
-            operation: "wait".to_owned(),
-            payload: payload.clone(),
-        };
+        let wait = invoke_with("/h", "wait", payload.clone());
         match cluster.call(&mut client, wait) {
             Ok(_) => waits += 1,
             Err(Refusal::TooLarge { .. }) => break,
@@ -441,12 +394,9 @@ fn a_bad_timeout_is_refused_before_anything_is_logged() {
     cluster.frame(server(1), stream, ClientFrame::Open { secret, timeout_ms });
     cluster.run();
     let frames = cluster.frames_of(stream);
-    assert!(
-        matches!(
-            frames.as_slice(),
-            [ServerFrame::AttachRefused(AttachRefused::BadTimeout { .. })]
-        ),
-        "{frames:?}"
+    assert_matches!(
+        frames.as_slice(),
+        [ServerFrame::AttachRefused(AttachRefused::BadTimeout { .. })]
     );
     assert_eq!(cluster.log.len(), before);
 }

@@ -91,7 +91,7 @@ pub(super) fn r28_a_grant_follows_the_events_that_a_resumed_watch_missed() {
     let before = cluster.last_zxid();
     for client in [&mut client, &mut other] {
         let waits = cluster.call(client, invoke("/lock", "acquire"));
-        assert!(matches!(waits, Ok(Outcome::Waiting(_))), "{waits:?}");
+        assert_matches!(waits, Ok(Outcome::Waiting(_)));
     }
     cluster.close_by_client(server(2), client.stream);
     cluster.call(&mut holder, create("/a")).expect("created");
@@ -216,10 +216,7 @@ fn frames_that_are_held_back_are_limited() {
         }
     }
     let frames = cluster.frames(&moved);
-    assert!(
-        matches!(frames.as_slice(), [ServerFrame::Closing { .. }]),
-        "{frames:?}"
-    );
+    assert_matches!(frames.as_slice(), [ServerFrame::Closing { .. }]);
 }
 
 /// The client moves, resumes its watch, and requests the missing reply again.
@@ -234,12 +231,9 @@ fn r28_holds_across_a_move() {
     cluster.send_as(&moved, RequestId(1), create("/a"));
     cluster.run();
     let frames = cluster.frames(&moved);
-    assert!(
-        matches!(
-            frames.as_slice(),
-            [ServerFrame::Events { .. }, .., ServerFrame::Reply { .. }]
-        ),
-        "{frames:?}"
+    assert_matches!(
+        frames.as_slice(),
+        [ServerFrame::Events { .. }, .., ServerFrame::Reply { .. }]
     );
 }
 

@@ -208,7 +208,7 @@ fn r5_revocations_and_processes_wait_for_the_feature_level() {
     let listed = cluster.sessions(&late, SessionQuery::After(SessionId::ZERO));
     let processes: Vec<_> = listed
         .iter()
-        .map(|of| (of.id, of.process.clone()))
+        .map(|info| (info.id, info.process.clone()))
         .collect();
     assert_eq!(
         processes,
@@ -271,7 +271,7 @@ fn r50_the_node_of_a_waiting_request_is_protected() {
     cluster.install_and_mount(&mut holder, "lock", "/l");
     assert!(cluster.call(&mut holder, invoke("/l", "acquire")).is_ok());
     let waits = cluster.call(&mut waiter, invoke("/l", "acquire"));
-    assert!(matches!(waits, Ok(Outcome::Waiting(_))), "{waits:?}");
+    assert_matches!(waits, Ok(Outcome::Waiting(_)));
     let entries = cluster.state(server(1)).children("/l/queue", None, 9);
     let entry = format!("/l/queue/{}", entries[0]);
     for write in [

@@ -71,10 +71,7 @@ fn r51_a_state_beyond_its_limit_still_releases_locks_and_keeps_sessions() {
 
     call(&mut cluster, &mut holder, invoke("/locks", "release")).expect("released");
     let granted = cluster.next_frame(&waiter);
-    assert!(
-        matches!(granted, Some(ServerFrame::Completion { .. })),
-        "{granted:?}"
-    );
+    assert_matches!(granted, Some(ServerFrame::Completion { .. }));
     cluster.heartbeat(&waiter, 1);
     cluster.pass_ms(100);
     assert_eq!(cluster.acknowledged(&waiter), [1]);

@@ -52,7 +52,9 @@ pub(super) fn census(view: &mut TxnView, config: &[u8], call: GuestCall) -> Call
         "timer" => format!("{:?}", view.set_timer(&name, due, seen.clone().into())),
         "cancel" => format!("{}", view.cancel_timer(&name)),
         "complete" => {
-            let ticket = (1..zxid).map(Ticket).find(|of| view.is_waiting(*of));
+            let ticket = (1..zxid)
+                .map(Ticket)
+                .find(|ticket| view.is_waiting(*ticket));
             let reply = Ok(seen.clone().into());
             format!("{:?}", ticket.map(|ticket| view.complete(ticket, reply)))
         }
@@ -231,7 +233,9 @@ fn record_anything(seed: u64, (nodes, rounds): (usize, u64)) -> Reader {
         let _ = cluster.call(&mut admin, create(path));
     }
     cluster.install_and_mount(&mut admin, "census", "/c");
-    let paths: Vec<_> = (0..nodes).map(|of| format!("/c/plain/{of}")).collect();
+    let paths: Vec<_> = (0..nodes)
+        .map(|number| format!("/c/plain/{number}"))
+        .collect();
     for paths in paths.chunks(MULTI_OPERATIONS_MAX) {
         let kind = NodeKind::PERSISTENT;
         let creates = paths.iter();
@@ -362,10 +366,7 @@ fn an_interrupted_recording_is_valid_up_to_its_last_item() {
     let mut damaged = recording.clone();
     *damaged.last_mut().expect("a byte") ^= 1;
     let error = replay_with(&damaged, "memory");
-    assert!(
-        matches!(error, Err(BadRecording::Damaged { .. })),
-        "{error:?}"
-    );
+    assert_matches!(error, Err(BadRecording::Damaged { .. }));
     let mut later = recording;
     later[19] += 1;
     assert_eq!(

@@ -12,9 +12,9 @@ use crate::state::View;
 
 const LEADER: ServerId = ServerId(1);
 
-pub(super) fn shadow(of: &str, candidate: &str) -> Operation {
+pub(super) fn shadow(subject: &str, candidate: &str) -> Operation {
     Operation::Shadow {
-        mount: of.to_owned(),
+        mount: subject.to_owned(),
         digest: Digest::of(candidate.as_bytes()),
         millis: 1_000,
     }
@@ -55,12 +55,9 @@ pub(super) fn report(cluster: &mut Cluster, client: &Client) -> Value {
 fn a_shadow_has_no_effect_and_reports_differences() {
     let (mut cluster, mut client, mut author) = start();
     let begun = cluster.call(&mut author, shadow("/h", "memory"));
-    assert!(matches!(begun, Ok(Outcome::Waiting(_))), "{begun:?}");
+    assert_matches!(begun, Ok(Outcome::Waiting(_)));
     let rejected = cluster.call(&mut client, invoke("/h", "add"));
-    assert!(
-        matches!(&rejected, Err(Refusal::Rejected { code, .. }) if code == "unknown-operation"),
-        "{rejected:?}"
-    );
+    assert_matches!(&rejected, Err(Refusal::Rejected { code, .. }) if code == "unknown-operation");
     assert!(cluster.state(LEADER).node("/h/total").is_none());
     cluster
         .call(&mut client, invoke("/m", "add"))
@@ -113,15 +110,12 @@ fn there_is_one_shadow_at_a_time() {
     let (mut cluster, mut client, mut author) = start();
     let _ = cluster.call(&mut author, shadow("/m", "memory"));
     let second = cluster.call(&mut client, shadow("/h", "memory"));
-    assert!(
-        matches!(second, Err(Refusal::TooLarge { .. })),
-        "{second:?}"
-    );
+    assert_matches!(second, Err(Refusal::TooLarge { .. }));
     // It ends when nobody waits for its report.
     let closed = cluster.call(&mut author, Operation::CloseSession);
     assert_eq!(closed, Ok(Outcome::SessionClosed));
     let second = cluster.call(&mut client, shadow("/h", "memory"));
-    assert!(matches!(second, Ok(Outcome::Waiting(_))), "{second:?}");
+    assert_matches!(second, Ok(Outcome::Waiting(_)));
 }
 
 #[test]
@@ -129,7 +123,7 @@ fn a_candidate_of_another_kind_is_refused() {
     let (mut cluster, mut client, mut author) = start();
     cluster.install(&mut client, "rebalancer-1");
     cluster.install(&mut client, "failure-detector");
-    for (of, candidate, advice) in [
+    for (subject, candidate, advice) in [
         ("/m", "rebalancer-1", "give the name of a group"),
         ("/m", "failure-detector", "give the name of a group"),
         ("workers", "memory", "give the path of a mount"),
@@ -137,7 +131,7 @@ fn a_candidate_of_another_kind_is_refused() {
         ("workers", "other", "is not installed"),
         ("/m", "other", "is not installed"),
     ] {
-        let refused = cluster.call(&mut author, shadow(of, candidate));
+        let refused = cluster.call(&mut author, shadow(subject, candidate));
         let refusal = refused.expect_err("a refusal").to_string();
         assert!(refusal.contains(advice), "{refusal}");
     }

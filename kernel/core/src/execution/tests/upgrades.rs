@@ -5,16 +5,12 @@ use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::reply::{NodeChanges, Outcome, Refusal};
 use folkmoot_proto::{Digest, MountId};
 
-use super::clients::{Client, invoke};
+use super::clients::{self, Client, invoke};
 use super::cluster::{Cluster, Proposals, assert_same_state, server};
 use crate::state::{Key, View};
 
 fn mount(digest: Digest, config: &[u8]) -> Operation {
-    Operation::Mount {
-        path: "/h".to_owned(),
-        digest,
-        config: config.to_vec(),
-    }
+    clients::mount("/h", digest, config)
 }
 
 /// Returns a cluster with these components, whose names end with their state versions. The first
@@ -75,21 +71,15 @@ fn upgrades_and_downgrades_migrate_in_their_transaction() {
 fn a_migration_that_is_refused_or_faults_leaves_the_mount_as_it_was() {
     let (mut cluster, mut client, digests) = with_versions(&["hostile-1", "hostile-2"]);
     let rejected = cluster.call(&mut client, mount(digests[1], b"reject"));
-    assert!(
-        matches!(rejected, Err(Refusal::Rejected { .. })),
-        "{rejected:?}"
-    );
+    assert_matches!(rejected, Err(Refusal::Rejected { .. }));
     let faulted = cluster.call(&mut client, mount(digests[1], b"trap"));
-    assert!(
-        matches!(faulted, Err(Refusal::PluginFault { .. })),
-        "{faulted:?}"
-    );
+    assert_matches!(faulted, Err(Refusal::PluginFault { .. }));
     assert_eq!(
         (migrated_from(&cluster), mounted(&cluster)),
         (None, digests[0])
     );
     let called = cluster.call(&mut client, invoke("/h", "write"));
-    assert!(matches!(called, Ok(Outcome::Invoked(_))), "{called:?}");
+    assert_matches!(called, Ok(Outcome::Invoked(_)));
 }
 
 /// The newer component knows both layouts, and the older one only its own.
@@ -100,10 +90,7 @@ fn a_newer_component_converts_its_nodes_back() {
     assert_eq!(newer, Ok(Outcome::Mounted));
     // The older component rejects its configuration after the nodes were converted back.
     let refused = cluster.call(&mut client, mount(digests[0], b"reject"));
-    assert!(
-        matches!(refused, Err(Refusal::Rejected { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(Refusal::Rejected { .. }));
     assert_eq!(
         (migrated_from(&cluster), mounted(&cluster)),
         (Some(1), digests[1])
@@ -159,17 +146,10 @@ fn a_component_of_the_same_state_version_migrates_nothing() {
 #[test]
 fn a_policy_cannot_be_mounted_or_replace_a_recipe() {
     let (mut cluster, mut client, digests) = with_versions(&["hostile-1", "rebalancer-1"]);
-    let elsewhere = Operation::Mount {
-        path: "/p".to_owned(),
-        digest: digests[1],
-        config: Vec::new(),
-    };
+    let elsewhere = clients::mount("/p", digests[1], b"");
     for operation in [mount(digests[1], b""), elsewhere] {
         let refused = cluster.call(&mut client, operation);
-        assert!(
-            matches!(&refused, Err(Refusal::ComponentRefused { reason }) if reason.contains("rebalancer")),
-            "{refused:?}"
-        );
+        assert_matches!(&refused, Err(Refusal::ComponentRefused { reason }) if reason.contains("rebalancer"));
     }
     assert_eq!(mounted(&cluster), digests[0]);
     assert!(cluster.state(server(1)).mount_at("/p").is_none());
@@ -197,7 +177,7 @@ fn r12_a_changed_mount_gets_an_event() {
 fn waits_and_timers_survive_an_upgrade() {
     let (mut cluster, mut client, digests) = with_versions(&["hostile-1", "hostile-2"]);
     let waits = cluster.call(&mut client, invoke("/h", "wait"));
-    assert!(matches!(waits, Ok(Outcome::Waiting(_))), "{waits:?}");
+    assert_matches!(waits, Ok(Outcome::Waiting(_)));
     cluster
         .call(&mut client, invoke("/h", "timer"))
         .expect("set");
@@ -209,12 +189,9 @@ fn waits_and_timers_survive_an_upgrade() {
     assert_eq!(cluster.state(server(1)).waits_of_mount(mount).len(), 1);
     cluster.pass_ms(1000);
     let received = &cluster.server(server(1)).plugins.received;
-    assert!(
-        matches!(
-            received[..],
-            [MountEvent::ConfigurationChanged, MountEvent::Timer { .. }]
-        ),
-        "{received:?}"
+    assert_matches!(
+        received[..],
+        [MountEvent::ConfigurationChanged, MountEvent::Timer { .. }]
     );
 }
 
@@ -223,10 +200,7 @@ fn r31_a_component_can_be_removed_once_no_mount_needs_it() {
     let (mut cluster, mut client, digests) = with_versions(&["hostile-1", "hostile-2"]);
     let remove = |digest| Operation::RemoveComponent { digest };
     let used = cluster.call(&mut client, remove(digests[0]));
-    assert!(
-        matches!(used, Err(Refusal::ComponentInUse { .. })),
-        "{used:?}"
-    );
+    assert_matches!(used, Err(Refusal::ComponentInUse { .. }));
     assert_eq!(
         cluster.call(&mut client, mount(digests[1], b"")),
         Ok(Outcome::Mounted)
@@ -234,10 +208,7 @@ fn r31_a_component_can_be_removed_once_no_mount_needs_it() {
     let removed = cluster.call(&mut client, remove(digests[0]));
     assert_eq!(removed, Ok(Outcome::ComponentRemoved));
     let again = cluster.call(&mut client, remove(digests[0]));
-    assert!(
-        matches!(again, Err(Refusal::UnknownComponent { .. })),
-        "{again:?}"
-    );
+    assert_matches!(again, Err(Refusal::UnknownComponent { .. }));
     let state = cluster.state(server(3));
     assert!(state.chunk_offsets(digests[0]).is_empty());
     assert_eq!(state.counters().component_bytes, 9);
@@ -289,7 +260,7 @@ fn r7_the_examination_verifies_the_digest_of_an_upload() {
     assert_eq!(cluster.call(&mut client, chunk), Ok(Outcome::ChunkStored));
     let name = "other".to_owned();
     let waiting = cluster.call(&mut client, Operation::Install { digest, name });
-    assert!(matches!(waiting, Ok(Outcome::Waiting(_))), "{waiting:?}");
+    assert_matches!(waiting, Ok(Outcome::Waiting(_)));
     assert!(cluster.state(server(1)).component(digest).is_none());
     assert!(cluster.state(server(1)).upload(digest).is_none());
 }
@@ -302,11 +273,7 @@ fn a_mount_does_not_inherit_the_health_of_a_discarded_one() {
     let mut other = cluster.open_for(server(1), 300_000);
     let hostile = cluster.install(&mut client, "hostile");
     let memory = cluster.install(&mut client, "memory");
-    let mount = |path: &str, digest| Operation::Mount {
-        path: path.to_owned(),
-        digest,
-        config: Vec::new(),
-    };
+    let mount = |path: &str, digest| clients::mount(path, digest, b"");
     cluster.proposals = Proposals::Hold;
     cluster.send(&mut client, mount("/h", hostile));
     for _ in 0..6 {
@@ -337,5 +304,5 @@ fn a_mount_does_not_inherit_the_health_of_a_discarded_one() {
     let id = state.mount_at("/m").expect("a mount").id;
     assert_eq!(id.0, first.0, "it has the id of the discarded mount");
     let added = cluster.call(&mut other, invoke("/m", "add"));
-    assert!(matches!(added, Ok(Outcome::Invoked(_))), "{added:?}");
+    assert_matches!(added, Ok(Outcome::Invoked(_)));
 }

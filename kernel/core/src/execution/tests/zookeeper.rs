@@ -72,7 +72,9 @@ fn r10_the_result_of_a_call_is_kept_until_it_is_acknowledged() {
         results
     };
     let first = completions(cluster.frames(&client));
-    assert!(matches!(first.as_slice(), [(of, Ok(Outcome::Invoked(_)))] if *of == ticket));
+    assert!(
+        matches!(first.as_slice(), [(completed, Ok(Outcome::Invoked(_)))] if *completed == ticket)
+    );
 
     // The server is lost before the gateway has stored the result.
     let mut moved = cluster.resume(&client, server(3));
@@ -102,10 +104,7 @@ fn r10_the_result_of_a_call_is_kept_until_it_is_acknowledged() {
         .call(&mut moved, invoke("/lock", "release"))
         .unwrap();
     let permitted = cluster.call(&mut moved, call(&[ann()]));
-    assert!(
-        matches!(permitted, Ok(Outcome::Waiting(_))),
-        "{permitted:?}"
-    );
+    assert_matches!(permitted, Ok(Outcome::Waiting(_)));
 }
 
 #[test]

@@ -70,7 +70,7 @@ fn r7_requests_on_large_maps_do_not_delay_other_clients() {
     assert_eq!(replies(&frames).len(), 1, "only the first one is executed");
     let overloaded = |frame: &ServerFrame| {
         let reason = NotAdmitted::Overloaded;
-        matches!(frame, ServerFrame::NotAdmitted { reason: of, .. } if *of == reason)
+        matches!(frame, ServerFrame::NotAdmitted { reason: given, .. } if *given == reason)
     };
     assert!(frames.iter().any(overloaded), "the client must try again");
     cluster.pass_ms(5_000);
@@ -234,10 +234,7 @@ fn r42_permits_leave_room_for_the_steps_of_their_map() {
             &mut admin,
             map("g", MapOperation::Permit { members, ttl_ms }),
         );
-        assert!(
-            matches!(permitted, Ok(Outcome::Permitted { .. })),
-            "{permitted:?}"
-        );
+        assert_matches!(permitted, Ok(Outcome::Permitted { .. }));
     }
     let place = names.iter().position(|name| *name == first);
     let worker = place.expect("a name") / SESSION_MEMBERSHIPS_MAX;

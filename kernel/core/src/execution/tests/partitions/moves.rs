@@ -426,9 +426,9 @@ pub(in crate::execution::tests) fn r39_the_parts_of_a_split_have_new_tokens() {
         "the parent's token is invalid"
     );
     for part in [2, 3] {
-        let (owner, of) = shards.owner(part).expect("the same owner");
+        let (owner, promoted) = shards.owner(part).expect("the same owner");
         assert_eq!(owner, name);
-        assert!(of.token > former.token);
+        assert!(promoted.token > former.token);
     }
     let keys = [2, 3].map(|part| shards.partition(PartitionId(part)).key);
     let middle = 1 << 62;
@@ -512,7 +512,7 @@ fn r38_a_replica_on_an_offline_member_keeps_its_place() {
     };
     let mut shards = Shards::new(replicas, 1, 3);
     shards.pass(1_000);
-    let of = |shards: &Shards| {
+    let replicas_of = |shards: &Shards| {
         let mut members: Vec<_> = shards
             .assignment(PartitionId(0))
             .replicas
@@ -522,7 +522,7 @@ fn r38_a_replica_on_an_offline_member_keeps_its_place() {
         members.sort_unstable();
         members
     };
-    let before = of(&shards);
+    let before = replicas_of(&shards);
     let (owner, _) = shards.owner(0).expect("an owner");
     let (_, record) = shards.map();
     let name = |member: &folkmoot_proto::partition::MemberIndex| &record.members[member.0 as usize];
@@ -530,10 +530,10 @@ fn r38_a_replica_on_an_offline_member_keeps_its_place() {
     let follower = follower.expect("a follower").clone();
     shards.close(&follower);
     shards.pass(5_000);
-    assert_eq!(of(&shards), before);
+    assert_eq!(replicas_of(&shards), before);
     shards.join(&follower);
     shards.pass(1_000);
-    assert_eq!(of(&shards), before);
+    assert_eq!(replicas_of(&shards), before);
 }
 
 /// A partition that is pinned to a draining member waits, and causes no further questions
@@ -583,12 +583,9 @@ pub(in crate::execution::tests) fn r42_two_permits_are_counted_together() {
         ttl_ms: 5_000,
     };
     let first = shards.ask(permit("a"));
-    assert!(matches!(first, Ok(Outcome::Permitted { .. })), "{first:?}");
+    assert_matches!(first, Ok(Outcome::Permitted { .. }));
     let second = shards.ask(permit("b"));
-    assert!(
-        matches!(&second, Err(Refusal::NotSafe { reasons }) if reasons.len() == 1),
-        "{second:?}"
-    );
+    assert_matches!(&second, Err(Refusal::NotSafe { reasons }) if reasons.len() == 1);
     shards.pass(6_000);
     let later = shards.ask(permit("b"));
     assert!(

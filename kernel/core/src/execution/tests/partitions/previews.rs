@@ -48,10 +48,10 @@ fn a_preview_without_a_policy_shows_the_kernels_own_plan() {
     let planned = plan(&mut shards);
     let moves = planned["moves"].as_array().expect("moves");
     assert_eq!(moves.len(), 2, "{planned}");
-    for of in moves {
-        assert_eq!(of["from"], "a");
-        assert_eq!(of["to"], serde_json::json!(["b"]));
-        assert_eq!(of["reason"], "drain");
+    for planned in moves {
+        assert_eq!(planned["from"], "a");
+        assert_eq!(planned["to"], serde_json::json!(["b"]));
+        assert_eq!(planned["reason"], "drain");
     }
     assert_eq!(shards.counts(), before);
 }
@@ -64,7 +64,7 @@ fn a_preview_shows_moves_and_begins_none() {
     let before = shards.counts();
     let plan = preview_by(digest);
     let waiting = shards.ask(plan);
-    assert!(matches!(waiting, Ok(Outcome::Waiting(_))), "{waiting:?}");
+    assert_matches!(waiting, Ok(Outcome::Waiting(_)));
     // The leader that was asked fails, and the next one asks again.
     shards.questions();
     shards.elect(server(2));
@@ -108,7 +108,7 @@ fn a_preview_of_a_large_map_fits_a_transaction() {
     let digest = shards.cluster.install(&mut shards.admin, "rebalancer-1");
     let plan = preview_by(digest);
     let waits = shards.ask(plan);
-    assert!(matches!(waits, Ok(Outcome::Waiting(_))), "{waits:?}");
+    assert_matches!(waits, Ok(Outcome::Waiting(_)));
     assert_eq!(shards.answer_waiting(everything_to_the_first), 1);
     shards.cluster.run();
     shards.pass(1_000);
@@ -117,7 +117,10 @@ fn a_preview_of_a_large_map_fits_a_transaction() {
         ServerFrame::Completion { reply, .. } => Some(reply.clone()),
         _ => None,
     });
-    assert!(completed.is_some_and(|of| of.is_ok()), "it is completed");
+    assert!(
+        completed.is_some_and(|reply| reply.is_ok()),
+        "it is completed"
+    );
 }
 
 /// The questions of cancelled requests do not accumulate, and are not all sent to the policy.
@@ -131,7 +134,7 @@ fn cancelled_previews_do_not_accumulate() {
         let request = shards.admin.next;
         let plan = preview_by(digest);
         let waits = shards.ask(plan);
-        assert!(matches!(waits, Ok(Outcome::Waiting(_))), "{waits:?}");
+        assert_matches!(waits, Ok(Outcome::Waiting(_)));
         let cancel = Operation::CancelWait { request };
         shards.cluster.send(&mut shards.admin, cancel);
         shards.cluster.run();
@@ -159,7 +162,7 @@ fn a_session_with_large_completions_can_be_resumed() {
     for _ in 0..previews {
         let plan = preview_by(digest);
         let waits = shards.ask(plan);
-        assert!(matches!(waits, Ok(Outcome::Waiting(_))), "{waits:?}");
+        assert_matches!(waits, Ok(Outcome::Waiting(_)));
     }
     assert_eq!(shards.answer_all(everything_to_the_first), previews);
     let admin = shards.admin.clone();

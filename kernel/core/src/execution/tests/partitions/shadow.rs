@@ -18,7 +18,7 @@ fn begin(shards: &mut Shards) {
     let begun = shards
         .cluster
         .call(&mut shards.admin, shadow(GROUP, CANDIDATE));
-    assert!(matches!(begun, Ok(Outcome::Waiting(_))), "{begun:?}");
+    assert_matches!(begun, Ok(Outcome::Waiting(_)));
 }
 
 fn is_candidate(call: &PolicyCall) -> bool {

@@ -28,7 +28,7 @@ fn compare(
     let begun = watched
         .cluster
         .call(&mut watched.admin, shadow("g", CANDIDATE));
-    assert!(matches!(begun, Ok(Outcome::Waiting(_))), "{begun:?}");
+    assert_matches!(begun, Ok(Outcome::Waiting(_)));
     watched.pass(1_100, answer);
     assert!(!watched.record("g", "a").suspect, "it has no effect");
     let report = report(&mut watched.cluster, &watched.admin);
