@@ -1,18 +1,22 @@
 //! The kernel without I/O: two state machines with bounded queues between them (rule R7), and the
 //! encoding of the log.
 //!
-//! - [`consensus`]: Raft, independent of nodes and plugins.
+//! A module imports only those before it in this list.
+//!
+//! - [`mutation`]: switches that turn off single rules, to prove that a check notices.
+//! - [`state`]: the replicated state, the leader's overlay, and how effects are applied.
 //! - [`log`]: how log records are encoded in segments, and how they are recovered.
 //! - [`checkpoint`]: the interface to the storage that keeps the state between restarts.
-//! - [`driver`]: the order of steps on a server's threads.
-//! - [`execution`]: the leader, which executes requests, and the frontend, which serves clients.
+//! - [`consensus`]: Raft, independent of nodes and plugins.
+//! - [`policy`]: the interface through which execution calls a policy.
 //! - `transaction`: what each operation checks and changes.
+//! - [`plugin`]: the interface through which execution calls a recipe.
+//! - `turn`: the interface through which the next three modules work for the leader.
 //! - [`partitions`]: the controllers of partition maps.
 //! - [`detection`]: failure detectors, and the statistics of heartbeats that they get.
-//! - [`state`]: the replicated state, the leader's overlay, and how effects are applied.
-//! - [`mutation`]: switches that turn off single rules, to prove that a check notices.
-//! - [`plugin`]: the interface through which execution calls a recipe.
-//! - [`policy`]: the interface through which execution calls a policy.
+//! - [`inspection`]: recordings of plugins, their replay, and candidates that run beside them.
+//! - [`execution`]: the leader, which executes requests, and the frontend, which serves clients.
+//! - [`driver`]: the order of steps on a server's threads.
 //!
 //! Time, seeds and bytes are passed in as arguments, and work is returned as actions. Nothing here
 //! reads a clock, draws random numbers, starts a thread, does I/O or iterates in hash order.
