@@ -14,6 +14,9 @@ fn each_listener_gets_the_changes_of_its_subtree() {
     execution.subscribe(ListenerId(1), "/a");
     execution.subscribe(ListenerId(2), "/");
     cluster.replace_machine(server(1));
+    // A snapshot ends a leadership that has begun to execute.
+    cluster.elect(server(1));
+    cluster.run();
     let mut client = cluster.open(server(1));
     for path in ["/a", "/ab"] {
         cluster.call(&mut client, create(path)).expect("created");
