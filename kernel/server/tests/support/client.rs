@@ -165,7 +165,8 @@ impl Client {
                 frames
                     .session(&ClientFrame::Open {
                         secret,
-                        timeout_ms: 10_000,
+                        // This client sends no heartbeats, also while a slow step of its test runs.
+                        timeout_ms: 60_000,
                     })
                     .await;
                 if let Some(ServerFrame::Attached { session, .. }) = frames.server_frame().await {
