@@ -1,18 +1,23 @@
 //! The values of options as people type them: durations, sizes, points in time, and JSON.
 
 use std::str::FromStr;
+use std::time::Duration;
 
 use chrono::{DateTime, FixedOffset, Local, NaiveDateTime, SecondsFormat, TimeZone as _, Utc};
 use folkmoot_io::text;
 use folkmoot_io::units::{self, Unit, UnitError};
 
-/// Parses a duration, and returns its seconds.
-pub(crate) fn seconds(text: &str) -> Result<f64, String> {
+/// Parses a duration. A bare number counts seconds.
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let duration = units::parse_duration(text, Unit::Seconds).map_err(|error| error.to_string())?;
     match duration.as_secs_f64() {
-        seconds @ ..=1e6 => Ok(seconds),
+        ..=1e6 => Ok(duration),
         _ => Err("expected 0 to 1000000 seconds".to_owned()),
     }
+}
+
+pub(crate) fn seconds(text: &str) -> Result<f64, String> {
+    duration(text).map(|duration| duration.as_secs_f64())
 }
 
 /// Parses a duration of 1 to `MAX` units, and returns their number.

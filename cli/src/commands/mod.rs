@@ -12,3 +12,174 @@ pub(crate) mod partition;
 pub(crate) mod plugin;
 pub(crate) mod server;
 pub(crate) mod session;
+
+use std::path::PathBuf;
+
+use clap::error::ContextValue;
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use folkmoot_io::escape;
+
+use crate::args::Global;
+use crate::failure::Failure;
+use crate::ui::Output;
+use backup::{Backup, restore};
+use cluster::args::{Certificate, Cluster, Init};
+use cluster::{certificate, init, servers};
+use server::{dev, join};
+
+/// Coordinate distributed systems: locks, leader election, membership, configuration, partitions.
+#[derive(Debug, Parser)]
+#[command(name = "folkmoot", version, after_help = crate::failure::help(), max_term_width = 100)]
+pub(crate) struct Cli {
+    #[command(flatten)]
+    pub(crate) global: Global,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+impl Cli {
+    /// Parses the arguments and the environment of this process, or exits. An empty variable counts
+    /// as not set.
+    pub(crate) fn from_process() -> Self {
+        let is_empty = |name| std::env::var_os(name).is_some_and(|value| value.is_empty());
+        let command = Self::command().mut_args(|option| match option.get_env() {
+            Some(name) if is_empty(name.to_owned()) => option.env(None),
+            _ => option,
+        });
+        let matches = command.try_get_matches();
+        let parsed = matches.and_then(|matches| Self::from_arg_matches(&matches));
+        let mut cli = parsed.unwrap_or_else(|error| escaped(error).exit());
+        cli.global.endpoints = folkmoot_client::split_endpoints(&cli.global.endpoints.join(","));
+        cli
+    }
+}
+
+/// Escapes the arguments that an error repeats.
+fn escaped(mut error: clap::Error) -> clap::Error {
+    let texts = error.context().filter_map(|(kind, value)| match value {
+        ContextValue::String(text) => Some((kind, escape::line(text).into_owned())),
+        _ => None,
+    });
+    for (kind, text) in texts.collect::<Vec<_>>() {
+        if error.get(kind) != Some(&ContextValue::String(text.clone())) {
+            error.insert(kind, ContextValue::String(text));
+            // Its suggestion repeats the argument.
+            error.remove(clap::error::ContextKind::Suggested);
+        }
+    }
+    error
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Create the files of a new cluster: certificates, and a directory for each server.
+    Init(Init),
+    /// Run a server.
+    Server {
+        /// Configuration of the server: the server.toml that `folkmoot init` created.
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+        /// Servers of a new cluster that have never started: its first start does not wait for
+        /// them. The only server of a new cluster starts two seconds sooner with its own id.
+        #[arg(long, value_delimiter = ',', value_name = "ID")]
+        never_started: Vec<u64>,
+    },
+    /// Start a new server with the join token from `cluster add` or `cluster replace`.
+    Join(join::JoinCluster),
+    /// Set the data of a stopped server aside, and start it: it gets new data from the others.
+    Rebuild {
+        /// Configuration of the server.
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+        /// Do not start the server, for example because systemd does.
+        #[arg(long)]
+        only_files: bool,
+    },
+    /// Run a cluster of one server for development.
+    Dev(dev::Dev),
+    #[command(flatten)]
+    Node(node::args::Node),
+    #[command(flatten)]
+    Job(job::args::Grants),
+    /// List, inspect and end the sessions of clients.
+    #[command(subcommand)]
+    Session(session::SessionCommand),
+    /// Create, test, install, observe, compare and remove plugins.
+    #[command(subcommand)]
+    Plugin(plugin::args::Plugin),
+    /// Mount plugins at paths.
+    #[command(subcommand)]
+    Mount(mount::Mount),
+    /// Join groups and manage their members.
+    #[command(subcommand)]
+    Member(member::args::Member),
+    /// Copy the whole state of the cluster to a file.
+    #[command(subcommand)]
+    Backup(Backup),
+    /// Create a new cluster with the state of a backup.
+    Restore(restore::Restore),
+    /// Write a new key, with a certificate of the cluster's authority.
+    Certificate(Certificate),
+    /// Inspect the cluster, and change its servers.
+    #[command(subcommand)]
+    Cluster(Cluster),
+    /// Manage partition maps: which member of a group owns which partition.
+    #[command(subcommand)]
+    Partition(partition::args::Partition),
+    /// Choose and compare failure detectors.
+    #[command(subcommand)]
+    Detector(detector::Detector),
+    /// Measure the throughput and latency of a cluster.
+    Bench(bench::Bench),
+    /// Compile a component. Servers run this as a child process.
+    #[command(hide = true)]
+    CompileComponent {
+        /// File of the component.
+        component: PathBuf,
+        /// File to write the compiled code to.
+        compiled: PathBuf,
+    },
+}
+
+impl Command {
+    /// Runs the command, and returns its exit code.
+    pub(crate) async fn run(self, global: &Global) -> Result<u8, Failure> {
+        let format = global.output;
+        let out = Output { format };
+        match self {
+            Self::Init(arguments) => init::run(&arguments, out)?,
+            Self::Server {
+                config,
+                never_started,
+            } => server::run(&config, never_started).await?,
+            Self::Join(options) => join::run(global, options).await?,
+            Self::Rebuild { config, only_files } => {
+                servers::rebuild(global, &config, only_files).await?;
+            }
+            Self::Dev(arguments) => dev::run(arguments).await?,
+            Self::Node(command) => node::run(global, command, out).await?,
+            Self::Job(command) => return job::run(global, command, out).await,
+            Self::Session(command) => session::run(global, command, out).await?,
+            Self::Plugin(command) => plugin::run(global, command, out).await?,
+            Self::Mount(command) => mount::run(global, command, out).await?,
+            Self::Member(command) => return member::run(global, command, out).await,
+            Self::Backup(command) => backup::run(global, command, out).await?,
+            Self::Restore(options) => restore::run(&options, out).await?,
+            Self::Certificate(options) => certificate::issue(global, &options, out)?,
+            Self::Cluster(command) => cluster::run(global, command, out).await?,
+            Self::Partition(command) => partition::run(global, command, out).await?,
+            Self::Detector(command) => detector::run(global, command, out).await?,
+            Self::Bench(arguments) => bench::run(global, &arguments, out).await?,
+            Self::CompileComponent { .. } => unreachable!("`main` runs it before any thread"),
+        }
+        Ok(0)
+    }
+
+    /// Returns whether the command supervises a job, and passes signals on to it.
+    pub(crate) fn has_job(&self) -> bool {
+        match self {
+            Self::Job(command) => command.has_job(),
+            command => matches!(command, Self::Member(member::args::Member::Join(_))),
+        }
+    }
+}

@@ -5,7 +5,7 @@ pub(crate) mod restore;
 use std::cell::Cell;
 use std::fs;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use folkmoot_admin::backups::{Rescue, Summary};
@@ -16,7 +16,7 @@ use folkmoot_server::{
     load_backup, load_backup_from,
 };
 
-use crate::args::{Backup, Global};
+use crate::args::Global;
 use crate::connect;
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
@@ -25,6 +25,30 @@ use crate::ui::{Output, note};
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 /// The lowest priority of a thread.
 const NICE: i32 = 19;
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Backup {
+    /// Copy the state of the running cluster, as of one transaction, and verify the copy.
+    Create {
+        /// File to write, or a URL such as s3://BUCKET/FILE.
+        file: PathBuf,
+    },
+    /// Check a backup, or every file of the regular backups. Fails on any damage or gap.
+    Verify {
+        /// File or URL that `backup create` has written, or the directory with the regular backups
+        /// of the servers.
+        file: PathBuf,
+    },
+    /// Copy the state from the data of a stopped server, which is only read. Only for clusters that
+    /// have lost their majority: the latest writes can be missing.
+    Rescue {
+        /// Configuration of the server.
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+        /// File to write.
+        file: PathBuf,
+    },
+}
 
 pub(crate) async fn run(global: &Global, command: Backup, out: Output) -> Result<(), Failure> {
     let (what, summary) = match command {

@@ -1,12 +1,14 @@
 //! `folkmoot restore`: creates the files of a new cluster with the state of a backup.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use chrono::SecondsFormat;
+
 use folkmoot_admin::backups::{self, Found};
 use folkmoot_admin::init::Plan;
+use folkmoot_admin::init::SEGMENT_BYTES;
 use folkmoot_client::Zxid;
 use folkmoot_core::state::{State, View as _};
 use folkmoot_server::{
@@ -14,12 +16,45 @@ use folkmoot_server::{
     restored_path,
 };
 
-use crate::args::Restore;
+use crate::args::{Moment, size};
 use crate::commands::backup::{self, failed, progress};
+use crate::commands::cluster::args::NewCluster;
 use crate::failure::Failure;
 use crate::ui::{Output, note};
 
+#[derive(Debug, clap::Args)]
+pub(crate) struct Restore {
+    /// File or URL that `folkmoot backup` has written, or the directory with the regular backups of
+    /// the servers.
+    file: PathBuf,
+    /// Last transaction to restore from regular backups. [default: the latest]
+    #[arg(long, value_name = "ZXID", conflicts_with = "to_time")]
+    to_zxid: Option<u64>,
+    /// Time up to which to restore from regular backups, such as 2026-12-24T18:00Z. Without a zone,
+    /// as in "2026-12-24 18:00", it is local time.
+    #[arg(long, value_name = "TIME")]
+    to_time: Option<Moment>,
+    #[command(flatten)]
+    new: NewCluster,
+    /// Directory that `folkmoot init` created for the former cluster: its clients keep their
+    /// certificates. [default: new certificates]
+    #[arg(long, value_name = "DIR")]
+    authority: Option<PathBuf>,
+    /// Restore an earlier state if the regular backups are damaged, or end before the requested
+    /// moment.
+    #[arg(long)]
+    accept_loss: bool,
+    /// Begin beyond this zxid or fencing token of an earlier cluster.
+    #[arg(long, value_name = "ZXID")]
+    after_zxid: Option<u64>,
+    /// Size of a log segment, in bytes or such as 64MiB.
+    #[arg(long, value_name = "BYTES", default_value_t = SEGMENT_BYTES, value_parser = size::<u64>)]
+    segment_bytes: u64,
+}
+
 pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
+    let reading = options.to_time.and_then(Moment::reading);
+    reading.into_iter().for_each(note);
     let (loaded, places) = load(options).await?;
     let (state, time) = (loaded.state, loaded.time);
     let after_zxid = Zxid(options.after_zxid.unwrap_or_default()).max(loaded.known_zxid);

@@ -7,7 +7,8 @@ use folkmoot_admin::servers::Changed;
 use folkmoot_client::{Context, ServerId};
 
 use super::admin;
-use crate::args::{Certificate, Global};
+use super::args::Certificate;
+use crate::args::Global;
 use crate::connect;
 use crate::failure::Failure;
 use crate::ui::Output;

@@ -3,7 +3,7 @@
 use folkmoot_admin::addresses::ServerSpec;
 use folkmoot_admin::init::{Plan, create};
 
-use crate::args;
+use super::args;
 use crate::failure::Failure;
 use crate::ui::Output;
 

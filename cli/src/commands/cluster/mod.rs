@@ -1,22 +1,47 @@
-//! `folkmoot cluster status` and `upgrade-check`: the servers, and what to do if something is
-//! wrong.
+//! `folkmoot cluster`, with `status` and `upgrade-check`: the servers, and what to do if something
+//! is wrong.
 
+pub(crate) mod args;
 pub(crate) mod certificate;
 pub(crate) mod init;
 pub(crate) mod servers;
 
 use folkmoot_admin::Admin;
 use folkmoot_admin::status::{ConsensusRole, Endpoint, Server, ServerRole, Topic};
+use folkmoot_proto::ServerId;
 
 use crate::args::{Format, Global};
 use crate::connect;
 use crate::failure::Failure;
 use crate::ui::{Output, note};
+use args::Cluster;
 
 const HEADINGS: [&str; 13] = [
     "ENDPOINT", "SERVER", "ROLE", "TERM", "LEADER", "COMMIT", "BEHIND", "ZXID", "HASH", "SESSIONS",
     "NODES", "WATCHES", "VERSION",
 ];
+
+pub(crate) async fn run(global: &Global, command: Cluster, out: Output) -> Result<(), Failure> {
+    match command {
+        Cluster::Status => status(global, out).await,
+        Cluster::UpgradeCheck => check_upgrade(global, out).await,
+        Cluster::Add(options) => servers::add(global, options, None, out).await,
+        Cluster::Replace { server, by } => {
+            servers::add(global, by, Some(ServerId(server)), out).await
+        }
+        Cluster::Remove {
+            server,
+            accept_fewer_failures,
+        } => servers::remove(global, ServerId(server), accept_fewer_failures, out).await,
+        Cluster::Move { server, to } => {
+            servers::move_server(global, ServerId(server), to, out).await
+        }
+        Cluster::RotateCertificates { authority } => {
+            certificate::rotate(global, authority, out).await
+        }
+        Cluster::Transfer { to } => servers::transfer(global, to.map(ServerId), out).await,
+    }
+}
 
 /// Returns the access to the cluster that the options name.
 pub(crate) fn admin(global: &Global) -> Result<Admin<'static>, Failure> {
@@ -27,7 +52,7 @@ pub(crate) fn admin(global: &Global) -> Result<Admin<'static>, Failure> {
     })
 }
 
-pub(crate) async fn status(global: &Global, out: Output) -> Result<(), Failure> {
+async fn status(global: &Global, out: Output) -> Result<(), Failure> {
     let status = admin(global)?.status().await?;
     let endpoints = status.endpoints.iter();
     let rows: Vec<_> = endpoints.map(|asked| row(asked, status.leader())).collect();
@@ -43,7 +68,7 @@ pub(crate) async fn status(global: &Global, out: Output) -> Result<(), Failure> 
     })
 }
 
-pub(crate) async fn check_upgrade(global: &Global, out: Output) -> Result<(), Failure> {
+async fn check_upgrade(global: &Global, out: Output) -> Result<(), Failure> {
     let ready = admin(global)?.check_upgrade().await;
     let ready = ready.map_err(|failure| connect::add_endpoint_hint(global, failure))?;
     let runs = |(server, version)| format!("server {server} runs {version}");

@@ -11,8 +11,9 @@ use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_server::{ServerConfig, set_data_aside};
 
 use super::admin;
+use super::args;
 use super::certificate::authority_directory;
-use crate::args::{self, Global};
+use crate::args::Global;
 use crate::commands::server;
 use crate::connect;
 use crate::failure::{CONFIGURATION, Failure};

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use crate::args::{Global, json_error, plugin_text, whole_hours};
 use crate::commands::cluster;
 use crate::commands::plugin;
+use crate::connect::{Interrupts, with_session};
 use crate::failure::Failure;
 use crate::ui::{Output, note};
 
@@ -89,14 +90,11 @@ enum Traces {
     None,
 }
 
-/// Runs the subcommands that need a cluster.
-pub(crate) async fn operate(
-    session: &Session,
-    global: &Global,
-    command: Detector,
-    out: Output,
-) -> Result<(), Failure> {
-    match command {
+pub(crate) async fn run(global: &Global, command: Detector, out: Output) -> Result<(), Failure> {
+    if let Detector::Simulate(arguments) = &command {
+        return simulate(arguments, out);
+    }
+    let body = async |session: &Session| match command {
         Detector::Set {
             group,
             component,
@@ -157,9 +155,9 @@ pub(crate) async fn operate(
             let headings = ["GROUP", "COMPONENT", "ANSWERED", "DIGEST", "CONFIGURATION"];
             out.table(&headings, &rows, &documents)
         }
-        // It needs no cluster, and `main` runs it without one.
-        Detector::Simulate(_) => Ok(()),
-    }
+        Detector::Simulate(_) => unreachable!("it needs no session"),
+    };
+    with_session(global, Interrupts::End, body).await
 }
 
 fn read_configuration(file: &Path) -> Result<String, Failure> {
@@ -200,7 +198,7 @@ fn name(group: &str) -> &str {
     if group.is_empty() { "(default)" } else { group }
 }
 
-pub(crate) fn simulate(simulate: &Simulate, output: Output) -> Result<(), Failure> {
+fn simulate(simulate: &Simulate, output: Output) -> Result<(), Failure> {
     let detectors = Detectors::configured(simulate.fixed.as_bytes(), simulate.phi.as_bytes())
         .map_err(Failure::configuration)?;
     let mut outcomes = match simulate.traces {

@@ -1,9 +1,8 @@
 //! `folkmoot hold` and `folkmoot lock`: run a job while the session holds something that a plugin
 //! has granted.
 
+pub(crate) mod args;
 pub(crate) mod revoke;
-
-use std::time::Duration;
 
 use folkmoot_client::{
     CallError, GrantError, GrantGuard, Guard, NoResponse, Refusal, Session, Zxid,
@@ -12,14 +11,16 @@ use folkmoot_sdk::fair_queue::QueueName;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::args::{self, WhileHeld};
+use crate::args::{Global, for_plugin};
 use crate::commands::mount::show::Place;
-use crate::commands::node::Call;
+use crate::commands::node::call::Call;
 use crate::commands::plugin::standard;
-use crate::connect::retry_transient;
+use crate::connect::{Interrupts, retry_transient, with_session};
 use crate::failure::{Failure, NO_LOCK};
-use crate::supervise::{Claim, Job, Supervisor, no_answer, session_ended};
-use crate::ui::note;
+use crate::supervise::{Claim, Job, Supervisor, no_answer, session_ended, with_supervisor};
+use crate::ui::{Output, note};
+use args::{Grants, Hold, Lock, WhileHeld};
+use revoke::Revoke;
 
 /// The variable that lists the locks of the enclosing jobs.
 const ENCLOSING_LOCKS: &str = "FOLKMOOT_ENCLOSING_LOCKS";
@@ -30,28 +31,46 @@ const REPLY_BYTES_MAX: usize = 127 * 1024;
 /// The exit code that shells use for SIGTERM.
 const TERMINATED: u8 = 143;
 
+/// Runs a command, and returns its exit code.
+pub(crate) async fn run(global: &Global, command: Grants, out: Output) -> Result<u8, Failure> {
+    let revoke = match command {
+        Grants::Hold(arguments) => {
+            let body = async |supervisor: &mut _| hold(supervisor, arguments).await;
+            return with_supervisor(global, body).await;
+        }
+        Grants::Lock(arguments) if !arguments.revoke => {
+            let body = async |supervisor: &mut _| lock(supervisor, arguments).await;
+            return with_supervisor(global, body).await;
+        }
+        Grants::Lock(lock) => Revoke {
+            path: lock.lock,
+            token: None,
+            now: lock.now,
+            wait: lock.run.wait,
+        },
+        Grants::Revoke(revoke) => revoke,
+    };
+    let body = async |session: &_| revoke::run(session, &revoke, out).await;
+    with_session(global, Interrupts::End, body).await?;
+    Ok(0)
+}
+
 /// Runs the job of `folkmoot hold`, and returns its exit code.
-pub(crate) async fn hold(
-    supervisor: &mut Supervisor,
-    arguments: args::Hold,
-) -> Result<u8, Failure> {
+async fn hold(supervisor: &mut Supervisor, arguments: Hold) -> Result<u8, Failure> {
     let call = Call {
         mount: arguments.mount,
         operation: arguments.operation,
-        payload: args::for_plugin(arguments.payload.into_bytes()),
-        wait: arguments.run.wait(),
+        payload: for_plugin(arguments.payload.into_bytes()),
+        wait: arguments.run.wait,
     };
     let held = "nothing was granted by the end of --wait, and the request was cancelled";
     let grant = acquire(supervisor, &call, held).await?;
-    run(supervisor, grant, &arguments.run).await
+    run_job(supervisor, grant, &arguments.run).await
 }
 
 /// Runs the job of `folkmoot lock`, and returns its exit code.
-pub(crate) async fn lock(
-    supervisor: &mut Supervisor,
-    arguments: args::Lock,
-) -> Result<u8, Failure> {
-    let args::Lock { lock, shared, .. } = arguments;
+async fn lock(supervisor: &mut Supervisor, arguments: Lock) -> Result<u8, Failure> {
+    let Lock { lock, shared, .. } = arguments;
     let session = supervisor.session().clone();
     let (mount, name) = supervisor.wait(split(&session, &lock)).await??;
     let payload = json!({"name": name, "shared": shared});
@@ -59,7 +78,7 @@ pub(crate) async fn lock(
         mount: mount.to_owned(),
         operation: "acquire".to_owned(),
         payload: payload.to_string().into_bytes(),
-        wait: arguments.run.wait(),
+        wait: arguments.run.wait,
     };
     let mut enclosing = EnclosingLock::inherited();
     for outer in &enclosing {
@@ -98,7 +117,7 @@ pub(crate) async fn lock(
     });
     let enclosing = json!(enclosing).to_string();
     grant.variables.push((ENCLOSING_LOCKS, enclosing));
-    run(supervisor, grant, &arguments.run).await
+    run_job(supervisor, grant, &arguments.run).await
 }
 
 /// Divides the path of a lock into its mount and its name. Both can contain slashes.
@@ -176,7 +195,7 @@ async fn acquire(supervisor: &mut Supervisor, call: &Call, held: &str) -> Result
 }
 
 /// Runs the job, and releases the grant after it.
-async fn run(
+async fn run_job(
     supervisor: &mut Supervisor,
     grant: Grant,
     arguments: &WhileHeld,
@@ -185,7 +204,7 @@ async fn run(
     let job = Job {
         command: &arguments.command,
         variables: &variables,
-        grace: Duration::from_secs_f64(arguments.grace),
+        grace: arguments.grace,
     };
     let ended = supervisor.run(job, Claim::Grant(&guard)).await;
     let lost = |text: &str| Failure::new(NO_LOCK, "grant-lost", text);

@@ -8,7 +8,7 @@ use folkmoot_client::{
 };
 use serde_json::json;
 
-use crate::args::seconds;
+use crate::args::duration;
 use crate::commands::mount::show::{Place, describe};
 use crate::commands::session::host;
 use crate::failure::{Failure, NO_LOCK, REFUSED};
@@ -27,8 +27,8 @@ pub(crate) struct Revoke {
     #[arg(long)]
     pub(crate) now: bool,
     /// Seconds to wait for the grant's end, which follows even after that. [default: no limit]
-    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
-    pub(crate) wait: Option<f64>,
+    #[arg(long, value_name = "SECONDS", value_parser = duration)]
+    pub(crate) wait: Option<Duration>,
 }
 
 /// Revokes the grants at a path, and waits until they have ended.
@@ -73,8 +73,8 @@ pub(crate) async fn run(session: &Session, arguments: &Revoke, out: Output) -> R
         .map(|(of, _)| (of.path, Some(of.token)))
         .collect();
     let pending = format!("{path} is still held, and its revocation continues");
-    let wait = arguments.wait.map(Duration::from_secs_f64);
-    until_gone(session, &nodes, wait, &pending).await?;
+
+    until_gone(session, &nodes, arguments.wait, &pending).await?;
     out.print_lines(lines, &json!({ "revoked": documents }))
 }
 

@@ -1,24 +1,38 @@
 //! `folkmoot member`: groups and their members.
 
+pub(crate) mod args;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use folkmoot_client::{
-    Group, GroupView, Member, MemberInfo, MemberSpec, MemberState, NoResponse, PartitionMap,
-    Refusal, Session, WriteError,
+    Group, GroupView, MemberInfo, MemberSpec, MemberState, NoResponse, PartitionMap, Refusal,
+    Session, WriteError,
 };
 use serde_json::{Value, json};
 
-use crate::args;
+use crate::args::Global;
+use crate::connect::{Interrupts, with_session};
 use crate::failure::{Failure, NO_LOCK, REFUSED};
-use crate::supervise::{Claim, Job, Supervisor, no_answer, session_ended};
+use crate::supervise::{Claim, Job, Supervisor, no_answer, session_ended, with_supervisor};
 use crate::ui::{Output, note};
 
-/// Joins the group, runs the command, and returns its exit code.
-pub(crate) async fn join(
-    supervisor: &mut Supervisor,
-    arguments: args::Join,
+/// Runs a subcommand, and returns its exit code.
+pub(crate) async fn run(
+    global: &Global,
+    command: args::Member,
+    out: Output,
 ) -> Result<u8, Failure> {
+    if let args::Member::Join(arguments) = command {
+        return with_supervisor(global, async |supervisor| join(supervisor, arguments).await).await;
+    }
+    let body = async |session: &_| operate(session, command, out).await;
+    with_session(global, Interrupts::End, body).await?;
+    Ok(0)
+}
+
+/// Joins the group, runs the command, and returns its exit code.
+async fn join(supervisor: &mut Supervisor, arguments: args::Join) -> Result<u8, Failure> {
     let spec = MemberSpec {
         address: arguments.address,
         zone: arguments.zone,
@@ -43,24 +57,19 @@ pub(crate) async fn join(
     let job = Job {
         command: &arguments.command,
         variables: &variables,
-        grace: Duration::from_secs_f64(arguments.grace),
+        grace: arguments.grace,
     };
     let Some(code) = supervisor.run(job, Claim::Membership).await? else {
         let text = "the lease of the session expired, and the command was stopped";
         return Err(Failure::new(NO_LOCK, "session-lost", text));
     };
-    if let Some(delay) = arguments.restart_delay {
-        announce(&member, Duration::from_secs_f64(delay)).await;
-    }
-    Ok(code)
-}
-
-/// Announces a restart. An error is only noted, so that this process still exits with the code of
-/// the command.
-async fn announce(member: &Member, delay: Duration) {
-    if let Err(error) = member.announce_restart(delay).await {
+    // An error is only noted, so that this process still exits with the code of the command.
+    if let Some(delay) = arguments.restart_delay
+        && let Err(error) = member.announce_restart(delay).await
+    {
         note(format!("the restart could not be announced: {error}"));
     }
+    Ok(code)
 }
 
 /// Collects the metadata, and refuses duplicate keys.
@@ -77,11 +86,7 @@ fn meta(pairs: Vec<(String, String)>) -> Result<BTreeMap<String, String>, Failur
 }
 
 /// Runs the subcommands that consist of one request or a watch.
-pub(crate) async fn operate(
-    session: &Session,
-    command: args::Member,
-    out: Output,
-) -> Result<(), Failure> {
+async fn operate(session: &Session, command: args::Member, out: Output) -> Result<(), Failure> {
     match command {
         args::Member::List { group, live } => {
             let mut members = Group::new(session, &group).members().await?;
@@ -106,9 +111,9 @@ pub(crate) async fn operate(
             print_change(&member, "was removed", zxid, out)
         }
         args::Member::SafeToStop { group, ids, ttl } => {
-            safe_to_stop(session, &group, ids, Duration::from_secs_f64(ttl), out).await
+            safe_to_stop(session, &group, ids, ttl, out).await
         }
-        args::Member::Join(_) => unreachable!("`main` runs `join`, which handles signals itself"),
+        args::Member::Join(_) => unreachable!("a job has a supervisor"),
     }
 }
 

@@ -1,4 +1,101 @@
 //! `folkmoot mount`.
 
 pub(crate) mod show;
-pub(crate) mod upgrade;
+mod upgrade;
+
+use clap::Subcommand;
+use folkmoot_client::{Digest, Session};
+use serde_json::json;
+
+use crate::args::{Global, plugin_text};
+use crate::commands::plugin::{find_or_install, label, mount_at};
+use crate::connect::{Interrupts, with_session};
+use crate::failure::Failure;
+use crate::ui::Output;
+use upgrade::{Upgrade, upgrade};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Mount {
+    /// Mount a plugin, or change the plugin or configuration of a mount.
+    ///
+    /// The nodes of an existing mount are migrated in the same transaction. If the migration fails,
+    /// nothing changes. To roll back, mount the previous plugin again.
+    Add {
+        /// Path of the mount.
+        path: String,
+        /// Standard or installed plugin: NAME, NAME@VERSION, or the first digits of its digest.
+        plugin: String,
+        /// Configuration of the plugin. [default: that of the existing mount, or empty]
+        #[arg(long, value_parser = plugin_text)]
+        config: Option<String>,
+    },
+    /// Replace the plugin of a mount, and keep the configuration.
+    ///
+    /// The nodes are migrated in the same transaction. If the migration fails, nothing changes. To
+    /// go back, upgrade to the previous plugin.
+    Upgrade(Upgrade),
+    /// Remove a mount, but keep its nodes.
+    Remove {
+        /// Path of the mount.
+        path: String,
+    },
+    /// List the mounts.
+    List,
+    /// Print the holders, the waiting requests and the other nodes of a mount.
+    #[command(
+        after_help = "Examples:\n  folkmoot mount show /locks\n  folkmoot mount show /locks/nightly"
+    )]
+    Show {
+        /// Path of the mount, or MOUNT/NAME for one lock, election or semaphore.
+        path: String,
+        /// Number of rows in each table.
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+        limit: u32,
+    },
+}
+
+pub(crate) async fn run(global: &Global, command: Mount, out: Output) -> Result<(), Failure> {
+    let body = async |session: &Session| match command {
+        Mount::Add {
+            path,
+            plugin,
+            config,
+        } => {
+            let digest = find_or_install(session, &plugin).await?;
+            let zxid = mount_at(session, &path, digest, config).await?;
+            let document = json!({ "path": path, "digest": digest, "zxid": zxid });
+            out.print(&format!("mounted {plugin} at {path}"), &document)
+        }
+        Mount::Upgrade(arguments) => upgrade(session, arguments, out).await,
+        Mount::Remove { path } => {
+            let zxid = session.unmount(&path).await?;
+            out.print(
+                &format!("removed the mount at {path}"),
+                &json!({ "path": path, "zxid": zxid }),
+            )
+        }
+        Mount::Show { path, limit } => show::show(session, &path, limit, out).await,
+        Mount::List => {
+            let (mounts, plugins) = (session.mounts().await?, session.plugins().await?);
+            let name = |digest: Digest| {
+                let plugin = plugins.iter().find(|plugin| plugin.digest == digest);
+                plugin.map_or_else(String::new, label)
+            };
+            let rows: Vec<_> = mounts
+                .iter()
+                .map(|mount| {
+                    let digest = mount.digest.to_string();
+                    vec![
+                        mount.path.clone(),
+                        name(mount.digest),
+                        digest,
+                        mount.config.clone(),
+                    ]
+                })
+                .collect();
+            let documents: Vec<_> = mounts.iter().map(|mount| json!(mount)).collect();
+            out.table(&["PATH", "PLUGIN", "DIGEST", "CONFIG"], &rows, &documents)
+        }
+    };
+    with_session(global, Interrupts::End, body).await
+}

@@ -5,16 +5,34 @@ use std::path::Path;
 use folkmoot_client::{Digest, PluginInfo, Refusal, Session};
 use serde_json::{Value, json};
 
-use crate::args;
 use crate::commands::plugin::standard::{self, Standard};
 use crate::commands::plugin::{find_or_install, label, read, remove_unless_in};
 use crate::failure::{Failure, REFUSED};
 use crate::ui::Output;
 use crate::ui::progress;
 
+#[derive(Debug, clap::Args)]
+pub(crate) struct Upgrade {
+    /// Path of the mount.
+    path: String,
+    /// The new plugin: a file, which is installed under the name of the present plugin, or a
+    /// standard or installed plugin as NAME, NAME@VERSION, or the first digits of its digest.
+    plugin: String,
+    /// Take the standard plugin of this name from this program, even if the cluster has another
+    /// plugin of that name, such as the one of an earlier release.
+    #[arg(long)]
+    standard: bool,
+    /// Check the upgrade and print what it would change. Nothing changes.
+    #[arg(long)]
+    dry_run: bool,
+    /// Upgrade even if the new plugin cannot convert its nodes back for the present one.
+    #[arg(long)]
+    no_way_back: bool,
+}
+
 pub(crate) async fn upgrade(
     session: &Session,
-    arguments: args::Upgrade,
+    arguments: Upgrade,
     out: Output,
 ) -> Result<(), Failure> {
     let path = &arguments.path;

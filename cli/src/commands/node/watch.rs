@@ -7,11 +7,31 @@ use crate::args;
 use crate::failure::Failure;
 use crate::ui::{self, Output};
 
-pub(crate) async fn run(
-    session: &Session,
-    arguments: args::Watch,
-    out: Output,
-) -> Result<(), Failure> {
+#[derive(Debug, clap::Args)]
+pub(crate) struct Watch {
+    /// Path of the node.
+    path: String,
+    /// Also watch the children of the node.
+    #[arg(long, conflicts_with = "recursive")]
+    children: bool,
+    /// Also watch everything below the node.
+    #[arg(long, short)]
+    recursive: bool,
+    /// Print the changes after this zxid.
+    #[arg(long, value_name = "ZXID", conflicts_with = "read")]
+    from: Option<u64>,
+    /// Print the existing nodes first, as of one zxid.
+    #[arg(long)]
+    read: bool,
+    /// Print the values of the nodes.
+    #[arg(long)]
+    data: bool,
+    /// Exit after this many transactions.
+    #[arg(long, value_name = "TRANSACTIONS")]
+    count: Option<u64>,
+}
+
+pub(crate) async fn run(session: &Session, arguments: Watch, out: Output) -> Result<(), Failure> {
     let mut options = if arguments.recursive {
         WatchOptions::recursive(&arguments.path)
     } else if arguments.children {

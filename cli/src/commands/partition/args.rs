@@ -1,12 +1,13 @@
 //! The command line of `folkmoot partition`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use folkmoot_client::PartitionId;
 use folkmoot_proto::limits::MAP_PARTITIONS_MAX;
 
-use crate::args::{plugin_text, seconds};
+use crate::args::{duration, plugin_text};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Partition {
@@ -143,17 +144,17 @@ pub(crate) struct Options {
     #[arg(long, value_name = "BOOL")]
     pub(crate) readiness: Option<bool>,
     /// Seconds for which the partitions of an absent member wait for its return. [new maps: 30]
-    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
-    pub(crate) offline_delay: Option<f64>,
+    #[arg(long, value_name = "SECONDS", value_parser = duration)]
+    pub(crate) offline_delay: Option<Duration>,
     /// Seconds for a new replica to catch up; at least 0.1. [new maps: 60]
-    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
-    pub(crate) prepare_timeout: Option<f64>,
+    #[arg(long, value_name = "SECONDS", value_parser = duration)]
+    pub(crate) prepare_timeout: Option<Duration>,
     /// Seconds for an owner to release a partition before it is taken by force. [new maps: 10]
-    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
-    pub(crate) revoke_timeout: Option<f64>,
+    #[arg(long, value_name = "SECONDS", value_parser = duration)]
+    pub(crate) revoke_timeout: Option<Duration>,
     /// Seconds that a partition stays with its owner before it can move for balance. [new maps: 0]
-    #[arg(long, value_name = "SECONDS", value_parser = seconds, alias = "residence")]
-    pub(crate) min_residence: Option<f64>,
+    #[arg(long, value_name = "SECONDS", value_parser = duration, alias = "residence")]
+    pub(crate) min_residence: Option<Duration>,
     /// Maximum number of moves in progress in the map; 1 to 4096. [new maps: 256]
     #[arg(long, value_name = "COUNT", alias = "moves")]
     pub(crate) max_moves: Option<u32>,

@@ -7,26 +7,31 @@ mod simulate;
 mod svg;
 mod terminal;
 
+use std::time::Duration;
+
 use folkmoot_client::{
     Digest, Explanation, Group, Layout, MapConfig, PartitionChange, PartitionId, PartitionKey,
     PartitionMap, PartitionView, PolicyConfig, Route, Session, Zxid,
 };
 use serde_json::{Value, json};
 
+use crate::args::Global;
 use crate::commands::plugin;
+use crate::connect::{Interrupts, with_session};
 use crate::failure::{Failure, REFUSED};
 use crate::renamed::with_former_key;
 use crate::ui::Output;
 use args::{Create, Options, Partition, Policy, Set};
 
-pub(crate) use simulate::simulate;
+pub(crate) async fn run(global: &Global, command: Partition, out: Output) -> Result<(), Failure> {
+    if let Partition::Simulate(arguments) = &command {
+        return simulate::simulate(arguments, out);
+    }
+    let body = async |session: &_| operate(session, command, out).await;
+    with_session(global, Interrupts::End, body).await
+}
 
-/// Runs the subcommands that need a cluster.
-pub(crate) async fn operate(
-    session: &Session,
-    command: Partition,
-    out: Output,
-) -> Result<(), Failure> {
+async fn operate(session: &Session, command: Partition, out: Output) -> Result<(), Failure> {
     let map = |group: &str| PartitionMap::new(session, group);
     match command {
         Partition::Create(arguments) => create(session, arguments, out).await,
@@ -113,8 +118,7 @@ pub(crate) async fn operate(
             print_change(&group, "removed the partition map", zxid, out)
         }
         Partition::Route { group, keys } => route(session, &group, &keys, out).await,
-        // It needs no cluster, and `main` runs it without one.
-        Partition::Simulate(_) => Ok(()),
+        Partition::Simulate(_) => unreachable!("it needs no session"),
     }
 }
 
@@ -147,9 +151,9 @@ async fn configured(
     mut config: MapConfig,
     options: Options,
 ) -> Result<MapConfig, Failure> {
-    let millis = |seconds: f64| (seconds * 1000.0).round() as u64;
+    let millis = |time: Duration| (time.as_secs_f64() * 1000.0).round() as u64;
     let set = |at: &mut u32, to: Option<u32>| *at = to.unwrap_or(*at);
-    let time = |at: &mut u64, to: Option<f64>| *at = to.map_or(*at, millis);
+    let time = |at: &mut u64, to: Option<Duration>| *at = to.map_or(*at, millis);
     set(&mut config.replicas, options.replicas);
     set(&mut config.moves_in_flight_max, options.max_moves);
     set(

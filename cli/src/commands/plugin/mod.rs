@@ -1,10 +1,11 @@
-//! `folkmoot plugin` and `folkmoot mount`.
+//! `folkmoot plugin`.
 
+pub(crate) mod args;
 pub(crate) mod project;
-pub(crate) mod record;
-pub(crate) mod shadow;
+mod record;
+mod shadow;
 pub(crate) mod standard;
-pub(crate) mod top;
+mod top;
 
 use std::path::Path;
 
@@ -13,26 +14,27 @@ use serde_json::json;
 use wasmparser::{Parser, Payload};
 use wit_component::ComponentEncoder;
 
-use crate::args;
-use crate::commands::mount::upgrade::upgrade;
+use crate::args::{Format, Global};
+use crate::connect::{self, Interrupts, with_session};
 use crate::failure::{Failure, REFUSED};
 use crate::ui::progress;
 use crate::ui::{Output, note};
+use args::Plugin;
 use standard::Standard;
 
 /// The beginning of the names of the sections in which wit-bindgen records a module's interfaces.
 const TYPE_SECTION: &str = "component-type";
 
-pub(crate) async fn plugin(
-    session: &Session,
-    command: args::Plugin,
-    out: Output,
-) -> Result<(), Failure> {
-    match command {
-        // These commands need no session.
-        args::Plugin::Project(_) => Ok(()),
-        args::Plugin::Install { file: None, .. } => standard::run(session, out).await,
-        args::Plugin::Install {
+pub(crate) async fn run(global: &Global, command: Plugin, out: Output) -> Result<(), Failure> {
+    let interrupts = match &command {
+        Plugin::Project(command) => return project::run(global, command, out).await,
+        Plugin::Shadow(_) | Plugin::Record(_) => Interrupts::HandledByCommand,
+        _ => Interrupts::End,
+    };
+    let body = async |session: &Session| match command {
+        Plugin::Project(_) => unreachable!("it needs no session"),
+        Plugin::Install { file: None, .. } => standard::run(session, out).await,
+        Plugin::Install {
             file: Some(file),
             name,
             standard: _,
@@ -43,7 +45,7 @@ pub(crate) async fn plugin(
                 &json!({ "name": name, "digest": digest }),
             )
         }
-        args::Plugin::Remove { plugin } => {
+        Plugin::Remove { plugin } => {
             let digest = find(&session.plugins().await?, &plugin)?;
             let zxid = session.remove_plugin(digest).await?;
             out.print(
@@ -51,7 +53,7 @@ pub(crate) async fn plugin(
                 &json!({ "digest": digest, "zxid": zxid }),
             )
         }
-        args::Plugin::Check { plugin, config } => {
+        Plugin::Check { plugin, config } => {
             let digest = find_or_install(session, &plugin).await?;
             let choice = PolicyConfig {
                 digest,
@@ -63,46 +65,49 @@ pub(crate) async fn plugin(
                 &json!({ "plugin": plugin, "digest": digest }),
             )
         }
-        // `main` runs these: the first also asks the servers for their status, and the others handle
-        // interrupts.
-        args::Plugin::Top(_) | args::Plugin::Shadow(_) | args::Plugin::Record(_) => Ok(()),
-        args::Plugin::List => {
-            let (plugins, mounts) = (session.plugins().await?, session.mounts().await?);
-            if plugins.is_empty() && out.format == args::Format::Text {
-                note("no plugin is installed yet: see `folkmoot plugin install --help`");
-            }
-            let mounted_at = |plugin: &PluginInfo| -> Vec<&str> {
-                let mounted = mounts.iter().filter(|mount| mount.digest == plugin.digest);
-                mounted.map(|mount| mount.path.as_str()).collect()
-            };
-            let rows: Vec<_> = plugins
-                .iter()
-                .map(|plugin| {
-                    vec![
-                        plugin.name.clone(),
-                        plugin.world(),
-                        plugin.version().unwrap_or_else(|| "-".to_owned()),
-                        plugin.size.to_string(),
-                        mounted_at(plugin).join(" "),
-                        plugin.digest.to_string(),
-                    ]
-                })
-                .collect();
-            let documents: Vec<_> = plugins
-                .iter()
-                .map(|plugin| {
-                    let mut document = json!(plugin);
-                    if let Some(fields) = document.as_object_mut() {
-                        fields.insert("world".to_owned(), json!(plugin.world()));
-                        fields.insert("mounts".to_owned(), json!(mounted_at(plugin)));
-                    }
-                    document
-                })
-                .collect();
-            let head = ["NAME", "WORLD", "VERSION", "BYTES", "MOUNTED AT", "DIGEST"];
-            out.table(&head, &rows, &documents)
-        }
+        Plugin::Top(options) => top::run(session, &connect::config(global)?, &options, out).await,
+        Plugin::Shadow(options) => shadow::run(session, &options, out).await,
+        Plugin::Record(options) => record::run(session, &options, out).await,
+        Plugin::List => list(session, out).await,
+    };
+    with_session(global, interrupts, body).await
+}
+
+async fn list(session: &Session, out: Output) -> Result<(), Failure> {
+    let (plugins, mounts) = (session.plugins().await?, session.mounts().await?);
+    if plugins.is_empty() && out.format == Format::Text {
+        note("no plugin is installed yet: see `folkmoot plugin install --help`");
     }
+    let mounted_at = |plugin: &PluginInfo| -> Vec<&str> {
+        let mounted = mounts.iter().filter(|mount| mount.digest == plugin.digest);
+        mounted.map(|mount| mount.path.as_str()).collect()
+    };
+    let rows: Vec<_> = plugins
+        .iter()
+        .map(|plugin| {
+            vec![
+                plugin.name.clone(),
+                plugin.world(),
+                plugin.version().unwrap_or_else(|| "-".to_owned()),
+                plugin.size.to_string(),
+                mounted_at(plugin).join(" "),
+                plugin.digest.to_string(),
+            ]
+        })
+        .collect();
+    let documents: Vec<_> = plugins
+        .iter()
+        .map(|plugin| {
+            let mut document = json!(plugin);
+            if let Some(fields) = document.as_object_mut() {
+                fields.insert("world".to_owned(), json!(plugin.world()));
+                fields.insert("mounts".to_owned(), json!(mounted_at(plugin)));
+            }
+            document
+        })
+        .collect();
+    let head = ["NAME", "WORLD", "VERSION", "BYTES", "MOUNTED AT", "DIGEST"];
+    out.table(&head, &rows, &documents)
 }
 
 /// Installs a file or a standard plugin, and returns its name and its digest.
@@ -184,57 +189,6 @@ pub(crate) fn stem(file: &Path) -> String {
         .unwrap_or_default()
         .to_string_lossy()
         .into_owned()
-}
-
-pub(crate) async fn mount(
-    session: &Session,
-    command: args::Mount,
-    out: Output,
-) -> Result<(), Failure> {
-    match command {
-        args::Mount::Add {
-            path,
-            plugin,
-            config,
-        } => {
-            let digest = find_or_install(session, &plugin).await?;
-            let zxid = mount_at(session, &path, digest, config).await?;
-            let document = json!({ "path": path, "digest": digest, "zxid": zxid });
-            out.print(&format!("mounted {plugin} at {path}"), &document)
-        }
-        args::Mount::Upgrade(arguments) => upgrade(session, arguments, out).await,
-        args::Mount::Remove { path } => {
-            let zxid = session.unmount(&path).await?;
-            out.print(
-                &format!("removed the mount at {path}"),
-                &json!({ "path": path, "zxid": zxid }),
-            )
-        }
-        args::Mount::Show { path, limit } => {
-            crate::commands::mount::show::show(session, &path, limit, out).await
-        }
-        args::Mount::List => {
-            let (mounts, plugins) = (session.mounts().await?, session.plugins().await?);
-            let name = |digest: Digest| {
-                let plugin = plugins.iter().find(|plugin| plugin.digest == digest);
-                plugin.map_or_else(String::new, label)
-            };
-            let rows: Vec<_> = mounts
-                .iter()
-                .map(|mount| {
-                    let digest = mount.digest.to_string();
-                    vec![
-                        mount.path.clone(),
-                        name(mount.digest),
-                        digest,
-                        mount.config.clone(),
-                    ]
-                })
-                .collect();
-            let documents: Vec<_> = mounts.iter().map(|mount| json!(mount)).collect();
-            out.table(&["PATH", "PLUGIN", "DIGEST", "CONFIG"], &rows, &documents)
-        }
-    }
 }
 
 /// Removes a plugin that was not installed before. This is refused if somebody else uses it by now.

@@ -11,7 +11,7 @@ use folkmoot_client::{Recording, Session};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::args::seconds;
+use crate::args::duration;
 use crate::connect::interrupt;
 use crate::failure::Failure;
 use crate::ui::{Output, note};
@@ -31,8 +31,8 @@ pub(crate) struct Record {
     #[arg(long)]
     file: Option<PathBuf>,
     /// Duration in seconds. Ctrl-C ends the recording earlier.
-    #[arg(long, default_value_t = 10.0, value_parser = seconds)]
-    seconds: f64,
+    #[arg(long, default_value = "10", value_parser = duration)]
+    seconds: Duration,
 }
 
 pub(crate) async fn run(session: &Session, options: &Record, out: Output) -> Result<(), Failure> {
@@ -50,10 +50,10 @@ pub(crate) async fn run(session: &Session, options: &Record, out: Output) -> Res
         options.mount,
         path.display()
     ));
-    let duration = Duration::from_secs_f64(options.seconds);
+
     let mut ended = tokio::select! {
         ended = copy(&mut recording, &path, &mut file) => ended,
-        () = sleep(duration) => Ok(()),
+        () = sleep(options.seconds) => Ok(()),
         () = interrupt() => Ok(()),
     };
     if ended.is_ok() {

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,7 +16,6 @@ use folkmoot_proto::reply::STANDARD_MOUNTS;
 use folkmoot_server::ServerConfig;
 use folkmoot_server::config::ZooKeeper;
 
-use crate::args::Dev;
 use crate::commands::plugin::{self, standard, stem};
 use crate::commands::server;
 use crate::connect::{CLOSE_WITHIN, interrupt};
@@ -33,6 +32,36 @@ const CONTEXT_MARK: &str = "# Written by `folkmoot dev`, which writes it again a
 
 /// The time limit for the election and for each request during the setup.
 const READY_WITHIN: Duration = Duration::from_secs(20);
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Dev {
+    /// Data directory, which also contains the certificates. It is created at the first start.
+    #[arg(long, value_name = "DIR", default_value = "./folkmoot-data")]
+    data: PathBuf,
+    /// Directory with components to install, some of them in a subdirectory `policies`. Those of
+    /// the standard recipes are also mounted, such as `lock.wasm` at /locks. [default: none]
+    #[arg(long, value_name = "DIR")]
+    plugins: Option<PathBuf>,
+    /// Install all standard plugins, and mount the recipes at their paths if these are unused.
+    /// Otherwise, each command installs the one that it needs.
+    #[arg(long)]
+    standard: bool,
+    /// Port for clients on 127.0.0.1. Later starts use the port of the first one.
+    #[arg(long, default_value_t = 7201)]
+    client_port: u16,
+    /// Port for other servers on 127.0.0.1. Later starts use the port of the first one.
+    #[arg(long, default_value_t = 7101)]
+    peer_port: u16,
+    /// Also serve ZooKeeper's clients. They see the nodes below /zk.
+    #[arg(
+        long,
+        value_name = "IP:PORT",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "127.0.0.1:2181"
+    )]
+    zookeeper: Option<SocketAddr>,
+}
 
 pub(crate) async fn run(arguments: Dev) -> Result<(), Failure> {
     serve(&arguments, async |_| {

@@ -1,16 +1,29 @@
 //! `folkmoot join`: exchanges a token for the directory of a new server, and starts the server.
 
 use std::fs;
+use std::path::PathBuf;
 
 use folkmoot_admin::join::Token;
 
-use crate::args::{self, Global};
+use crate::args::Global;
 use crate::commands::server;
 use crate::connect;
 use crate::failure::Failure;
 use crate::ui::note;
 
-pub(crate) async fn run(global: &Global, options: args::JoinCluster) -> Result<(), Failure> {
+#[derive(Debug, clap::Args)]
+pub(crate) struct JoinCluster {
+    /// Join token that `cluster add` or `cluster replace` has written. It works once.
+    file: PathBuf,
+    /// Directory to create for the server. [default: server-ID]
+    #[arg(long, value_name = "DIR")]
+    directory: Option<PathBuf>,
+    /// Write the files, and do not start the server.
+    #[arg(long)]
+    only_files: bool,
+}
+
+pub(crate) async fn run(global: &Global, options: JoinCluster) -> Result<(), Failure> {
     let token = Token::load(&options.file)?;
     let server = token.server;
     let default = || format!("server-{server}").into();

@@ -7,8 +7,9 @@ use folkmoot_client::{ReadError, ReadRefusal, Session, SessionId, SessionInfo, W
 use folkmoot_proto::session::Revocations;
 use serde_json::json;
 
-use crate::args::seconds;
+use crate::args::{Global, duration};
 use crate::commands::job::revoke::{of_kernel, until_gone, upgrade_needed};
+use crate::connect::{Interrupts, with_session};
 use crate::failure::{Failure, REFUSED};
 use crate::ui::{Output, note};
 
@@ -33,17 +34,17 @@ pub(crate) enum SessionCommand {
         #[arg(long)]
         now: bool,
         /// Seconds to wait for the end, which follows even after that. [default: no limit]
-        #[arg(long, value_name = "SECONDS", value_parser = seconds, conflicts_with = "now")]
-        wait: Option<f64>,
+        #[arg(long, value_name = "SECONDS", value_parser = duration, conflicts_with = "now")]
+        wait: Option<Duration>,
     },
 }
 
 pub(crate) async fn run(
-    session: &Session,
+    global: &Global,
     command: SessionCommand,
     out: Output,
 ) -> Result<(), Failure> {
-    match command {
+    let body = async |session: &Session| match command {
         SessionCommand::List => list(session, out).await,
         SessionCommand::Show { id } => show(session, SessionId(id), out).await,
         SessionCommand::Expire { id, now, wait } => {
@@ -53,7 +54,7 @@ pub(crate) async fn run(
             } else {
                 session.expire_session(id).await.map_err(of_kernel)?;
                 note(format!("waiting until the lease of session {id} has ended"));
-                let wait = wait.map(Duration::from_secs_f64);
+
                 let pending = format!("session {id} is still open, and expires later");
                 until_gone(session, &[(Revocations::path(id), None)], wait, &pending).await?;
             }
@@ -62,7 +63,8 @@ pub(crate) async fn run(
                 &json!({ "session": id }),
             )
         }
-    }
+    };
+    with_session(global, Interrupts::End, body).await
 }
 
 async fn list(session: &Session, out: Output) -> Result<(), Failure> {

@@ -43,7 +43,7 @@ pub(crate) struct Dev {
     #[arg(long, value_parser = args::plugin_text)]
     config: Option<String>,
     #[command(flatten, next_help_heading = "Options of the server, if none runs")]
-    server: args::Dev,
+    server: dev::Dev,
 }
 
 pub(super) async fn run(global: &Global, arguments: &Dev) -> Result<(), Failure> {

@@ -10,7 +10,7 @@ use clap::Args;
 use folkmoot_client::{Digest, Refusal, Session, WriteError};
 use serde_json::Value;
 
-use crate::args::seconds;
+use crate::args::duration;
 use crate::commands::plugin;
 use crate::connect::interrupt;
 use crate::failure::{Failure, REFUSED};
@@ -31,8 +31,8 @@ pub(crate) struct Shadow {
     /// plugin: NAME, NAME@VERSION, or the first digits of its digest.
     plugin: String,
     /// Duration in seconds, at most 600.
-    #[arg(long, default_value_t = 10.0, value_parser = seconds)]
-    seconds: f64,
+    #[arg(long, default_value = "10", value_parser = duration)]
+    seconds: Duration,
 }
 
 /// Compares the candidate until the time is over or the command is interrupted. Removes a file's
@@ -68,8 +68,10 @@ pub(crate) async fn run(session: &Session, options: &Shadow, out: Output) -> Res
 
 /// Returns the report of the leader.
 async fn compare(session: &Session, options: &Shadow, candidate: Digest) -> Result<Value, Failure> {
-    let duration = Duration::from_secs_f64(options.seconds);
-    let report = match session.shadow(&options.path, candidate, duration).await {
+    let report = match session
+        .shadow(&options.path, candidate, options.seconds)
+        .await
+    {
         Err(WriteError::Refused(Refusal::DeadlineExceeded)) => {
             let text = "the leader has changed, and the comparison ended with its term: try again";
             return Err(Failure::new(REFUSED, "leader-changed", text));

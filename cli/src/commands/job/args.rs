@@ -1,11 +1,13 @@
-//! The arguments of the commands that supervise a job: `hold`, `lock` and `member join`.
+//! The arguments of `hold`, `lock` and `revoke`.
 
-use clap::Args;
+use std::time::Duration;
 
-use super::seconds;
-use crate::commands::job::revoke::Revoke;
+use clap::{Args, Subcommand};
 
-pub(super) const GRANT_HELP: &str = "\
+use super::revoke::Revoke;
+use crate::args::duration;
+
+const GRANT_HELP: &str = "\
 The grant:
   It is released when COMMAND and all processes that it started have ended.
   The job gets FOLKMOOT_FENCING_TOKEN, the plugin's reply in FOLKMOOT_REPLY, and FOLKMOOT_GUARD in
@@ -13,7 +15,7 @@ The grant:
   When the grant is about to end, every process of the job gets SIGTERM. SIGKILL follows after the
   grace period, or as soon as another session can have the grant. The exit code is then 75.";
 
-pub(super) const JOB_HELP: &str = "\
+pub(crate) const JOB_HELP: &str = "\
 The job:
   It consists of COMMAND and all its descendants, including daemons. Its FOLKMOOT_* variables select
   the same cluster as this command.
@@ -28,6 +30,38 @@ Not covered:
   - A SIGKILL for this process and its two `job-keeper` processes at once. It kills the process
     group of COMMAND, or only COMMAND at a terminal.
   - A pause of the whole machine. Guard important writes with FOLKMOOT_GUARD.";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Grants {
+    /// Run a command while holding what a plugin grants, such as a lock or permits.
+    ///
+    /// OPERATION must reply with a token and a guard, as `acquire` of the standard recipes does,
+    /// and the plugin must have an operation `release`, which takes that reply.
+    #[command(after_long_help = format!("{GRANT_HELP}\n\n{JOB_HELP}"))]
+    Hold(Hold),
+    /// Run a command while holding a lock.
+    ///
+    /// This is the short form of `folkmoot hold MOUNT acquire '{"name": NAME}'`. Inside a job that
+    /// holds the same lock, it fails instead of waiting for itself. `folkmoot mount show MOUNT/NAME`
+    /// prints who holds the lock.
+    #[command(after_long_help = format!("{GRANT_HELP}\n\n{JOB_HELP}"))]
+    Lock(Lock),
+    /// Take a lock, a leadership or permits away from their holders.
+    ///
+    /// The holder is asked to stop. The next one gets the grant after its release, or once the
+    /// holder's lease has certainly ended, which takes at most about two of its session timeouts. A
+    /// holder that has not released by then loses its whole session.
+    #[command(
+        after_help = "Examples:\n  folkmoot revoke /locks/nightly\n  folkmoot revoke /semaphores/database --token 57"
+    )]
+    Revoke(Revoke),
+}
+
+impl Grants {
+    pub(crate) fn has_job(&self) -> bool {
+        matches!(self, Self::Hold(_) | Self::Lock(Lock { revoke: false, .. }))
+    }
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct Hold {
@@ -56,36 +90,24 @@ pub(crate) struct Lock {
     /// They are asked to stop. The next holder gets the lock after their release, or once their
     /// leases have certainly ended. This is the same as `folkmoot revoke`.
     #[arg(long, conflicts_with_all = ["command", "shared", "grace", "keep_on_signal"])]
-    revoke: bool,
+    pub(crate) revoke: bool,
     /// With --revoke: do not wait for the holders. The next holder then starts while they may still
     /// work, and only guarded writes are safe.
     #[arg(long, requires = "revoke", conflicts_with = "command")]
-    now: bool,
+    pub(crate) now: bool,
     #[command(flatten)]
     pub(crate) run: WhileHeld,
-}
-
-impl Lock {
-    /// Returns the arguments of `folkmoot revoke`, if this command is its other form.
-    pub(crate) fn as_revoke(&self) -> Option<Revoke> {
-        self.revoke.then(|| Revoke {
-            path: self.lock.clone(),
-            token: None,
-            now: self.now,
-            wait: self.run.wait,
-        })
-    }
 }
 
 /// The command to run, and its limits.
 #[derive(Debug, Args)]
 pub(crate) struct WhileHeld {
     /// Seconds to wait; 0 fails immediately if nothing can be granted. [default: no limit]
-    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
-    wait: Option<f64>,
+    #[arg(long, value_name = "SECONDS", value_parser = duration)]
+    pub(crate) wait: Option<Duration>,
     /// Seconds between SIGTERM and SIGKILL when the grant is about to end.
-    #[arg(long, value_name = "SECONDS", default_value_t = 5.0, value_parser = seconds)]
-    pub(crate) grace: f64,
+    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = duration)]
+    pub(crate) grace: Duration,
     /// Keep the grant if this process is stopped with SIGTERM, SIGINT, SIGHUP or SIGQUIT.
     ///
     /// The job gets the signal as usual, but the grant is not released, and the session is not
@@ -97,50 +119,4 @@ pub(crate) struct WhileHeld {
     /// The command and its arguments.
     #[arg(last = true, required = true)]
     pub(crate) command: Vec<std::ffi::OsString>,
-}
-
-impl WhileHeld {
-    pub(crate) fn wait(&self) -> Option<std::time::Duration> {
-        self.wait.map(std::time::Duration::from_secs_f64)
-    }
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Join {
-    /// Name of the group. It is created if it does not exist.
-    pub(crate) group: String,
-    /// Id of the member, unique in the group.
-    #[arg(long)]
-    pub(crate) id: String,
-    /// Address at which others reach the member.
-    #[arg(long, default_value = "", hide_default_value = true)]
-    pub(crate) address: String,
-    /// Location of the member, from the largest unit to the smallest, such as zone/rack.
-    #[arg(long, default_value = "", hide_default_value = true)]
-    pub(crate) zone: String,
-    /// Total weight of the partitions that the member can hold: up to four dimensions, separated by
-    /// commas. [default: no limit]
-    #[arg(long, value_delimiter = ',')]
-    pub(crate) capacity: Vec<u64>,
-    /// Metadata by which others can find the member. Can be repeated.
-    #[arg(long, value_name = "KEY=VALUE", value_parser = metadata)]
-    pub(crate) meta: Vec<(String, String)>,
-    /// Seconds for which the member's partitions wait for its return after COMMAND has exited, so
-    /// that a restart moves nothing; at most 86400. [default: the offline delay of the map]
-    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
-    pub(crate) restart_delay: Option<f64>,
-    /// Seconds between SIGTERM and SIGKILL when COMMAND has exited or the lease has expired.
-    #[arg(long, value_name = "SECONDS", default_value_t = 5.0, value_parser = seconds)]
-    pub(crate) grace: f64,
-    /// The command and its arguments.
-    #[arg(last = true, required = true)]
-    pub(crate) command: Vec<std::ffi::OsString>,
-}
-
-fn metadata(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
-    if key.is_empty() {
-        return Err("the key is empty".to_owned());
-    }
-    Ok((key.to_owned(), value.to_owned()))
 }

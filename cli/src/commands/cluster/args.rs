@@ -1,4 +1,4 @@
-//! The commands that create clusters, and that change, copy and restore them.
+//! The arguments of `init`, `certificate` and `cluster`.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use folkmoot_admin::addresses::{Addresses, ServerSpec};
 use folkmoot_admin::certificates::Owner;
 use folkmoot_admin::init::SEGMENT_BYTES;
 
-use super::values::{Moment, size, whole_seconds};
+use crate::args::{size, whole_seconds};
 
 /// The servers of a new cluster, and the directory for their files.
 #[derive(Debug, Args)]
@@ -32,60 +32,6 @@ pub(crate) struct Init {
     /// The first release's name of `--servers`. The files then have its names too.
     #[arg(long, hide = true, value_delimiter = ',', conflicts_with = "servers")]
     pub(crate) members: Vec<ServerSpec>,
-    /// Size of a log segment, in bytes or such as 64MiB.
-    #[arg(long, value_name = "BYTES", default_value_t = SEGMENT_BYTES, value_parser = size::<u64>)]
-    pub(crate) segment_bytes: u64,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum Backup {
-    /// Copy the state of the running cluster, as of one transaction, and verify the copy.
-    Create {
-        /// File to write, or a URL such as s3://BUCKET/FILE.
-        file: PathBuf,
-    },
-    /// Check a backup, or every file of the regular backups. Fails on any damage or gap.
-    Verify {
-        /// File or URL that `backup create` has written, or the directory with the regular backups
-        /// of the servers.
-        file: PathBuf,
-    },
-    /// Copy the state from the data of a stopped server, which is only read. Only for clusters that
-    /// have lost their majority: the latest writes can be missing.
-    Rescue {
-        /// Configuration of the server.
-        #[arg(long, value_name = "FILE")]
-        config: PathBuf,
-        /// File to write.
-        file: PathBuf,
-    },
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Restore {
-    /// File or URL that `folkmoot backup` has written, or the directory with the regular backups of
-    /// the servers.
-    pub(crate) file: PathBuf,
-    /// Last transaction to restore from regular backups. [default: the latest]
-    #[arg(long, value_name = "ZXID", conflicts_with = "to_time")]
-    pub(crate) to_zxid: Option<u64>,
-    /// Time up to which to restore from regular backups, such as 2026-12-24T18:00Z. Without a zone,
-    /// as in "2026-12-24 18:00", it is local time.
-    #[arg(long, value_name = "TIME")]
-    pub(crate) to_time: Option<Moment>,
-    #[command(flatten)]
-    pub(crate) new: NewCluster,
-    /// Directory that `folkmoot init` created for the former cluster: its clients keep their
-    /// certificates. [default: new certificates]
-    #[arg(long, value_name = "DIR")]
-    pub(crate) authority: Option<PathBuf>,
-    /// Restore an earlier state if the regular backups are damaged, or end before the requested
-    /// moment.
-    #[arg(long)]
-    pub(crate) accept_loss: bool,
-    /// Begin beyond this zxid or fencing token of an earlier cluster.
-    #[arg(long, value_name = "ZXID")]
-    pub(crate) after_zxid: Option<u64>,
     /// Size of a log segment, in bytes or such as 64MiB.
     #[arg(long, value_name = "BYTES", default_value_t = SEGMENT_BYTES, value_parser = size::<u64>)]
     pub(crate) segment_bytes: u64,
@@ -170,16 +116,4 @@ pub(crate) struct AddServer {
     /// Size of the new server's log segments, in bytes or such as 64MiB.
     #[arg(long, value_name = "BYTES", default_value_t = SEGMENT_BYTES, value_parser = size::<u64>)]
     pub(crate) segment_bytes: u64,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct JoinCluster {
-    /// Join token that `cluster add` or `cluster replace` has written. It works once.
-    pub(crate) file: PathBuf,
-    /// Directory to create for the server. [default: server-ID]
-    #[arg(long, value_name = "DIR")]
-    pub(crate) directory: Option<PathBuf>,
-    /// Write the files, and do not start the server.
-    #[arg(long)]
-    pub(crate) only_files: bool,
 }

@@ -1,0 +1,110 @@
+//! The arguments of `folkmoot member`.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+use crate::args::duration;
+use crate::commands::job::args::JOB_HELP;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Member {
+    /// Run a command as a member of a group.
+    ///
+    /// The member joins before COMMAND starts, and stays in the group while this command's session
+    /// lives. The environment of COMMAND contains FOLKMOOT_GROUP, FOLKMOOT_MEMBER,
+    /// FOLKMOOT_INCARNATION, and FOLKMOOT_GUARD in the form PATH=TOKEN, a guard that holds while
+    /// this incarnation of the member lives.
+    ///
+    /// When COMMAND exits, the processes that it left get SIGTERM, and SIGKILL after the grace
+    /// period. The session is closed when all have ended. When the lease of the session expires,
+    /// other members may take over the work: the whole job is then stopped in the same way.
+    #[command(after_long_help = JOB_HELP)]
+    Join(Join),
+    /// List the members of a group.
+    List {
+        /// Name of the group.
+        group: String,
+        /// Omit members that are gone.
+        #[arg(long)]
+        live: bool,
+    },
+    /// Print the members of a group, and then their changes, until interrupted.
+    Watch {
+        /// Name of the group.
+        group: String,
+        /// Exit after this many changes.
+        #[arg(long, value_name = "CHANGES")]
+        count: Option<u64>,
+    },
+    /// Drain a member: move its partitions away, and assign no new ones, even after a restart.
+    Drain(OneMember),
+    /// Undo `drain`: allow partitions on the member again.
+    Undrain(OneMember),
+    /// Remove the record of a member that is gone.
+    #[command(alias = "forget")]
+    Remove(OneMember),
+    /// Check whether members can be stopped together, and reserve a permit for it.
+    ///
+    /// They can if each of their partitions keeps a ready replica on another member. Members with a
+    /// valid permit count as stopped. Otherwise, the reasons are printed, and the exit code is 1.
+    #[command(after_help = "Example: folkmoot member safe-to-stop shards w1 w2 --for 120")]
+    SafeToStop {
+        /// Name of the group, which must have a partition map.
+        group: String,
+        /// Ids of the members.
+        #[arg(required = true)]
+        ids: Vec<String>,
+        /// Seconds for which the permit is valid; at most 3600.
+        #[arg(long = "for", value_name = "SECONDS", default_value = "60", value_parser = duration)]
+        ttl: Duration,
+    },
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct OneMember {
+    /// Name of the group.
+    pub(crate) group: String,
+    /// Id of the member.
+    pub(crate) id: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Join {
+    /// Name of the group. It is created if it does not exist.
+    pub(crate) group: String,
+    /// Id of the member, unique in the group.
+    #[arg(long)]
+    pub(crate) id: String,
+    /// Address at which others reach the member.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    pub(crate) address: String,
+    /// Location of the member, from the largest unit to the smallest, such as zone/rack.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    pub(crate) zone: String,
+    /// Total weight of the partitions that the member can hold: up to four dimensions, separated by
+    /// commas. [default: no limit]
+    #[arg(long, value_delimiter = ',')]
+    pub(crate) capacity: Vec<u64>,
+    /// Metadata by which others can find the member. Can be repeated.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = metadata)]
+    pub(crate) meta: Vec<(String, String)>,
+    /// Seconds for which the member's partitions wait for its return after COMMAND has exited, so
+    /// that a restart moves nothing; at most 86400. [default: the offline delay of the map]
+    #[arg(long, value_name = "SECONDS", value_parser = duration)]
+    pub(crate) restart_delay: Option<Duration>,
+    /// Seconds between SIGTERM and SIGKILL when COMMAND has exited or the lease has expired.
+    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = duration)]
+    pub(crate) grace: Duration,
+    /// The command and its arguments.
+    #[arg(last = true, required = true)]
+    pub(crate) command: Vec<std::ffi::OsString>,
+}
+
+fn metadata(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    if key.is_empty() {
+        return Err("the key is empty".to_owned());
+    }
+    Ok((key.to_owned(), value.to_owned()))
+}

@@ -1,0 +1,103 @@
+//! `folkmoot call`, and the calls with which jobs get their grants.
+
+use std::time::{Duration, Instant};
+
+use folkmoot_client::{CallError, CancelOutcome, Refusal, Session};
+use serde_json::{Value, json};
+
+use crate::args;
+use crate::commands::plugin::standard;
+use crate::connect::retry_transient;
+use crate::failure::{Failure, NO_LOCK};
+use crate::ui::{self, Output, note};
+
+/// A call of a plugin.
+pub(crate) struct Call {
+    pub(crate) mount: String,
+    pub(crate) operation: String,
+    pub(crate) payload: Vec<u8>,
+    /// The time for which the call can wait in the cluster.
+    pub(crate) wait: Option<Duration>,
+}
+
+/// The time after which a note says that a call waits.
+const NOTE_AFTER: Duration = Duration::from_secs(1);
+
+impl Call {
+    pub(super) async fn run(
+        &self,
+        session: &Session,
+
+        timeout: Duration,
+        out: Output,
+    ) -> Result<(), Failure> {
+        let call = async || self.reply(session).await;
+        match retry_transient(timeout, CallError::is_retryable, call).await? {
+            Some(reply) => print_reply(&reply, out),
+            None => {
+                let text = "the call was still waiting at the end of --wait, and was cancelled";
+                Err(Failure::new(NO_LOCK, "wait-ended", text))
+            }
+        }
+    }
+
+    /// Returns the reply, or `None` if the call waited too long and was cancelled. At an unused
+    /// standard path, this mounts the recipe, which does not count as waiting.
+    pub(crate) async fn reply(&self, session: &Session) -> Result<Option<Vec<u8>>, CallError> {
+        let reply = self.attempt(session).await;
+        if matches!(&reply, Err(CallError::Rejected { code, .. }) if code == "bad-arguments")
+            && !self.payload.is_empty()
+            && let Some(reason) = args::json_error(&self.payload)
+        {
+            note(format!("the arguments are not JSON: {reason}"));
+        }
+        let is_unknown = matches!(reply, Err(CallError::Refused(Refusal::UnknownMount { .. })));
+        if !is_unknown || standard::mount_of(&self.mount) != Some(&self.mount) {
+            return reply;
+        }
+        // The error of the command remains that of the call, which is known to have had no effect.
+        if let Err(failure) = standard::mount_if_unused(session, &self.mount).await {
+            note(format!("cannot mount {}: {failure}", self.mount));
+            return reply;
+        }
+        self.attempt(session).await
+    }
+
+    async fn attempt(&self, session: &Session) -> Result<Option<Vec<u8>>, CallError> {
+        let payload = self.payload.clone();
+        let call = session.begin_call(&self.mount, &self.operation, payload);
+        let mut call = call.await?;
+        let began = Instant::now();
+        let first = self.wait.unwrap_or(NOTE_AFTER).min(NOTE_AFTER);
+        if let Ok(reply) = tokio::time::timeout(first, call.reply()).await {
+            return reply.map(Some);
+        }
+        if call.is_waiting() && self.wait != Some(first) {
+            note("the call waits in the cluster; press Ctrl-C to cancel it");
+        }
+        let Some(wait) = self.wait else {
+            return call.reply().await.map(Some);
+        };
+        let left = wait.saturating_sub(began.elapsed());
+        if let Ok(reply) = tokio::time::timeout(left, call.reply()).await {
+            return reply.map(Some);
+        }
+        match call.cancel().await? {
+            CancelOutcome::Cancelled => Ok(None),
+            CancelOutcome::Completed(reply) => Ok(Some(reply)),
+        }
+    }
+}
+
+fn print_reply(reply: &[u8], out: Output) -> Result<(), Failure> {
+    match out.format {
+        args::Format::Text => out.raw(reply, b"\n"),
+        args::Format::Json => {
+            let document = serde_json::from_slice::<Value>(reply).unwrap_or_else(|_| {
+                let (key, text) = ui::value(reply);
+                json!({ key: text })
+            });
+            out.print("", &document)
+        }
+    }
+}

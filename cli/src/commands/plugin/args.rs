@@ -1,0 +1,73 @@
+//! The arguments of `folkmoot plugin`.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+
+use crate::args::plugin_text;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Plugin {
+    #[command(flatten)]
+    Project(super::project::Project),
+    /// Install a component and print its digest, or install all standard plugins.
+    ///
+    /// This program contains the standard plugins. A command that names one, or calls its standard
+    /// path, installs it if the cluster has no plugin of that name. Your own programs do not: run
+    /// `folkmoot plugin install --standard` once for them.
+    Install {
+        /// File of the component, or of the module that `cargo build` creates for
+        /// wasm32-unknown-unknown. If there is no such file: the name of a standard plugin. With
+        /// --name, it is installed even if the cluster has another plugin of its name.
+        #[arg(required_unless_present = "standard")]
+        file: Option<PathBuf>,
+        /// Install the standard plugins that the cluster lacks, and mount the recipes at their
+        /// paths, such as /locks. Existing plugins, mounts and nodes do not change.
+        #[arg(long, conflicts_with_all = ["file", "name"])]
+        standard: bool,
+        /// Name of the plugin. [default: the file name without its extension]
+        #[arg(long)]
+        name: Option<String>,
+    },
+    /// List the installed plugins.
+    List,
+    /// Check whether a policy accepts a configuration, without applying it.
+    Check {
+        /// Standard or installed policy: NAME, NAME@VERSION, or the first digits of its digest.
+        plugin: String,
+        /// Configuration to check.
+        #[arg(long, default_value = "", hide_default_value = true, value_parser = plugin_text)]
+        config: String,
+    },
+    /// Show the calls of each plugin and what they use, as measured by the leader.
+    Top(super::top::Top),
+    /// Compare a candidate with the active plugin, on live calls and without any effect.
+    ///
+    /// A recipe is compared with that of a mount. The leader makes each call with the candidate
+    /// first, undoes its effects, and makes the real call. The candidate gets at most a tenth of
+    /// the leader's time, so that under load some calls are not compared. It runs first, with cold
+    /// caches: to compare costs, look at the fuel.
+    ///
+    /// A rebalancer is compared with the one that plans for a group's partition map, now and after
+    /// every change, and a failure detector with the one that assesses a group's members, while a
+    /// client is silent. If there is none, the candidate is compared with the kernel's own
+    /// decisions.
+    ///
+    /// The candidate gets the configuration of the active plugin. The comparison ends if the leader
+    /// changes.
+    #[command(
+        after_help = "Examples:\n  folkmoot plugin shadow /stock stock.wasm\n  folkmoot plugin shadow shards load-aware"
+    )]
+    Shadow(super::shadow::Shadow),
+    /// Record the live calls of a mount in a file, for `plugin replay`.
+    ///
+    /// The file also contains the nodes of the mount and all changes to them. This is the data of
+    /// your users, so protect the file accordingly. If the leader changes, the recording ends with
+    /// an error, and the file contains the calls until then.
+    Record(super::record::Record),
+    /// Remove a plugin that is not in use.
+    Remove {
+        /// Installed plugin: NAME, NAME@VERSION, or the first digits of its digest.
+        plugin: String,
+    },
+}
