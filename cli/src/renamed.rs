@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use folkmoot_admin::addresses::ServerSpec;
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::failure::Failure;
@@ -35,7 +36,8 @@ pub(crate) fn dev_config(directory: &Path) -> PathBuf {
 }
 
 /// Returns the document with the key `former` beside each key `present`, at any depth.
-pub(crate) fn with_former_key(mut document: Value, present: &str, former: &str) -> Value {
+pub(crate) fn with_former_key(document: &impl Serialize, present: &str, former: &str) -> Value {
+    let mut document = crate::ui::to_value(document);
     let mut unvisited = vec![&mut document];
     while let Some(value) = unvisited.pop() {
         match value {

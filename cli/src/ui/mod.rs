@@ -8,10 +8,9 @@ pub(crate) mod progress;
 
 use std::io::{IsTerminal as _, Write};
 
-use folkmoot_client::{Change, ChangeKind, Stat};
+use folkmoot_client::{Digest, Zxid};
 use folkmoot_io::escape;
 use serde::Serialize;
-use serde_json::{Value, json};
 
 use crate::args::Format;
 use crate::failure::{BROKEN_PIPE, Failure, REFUSED};
@@ -43,6 +42,27 @@ impl Output {
             Format::Json => escape::json(&json(document)) + "\n",
         };
         self.bytes(text.as_bytes())
+    }
+
+    /// Prints lines in the format for people, and nothing in JSON.
+    pub(crate) fn text(
+        self,
+        lines: impl IntoIterator<Item = impl AsRef<str>>,
+    ) -> Result<(), Failure> {
+        match self.format {
+            Format::Text => self.print_lines(lines, &()),
+            Format::Json => Ok(()),
+        }
+    }
+
+    /// Prints one line, or the facts with the transaction to which they belong.
+    pub(crate) fn print_at(
+        self,
+        line: &str,
+        zxid: Zxid,
+        facts: impl Serialize,
+    ) -> Result<(), Failure> {
+        self.print(line, &At { zxid, facts })
     }
 
     /// Prints a value or a reply, and then `end`. A pipe gets exactly these bytes. A terminal gets
@@ -92,6 +112,17 @@ impl Output {
         self.text_table(headings, rows)
     }
 
+    /// Prints a table with a row for each item, or the items as a JSON array.
+    pub(crate) fn list<T: Serialize, const COLUMNS: usize>(
+        self,
+        headings: [&str; COLUMNS],
+        items: &[T],
+        row: impl Fn(&T) -> [String; COLUMNS],
+    ) -> Result<(), Failure> {
+        let rows: Vec<_> = items.iter().map(|item| row(item).into()).collect();
+        self.table(&headings, &rows, items)
+    }
+
     /// Prints the rows as a table, whatever the format.
     pub(crate) fn text_table(self, headings: &[&str], rows: &[Vec<String>]) -> Result<(), Failure> {
         let mut table = comfy_table::Table::new();
@@ -110,14 +141,37 @@ impl Output {
     }
 }
 
+/// A document with the zxid of its write, or of the state that it describes.
+#[derive(Serialize)]
+pub(crate) struct At<T> {
+    pub(crate) zxid: Zxid,
+    #[serde(flatten)]
+    pub(crate) facts: T,
+}
+
+/// The subject of a write.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(crate) enum Changed<'a> {
+    Node { path: &'a str },
+    Value { path: &'a str, version: u64 },
+    Mount { path: &'a str, digest: Digest },
+    Plugin { digest: Digest },
+    Group { group: &'a str },
+    Member { group: &'a str, member: &'a str },
+    Map { group: &'a str, partitions: usize },
+    Detector { group: &'a str, digest: Digest },
+}
+
 /// Returns a document as one line of JSON.
 pub(crate) fn json(document: &impl Serialize) -> String {
-    // Only a path that is not UTF-8, or a key that is neither text nor a number, can fail.
-    let value = serde_json::to_value(document);
     // A value sorts its keys, so that the output does not depend on the order of fields.
-    value
-        .unwrap_or_else(|error| panic!("invalid document: {error}"))
-        .to_string()
+    to_value(document).to_string()
+}
+
+pub(crate) fn to_value(document: &impl Serialize) -> serde_json::Value {
+    // Only a path that is not UTF-8, or a key that is neither text nor a number, can fail.
+    serde_json::to_value(document).unwrap_or_else(|error| panic!("invalid document: {error}"))
 }
 
 fn for_terminal(data: &[u8]) -> String {
@@ -134,75 +188,6 @@ fn for_terminal(data: &[u8]) -> String {
 /// Prints a note of one line to stderr.
 pub(crate) fn note(text: impl std::fmt::Display) {
     crate::ui::log::line(&text.to_string());
-}
-
-/// Returns a value and its JSON key: as text if it is UTF-8, or else in hexadecimal digits.
-pub(crate) fn value(data: &[u8]) -> (&'static str, String) {
-    match std::str::from_utf8(data) {
-        Ok(text) => ("data", text.to_owned()),
-        Err(_) => (
-            "data_hex",
-            data.iter().map(|byte| format!("{byte:02x}")).collect(),
-        ),
-    }
-}
-
-pub(crate) fn stat_document(path: &str, stat: &Stat) -> Value {
-    json!({
-        "path": path,
-        "czxid": stat.czxid,
-        "mzxid": stat.mzxid,
-        "pzxid": stat.pzxid,
-        "ctime_ms": stat.ctime,
-        "mtime_ms": stat.mtime,
-        "version": stat.version,
-        "cversion": stat.cversion,
-        "ephemeral_owner": stat.ephemeral_owner,
-        "num_children": stat.num_children,
-        "data_length": stat.data_length,
-    })
-}
-
-pub(crate) fn stat_text(stat: &Stat) -> String {
-    let owner = stat
-        .ephemeral_owner
-        .map_or("none".to_owned(), |owner| owner.to_string());
-    format!(
-        "czxid            {}\nmzxid            {}\npzxid            {}\n\
-         ctime_ms         {}\nmtime_ms         {}\nversion          {}\n\
-         cversion         {}\nephemeral_owner  {owner}\nnum_children     {}\n\
-         data_length      {}",
-        stat.czxid,
-        stat.mzxid,
-        stat.pzxid,
-        stat.ctime,
-        stat.mtime,
-        stat.version,
-        stat.cversion,
-        stat.num_children,
-        stat.data_length,
-    )
-}
-
-pub(crate) fn change_document(change: &Change, with_data: bool) -> Value {
-    let mut document = json!({
-        "path": change.path,
-        "change": change_name(change.kind),
-        "version": change.version,
-    });
-    if with_data && let Some(fields) = document.as_object_mut() {
-        let (key, text) = value(&change.data);
-        fields.insert(key.to_owned(), Value::String(text));
-    }
-    document
-}
-
-pub(crate) fn change_name(kind: ChangeKind) -> &'static str {
-    match kind {
-        ChangeKind::Created => "created",
-        ChangeKind::Set => "set",
-        ChangeKind::Deleted => "deleted",
-    }
 }
 
 #[cfg(test)]

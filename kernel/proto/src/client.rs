@@ -156,8 +156,19 @@ pub struct ListedServer {
 }
 
 /// The calls of a plugin since the leader's election, and what they have used.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    serde::Serialize,
+)]
 pub struct PluginUsage {
+    #[serde(skip)]
     pub plugin: CalledPlugin,
     /// Calls for clients, or questions to a policy, without those that were refused because the
     /// mount is throttled.
@@ -378,7 +389,16 @@ pub struct RecordingPart {
 
 /// The metadata of a node, as in ZooKeeper's `Stat`.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    serde::Serialize,
 )]
 pub struct Stat {
     /// The transaction that created the node.
@@ -387,7 +407,9 @@ pub struct Stat {
     pub mzxid: Zxid,
     /// The transaction that last created or deleted a child.
     pub pzxid: Zxid,
+    #[serde(rename = "ctime_ms")]
     pub ctime: WallTime,
+    #[serde(rename = "mtime_ms")]
     pub mtime: WallTime,
     /// The number of times that the value was set.
     pub version: u64,

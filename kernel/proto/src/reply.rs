@@ -59,7 +59,17 @@ pub enum Outcome {
 }
 
 /// The numbers of nodes that differ after a transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+    serde::Serialize,
+)]
 pub struct NodeChanges {
     pub created: u32,
     /// Nodes that got another value.

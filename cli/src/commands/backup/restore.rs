@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use chrono::SecondsFormat;
-
 use folkmoot_admin::backups::{self, Found};
 use folkmoot_admin::init::Plan;
 use folkmoot_admin::init::SEGMENT_BYTES;

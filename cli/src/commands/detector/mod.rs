@@ -4,20 +4,19 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
-use folkmoot_client::{DetectorInfo, DetectorStatus, Digest, PolicyConfig, Session};
+use folkmoot_client::{DetectorInfo, DetectorStatus, PolicyConfig, Session};
 use folkmoot_io::text;
-use folkmoot_trials::detection::report::{Detectors, Outcome};
-use folkmoot_trials::detection::suspicion::Point;
+use folkmoot_trials::detection::report::Detectors;
 use folkmoot_trials::detection::worlds::Set;
-use folkmoot_trials::detection::{Quality, plot, recorded, report};
-use serde_json::{Value, json};
+use folkmoot_trials::detection::{plot, recorded, report};
+use serde::Serialize;
 
 use crate::args::{Global, json_error, plugin_text, whole_hours};
 use crate::commands::cluster;
 use crate::commands::plugin;
 use crate::connect::{Interrupts, with_session};
 use crate::failure::Failure;
-use crate::ui::{Output, note};
+use crate::ui::{Changed, Output, note};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Detector {
@@ -108,56 +107,52 @@ pub(crate) async fn run(global: &Global, command: Detector, out: Output) -> Resu
                 digest,
                 configuration,
             };
-            let group = group.unwrap_or_default();
-            let zxid = session.set_detector(&group, Some(choice)).await?;
-            let text = format!("{}: failure detector set to {component}", name(&group));
-            let document = json!({ "group": group, "digest": digest, "zxid": zxid });
-            out.print(&text, &document)
+            let group = &group.unwrap_or_default();
+            let zxid = session.set_detector(group, Some(choice)).await?;
+            let text = format!("{}: failure detector set to {component}", name(group));
+            out.print_at(&text, zxid, Changed::Detector { group, digest })
         }
         Detector::Unset { group, default: _ } => {
-            let group = group.unwrap_or_default();
-            let zxid = session.set_detector(&group, None).await?;
-            let text = format!("{}: failure detector unset", name(&group));
-            out.print(&text, &json!({ "group": group, "zxid": zxid }))
+            let group = &group.unwrap_or_default();
+            let zxid = session.set_detector(group, None).await?;
+            let text = format!("{}: failure detector unset", name(group));
+            out.print_at(&text, zxid, Changed::Group { group })
         }
-        Detector::Show => {
-            let (detectors, plugins) = (session.detectors().await?, session.plugins().await?);
-            let component = |digest: Digest| {
-                let plugin = plugins.iter().find(|plugin| plugin.digest == digest);
-                plugin.map_or_else(String::new, |plugin| plugin.name.clone())
-            };
-            let statuses = statuses(global).await?;
-            let status = |of: &DetectorInfo| {
-                let mut statuses = statuses.iter();
-                statuses.find(|status| status.group == of.group)
-            };
-            let row = |of: &DetectorInfo| {
-                vec![
-                    name(&of.group).to_owned(),
-                    component(of.digest),
-                    status(of).map_or_else(|| "unknown".to_owned(), answered),
-                    of.digest.to_string(),
-                    of.configuration.clone(),
-                ]
-            };
-            let document = |of: &DetectorInfo| {
-                let mut document = json!(of);
-                if let (Some(fields), Some(Value::Object(status))) = (
-                    document.as_object_mut(),
-                    status(of).map(|status| json!(status)),
-                ) {
-                    fields.extend(status);
-                }
-                document
-            };
-            let rows: Vec<_> = detectors.iter().map(row).collect();
-            let documents: Vec<_> = detectors.iter().map(document).collect();
-            let headings = ["GROUP", "COMPONENT", "ANSWERED", "DIGEST", "CONFIGURATION"];
-            out.table(&headings, &rows, &documents)
-        }
+        Detector::Show => show(session, global, out).await,
         Detector::Simulate(_) => unreachable!("it needs no session"),
     };
     with_session(global, Interrupts::End, body).await
+}
+
+#[derive(Serialize)]
+struct Shown<'a> {
+    #[serde(flatten)]
+    detector: &'a DetectorInfo,
+    #[serde(flatten)]
+    status: Option<&'a DetectorStatus>,
+}
+
+async fn show(session: &Session, global: &Global, out: Output) -> Result<(), Failure> {
+    let (detectors, plugins) = (session.detectors().await?, session.plugins().await?);
+    let status = cluster::admin(global)?.status().await?;
+    let reported = status.leader().map_or(&[][..], |leader| &leader.detectors);
+    let shown = detectors.iter().map(|detector| {
+        let mut reported = reported.iter();
+        let status = reported.find(|status| status.group == detector.group);
+        Shown { detector, status }
+    });
+    let shown: Vec<_> = shown.collect();
+    let headings = ["GROUP", "COMPONENT", "ANSWERED", "DIGEST", "CONFIGURATION"];
+    out.list(headings, &shown, |Shown { detector, status }| {
+        let plugin = plugin::with_digest(&plugins, detector.digest);
+        [
+            name(&detector.group).to_owned(),
+            plugin.map_or_else(String::new, |plugin| plugin.name.clone()),
+            status.map_or_else(|| "unknown".to_owned(), answered),
+            detector.digest.to_string(),
+            detector.configuration.clone(),
+        ]
+    })
 }
 
 fn read_configuration(file: &Path) -> Result<String, Failure> {
@@ -173,14 +168,6 @@ fn read_configuration(file: &Path) -> Result<String, Failure> {
         note(format!("{file} is not JSON: {reason}"));
     }
     Ok(text)
-}
-
-/// Returns the status of the detectors, as reported by the leader; empty if no leader is reachable.
-async fn statuses(global: &Global) -> Result<Vec<DetectorStatus>, Failure> {
-    let status = cluster::admin(global)?.status().await?;
-    Ok(status
-        .leader()
-        .map_or_else(Vec::new, |leader| leader.detectors.clone()))
 }
 
 /// Formats the time of a detector's last answer, or its failure.
@@ -208,7 +195,7 @@ fn simulate(simulate: &Simulate, output: Output) -> Result<(), Failure> {
     };
     for file in &simulate.recording {
         let text = text::read(file).map_err(|error| Failure::file(file, &error))?;
-        let name = file.file_stem().unwrap_or_default().to_string_lossy();
+        let name = plugin::stem(file);
         let trace = recorded::read(&name, &text)
             .map_err(|error| Failure::configuration(format!("{}: {error}", file.display())))?;
         let outcome = detectors.run(&trace);
@@ -226,47 +213,9 @@ fn simulate(simulate: &Simulate, output: Output) -> Result<(), Failure> {
         write(&directory.join("detection.svg"), &plot::curves(&outcomes))?;
         write(&directory.join("expiries.svg"), &plot::expiries(&outcomes))?;
     }
-    let documents: Vec<Value> = outcomes.iter().map(document).collect();
-    output.print_lines(report::markdown(&outcomes).lines(), &json!(documents))
+    output.print_lines(report::markdown(&outcomes).lines(), &outcomes)
 }
 
 fn write(path: &Path, text: &str) -> Result<(), Failure> {
     fs::write(path, text).map_err(|error| Failure::file(path, &error))
-}
-
-fn document(outcome: &Outcome) -> Value {
-    json!({
-        "trace": outcome.trace,
-        "session_hours": outcome.session_hours,
-        "timeout_ms": outcome.timeout_ms,
-        "fixed": quality(&outcome.fixed),
-        "phi": quality(&outcome.phi),
-    })
-}
-
-fn quality(quality: &Quality) -> Value {
-    let expiry = &quality.expiry;
-    json!({
-        "curve": quality.suspicion.points.iter().map(point).collect::<Vec<_>>(),
-        "configured": point(&quality.suspicion.configured),
-        "expiry": {
-            "crashes": expiry.crashes,
-            "mistaken": expiry.mistaken,
-            "p50_timeouts": expiry.p50_timeouts,
-            "p99_timeouts": expiry.p99_timeouts,
-            "before_floor": expiry.before_floor,
-            "after_ceiling": expiry.after_ceiling,
-            "by_sick_observer": expiry.by_sick_observer,
-        },
-    })
-}
-
-fn point(point: &Point) -> Value {
-    json!({
-        "threshold": point.threshold,
-        "detection_ms": point.detection_ms,
-        "detection_p99_ms": point.detection_p99_ms,
-        "mistakes_an_hour": point.mistakes_an_hour,
-        "mistake_ms": point.mistake_ms,
-    })
 }

@@ -9,7 +9,6 @@ use folkmoot_client::{
 };
 use folkmoot_sdk::fair_queue::QueueName;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use crate::args::{Global, for_plugin};
 use crate::commands::mount::show::Place;
@@ -18,7 +17,7 @@ use crate::commands::plugin::standard;
 use crate::connect::{Interrupts, retry_transient, with_session};
 use crate::failure::{Failure, NO_LOCK};
 use crate::supervise::{Claim, Job, Supervisor, no_answer, session_ended, with_supervisor};
-use crate::ui::{Output, note};
+use crate::ui::{Output, json, note};
 use args::{Grants, Hold, Lock, WhileHeld};
 use revoke::Revoke;
 
@@ -73,11 +72,10 @@ async fn lock(supervisor: &mut Supervisor, arguments: Lock) -> Result<u8, Failur
     let Lock { lock, shared, .. } = arguments;
     let session = supervisor.session().clone();
     let (mount, name) = supervisor.wait(split(&session, &lock)).await??;
-    let payload = json!({"name": name, "shared": shared});
     let call = Call {
         mount: mount.to_owned(),
         operation: "acquire".to_owned(),
-        payload: payload.to_string().into_bytes(),
+        payload: json(&Acquire { name, shared }).into_bytes(),
         wait: arguments.run.wait,
     };
     let mut enclosing = EnclosingLock::inherited();
@@ -115,8 +113,7 @@ async fn lock(supervisor: &mut Supervisor, arguments: Lock) -> Result<u8, Failur
         path,
         token,
     });
-    let enclosing = json!(enclosing).to_string();
-    grant.variables.push((ENCLOSING_LOCKS, enclosing));
+    grant.variables.push((ENCLOSING_LOCKS, json(&enclosing)));
     run_job(supervisor, grant, &arguments.run).await
 }
 
@@ -130,12 +127,18 @@ async fn split<'a>(session: &Session, lock: &'a str) -> Result<(&'a str, &'a str
     if parent.rfind('/') == Some(0) {
         return Ok((parent, last));
     }
-    let mount = Place::find(session, parent)
-        .await?
-        .map(|of| of.mount.path.len());
+    let place = Place::find(session, parent).await?;
+    let mount = place.map(|place| place.mount.path.len());
     let length = mount.or(standard::mount_of(parent).map(str::len));
     let parts = length.and_then(|length| Some((lock.get(..length)?, lock.get(length + 1..)?)));
     Ok(parts.unwrap_or((parent, last)))
+}
+
+/// The arguments of the lock plugin's operation `acquire`.
+#[derive(Serialize)]
+struct Acquire<'a> {
+    name: &'a str,
+    shared: bool,
 }
 
 /// The lock of a job that this process belongs to.

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use folkmoot_client::{
-    CallError, ChangeKind, Guard, Multi, Refusal, Session, SessionId, SessionInfo, WatchOptions,
-    WriteError, Zxid,
+    CallError, ChangeKind, ClientProcess, Guard, Multi, Refusal, Session, SessionId, SessionInfo,
+    WatchOptions, WriteError, Zxid,
 };
-use serde_json::json;
+use serde::Serialize;
 
 use crate::args::duration;
 use crate::commands::mount::show::{Place, describe};
@@ -31,15 +31,25 @@ pub(crate) struct Revoke {
     pub(crate) wait: Option<Duration>,
 }
 
+#[derive(Serialize)]
+struct Revoked<'a> {
+    revoked: Vec<Grant<'a>>,
+}
+
+#[derive(Serialize)]
+struct Grant<'a> {
+    path: &'a str,
+    token: Zxid,
+    session: SessionId,
+    process: Option<&'a ClientProcess>,
+}
+
 /// Revokes the grants at a path, and waits until they have ended.
 pub(crate) async fn run(session: &Session, arguments: &Revoke, out: Output) -> Result<(), Failure> {
     let path = &arguments.path;
     let mut grants = find(session, path).await?;
-    grants.retain(|(grant, _)| {
-        arguments
-            .token
-            .is_none_or(|token| grant.token == Zxid(token))
-    });
+    let wanted = arguments.token.map(Zxid);
+    grants.retain(|(grant, _)| wanted.is_none_or(|token| grant.token == token));
     if grants.is_empty() {
         let token = arguments.token.map(|token| format!(" with token {token}"));
         let text = format!(
@@ -49,7 +59,7 @@ pub(crate) async fn run(session: &Session, arguments: &Revoke, out: Output) -> R
         return Err(Failure::new(REFUSED, "not-held", text));
     }
     let holders = describe(session, grants.iter().map(|(_, holder)| *holder)).await?;
-    let (mut lines, mut documents) = (Vec::new(), Vec::new());
+    let (mut lines, mut revoked) = (Vec::new(), Vec::new());
     for (grant, holder) in &grants {
         let info = holders.get(holder);
         let who = who(*holder, info);
@@ -63,19 +73,17 @@ pub(crate) async fn run(session: &Session, arguments: &Revoke, out: Output) -> R
         }
         let token = grant.token;
         lines.push(format!("revoked {path} with token {token} from {who}"));
-        let process = info.map(|info| &info.process);
-        documents.push(
-            json!({"path": grant.path, "token": token, "session": holder, "process": process}),
-        );
+        revoked.push(Grant {
+            path: &grant.path,
+            token,
+            session: *holder,
+            process: info.map(|info| &info.process),
+        });
     }
-    let nodes: Vec<_> = grants
-        .into_iter()
-        .map(|(of, _)| (of.path, Some(of.token)))
-        .collect();
+    let nodes = revoked.iter().map(|grant| (grant.path, Some(grant.token)));
     let pending = format!("{path} is still held, and its revocation continues");
-
-    until_gone(session, &nodes, arguments.wait, &pending).await?;
-    out.print_lines(lines, &json!({ "revoked": documents }))
+    until_gone(session, nodes.collect(), arguments.wait, &pending).await?;
+    out.print_lines(lines, &Revoked { revoked })
 }
 
 /// Returns the grants with a name, or else the one whose node is at the path, with their holders.
@@ -137,7 +145,7 @@ fn who(id: SessionId, info: Option<&SessionInfo>) -> String {
 /// that takes longer than `wait`.
 pub(crate) async fn until_gone(
     session: &Session,
-    nodes: &[(String, Option<Zxid>)],
+    nodes: Vec<(&str, Option<Zxid>)>,
     wait: Option<Duration>,
     pending: &str,
 ) -> Result<(), Failure> {
@@ -156,10 +164,8 @@ pub(crate) async fn until_gone(
             let Some(transaction) = next else {
                 return Err(Failure::new(NO_LOCK, "pending", pending));
             };
-            exists = transaction?
-                .changes
-                .iter()
-                .all(|of| of.kind != ChangeKind::Deleted);
+            let mut changes = transaction?.changes.into_iter();
+            exists = changes.all(|change| change.kind != ChangeKind::Deleted);
         }
     }
     Ok(())

@@ -7,15 +7,31 @@ use std::time::Duration;
 
 use folkmoot_client::{
     Group, GroupView, MemberInfo, MemberSpec, MemberState, NoResponse, PartitionMap, Refusal,
-    Session, WriteError,
+    Session, StopPermit, WriteError, Zxid,
 };
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use crate::args::Global;
 use crate::connect::{Interrupts, with_session};
 use crate::failure::{Failure, NO_LOCK, REFUSED};
 use crate::supervise::{Claim, Job, Supervisor, no_answer, session_ended, with_supervisor};
-use crate::ui::{Output, note};
+use crate::ui::{Changed, Output, note};
+
+#[derive(Serialize)]
+struct Permitted<'a> {
+    group: &'a str,
+    members: Vec<String>,
+    #[serde(flatten)]
+    permit: StopPermit,
+}
+
+/// A line of `member watch`.
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Event<'a> {
+    Member(&'a MemberInfo),
+    Removed(&'a str),
+}
 
 /// Runs a subcommand, and returns its exit code.
 pub(crate) async fn run(
@@ -87,27 +103,24 @@ fn meta(pairs: Vec<(String, String)>) -> Result<BTreeMap<String, String>, Failur
 
 /// Runs the subcommands that consist of one request or a watch.
 async fn operate(session: &Session, command: args::Member, out: Output) -> Result<(), Failure> {
+    let named = |group: &str| Group::new(session, group);
     match command {
         args::Member::List { group, live } => {
-            let mut members = Group::new(session, &group).members().await?;
+            let mut members = named(&group).members().await?;
             members.retain(|member| !live || member.record.state != MemberState::Gone);
             list(&members, out)
         }
         args::Member::Watch { group, count } => watch(session, &group, count, out).await,
         args::Member::Drain(member) => {
-            let zxid = Group::new(session, &member.group).drain(&member.id).await?;
+            let zxid = named(&member.group).drain(&member.id).await?;
             print_change(&member, "is draining", zxid, out)
         }
         args::Member::Undrain(member) => {
-            let zxid = Group::new(session, &member.group)
-                .undrain(&member.id)
-                .await?;
+            let zxid = named(&member.group).undrain(&member.id).await?;
             print_change(&member, "is no longer draining", zxid, out)
         }
         args::Member::Remove(member) => {
-            let zxid = Group::new(session, &member.group)
-                .remove_member(&member.id)
-                .await?;
+            let zxid = named(&member.group).remove_member(&member.id).await?;
             print_change(&member, "was removed", zxid, out)
         }
         args::Member::SafeToStop { group, ids, ttl } => {
@@ -120,38 +133,32 @@ async fn operate(session: &Session, command: args::Member, out: Output) -> Resul
 fn print_change(
     member: &args::OneMember,
     what: &str,
-    zxid: folkmoot_client::Zxid,
+    zxid: Zxid,
     out: Output,
 ) -> Result<(), Failure> {
-    let text = format!("{} of {} {what}", member.id, member.group);
-    out.print(
-        &text,
-        &json!({ "group": member.group, "member": member.id, "zxid": zxid }),
-    )
+    let (group, member) = (&member.group, &member.id);
+    let text = format!("{member} of {group} {what}");
+    out.print_at(&text, zxid, Changed::Member { group, member })
 }
 
 async fn safe_to_stop(
     session: &Session,
     group: &str,
-    ids: Vec<String>,
+    members: Vec<String>,
     ttl: Duration,
     out: Output,
 ) -> Result<(), Failure> {
-    let all = ids.join(", ");
+    let all = members.join(", ");
     let map = PartitionMap::new(session, group);
-    match map.permit(ids.clone(), ttl).await {
+    match map.permit(members.clone(), ttl).await {
         Ok(permit) => {
-            let text = format!(
-                "{all} can be stopped within {} s, with permit {}",
-                ttl.as_secs_f64(),
-                permit.permit
-            );
-            let document = json!({
-                "group": group,
-                "members": ids,
-                "permit": permit.permit,
-                "until": permit.until,
-            });
+            let (seconds, id) = (ttl.as_secs_f64(), permit.permit);
+            let text = format!("{all} can be stopped within {seconds} s, with permit {id}");
+            let document = Permitted {
+                group,
+                members,
+                permit,
+            };
             out.print(&text, &document)
         }
         Err(WriteError::Refused(Refusal::NotSafe { reasons })) => {
@@ -164,8 +171,6 @@ async fn safe_to_stop(
 }
 
 fn list(members: &[MemberInfo], out: Output) -> Result<(), Failure> {
-    let rows: Vec<_> = members.iter().map(row).collect();
-    let documents: Vec<Value> = members.iter().map(|member| json!(member)).collect();
     let headings = [
         "ID",
         "STATE",
@@ -176,29 +181,23 @@ fn list(members: &[MemberInfo], out: Output) -> Result<(), Failure> {
         "INCARNATION",
         "META",
     ];
-    out.table(&headings, &rows, &documents)
+    out.list(headings, members, row)
 }
 
-fn row(member: &MemberInfo) -> Vec<String> {
-    let spec = member.spec.as_ref();
-    let capacity: Vec<_> = member.record.capacity.iter().map(u64::to_string).collect();
-    let meta = spec.map_or_else(Vec::new, |spec| {
-        spec.meta
-            .iter()
-            .map(|(key, value)| format!("{key}={value}"))
-            .collect()
-    });
-    vec![
+fn row(member: &MemberInfo) -> [String; 8] {
+    let (spec, record) = (member.spec.as_ref(), &member.record);
+    let capacity: Vec<_> = record.capacity.iter().map(u64::to_string).collect();
+    let meta = spec.into_iter().flat_map(|spec| &spec.meta);
+    let meta: Vec<_> = meta.map(|(key, value)| format!("{key}={value}")).collect();
+    let incarnation = record.incarnation.map(|zxid| zxid.to_string());
+    [
         member.id.clone(),
         state(member),
-        member.record.why.clone(),
-        member.record.zone.clone(),
+        record.why.clone(),
+        record.zone.clone(),
         capacity.join(","),
         spec.map_or_else(String::new, |spec| spec.address.clone()),
-        member
-            .record
-            .incarnation
-            .map_or_else(String::new, |zxid| zxid.to_string()),
+        incarnation.unwrap_or_default(),
         meta.join(" "),
     ]
 }
@@ -224,7 +223,7 @@ async fn watch(
         }
         for id in removed(&before, &after) {
             let text = format!("{} {id} removed", after.zxid);
-            out.print(&text, &json!({ "zxid": after.zxid, "removed": id }))?;
+            out.print_at(&text, after.zxid, Event::Removed(id))?;
             printed += 1;
         }
         before = after;
@@ -254,11 +253,7 @@ pub(crate) fn state(member: &MemberInfo) -> String {
     }
 }
 
-fn print_member(
-    zxid: folkmoot_client::Zxid,
-    member: &MemberInfo,
-    out: Output,
-) -> Result<(), Failure> {
+fn print_member(zxid: Zxid, member: &MemberInfo, out: Output) -> Result<(), Failure> {
     let text = format!(
         "{zxid} {} {} ({}) {}",
         member.id,
@@ -266,7 +261,7 @@ fn print_member(
         member.record.why,
         member.spec.as_ref().map_or("", |spec| &spec.address),
     );
-    out.print(text.trim_end(), &json!({ "zxid": zxid, "member": member }))
+    out.print_at(text.trim_end(), zxid, Event::Member(member))
 }
 
 #[cfg(test)]

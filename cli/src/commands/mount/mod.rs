@@ -4,14 +4,13 @@ pub(crate) mod show;
 mod upgrade;
 
 use clap::Subcommand;
-use folkmoot_client::{Digest, Session};
-use serde_json::json;
+use folkmoot_client::Session;
 
 use crate::args::{Global, plugin_text};
-use crate::commands::plugin::{find_or_install, label, mount_at};
+use crate::commands::plugin::{find_or_install, label, mount_at, with_digest};
 use crate::connect::{Interrupts, with_session};
 use crate::failure::Failure;
-use crate::ui::Output;
+use crate::ui::{Changed, Output};
 use upgrade::{Upgrade, upgrade};
 
 #[derive(Debug, Subcommand)]
@@ -63,38 +62,23 @@ pub(crate) async fn run(global: &Global, command: Mount, out: Output) -> Result<
         } => {
             let digest = find_or_install(session, &plugin).await?;
             let zxid = mount_at(session, &path, digest, config).await?;
-            let document = json!({ "path": path, "digest": digest, "zxid": zxid });
-            out.print(&format!("mounted {plugin} at {path}"), &document)
+            let (text, path) = (format!("mounted {plugin} at {path}"), &path);
+            out.print_at(&text, zxid, Changed::Mount { path, digest })
         }
         Mount::Upgrade(arguments) => upgrade(session, arguments, out).await,
         Mount::Remove { path } => {
             let zxid = session.unmount(&path).await?;
-            out.print(
-                &format!("removed the mount at {path}"),
-                &json!({ "path": path, "zxid": zxid }),
-            )
+            let text = format!("removed the mount at {path}");
+            out.print_at(&text, zxid, Changed::Node { path: &path })
         }
         Mount::Show { path, limit } => show::show(session, &path, limit, out).await,
         Mount::List => {
             let (mounts, plugins) = (session.mounts().await?, session.plugins().await?);
-            let name = |digest: Digest| {
-                let plugin = plugins.iter().find(|plugin| plugin.digest == digest);
-                plugin.map_or_else(String::new, label)
-            };
-            let rows: Vec<_> = mounts
-                .iter()
-                .map(|mount| {
-                    let digest = mount.digest.to_string();
-                    vec![
-                        mount.path.clone(),
-                        name(mount.digest),
-                        digest,
-                        mount.config.clone(),
-                    ]
-                })
-                .collect();
-            let documents: Vec<_> = mounts.iter().map(|mount| json!(mount)).collect();
-            out.table(&["PATH", "PLUGIN", "DIGEST", "CONFIG"], &rows, &documents)
+            out.list(["PATH", "PLUGIN", "DIGEST", "CONFIG"], &mounts, |mount| {
+                let plugin = with_digest(&plugins, mount.digest).map_or_else(String::new, label);
+                let digest = mount.digest.to_string();
+                [mount.path.clone(), plugin, digest, mount.config.clone()]
+            })
         }
     };
     with_session(global, Interrupts::End, body).await

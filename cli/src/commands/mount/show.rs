@@ -7,17 +7,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_client::{
-    MountInfo, ReadError, ReadRefusal, Refusal, Session, SessionId, SessionInfo, Stat,
+    ClientProcess, MountInfo, ReadError, ReadRefusal, Refusal, Session, SessionId, SessionInfo,
+    Stat, WallTime, Zxid,
 };
 use folkmoot_sdk::fair_queue::QueueName;
-use serde_json::{Map, Value, json};
+use serde::Serialize;
+use serde_json::{Map, Value};
 use tokio::task::JoinSet;
 
 use crate::args::Format;
-use crate::commands::plugin::{label, standard};
+use crate::commands::plugin::{label, standard, with_digest};
 use crate::commands::session::{host, shortened, state_of, time};
 use crate::failure::{Failure, REFUSED};
-use crate::ui::Output;
+use crate::ui::{Output, to_value};
 
 /// The directory of a fair queue's waiting requests.
 const QUEUE: &str = "queue";
@@ -217,8 +219,8 @@ fn columns(pattern: &str, node: &str) -> Option<Map<String, Value>> {
         let name = QueueName::of_path(text).filter(|name| name.as_str() == text);
         let value = match (column, text.parse::<u64>()) {
             ("number", _) => continue,
-            ("name", _) | (_, Err(_)) => json!(name.map_or(text.into(), |of| json!(of))),
-            (_, Ok(number)) => json!(number),
+            ("name", _) | (_, Err(_)) => name.map_or(text.into(), |name| to_value(&name)),
+            (_, Ok(number)) => number.into(),
         };
         columns.insert(column.to_owned(), value);
     }
@@ -230,89 +232,105 @@ fn fields(row: &Row, pattern: Option<&str>, is_queue: bool) -> Map<String, Value
     let mut fields = match serde_json::from_slice(&row.data) {
         Ok(Value::Object(mut entry)) if is_queue => match entry.remove("request") {
             Some(Value::Object(request)) => request,
-            request => Map::from_iter(request.map(|of| ("request".to_owned(), of))),
+            request => Map::from_iter(request.map(|value| ("request".to_owned(), value))),
         },
         Ok(Value::Object(fields)) => fields,
         Ok(value) => Map::from_iter([("value".to_owned(), value)]),
         Err(_) if row.data.is_empty() => Map::new(),
         Err(_) => Map::from_iter([(
             "value".to_owned(),
-            json!(String::from_utf8_lossy(&row.data)),
+            String::from_utf8_lossy(&row.data).into(),
         )]),
     };
     if row.stat.num_children > 0 {
-        fields.insert("children".to_owned(), json!(row.stat.num_children));
+        fields.insert("children".to_owned(), row.stat.num_children.into());
     }
     let patterns = pattern.into_iter().chain(["{name}#{number}", "{name}"]);
-    fields.extend(
-        patterns
-            .filter_map(|of| columns(of, &row.node))
-            .take(1)
-            .flatten(),
-    );
+    let matches = patterns.filter_map(|pattern| columns(pattern, &row.node));
+    fields.extend(matches.take(1).flatten());
     fields
 }
 
-/// A row as it is shown.
-struct Shown<'a> {
-    row: &'a Row,
-    fields: Map<String, Value>,
-    owner: Option<SessionId>,
+#[derive(Serialize)]
+struct ShownMount<'a> {
+    mount: &'a str,
+    name: Option<&'a str>,
+    plugin: String,
+    tables: Vec<ShownTable<'a>>,
 }
 
-impl<'a> Shown<'a> {
+#[derive(Serialize)]
+struct ShownTable<'a> {
+    title: String,
+    directory: &'a str,
+    total: u64,
+    rows: Vec<ShownRow<'a>>,
+}
+
+#[derive(Serialize)]
+struct ShownRow<'a> {
+    path: &'a String,
+    name: Option<Value>,
+    token: Zxid,
+    ctime_ms: WallTime,
+    session: Option<SessionId>,
+    process: Option<ClientProcess>,
+    revoked: bool,
+    fields: Map<String, Value>,
+    #[serde(skip)]
+    host: Option<String>,
+    #[serde(skip)]
+    state: Option<&'static str>,
+}
+
+impl<'a> ShownRow<'a> {
     fn new(row: &'a Row, pattern: Option<&str>, is_queue: bool) -> Self {
         let mut fields = fields(row, pattern, is_queue);
         // The name of a persistent node can contain its session, as with a delivered item.
-        let names_session = pattern.is_some_and(|of| of.contains("{session}"));
+        let names_session = pattern.is_some_and(|pattern| pattern.contains("{session}"));
         let named = names_session.then(|| fields.remove("session")?.as_u64());
         let named = named.flatten().filter(|id| *id > 0).map(SessionId);
-        let owner = row.stat.ephemeral_owner.or(named);
-        Self { row, fields, owner }
+        Self {
+            path: &row.path,
+            name: fields.get("name").cloned(),
+            token: row.stat.czxid,
+            ctime_ms: row.stat.ctime,
+            session: row.stat.ephemeral_owner.or(named),
+            process: None,
+            revoked: false,
+            fields,
+            host: None,
+            state: None,
+        }
     }
 
-    fn document(&self, info: Option<&SessionInfo>) -> Value {
-        let Row { path, stat, .. } = self.row;
-        json!({
-            "path": path,
-            "name": self.fields.get("name"),
-            "token": stat.czxid,
-            "ctime_ms": stat.ctime,
-            "session": self.owner,
-            "process": info.map(|info| &info.process),
-            "revoked": info.is_some_and(|info| state_of(info, Some(path)).is_some()),
-            "fields": self.fields,
-        })
+    /// Adds the facts about the row's session, if that is still open.
+    fn describe(&mut self, sessions: &BTreeMap<SessionId, SessionInfo>) {
+        if let Some(info) = self.session.and_then(|id| sessions.get(&id)) {
+            (self.process, self.host) = (Some(info.process.clone()), host(info));
+            self.state = state_of(info, Some(self.path));
+            self.revoked = self.state.is_some();
+        }
     }
 
     /// Returns the headings and the cells, without the empty ones.
-    fn cells(&self, info: Option<&SessionInfo>) -> Vec<(String, String)> {
-        let Row { path, stat, .. } = self.row;
+    fn cells(&self) -> Vec<(String, String)> {
         let text = |value: &Value| value.as_str().map_or(value.to_string(), str::to_owned);
+        let process = self.process.clone().unwrap_or_default();
         let fixed = [
-            ("name", self.fields.get("name").map(text)),
-            ("token", self.owner.map(|_| stat.czxid.to_string())),
-            ("since", Some(time(stat.ctime))),
-            ("session", self.owner.map(|owner| owner.to_string())),
-            ("host", info.and_then(host)),
-            (
-                "pid",
-                info.and_then(|of| of.process.pid)
-                    .map(|pid| pid.to_string()),
-            ),
-            ("program", info.and_then(|of| of.process.program.clone())),
-            (
-                "state",
-                info.and_then(|of| state_of(of, Some(path)))
-                    .map(str::to_owned),
-            ),
+            ("name", self.name.as_ref().map(text)),
+            ("token", self.session.map(|_| self.token.to_string())),
+            ("since", Some(time(self.ctime_ms))),
+            ("session", self.session.map(|id| id.to_string())),
+            ("host", self.host.clone()),
+            ("pid", process.pid.map(|pid| pid.to_string())),
+            ("program", process.program),
+            ("state", self.state.map(str::to_owned)),
         ];
         let fixed = fixed.into_iter();
         let fixed = fixed.filter_map(|(heading, cell)| Some((heading, shortened(&cell?, 255))));
-        let others = self
-            .fields
-            .iter()
-            .filter(|(key, of)| *key != "name" && !of.is_null());
+        let others = self.fields.iter();
+        let others = others.filter(|(key, value)| *key != "name" && !value.is_null());
         let others = others.map(|(key, value)| (key.as_str(), shortened(&text(value), 60)));
         let mut cells: Vec<(String, String)> = Vec::new();
         for (heading, cell) in fixed.chain(others) {
@@ -341,25 +359,17 @@ pub(crate) async fn show(
         };
         return Err(Failure::new(REFUSED, "unknown-mount", text));
     };
-    let mut plugins = session.plugins().await?.into_iter();
-    let plugin = plugins.find(|plugin| plugin.digest == place.mount.digest);
-    let description = plugin.as_ref().map_or("", |plugin| &plugin.description);
+    let plugins = session.plugins().await?;
+    let plugin = with_digest(&plugins, place.mount.digest);
+    let description = plugin.map_or("", |plugin| &plugin.description);
     let described: Described = serde_json::from_str(description).unwrap_or_default();
-    let plugin = plugin.as_ref().map(label).unwrap_or_default();
     let tables = place.tables(session, limit).await?;
-    let mut documents = Vec::new();
-    let is_text = out.format == Format::Text;
-    if is_text {
-        let empty = if tables.is_empty() {
-            ", nothing held or stored"
-        } else {
-            ""
-        };
-        out.print(
-            &format!("{path}: {}{empty}", shortened(&plugin, 255)),
-            &Value::Null,
-        )?;
-    }
+    let mut shown = ShownMount {
+        mount: &place.mount.path,
+        name: place.name.as_deref(),
+        plugin: plugin.map(label).unwrap_or_default(),
+        tables: Vec::new(),
+    };
     for table in &tables {
         let view = described.views.iter().find_map(|view| {
             let (directory, pattern) = view.nodes.split_once('/')?;
@@ -367,38 +377,31 @@ pub(crate) async fn show(
         });
         let (title, pattern) = view.unwrap_or_else(|| (table.title(), None));
         let rows = table.rows.iter();
-        let rows: Vec<_> = rows
-            .map(|row| Shown::new(row, pattern, table.is_queue()))
-            .collect();
-        let sessions = describe(session, rows.iter().filter_map(|row| row.owner)).await?;
-        let rows = rows
-            .iter()
-            .map(|row| (row, row.owner.and_then(|id| sessions.get(&id))));
-        if is_text {
-            let cells: Vec<_> = rows.map(|(row, info)| row.cells(info)).collect();
-            print_table(&shortened(&title, 255), table.total, &cells, out)?;
-        } else {
-            let rows: Vec<_> = rows.map(|(row, info)| row.document(info)).collect();
-            let (directory, total) = (&table.directory, table.total);
-            documents.push(json!({
-                "title": title, "directory": directory, "total": total, "rows": rows,
-            }));
+        let rows = rows.map(|row| ShownRow::new(row, pattern, table.is_queue()));
+        let mut rows: Vec<_> = rows.collect();
+        let sessions = describe(session, rows.iter().filter_map(|row| row.session)).await?;
+        rows.iter_mut().for_each(|row| row.describe(&sessions));
+        shown.tables.push(ShownTable {
+            title,
+            directory: &table.directory,
+            total: table.total,
+            rows,
+        });
+    }
+    let plugin = shortened(&shown.plugin, 255);
+    match (out.format, shown.tables.as_slice()) {
+        (Format::Json, _) => out.print("", &shown),
+        (Format::Text, []) => out.text([format!("{path}: {plugin}, nothing held or stored")]),
+        (Format::Text, tables) => {
+            out.text([format!("{path}: {plugin}")])?;
+            tables.iter().try_for_each(|table| print_table(table, out))
         }
     }
-    if is_text {
-        return Ok(());
-    }
-    let (mount, name) = (&place.mount.path, &place.name);
-    let document = json!({"mount": mount, "name": name, "plugin": plugin, "tables": documents});
-    out.print("", &document)
 }
 
-fn print_table(
-    title: &str,
-    total: u64,
-    rows: &[Vec<(String, String)>],
-    out: Output,
-) -> Result<(), Failure> {
+fn print_table(table: &ShownTable<'_>, out: Output) -> Result<(), Failure> {
+    let rows: &Vec<_> = &table.rows.iter().map(ShownRow::cells).collect();
+    let (title, total) = (shortened(&table.title, 255), table.total);
     let mut headings: Vec<&str> = Vec::new();
     // The fullest row decides the order of the columns.
     let fullest = rows.iter().max_by_key(|row| row.len());
@@ -408,35 +411,40 @@ fn print_table(
         }
     }
     let cell = |row: &[(String, String)], heading: &str| {
-        let found = row.iter().find(|(of, _)| of == heading);
+        let found = row.iter().find(|(other, _)| other == heading);
         found.map(|(_, cell)| cell.clone()).unwrap_or_default()
     };
     let cells = |row: &Vec<_>| headings.iter().map(|heading| cell(row, heading)).collect();
     let title = match rows.len() as u64 {
         shown if shown < total => format!("{title} ({shown} of {total}; see --limit)"),
-        _ => title.to_owned(),
+        _ => title,
     };
-    out.print_lines(["", &title], &Value::Null)?;
+    out.text(["", &title])?;
     out.text_table(&headings, &rows.iter().map(cells).collect::<Vec<_>>())
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn a_pattern_divides_the_name_of_a_node() {
-        let of = |node| columns("{name}#{permits}-{number}", node).map(Value::Object);
+        let split = |node| columns("{name}#{permits}-{number}", node).map(Value::Object);
         assert_eq!(
-            of("7-up#2-0005"),
+            split("7-up#2-0005"),
             Some(json!({"name": "7-up", "permits": 2}))
         );
-        assert_eq!(of("12#2-0005"), Some(json!({"name": "12", "permits": 2})));
         assert_eq!(
-            of("#db~ü#1-0005"),
+            split("12#2-0005"),
+            Some(json!({"name": "12", "permits": 2}))
+        );
+        assert_eq!(
+            split("#db~ü#1-0005"),
             Some(json!({"name": "db/ü", "permits": 1}))
         );
-        assert_eq!(of("other"), None);
+        assert_eq!(split("other"), None);
         assert_eq!(columns("{broken", "a"), None);
     }
 }

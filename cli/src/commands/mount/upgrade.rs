@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use folkmoot_client::{Digest, PluginInfo, Refusal, Session};
-use serde_json::{Value, json};
+use folkmoot_client::{Digest, NodeChanges, PluginInfo, Refusal, Session, Zxid};
+use serde::Serialize;
 
 use crate::commands::plugin::standard::{self, Standard};
-use crate::commands::plugin::{find_or_install, label, read, remove_unless_in};
+use crate::commands::plugin::{self, find_or_install, label, read, remove_unless_in};
 use crate::failure::{Failure, REFUSED};
 use crate::ui::Output;
 use crate::ui::progress;
@@ -73,8 +73,7 @@ pub(crate) async fn upgrade(
         if !change.has_way_back() {
             lines.push(format!("  no way back: {}", change.obstacle()));
         }
-        let nodes = json!({"created": created, "changed": changed, "deleted": deleted});
-        return out.print_lines(lines, &change.document(path, "nodes", &nodes));
+        return out.print_lines(lines, &change.document(path, Effect::Nodes(nodes)));
     }
     if !change.has_way_back() && !arguments.no_way_back {
         let text = format!(
@@ -85,7 +84,7 @@ pub(crate) async fn upgrade(
         return Err(Failure::new(REFUSED, "no-way-back", text));
     }
     let zxid = session.mount(path, digest, mount.config).await?;
-    let document = change.document(path, "zxid", &json!(zxid));
+    let document = change.document(path, Effect::Zxid(zxid));
     out.print_lines(change.lines(format!("upgraded {path}")), &document)
 }
 
@@ -103,15 +102,20 @@ impl Change<'_> {
         self.to.state_version() <= before || self.to.migrates_back_to() == Some(before)
     }
 
-    /// Returns the change as JSON, with another field.
-    fn document(&self, path: &str, field: &str, value: &Value) -> Value {
-        json!({
-            "path": path,
-            "from": described(self.from),
-            "to": described(self.to),
-            "way_back": self.has_way_back(),
-            field: value,
-        })
+    fn document<'a>(&'a self, path: &'a str, effect: Effect) -> Upgraded<'a> {
+        let [from, to] = [self.from, self.to].map(|plugin| Described {
+            name: &plugin.name,
+            version: plugin.version(),
+            digest: plugin.digest,
+            state_version: plugin.state_version(),
+        });
+        Upgraded {
+            path,
+            from,
+            to,
+            way_back: self.has_way_back(),
+            effect,
+        }
     }
 
     /// Returns why there is no way back.
@@ -132,26 +136,42 @@ impl Change<'_> {
 }
 
 fn with_digest(plugins: &[PluginInfo], digest: Digest) -> Result<&PluginInfo, Failure> {
-    let mut plugins = plugins.iter();
-    plugins
-        .find(|plugin| plugin.digest == digest)
-        .ok_or_else(|| {
-            let text = format!("the plugin {digest} was replaced or removed meanwhile: try again");
-            Failure::new(REFUSED, "unknown-component", text)
-        })
+    plugin::with_digest(plugins, digest).ok_or_else(|| {
+        let text = format!("the plugin {digest} was replaced or removed meanwhile: try again");
+        Failure::new(REFUSED, "unknown-component", text)
+    })
 }
 
-fn described(plugin: &PluginInfo) -> Value {
-    json!({
-        "name": plugin.name,
-        "version": plugin.version(),
-        "digest": plugin.digest,
-        "state_version": plugin.state_version(),
-    })
+#[derive(Serialize)]
+struct Upgraded<'a> {
+    path: &'a str,
+    from: Described<'a>,
+    to: Described<'a>,
+    way_back: bool,
+    #[serde(flatten)]
+    effect: Effect,
+}
+
+#[derive(Serialize)]
+struct Described<'a> {
+    name: &'a str,
+    version: Option<String>,
+    digest: Digest,
+    state_version: u64,
+}
+
+/// The nodes that a dry run would change, or the transaction of the upgrade.
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Effect {
+    Nodes(NodeChanges),
+    Zxid(Zxid),
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
     #[test]

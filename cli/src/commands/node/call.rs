@@ -3,13 +3,14 @@
 use std::time::{Duration, Instant};
 
 use folkmoot_client::{CallError, CancelOutcome, Refusal, Session};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::args;
+use super::Data;
+use crate::args::{Format, json_error};
 use crate::commands::plugin::standard;
 use crate::connect::retry_transient;
 use crate::failure::{Failure, NO_LOCK};
-use crate::ui::{self, Output, note};
+use crate::ui::{Output, note};
 
 /// A call of a plugin.
 pub(crate) struct Call {
@@ -27,7 +28,6 @@ impl Call {
     pub(super) async fn run(
         &self,
         session: &Session,
-
         timeout: Duration,
         out: Output,
     ) -> Result<(), Failure> {
@@ -47,7 +47,7 @@ impl Call {
         let reply = self.attempt(session).await;
         if matches!(&reply, Err(CallError::Rejected { code, .. }) if code == "bad-arguments")
             && !self.payload.is_empty()
-            && let Some(reason) = args::json_error(&self.payload)
+            && let Some(reason) = json_error(&self.payload)
         {
             note(format!("the arguments are not JSON: {reason}"));
         }
@@ -90,14 +90,9 @@ impl Call {
 }
 
 fn print_reply(reply: &[u8], out: Output) -> Result<(), Failure> {
-    match out.format {
-        args::Format::Text => out.raw(reply, b"\n"),
-        args::Format::Json => {
-            let document = serde_json::from_slice::<Value>(reply).unwrap_or_else(|_| {
-                let (key, text) = ui::value(reply);
-                json!({ key: text })
-            });
-            out.print("", &document)
-        }
+    match (out.format, serde_json::from_slice::<Value>(reply)) {
+        (Format::Text, _) => out.raw(reply, b"\n"),
+        (Format::Json, Ok(document)) => out.print("", &document),
+        (Format::Json, Err(_)) => out.print("", &Data::new(reply)),
     }
 }

@@ -11,7 +11,6 @@ use clap::Args;
 use folkmoot_client::{Refusal, Session, WriteError};
 use folkmoot_proto::zookeeper::{AclEntry, Identity, Life, NewNode, WriteOperation};
 use folkmoot_zookeeper::kernel_path;
-use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 use zookeeper_client::{
     Acl, Acls, AddWatchMode, Client, Error, EventType, Permission, PersistentWatcher, Stat,
@@ -118,11 +117,17 @@ pub(crate) async fn run(session: &Session, options: &Import, out: Output) -> Res
     }
     let from = &options.from_zookeeper;
     let text = format!("copied {} from {from}", copier.summary());
-    let document = json!({
-        "nodes": copier.copied.len(),
-        "ephemeral_nodes": copier.ephemeral.len(),
-    });
+    let document = Copied {
+        nodes: copier.copied.len(),
+        ephemeral_nodes: copier.ephemeral.len(),
+    };
     out.print(&text, &document)
+}
+
+#[derive(serde::Serialize)]
+struct Copied {
+    nodes: usize,
+    ephemeral_nodes: usize,
 }
 
 enum Ended {
@@ -152,7 +157,12 @@ async fn next_changes(watcher: &mut PersistentWatcher) -> Result<BTreeSet<String
         }
         // The number of the next sequential child belongs to the parent.
         let parent = event.path.rsplit_once('/').map(|(parent, _)| parent);
-        paths.insert(parent.filter(|of| !of.is_empty()).unwrap_or("/").to_owned());
+        paths.insert(
+            parent
+                .filter(|path| !path.is_empty())
+                .unwrap_or("/")
+                .to_owned(),
+        );
         paths.insert(event.path);
         match timeout_at(until, watcher.changed()).await {
             Ok(next) => event = next,
@@ -403,13 +413,13 @@ fn copied_acl(path: &str, acl: &[Acl]) -> Result<Vec<AclEntry>, Failure> {
     for entry in acl {
         if entry.scheme() == "digest" && entry.id().ends_with(":x") {
             let message = format!(
-                "ZooKeeper hides the access control list of {path}: pass --auth with a user who \
+                "ZooKeeper hides the access control list needed {path}: pass --auth with a user who \
                  may change it"
             );
             return Err(Failure::new(REFUSED, "zookeeper", message));
         }
         let permission = entry.permission();
-        let bits = bits.iter().filter(|(of, _)| permission.has(*of));
+        let bits = bits.iter().filter(|(needed, _)| permission.has(*needed));
         entries.push(AclEntry {
             permissions: bits.map(|(_, bit)| bit).sum(),
             identity: Identity::new(entry.scheme(), entry.id()),

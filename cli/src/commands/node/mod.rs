@@ -8,16 +8,55 @@ mod watch;
 use std::io::Read;
 
 use folkmoot_client::{
-    NodeKind, ReadError, ReadRefusal, Refusal, Session, SessionState, WriteError,
+    NodeKind, ReadError, ReadRefusal, Refusal, Session, SessionState, Stat, WriteError,
 };
-use serde_json::json;
+use serde::Serialize;
 
 use crate::args::{Format, Global, for_plugin};
 use crate::connect::{self, Interrupts, with_session};
 use crate::failure::{Failure, NO_CLUSTER};
-use crate::ui::{self, Output};
+use crate::ui::{At, Changed, Output, note};
 use args::{Create, Guards, Node, ReadOptions};
 use call::Call;
+
+/// A value as text if it is UTF-8, or else in hexadecimal digits.
+#[derive(Serialize)]
+enum Data {
+    #[serde(rename = "data")]
+    Text(String),
+    #[serde(rename = "data_hex")]
+    Hex(String),
+}
+
+impl Data {
+    fn new(data: &[u8]) -> Self {
+        match std::str::from_utf8(data) {
+            Ok(text) => Self::Text(text.to_owned()),
+            Err(_) => Self::Hex(data.iter().map(|byte| format!("{byte:02x}")).collect()),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Metadata<'a> {
+    path: &'a str,
+    #[serde(flatten)]
+    stat: Stat,
+}
+
+#[derive(Serialize)]
+struct Content<'a> {
+    path: &'a str,
+    #[serde(flatten)]
+    data: Data,
+    stat: Metadata<'a>,
+}
+
+#[derive(Serialize)]
+struct Children<'a> {
+    path: String,
+    children: &'a [String],
+}
 
 pub(crate) async fn run(global: &Global, command: Node, out: Output) -> Result<(), Failure> {
     let input = input(&command)?;
@@ -34,9 +73,9 @@ pub(crate) async fn run(global: &Global, command: Node, out: Output) -> Result<(
             ..
         } => {
             let written = writer(session, &guards).set(&path, input, expect).await?;
-            let document =
-                json!({ "path": path, "version": written.version, "zxid": written.zxid });
-            out.print(&format!("version {}", written.version), &document)
+            let (path, version) = (&path, written.version);
+            let text = format!("version {version}");
+            out.print_at(&text, written.zxid, Changed::Value { path, version })
         }
         Node::Create(arguments) => create(session, arguments, input, out).await,
         Node::Delete {
@@ -45,22 +84,17 @@ pub(crate) async fn run(global: &Global, command: Node, out: Output) -> Result<(
             guards,
         } => {
             let zxid = writer(session, &guards).delete(&path, expect).await?;
-            out.print(
-                &format!("deleted {path}"),
-                &json!({ "path": path, "zxid": zxid }),
-            )
+            let path = &path;
+            out.print_at(&format!("deleted {path}"), zxid, Changed::Node { path })
         }
         Node::Ls { path, read } => {
-            let children = reader(session, read).children(&path).await?;
-            let document =
-                json!({ "path": path, "children": children.names, "zxid": children.zxid });
-            out.print_lines(&children.names, &document)
+            let read = reader(session, read).children(&path).await?;
+            let (zxid, children) = (read.zxid, &read.names);
+            let facts = Children { path, children };
+            out.print_lines(children, &At { zxid, facts })
         }
         Node::Stat { path, read } => match reader(session, read).exists(&path).await? {
-            Some(stat) => out.print_lines(
-                ui::stat_text(&stat).lines(),
-                &ui::stat_document(&path, &stat),
-            ),
+            Some(stat) => out.print_lines(lines(&stat), &Metadata { path: &path, stat }),
             None => Err(ReadError::Refused(ReadRefusal::NoNode { path }).into()),
         },
         Node::Watch(arguments) => watch::run(session, arguments, out).await,
@@ -90,12 +124,25 @@ async fn get(session: &Session, path: &str, out: Output) -> Result<(), Failure> 
     if out.format == Format::Text {
         return out.raw(&node.data, b"");
     }
-    let (key, text) = ui::value(&node.data);
-    let stat = ui::stat_document(path, &node.stat);
-    out.print(
-        "",
-        &json!({ "path": path, key: text, "stat": stat, "zxid": node.zxid }),
-    )
+    let (data, stat) = (Data::new(&node.data), node.stat);
+    let stat = Metadata { path, stat };
+    out.print_at("", node.zxid, Content { path, data, stat })
+}
+
+fn lines(stat: &Stat) -> [String; 10] {
+    let owner = stat.ephemeral_owner.map(|owner| owner.to_string());
+    [
+        format!("czxid            {}", stat.czxid),
+        format!("mzxid            {}", stat.mzxid),
+        format!("pzxid            {}", stat.pzxid),
+        format!("ctime_ms         {}", stat.ctime),
+        format!("mtime_ms         {}", stat.mtime),
+        format!("version          {}", stat.version),
+        format!("cversion         {}", stat.cversion),
+        format!("ephemeral_owner  {}", owner.as_deref().unwrap_or("none")),
+        format!("num_children     {}", stat.num_children),
+        format!("data_length      {}", stat.data_length),
+    ]
 }
 
 async fn create(
@@ -113,16 +160,13 @@ async fn create(
     }
     let writer = writer(session, &create.guards);
     let created = writer.create(&create.path, data, kind).await?;
-    let document = json!({ "path": created.path, "zxid": created.zxid });
-    out.print(&created.path, &document)?;
+    let path = &created.path;
+    out.print_at(path, created.zxid, Changed::Node { path })?;
     if create.ephemeral {
-        ui::note("the node exists until this command is interrupted");
+        note("the node exists until this command is interrupted");
         let ended = SessionState::Ended { expired: false };
         session.state_changes().wait_for(ended).await;
-        let text = format!(
-            "the session has ended, and {} was deleted with it",
-            created.path
-        );
+        let text = format!("the session has ended, and {path} was deleted with it");
         return Err(Failure::new(NO_CLUSTER, "session-ended", text));
     }
     Ok(())
@@ -143,20 +187,15 @@ async fn create_parents(session: &Session, path: &str) -> Result<(), Failure> {
 }
 
 fn reader(session: &Session, options: ReadOptions) -> Session {
-    if options.linearizable {
-        session.linearizable()
-    } else {
-        session.clone()
+    match options.linearizable {
+        true => session.linearizable(),
+        false => session.clone(),
     }
 }
 
 fn writer(session: &Session, options: &Guards) -> Session {
-    options
-        .guards
-        .iter()
-        .fold(session.clone(), |session, guard| {
-            session.guarded_by(guard.clone())
-        })
+    let guards = options.guards.iter().cloned();
+    guards.fold(session.clone(), |session, guard| session.guarded_by(guard))
 }
 
 /// Returns the value or payload of a command. This is read before a session is opened, so that you

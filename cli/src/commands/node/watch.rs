@@ -1,11 +1,11 @@
 //! `folkmoot watch`: prints changes as they happen.
 
-use folkmoot_client::{Session, Snapshot, Transaction, WatchOptions, Zxid};
-use serde_json::{Value, json};
+use folkmoot_client::{ChangeKind, Session, WatchOptions, Zxid};
+use serde::Serialize;
 
-use crate::args;
+use super::Data;
 use crate::failure::Failure;
-use crate::ui::{self, Output};
+use crate::ui::{At, Output, note};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Watch {
@@ -31,6 +31,30 @@ pub(crate) struct Watch {
     count: Option<u64>,
 }
 
+#[derive(Serialize)]
+struct Change<'a> {
+    path: &'a str,
+    change: &'static str,
+    version: u64,
+    #[serde(flatten)]
+    data: Option<Data>,
+}
+
+impl Change<'_> {
+    fn line(&self, zxid: Zxid) -> String {
+        let Self { path, change, .. } = self;
+        match &self.data {
+            Some(Data::Text(text) | Data::Hex(text)) => format!("{zxid} {change} {path} {text}"),
+            None => format!("{zxid} {change} {path}"),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Changes<'a> {
+    changes: &'a [Change<'a>],
+}
+
 pub(crate) async fn run(session: &Session, arguments: Watch, out: Output) -> Result<(), Failure> {
     let mut options = if arguments.recursive {
         WatchOptions::recursive(&arguments.path)
@@ -41,69 +65,44 @@ pub(crate) async fn run(session: &Session, arguments: Watch, out: Output) -> Res
     };
     options.from = arguments.from.map(Zxid);
     options.data = arguments.data;
+    let data = |data: &[u8]| arguments.data.then(|| Data::new(data));
     let mut watch = if arguments.read {
         let (snapshot, watch) = session.watch_and_read(options).await?;
-        print_snapshot(&snapshot, arguments.data, out)?;
+        for node in &snapshot.nodes {
+            let change = Change {
+                path: &node.path,
+                change: "is",
+                version: node.stat.version,
+                data: data(&node.data),
+            };
+            out.print_at(&change.line(snapshot.zxid), snapshot.zxid, change)?;
+        }
         watch
     } else {
         session.watch(options).await?
     };
-    ui::note(format!(
-        "watching {} after zxid {}",
-        arguments.path,
-        watch.position()
-    ));
+    let (path, position) = (&arguments.path, watch.position());
+    note(format!("watching {path} after zxid {position}"));
     let mut left = arguments.count;
     while left != Some(0)
         && let Some(transaction) = watch.next().await
     {
-        print_transaction(&transaction?, arguments.data, out)?;
-        left = left.map(|left| left - 1);
-    }
-    Ok(())
-}
-
-fn print_snapshot(snapshot: &Snapshot, with_data: bool, out: Output) -> Result<(), Failure> {
-    for node in &snapshot.nodes {
-        let mut document = json!({
-            "zxid": snapshot.zxid,
-            "path": node.path,
-            "change": "is",
-            "version": node.stat.version,
+        let transaction = transaction?;
+        let changes = transaction.changes.iter().map(|change| Change {
+            path: &change.path,
+            change: match change.kind {
+                ChangeKind::Created => "created",
+                ChangeKind::Set => "set",
+                ChangeKind::Deleted => "deleted",
+            },
+            version: change.version,
+            data: data(&change.data),
         });
-        let (key, text) = ui::value(&node.data);
-        let mut line = format!("{} is {}", snapshot.zxid, node.path);
-        if with_data {
-            line = format!("{line} {text}");
-            if let Some(fields) = document.as_object_mut() {
-                fields.insert(key.to_owned(), Value::String(text));
-            }
-        }
-        out.print(&line, &document)?;
-    }
-    Ok(())
-}
-
-fn print_transaction(
-    transaction: &Transaction,
-    with_data: bool,
-    out: Output,
-) -> Result<(), Failure> {
-    if out.format == args::Format::Json {
-        let changes: Vec<_> = transaction
-            .changes
-            .iter()
-            .map(|change| ui::change_document(change, with_data))
-            .collect();
-        return out.print("", &json!({ "zxid": transaction.zxid, "changes": changes }));
-    }
-    for change in &transaction.changes {
-        let name = ui::change_name(change.kind);
-        let mut line = format!("{} {name} {}", transaction.zxid, change.path);
-        if with_data {
-            line = format!("{line} {}", ui::value(&change.data).1);
-        }
-        out.print(&line, &Value::Null)?;
+        let (zxid, changes) = (transaction.zxid, &changes.collect::<Vec<_>>());
+        let lines = changes.iter().map(|change| change.line(zxid));
+        let facts = Changes { changes };
+        out.print_lines(lines, &At { zxid, facts })?;
+        left = left.map(|left| left - 1);
     }
     Ok(())
 }

@@ -253,11 +253,12 @@ pub(crate) struct Span {
 
 fn span(text: &str) -> Result<Span, String> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let number = |text: &str| text.parse().ok();
-    let span = number(first).zip(number(last));
-    let span = span.map(|(first, last)| Span { first, last });
+    let number = |text: &str| text.parse::<u32>().ok();
     let most = u32::try_from(MAP_PARTITIONS_MAX).unwrap_or(u32::MAX);
-    span.filter(|of| of.first <= of.last && of.last - of.first < most)
+    number(first)
+        .zip(number(last))
+        .filter(|(first, last)| first <= last && last - first < most)
+        .map(|(first, last)| Span { first, last })
         .ok_or_else(|| format!("{text:?} is not of the form N, or N-M with N <= M"))
 }
 
@@ -270,10 +271,10 @@ pub(crate) fn partitions(spans: &[Span]) -> Vec<PartitionId> {
 #[derive(Debug, Args)]
 pub(crate) struct Simulate {
     /// Number of members at the beginning.
-    #[arg(long, default_value_t = 12, value_parser = simulated_members)]
+    #[arg(long, default_value_t = 12, value_parser = number::<2_000>)]
     pub(crate) members: usize,
     /// Number of partitions.
-    #[arg(long, default_value_t = 240, value_parser = simulated_partitions)]
+    #[arg(long, default_value_t = 240, value_parser = number::<200_000>)]
     pub(crate) partitions: usize,
     /// Trace of joins, failures and other changes: its name, or `all`.
     #[arg(long, value_name = "TRACE", default_value = "all")]
@@ -293,20 +294,10 @@ pub(crate) struct Simulate {
     pub(crate) svg: Option<PathBuf>,
 }
 
-fn simulated_members(text: &str) -> Result<usize, String> {
-    number(text, 2_000)
-}
-
-fn simulated_partitions(text: &str) -> Result<usize, String> {
-    number(text, 200_000)
-}
-
-fn number(text: &str, most: usize) -> Result<usize, String> {
-    let number = text
-        .parse()
-        .ok()
-        .filter(|number| (1..=most).contains(number));
-    number.ok_or_else(|| format!("{text:?} is not a number between 1 and {most}"))
+fn number<const MOST: usize>(text: &str) -> Result<usize, String> {
+    let number = text.parse().ok();
+    let number = number.filter(|number| (1..=MOST).contains(number));
+    number.ok_or_else(|| format!("{text:?} is not a number between 1 and {MOST}"))
 }
 
 #[cfg(test)]
@@ -316,7 +307,7 @@ mod tests {
     #[test]
     fn a_span_is_one_partition_or_a_range() {
         let spans = [span("7").unwrap(), span("0-2").unwrap()];
-        let ids: Vec<u32> = partitions(&spans).iter().map(|of| of.0).collect();
+        let ids: Vec<u32> = partitions(&spans).iter().map(|id| id.0).collect();
         assert_eq!(ids, [7, 0, 1, 2]);
         for text in ["", "-", "x", "3-1", "1-", "-1", "0-4294967295"] {
             assert!(span(text).is_err(), "{text}");

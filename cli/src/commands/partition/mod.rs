@@ -13,15 +13,17 @@ use folkmoot_client::{
     Digest, Explanation, Group, Layout, MapConfig, PartitionChange, PartitionId, PartitionKey,
     PartitionMap, PartitionView, PolicyConfig, Route, Session, Zxid,
 };
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 
 use crate::args::Global;
 use crate::commands::plugin;
 use crate::connect::{Interrupts, with_session};
 use crate::failure::{Failure, REFUSED};
 use crate::renamed::with_former_key;
-use crate::ui::Output;
-use args::{Create, Options, Partition, Policy, Set};
+use crate::ui::{Changed, Output};
+use args::{Create, OnePartition, Options, Partition, Policy, Set};
+pub(crate) use show::maps;
 
 pub(crate) async fn run(global: &Global, command: Partition, out: Output) -> Result<(), Failure> {
     if let Partition::Simulate(arguments) = &command {
@@ -40,7 +42,7 @@ async fn operate(session: &Session, command: Partition, out: Output) -> Result<(
         Partition::Plan { group, policy } => plan(session, &group, policy, out).await,
         Partition::Explain { group, partition } => {
             let explained = map(&group).explain(PartitionId(partition)).await?;
-            let document = with_former_key(json!(explained), "reasons_against", "not");
+            let document = with_former_key(&explained, "reasons_against", "not");
             out.print_lines(explanation(&group, &explained), &document)
         }
         Partition::Move {
@@ -50,38 +52,23 @@ async fn operate(session: &Session, command: Partition, out: Output) -> Result<(
         } => {
             let to = members.join(", ");
             let zxid = map(&group).move_to(PartitionId(partition), members).await?;
-            print_change(
-                &group,
-                &format!("moving partition {partition} to {to}"),
-                zxid,
-                out,
-            )
+            let text = format!("moving partition {partition} to {to}");
+            print_change(&group, &text, zxid, out)
         }
-        Partition::Cancel(of) => {
-            let zxid = map(&of.group)
-                .cancel_move(PartitionId(of.partition))
-                .await?;
-            print_change(
-                &of.group,
-                &format!("cancelled the move of partition {}", of.partition),
-                zxid,
-                out,
-            )
+        Partition::Cancel(OnePartition { group, partition }) => {
+            let zxid = map(&group).cancel_move(PartitionId(partition)).await?;
+            let text = format!("cancelled the move of partition {partition}");
+            print_change(&group, &text, zxid, out)
         }
-        Partition::Freeze(of) => freeze(&map(&of.group), &of, true, out).await,
-        Partition::Unfreeze(of) => freeze(&map(&of.group), &of, false, out).await,
+        Partition::Freeze(chosen) => freeze(session, &chosen, true, out).await,
+        Partition::Unfreeze(chosen) => freeze(session, &chosen, false, out).await,
         Partition::Approve { group } => {
             let zxid = map(&group).approve().await?;
             print_change(&group, "approved the plans of the policy", zxid, out)
         }
-        Partition::Split(of) => {
-            let zxid = map(&of.group).split(PartitionId(of.partition)).await?;
-            print_change(
-                &of.group,
-                &format!("split partition {}", of.partition),
-                zxid,
-                out,
-            )
+        Partition::Split(OnePartition { group, partition }) => {
+            let zxid = map(&group).split(PartitionId(partition)).await?;
+            print_change(&group, &format!("split partition {partition}"), zxid, out)
         }
         Partition::Pin {
             group,
@@ -123,8 +110,7 @@ async fn operate(session: &Session, command: Partition, out: Output) -> Result<(
 }
 
 fn print_change(group: &str, text: &str, zxid: Zxid, out: Output) -> Result<(), Failure> {
-    let document = json!({ "group": group, "zxid": zxid });
-    out.print(&format!("{group}: {text}"), &document)
+    out.print_at(&format!("{group}: {text}"), zxid, Changed::Group { group })
 }
 
 async fn create(session: &Session, arguments: Create, out: Output) -> Result<(), Failure> {
@@ -132,17 +118,13 @@ async fn create(session: &Session, arguments: Create, out: Output) -> Result<(),
         Some(count) => Layout::Ranges(count),
         None => Layout::Names(arguments.name),
     };
-    let count = layout.count();
+    let partitions = layout.count();
     let config = configured(session, MapConfig::default(), arguments.options).await?;
-    let group = arguments.group;
-    let zxid = PartitionMap::new(session, &group)
-        .create(config, layout)
-        .await?;
-    let document = json!({ "group": group, "partitions": count, "zxid": zxid });
-    out.print(
-        &format!("{group}: created a map of {count} partitions"),
-        &document,
-    )
+    let group = &arguments.group;
+    let map = PartitionMap::new(session, group);
+    let zxid = map.create(config, layout).await?;
+    let text = format!("{group}: created a map of {partitions} partitions");
+    out.print_at(&text, zxid, Changed::Map { group, partitions })
 }
 
 /// Returns the configuration with the given options applied.
@@ -200,50 +182,44 @@ async fn chosen(
 }
 
 async fn freeze(
-    map: &PartitionMap,
-    of: &args::MapOrPartitions,
+    session: &Session,
+    chosen: &args::MapOrPartitions,
     frozen: bool,
     out: Output,
 ) -> Result<(), Failure> {
-    let zxid = if of.partitions.is_empty() {
+    let map = PartitionMap::new(session, &chosen.group);
+    let zxid = if chosen.partitions.is_empty() {
         map.freeze(frozen).await?
     } else {
         let change = PartitionChange {
             frozen: Some(frozen),
             ..PartitionChange::default()
         };
-        map.change(args::partitions(&of.partitions), change).await?
+        map.change(args::partitions(&chosen.partitions), change)
+            .await?
     };
     let text = if frozen { "frozen" } else { "unfrozen" };
-    print_change(&of.group, text, zxid, out)
+    print_change(&chosen.group, text, zxid, out)
 }
 
 async fn set(session: &Session, arguments: Set, out: Output) -> Result<(), Failure> {
-    let Set {
-        group,
-        partitions,
-        weight,
-        move_cost,
-        label,
-        allow,
-        allow_all,
-    } = arguments;
+    let Set { weight, allow, .. } = arguments;
     let change = PartitionChange {
         weights: (!weight.is_empty()).then_some(weight),
-        move_cost,
-        allowed: (allow_all || !allow.is_empty()).then_some(allow),
+        move_cost: arguments.move_cost,
+        allowed: (arguments.allow_all || !allow.is_empty()).then_some(allow),
         ..PartitionChange::default()
     };
-    let partitions = args::partitions(&partitions);
-    let map = PartitionMap::new(session, &group);
+    let partitions = args::partitions(&arguments.partitions);
+    let map = PartitionMap::new(session, &arguments.group);
     let mut zxid = Zxid::ZERO;
-    if let Some(label) = label {
+    if let Some(label) = arguments.label {
         zxid = map.label(partitions.clone(), label).await?;
     }
     if change != PartitionChange::default() {
         zxid = map.change(partitions, change).await?;
     }
-    print_change(&group, "changed the partitions", zxid, out)
+    print_change(&arguments.group, "changed the partitions", zxid, out)
 }
 
 async fn plan(session: &Session, group: &str, policy: Policy, out: Output) -> Result<(), Failure> {
@@ -255,11 +231,8 @@ async fn plan(session: &Session, group: &str, policy: Policy, out: Output) -> Re
     };
     let text = map.plan(choice).await?;
     let plan: Value = serde_json::from_str(&text).map_err(|error| {
-        Failure::new(
-            REFUSED,
-            "bad-plan",
-            format!("the plan is not JSON ({error}): {text}"),
-        )
+        let text = format!("the plan is not JSON ({error}): {text}");
+        Failure::new(REFUSED, "bad-plan", text)
     })?;
     if let Some(problem) = plan.get("problem").and_then(Value::as_str) {
         return Err(Failure::new(REFUSED, "no-plan", problem));
@@ -269,62 +242,46 @@ async fn plan(session: &Session, group: &str, policy: Policy, out: Output) -> Re
 
 /// Formats a plan: each move with its reason, the scores, and the total cost.
 fn plan_text(plan: &Value) -> Vec<String> {
-    let text = |of: &Value, field: &str| {
-        let value = of.get(field);
-        match value {
-            None | Some(Value::Null) => "none".to_owned(),
-            Some(Value::String(text)) => text.clone(),
-            Some(Value::Array(texts)) => {
-                let texts = texts.iter().filter_map(Value::as_str);
-                texts.collect::<Vec<_>>().join(", ")
-            }
-            Some(value) => value.to_string(),
+    let text = |object: &Value, field: &str| match object.get(field) {
+        None | Some(Value::Null) => "none".to_owned(),
+        Some(Value::String(text)) => text.clone(),
+        Some(Value::Array(texts)) => {
+            let texts = texts.iter().filter_map(Value::as_str);
+            texts.collect::<Vec<_>>().join(", ")
         }
+        Some(value) => value.to_string(),
     };
-    let moves = plan.get("moves").and_then(Value::as_array);
-    let moves = moves.map(Vec::as_slice).unwrap_or_default();
-    let mut lines: Vec<String> = moves
-        .iter()
-        .map(|of| {
-            let comment = match text(of, "says") {
-                comment if comment.is_empty() || comment == "none" => String::new(),
-                comment => format!(": {comment}"),
-            };
-            format!(
-                "partition {} from {} to {} ({}{comment})",
-                text(of, "partition"),
-                text(of, "from"),
-                text(of, "to"),
-                text(of, "reason"),
-            )
-        })
-        .collect();
-    let scores = plan.get("scores").and_then(Value::as_array);
-    for score in scores.into_iter().flatten() {
-        let (before, after) = (text(score, "before"), text(score, "after"));
-        lines.push(format!(
-            "{}: {before} before, {after} after",
-            text(score, "name")
-        ));
+    let list = |field| {
+        plan.get(field)
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten()
+    };
+    let mut lines = Vec::new();
+    for step in list("moves") {
+        let fields = ["partition", "from", "to", "reason", "says"];
+        let [partition, from, to, reason, comment] = fields.map(|field| text(step, field));
+        let why = match comment.as_str() {
+            "" | "none" => reason,
+            comment => format!("{reason}: {comment}"),
+        };
+        lines.push(format!("partition {partition} from {from} to {to} ({why})"));
+    }
+    let (moves, cost, unplaced) = (lines.len(), text(plan, "cost"), text(plan, "unplaced"));
+    for score in list("scores") {
+        let [name, before, after] = ["name", "before", "after"].map(|field| text(score, field));
+        lines.push(format!("{name}: {before} before, {after} after"));
     }
     lines.push(format!(
-        "{} partitions would change, at a cost of {}; {} would have too few replicas",
-        moves.len(),
-        text(plan, "cost"),
-        text(plan, "unplaced"),
+        "{moves} partitions would change, at a cost of {cost}; {unplaced} would have too few replicas"
     ));
     lines
 }
 
 fn explanation(group: &str, explained: &Explanation) -> Vec<String> {
-    let Explanation {
-        partition, members, ..
-    } = explained;
-    let mut lines = vec![format!(
-        "partition {} of {group}: {}",
-        partition.partition,
-        key(&partition.key)
-    )];
+    let (partition, members) = (&explained.partition, &explained.members);
+    let (id, key) = (partition.partition, key(&partition.key));
+    let mut lines = vec![format!("partition {id} of {group}: {key}")];
     lines.push(format!("owner     {}", owner(partition)));
     let replicas = partition.replicas.iter().map(|replica| {
         let is = match (replica.lives, replica.ready) {
@@ -334,25 +291,15 @@ fn explanation(group: &str, explained: &Explanation) -> Vec<String> {
         };
         format!("{} {is}", replica.member)
     });
-    lines.push(format!(
-        "replicas  {}",
-        replicas.collect::<Vec<_>>().join(", ")
-    ));
+    let replicas = replicas.collect::<Vec<_>>().join(", ");
+    lines.push(format!("replicas  {replicas}"));
     if let Some(movement) = &partition.movement {
-        let (to, why) = (movement.target.join(", "), movement.reason.name());
-        let phase = json!(movement.phase);
-        let phase = phase.as_str().unwrap_or_default();
-        lines.push(format!(
-            "moving    to {to}: {phase}, {why}, move {}",
-            movement.id
-        ));
+        let (to, status) = (movement.target.join(", "), picture::status(movement));
+        lines.push(format!("moving    to {to}: {status}"));
     }
     let weights: Vec<String> = partition.weights.iter().map(u64::to_string).collect();
-    lines.push(format!(
-        "weight    {}, move cost {}",
-        weights.join(","),
-        partition.move_cost
-    ));
+    let (weights, cost) = (weights.join(","), partition.move_cost);
+    lines.push(format!("weight    {weights}, move cost {cost}"));
     if !partition.label.is_empty() {
         lines.push(format!("label     {}", partition.label));
     }
@@ -366,9 +313,7 @@ fn explanation(group: &str, explained: &Explanation) -> Vec<String> {
         lines.push("frozen    the policy cannot move it".to_owned());
     }
     lines.extend(members.iter().map(|member| {
-        let has = member
-            .has
-            .map_or_else(String::new, |has| format!(" ({has})"));
+        let has = member.has.map_or(String::new(), |has| format!(" ({has})"));
         match member.reasons_against.as_slice() {
             [] => format!("  {}{has} can own it", member.member),
             not => format!("  {}{has} cannot own it: {}", member.member, not.join("; ")),
@@ -406,38 +351,40 @@ async fn route(
         let text = format!("{group} has no partition map");
         return Err(Failure::new(REFUSED, "unknown-map", text));
     }
-    let mut rows = Vec::new();
-    let mut documents = Vec::new();
+    let mut routes = Vec::new();
     for key in keys {
         let Some(route) = router.route(key) else {
             let text = format!("{group} has no partition for {key:?}");
             return Err(Failure::new(REFUSED, "unknown-partition", text));
         };
-        rows.push(routed(key, &route));
-        let mut document = json!(route);
-        if let Some(fields) = document.as_object_mut() {
-            fields.insert("routed".to_owned(), json!(key));
-        }
-        documents.push(document);
+        routes.push(Routed { routed: key, route });
     }
     let headings = ["KEY", "PARTITION", "OWNER", "ADDRESS", "FOLLOWERS"];
-    out.table(&headings, &rows, &documents)
+    out.list(headings, &routes, |Routed { routed, route }| {
+        let owner = route.owner.as_ref();
+        let followers = route.followers.iter().map(|member| member.id.as_str());
+        [
+            routed.to_string(),
+            route.partition.to_string(),
+            owner.map_or_else(|| "none".to_owned(), |owner| owner.id.clone()),
+            owner.map_or_else(String::new, |owner| owner.address.clone()),
+            followers.collect::<Vec<_>>().join(" "),
+        ]
+    })
 }
 
-fn routed(key: &str, route: &Route) -> Vec<String> {
-    let owner = route.owner.as_ref();
-    let followers: Vec<&str> = route.followers.iter().map(|of| of.id.as_str()).collect();
-    vec![
-        key.to_owned(),
-        route.partition.to_string(),
-        owner.map_or_else(|| "none".to_owned(), |owner| owner.id.clone()),
-        owner.map_or_else(String::new, |owner| owner.address.clone()),
-        followers.join(" "),
-    ]
+/// A key and its route.
+#[derive(Serialize)]
+struct Routed<'a> {
+    routed: &'a str,
+    #[serde(flatten)]
+    route: Route,
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

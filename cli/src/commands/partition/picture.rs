@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use folkmoot_client::{MapView, MemberInfo, MovePhase, PartitionId, PartitionView};
+use folkmoot_client::{MapView, MemberInfo, MovePhase, MoveView, PartitionId, PartitionView};
 
 use crate::commands::member::state;
 
@@ -122,7 +122,7 @@ impl Picture {
             notes: notes(view),
             labels: labels(view),
             moves: moves(&rows, &columns),
-            columns: columns.iter().filter_map(|of| ends(of)).collect(),
+            columns: columns.iter().filter_map(|column| ends(column)).collect(),
             rows,
         }
     }
@@ -140,7 +140,7 @@ fn ends(partitions: &[PartitionView]) -> Option<(PartitionId, PartitionId)> {
 impl Row {
     fn fill(&mut self, columns: &[&[PartitionView]]) {
         for (cell, partitions) in self.cells.iter_mut().zip(columns) {
-            let each = partitions.iter().map(|of| has(of, &self.member));
+            let each = partitions.iter().map(|view| has(view, &self.member));
             let each: Vec<Cell> = each.collect();
             let owns = |cell: &&Cell| matches!(cell, Cell::Owns | Cell::Releasing);
             let owned = each.iter().filter(owns).count();
@@ -157,17 +157,17 @@ impl Row {
 }
 
 fn has(partition: &PartitionView, member: &str) -> Cell {
-    let owner = partition.owner.as_ref().filter(|of| of.member == member);
-    if let Some(owner) = owner {
+    let owner = partition.owner.as_ref();
+    if let Some(owner) = owner.filter(|owner| owner.member == member) {
         let movement = partition.movement.as_ref();
-        return match movement.map(|of| of.phase) {
+        return match movement.map(|movement| movement.phase) {
             _ if !owner.lives => Cell::Gone,
             Some(MovePhase::Revoking) => Cell::Releasing,
             _ => Cell::Owns,
         };
     }
     let mut replicas = partition.replicas.iter();
-    match replicas.find(|of| of.member == member) {
+    match replicas.find(|replica| replica.member == member) {
         None => Cell::Nothing,
         Some(replica) if replica.lives && replica.ready => Cell::Ready,
         Some(replica) if replica.lives => Cell::CatchingUp,
@@ -205,8 +205,8 @@ fn notes(view: &MapView) -> Vec<String> {
     let without: Vec<PartitionId> = view
         .partitions
         .iter()
-        .filter(|of| of.live_owner().is_none())
-        .map(|of| of.partition)
+        .filter(|partition| partition.live_owner().is_none())
+        .map(|partition| partition.partition)
         .collect();
     if !without.is_empty() {
         notes.push(format!(
@@ -220,10 +220,12 @@ fn notes(view: &MapView) -> Vec<String> {
 
 fn labels(view: &MapView) -> Vec<String> {
     let mut labelled: BTreeMap<&str, Vec<PartitionId>> = BTreeMap::new();
-    for of in view.partitions.iter().filter(|of| !of.label.is_empty()) {
-        labelled.entry(&of.label).or_default().push(of.partition);
+    for partition in &view.partitions {
+        let ids = labelled.entry(&partition.label).or_default();
+        ids.push(partition.partition);
     }
-    let line = |(label, of): (&str, Vec<PartitionId>)| format!("label {label}: {}", spans(&of));
+    labelled.remove("");
+    let line = |(label, ids): (&str, Vec<PartitionId>)| format!("label {label}: {}", spans(&ids));
     labelled.into_iter().map(line).collect()
 }
 
@@ -248,6 +250,15 @@ pub(super) fn spans(partitions: &[PartitionId]) -> String {
     shown.join(" ")
 }
 
+/// Describes the phase and the reason of a move.
+pub(super) fn status(movement: &MoveView) -> String {
+    let phase = match movement.phase {
+        MovePhase::Preparing => "preparing",
+        MovePhase::Revoking => "revoking",
+    };
+    format!("{phase}, {}, move {}", movement.reason.name(), movement.id)
+}
+
 fn moves(rows: &[Row], columns: &[&[PartitionView]]) -> Vec<Moving> {
     let row_of = |member: &str| rows.iter().position(|row| row.member == member);
     let mut moves = Vec::new();
@@ -257,10 +268,6 @@ fn moves(rows: &[Row], columns: &[&[PartitionView]]) -> Vec<Moving> {
                 continue;
             };
             let from = partition.live_owner().map(|owner| owner.member.clone());
-            let phase = match movement.phase {
-                MovePhase::Preparing => "preparing",
-                MovePhase::Revoking => "revoking",
-            };
             let to = movement.target.first();
             let arrow = from
                 .as_deref()
@@ -270,7 +277,7 @@ fn moves(rows: &[Row], columns: &[&[PartitionView]]) -> Vec<Moving> {
                 partition: partition.partition,
                 from,
                 to: movement.target.clone(),
-                status: format!("{phase}, {}, move {}", movement.reason.name(), movement.id),
+                status: status(movement),
                 arrow: arrow
                     .filter(|(from, to)| from != to)
                     .map(|(from, to)| (from, to, column)),
@@ -283,7 +290,7 @@ fn moves(rows: &[Row], columns: &[&[PartitionView]]) -> Vec<Moving> {
 #[cfg(test)]
 mod tests {
     use folkmoot_client::{
-        LogTime, MapConfig, MapMember, MemberRecord, MemberSpec, MoveReason, MoveView, OwnerView,
+        LogTime, MapConfig, MapMember, MemberRecord, MemberSpec, MoveReason, OwnerView,
         PartitionKey, ReplicaView, SessionId, WallTime, Zxid,
     };
 

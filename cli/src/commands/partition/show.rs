@@ -1,20 +1,21 @@
 //! `folkmoot partition list` and `folkmoot partition map`.
 
-use std::path::Path;
 use std::time::Duration;
 
+use folkmoot_admin::files;
 use folkmoot_client::{
-    Group, MapError, MapView, MemberInfo, PartitionMap, PartitionView, PluginInfo, ReadError,
-    ReadRefusal, Session,
+    Group, MapError, MapMember, MapView, MemberInfo, MemberState, PartitionMap, PartitionView,
+    PluginInfo, ReadError, ReadRefusal, Session,
 };
 use folkmoot_proto::group::GROUPS;
-use serde_json::{Value, json};
+use serde::Serialize;
 use tokio::time::Instant;
 
 use super::args::Map;
 use super::picture::Picture;
 use super::{svg, terminal};
 use crate::args::Format;
+use crate::commands::plugin::with_digest;
 use crate::failure::Failure;
 use crate::renamed::with_former_key;
 use crate::ui::Output;
@@ -24,25 +25,40 @@ const DRAW_EVERY: Duration = Duration::from_millis(200);
 /// The time between two updates of the age of a map, while the cluster is unreachable.
 const AGE_EVERY: Duration = Duration::from_secs(1);
 
-pub(super) async fn list(session: &Session, out: Output) -> Result<(), Failure> {
+/// Returns the partition maps of all groups.
+pub(crate) async fn maps(session: &Session) -> Result<Vec<MapView>, Failure> {
     let groups = match session.children(GROUPS).await {
         Ok(children) => children.names,
         Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => Vec::new(),
         Err(error) => return Err(error.into()),
     };
-    let plugins = session.plugins().await?;
-    let mut rows = Vec::new();
-    let mut documents = Vec::new();
+    let mut maps = Vec::new();
     for group in groups {
-        let view = match PartitionMap::new(session, &group).view().await {
-            Ok(view) => view,
-            Err(MapError::NoMap { .. }) => continue,
+        match PartitionMap::new(session, &group).view().await {
+            Ok(view) => maps.push(view),
+            Err(MapError::NoMap { .. }) => {}
             Err(error) => return Err(error.into()),
-        };
-        let (row, document) = summary(&view, &plugins);
-        rows.push(row);
-        documents.push(document);
+        }
     }
+    Ok(maps)
+}
+
+#[derive(Serialize)]
+struct Summary {
+    group: String,
+    partitions: usize,
+    replicas: u32,
+    live_members: usize,
+    unowned: usize,
+    moving: usize,
+    policy: String,
+    frozen: bool,
+    breaker: Option<String>,
+}
+
+pub(super) async fn list(session: &Session, out: Output) -> Result<(), Failure> {
+    let (maps, plugins) = (maps(session).await?.into_iter(), session.plugins().await?);
+    let summaries: Vec<_> = maps.map(|view| summary(view, &plugins)).collect();
     let headings = [
         "GROUP",
         "PARTITIONS",
@@ -52,38 +68,33 @@ pub(super) async fn list(session: &Session, out: Output) -> Result<(), Failure> 
         "MOVING",
         "POLICY",
     ];
-    out.table(&headings, &rows, &documents)
+    out.list(headings, &summaries, |map| {
+        [
+            map.group.clone(),
+            map.partitions.to_string(),
+            map.replicas.to_string(),
+            map.live_members.to_string(),
+            map.unowned.to_string(),
+            map.moving.to_string(),
+            map.policy.clone(),
+        ]
+    })
 }
 
-fn summary(view: &MapView, plugins: &[PluginInfo]) -> (Vec<String>, Value) {
-    let live = view.members.iter().filter(|of| of.incarnation.is_some());
-    let live = live.count();
+fn summary(view: MapView, plugins: &[PluginInfo]) -> Summary {
+    let live = view.members.iter().filter_map(|member| member.incarnation);
     let count = |is: fn(&&PartitionView) -> bool| view.partitions.iter().filter(is).count();
-    let unowned = count(|of| of.live_owner().is_none());
-    let moving = count(|of| of.movement.is_some());
-    let (partitions, replicas) = (view.partitions.len(), view.config.replicas);
-    let policy = policy_name(view, plugins);
-    let document = json!({
-        "group": view.group,
-        "partitions": partitions,
-        "replicas": replicas,
-        "live_members": live,
-        "unowned": unowned,
-        "moving": moving,
-        "policy": policy,
-        "frozen": view.frozen,
-        "breaker": view.breaker,
-    });
-    let row = vec![
-        view.group.clone(),
-        partitions.to_string(),
-        replicas.to_string(),
-        live.to_string(),
-        unowned.to_string(),
-        moving.to_string(),
-        policy,
-    ];
-    (row, document)
+    Summary {
+        partitions: view.partitions.len(),
+        replicas: view.config.replicas,
+        live_members: live.count(),
+        unowned: count(|partition| partition.live_owner().is_none()),
+        moving: count(|partition| partition.movement.is_some()),
+        policy: policy_name(&view, plugins),
+        frozen: view.frozen,
+        breaker: view.breaker,
+        group: view.group,
+    }
 }
 
 /// Returns the name of the map's policy.
@@ -91,7 +102,7 @@ fn policy_name(view: &MapView, plugins: &[PluginInfo]) -> String {
     let Some(choice) = &view.config.policy else {
         return "no policy".to_owned();
     };
-    let plugin = plugins.iter().find(|plugin| plugin.digest == choice.digest);
+    let plugin = with_digest(plugins, choice.digest);
     plugin.map_or_else(|| choice.digest.to_string(), |plugin| plugin.name.clone())
 }
 
@@ -147,8 +158,7 @@ struct Drawing<'a> {
 impl Drawing<'_> {
     fn show(&self, arguments: &Map, again: bool, out: Output) -> Result<(), Failure> {
         if let Some(file) = &arguments.svg {
-            let drawn = svg::draw(&self.picture(svg::COLUMNS));
-            replace(file, &drawn).map_err(|error| Failure::file(file, &error))?;
+            files::replace(file, &svg::draw(&self.picture(svg::COLUMNS)))?;
         }
         if out.format == Format::Json {
             return out.print("", &self.document());
@@ -158,37 +168,42 @@ impl Drawing<'_> {
         if again && !is_cleared {
             lines.insert(0, String::new());
         }
-        out.print_lines(lines, &Value::Null)
+        out.text(lines)
     }
 
     fn picture(&self, columns: usize) -> Picture {
         Picture::of(&self.view, self.members, &self.policy, self.age, columns)
     }
 
-    fn document(&self) -> Value {
-        let mut document = json!(self.view);
-        if let Some(fields) = document.as_object_mut() {
-            let age = u64::try_from(self.age.as_millis()).unwrap_or(u64::MAX);
-            fields.insert("age_ms".to_owned(), json!(age));
-            fields.insert("policy_name".to_owned(), json!(self.policy));
-        }
-        let members = document.get_mut("members").and_then(Value::as_array_mut);
-        for member in members.into_iter().flatten() {
-            let id = member.get("id").and_then(Value::as_str);
-            let known = self.members.iter().find(|of| Some(of.id.as_str()) == id);
-            let state = known.map(|of| of.record.state);
-            if let Some(fields) = member.as_object_mut() {
-                fields.insert("state".to_owned(), json!(state));
-            }
-        }
-        with_former_key(document, "min_residence_ms", "residence_ms")
+    fn document(&self) -> impl Serialize {
+        let members = self.view.members.iter().map(|member| {
+            let known = self.members.iter().find(|known| known.id == member.id);
+            let state = known.map(|known| known.record.state);
+            ShownMember { member, state }
+        });
+        let map = ShownMap {
+            view: &self.view,
+            members: members.collect(),
+            age_ms: u64::try_from(self.age.as_millis()).unwrap_or(u64::MAX),
+            policy_name: &self.policy,
+        };
+        with_former_key(&map, "min_residence_ms", "residence_ms")
     }
 }
 
-/// Replaces a file atomically, so that a viewer never reads half of a picture.
-fn replace(file: &Path, text: &str) -> std::io::Result<()> {
-    let mut partial = file.as_os_str().to_owned();
-    partial.push(".new");
-    std::fs::write(&partial, text)?;
-    std::fs::rename(&partial, file)
+#[derive(Serialize)]
+struct ShownMap<'a> {
+    #[serde(flatten)]
+    view: &'a MapView,
+    /// This replaces the members of the view, because a JSON value keeps the later of two keys.
+    members: Vec<ShownMember<'a>>,
+    age_ms: u64,
+    policy_name: &'a str,
+}
+
+#[derive(Serialize)]
+struct ShownMember<'a> {
+    #[serde(flatten)]
+    member: &'a MapMember,
+    state: Option<MemberState>,
 }

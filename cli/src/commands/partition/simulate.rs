@@ -6,17 +6,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use folkmoot_client::Digest;
-use folkmoot_core::policy::{PolicyAnswer, PolicyCall, PolicyWorld, Table};
-use folkmoot_host::{Components, Policies, PolicyLimits, Sandbox};
+use folkmoot_core::policy::PolicyWorld;
+use folkmoot_host::{Components, Sandbox};
 use folkmoot_proto::limits::Limits;
 use folkmoot_trials::rebalancing::{
     HEADINGS, Measures, Options, POLICIES, Policy, TRACES, Trace, component, draw, run,
 };
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::args::Simulate;
-use crate::args::Format;
-use crate::commands::plugin;
+use crate::commands::plugin::{self, policy};
 use crate::failure::{Failure, REFUSED};
 use crate::ui::Output;
 
@@ -34,7 +33,7 @@ pub(crate) fn simulate(arguments: &Simulate, out: Output) -> Result<(), Failure>
         ));
     }
     let configuration = arguments.config.as_deref().unwrap_or_default();
-    let mut components = load(&files, configuration.as_bytes())?;
+    let mut components = load(&files, configuration)?;
     let mut all = Vec::new();
     for churn in traces {
         let trace = Trace::new(churn, &options);
@@ -46,35 +45,35 @@ pub(crate) fn simulate(arguments: &Simulate, out: Output) -> Result<(), Failure>
             });
             results.push((measures, time));
         }
-        for own in &mut components {
+        for (name, own) in &mut components {
             let mut time = Duration::ZERO;
-            let name = own.name.clone();
             let ask = |tables| timed(&mut time, || own.ask(Some(tables)));
-            let measures = run(&trace, &name, &mut component(ask));
+            let measures = run(&trace, name, &mut component(ask));
             results.push((measures, time));
         }
         if let Some(directory) = &arguments.svg {
             let file = directory.join(format!("{}.svg", trace.name));
-            let measures: Vec<Measures> = results.iter().map(|(of, _)| of.clone()).collect();
-            fs::create_dir_all(directory).map_err(|error| Failure::file(directory, &error))?;
+            let measures: Vec<Measures> = results.iter().map(|run| run.0.clone()).collect();
+            folkmoot_admin::files::create_directory(directory)?;
             fs::write(&file, draw(&measures)).map_err(|error| Failure::file(&file, &error))?;
         }
         all.extend(results);
     }
     let headings = [HEADINGS.as_slice(), &["ms per plan"]].concat();
-    let documents: Vec<Value> = all.iter().map(document).collect();
+    let all: Vec<_> = all.into_iter().map(Run::new).collect();
     out.table(
         &headings,
-        &all.iter().map(row).collect::<Vec<_>>(),
-        &documents,
+        &all.iter().map(Run::row).collect::<Vec<_>>(),
+        &all,
     )?;
-    let refusals: Vec<_> = all.iter().filter_map(|(of, _)| refusal(of)).collect();
-    match out.format {
-        Format::Text if !refusals.is_empty() => {
-            out.print_lines([String::new()].into_iter().chain(refusals), &Value::Null)
-        }
-        Format::Text | Format::Json => Ok(()),
+    let mut refusals: Vec<_> = all
+        .iter()
+        .filter_map(|run| refusal(&run.measures))
+        .collect();
+    if !refusals.is_empty() {
+        refusals.insert(0, String::new());
     }
+    out.text(refusals)
 }
 
 fn timed<T>(time: &mut Duration, call: impl FnOnce() -> T) -> T {
@@ -84,41 +83,39 @@ fn timed<T>(time: &mut Duration, call: impl FnOnce() -> T) -> T {
     result
 }
 
-fn ms_per_plan((measures, time): &(Measures, Duration)) -> f64 {
-    time.as_secs_f64() * 1e3 / measures.plans as f64
+/// The result of one policy on one trace.
+#[derive(Serialize)]
+struct Run {
+    to_bound: Option<f64>,
+    ms_per_plan: f64,
+    first_refusal: Option<String>,
+    #[serde(flatten)]
+    measures: Measures,
 }
 
-fn row(result: &(Measures, Duration)) -> Vec<String> {
-    let mut cells = result.0.cells();
-    cells.push(format!("{:.2}", ms_per_plan(result)));
-    cells
-}
+impl Run {
+    fn new((measures, time): (Measures, Duration)) -> Self {
+        Self {
+            to_bound: measures.to_bound(),
+            ms_per_plan: time.as_secs_f64() * 1e3 / measures.plans as f64,
+            first_refusal: measures.refusal.clone().map(|(_, reason)| reason),
+            measures,
+        }
+    }
 
-fn document(result: &(Measures, Duration)) -> Value {
-    let measures = &result.0;
-    json!({
-        "trace": measures.trace,
-        "policy": measures.policy,
-        "moves": measures.moves,
-        "to_bound": measures.to_bound(),
-        "taken_back": measures.taken_back,
-        "worst_imbalance": measures.imbalance,
-        "imbalance_at_end": measures.imbalance_at_end,
-        "zone_violations": measures.zone_violations,
-        "unowned_seconds": measures.unowned_s,
-        "plans": measures.plans,
-        "ms_per_plan": ms_per_plan(result),
-        "refused_plans": measures.refused,
-        "first_refusal": measures.refusal.as_ref().map(|(_, reason)| reason),
-    })
+    fn row(&self) -> Vec<String> {
+        let mut cells = self.measures.cells();
+        cells.push(format!("{:.2}", self.ms_per_plan));
+        cells
+    }
 }
 
 /// Explains the first plan that the kernel would refuse.
-fn refusal(of: &Measures) -> Option<String> {
-    let (at_s, reason) = of.refusal.as_ref()?;
+fn refusal(run: &Measures) -> Option<String> {
+    let (at_s, reason) = run.refusal.as_ref()?;
     Some(format!(
         "{} on {}: the kernel would refuse {} of {} plans, the first one after {at_s} s: {reason}",
-        of.policy, of.trace, of.refused, of.plans
+        run.policy, run.trace, run.refused, run.plans
     ))
 }
 
@@ -144,17 +141,11 @@ fn named(given: &[String]) -> Result<(Vec<Known>, Vec<PathBuf>), Failure> {
     Ok((policies, files))
 }
 
-/// An author's component.
-struct Own {
-    /// The name of its file, which differs from the names of the known policies.
-    name: String,
-    digest: Digest,
-    configuration: Vec<u8>,
-    policies: Policies,
-}
+/// An author's component, and the name of its file, which differs from those of the known policies.
+type Own = (String, policy::Policy);
 
 /// Compiles the components, and checks that they accept the configuration.
-fn load(files: &[PathBuf], configuration: &[u8]) -> Result<Vec<Own>, Failure> {
+fn load(files: &[PathBuf], configuration: &str) -> Result<Vec<Own>, Failure> {
     if files.is_empty() {
         return Ok(Vec::new());
     }
@@ -171,35 +162,12 @@ fn load(files: &[PathBuf], configuration: &[u8]) -> Result<Vec<Own>, Failure> {
         components
             .examine(digest, &bytes, bytes_max, &|| false)
             .map_err(|error| refused(error.to_string()))?;
+        let mut own = policy::Policy::new(PolicyWorld::Rebalancer, &bytes, &components);
+        own.configure(configuration).map_err(refused)?;
         let name = file.file_name().unwrap_or_default();
-        let mut own = Own {
-            name: name.to_string_lossy().into_owned(),
-            digest,
-            configuration: configuration.to_vec(),
-            policies: Policies::new(
-                Arc::clone(&components),
-                PolicyLimits::default(),
-                Arc::default(),
-            ),
-        };
-        own.ask(None)
-            .map_err(|failure| refused(failure.to_string()))?;
-        Ok(own)
+        Ok((name.display().to_string(), own))
     };
     files.iter().map(load).collect()
-}
-
-impl Own {
-    /// Calls the component as a server does. Without tables, it is only configured.
-    fn ask(&mut self, tables: Option<Vec<Table>>) -> PolicyAnswer {
-        self.policies.ask(PolicyCall {
-            world: PolicyWorld::Rebalancer,
-            digest: self.digest,
-            configuration: self.configuration.clone(),
-            tables,
-            for_operator: true,
-        })
-    }
 }
 
 /// Returns the known item with the given name, or all of them for `all`.

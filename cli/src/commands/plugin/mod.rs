@@ -1,6 +1,7 @@
 //! `folkmoot plugin`.
 
 pub(crate) mod args;
+pub(crate) mod policy;
 pub(crate) mod project;
 mod record;
 mod shadow;
@@ -10,7 +11,7 @@ mod top;
 use std::path::Path;
 
 use folkmoot_client::{Digest, PluginInfo, PolicyConfig, Session, Zxid};
-use serde_json::json;
+use serde::Serialize;
 use wasmparser::{Parser, Payload};
 use wit_component::ComponentEncoder;
 
@@ -18,12 +19,31 @@ use crate::args::{Format, Global};
 use crate::connect::{self, Interrupts, with_session};
 use crate::failure::{Failure, REFUSED};
 use crate::ui::progress;
-use crate::ui::{Output, note};
+use crate::ui::{Changed, Output, note};
 use args::Plugin;
 use standard::Standard;
 
 /// The beginning of the names of the sections in which wit-bindgen records a module's interfaces.
 const TYPE_SECTION: &str = "component-type";
+
+/// The result of a subcommand.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Done<'a> {
+    Installed { name: String, digest: Digest },
+    Checked { plugin: String, digest: Digest },
+    Recorded { file: &'a Path, calls: u64 },
+    Tested { scenarios: usize },
+    Interfaces { wit: &'a str },
+}
+
+#[derive(Serialize)]
+struct Listed<'a> {
+    #[serde(flatten)]
+    plugin: &'a PluginInfo,
+    world: String,
+    mounts: Vec<&'a str>,
+}
 
 pub(crate) async fn run(global: &Global, command: Plugin, out: Output) -> Result<(), Failure> {
     let interrupts = match &command {
@@ -40,18 +60,13 @@ pub(crate) async fn run(global: &Global, command: Plugin, out: Output) -> Result
             standard: _,
         } => {
             let (name, digest) = install(session, &file, name).await?;
-            out.print(
-                &digest.to_string(),
-                &json!({ "name": name, "digest": digest }),
-            )
+            out.print(&digest.to_string(), &Done::Installed { name, digest })
         }
         Plugin::Remove { plugin } => {
             let digest = find(&session.plugins().await?, &plugin)?;
             let zxid = session.remove_plugin(digest).await?;
-            out.print(
-                &format!("removed the plugin {plugin}"),
-                &json!({ "digest": digest, "zxid": zxid }),
-            )
+            let text = format!("removed the plugin {plugin}");
+            out.print_at(&text, zxid, Changed::Plugin { digest })
         }
         Plugin::Check { plugin, config } => {
             let digest = find_or_install(session, &plugin).await?;
@@ -60,10 +75,8 @@ pub(crate) async fn run(global: &Global, command: Plugin, out: Output) -> Result
                 configuration: config,
             };
             session.check_policy(choice).await?;
-            out.print(
-                &format!("{plugin} accepts the configuration"),
-                &json!({ "plugin": plugin, "digest": digest }),
-            )
+            let text = format!("{plugin} accepts the configuration");
+            out.print(&text, &Done::Checked { plugin, digest })
         }
         Plugin::Top(options) => top::run(session, &connect::config(global)?, &options, out).await,
         Plugin::Shadow(options) => shadow::run(session, &options, out).await,
@@ -82,32 +95,23 @@ async fn list(session: &Session, out: Output) -> Result<(), Failure> {
         let mounted = mounts.iter().filter(|mount| mount.digest == plugin.digest);
         mounted.map(|mount| mount.path.as_str()).collect()
     };
-    let rows: Vec<_> = plugins
-        .iter()
-        .map(|plugin| {
-            vec![
-                plugin.name.clone(),
-                plugin.world(),
-                plugin.version().unwrap_or_else(|| "-".to_owned()),
-                plugin.size.to_string(),
-                mounted_at(plugin).join(" "),
-                plugin.digest.to_string(),
-            ]
-        })
-        .collect();
-    let documents: Vec<_> = plugins
-        .iter()
-        .map(|plugin| {
-            let mut document = json!(plugin);
-            if let Some(fields) = document.as_object_mut() {
-                fields.insert("world".to_owned(), json!(plugin.world()));
-                fields.insert("mounts".to_owned(), json!(mounted_at(plugin)));
-            }
-            document
-        })
-        .collect();
-    let head = ["NAME", "WORLD", "VERSION", "BYTES", "MOUNTED AT", "DIGEST"];
-    out.table(&head, &rows, &documents)
+    let listed = plugins.iter().map(|plugin| Listed {
+        plugin,
+        world: plugin.world(),
+        mounts: mounted_at(plugin),
+    });
+    let headings = ["NAME", "WORLD", "VERSION", "BYTES", "MOUNTED AT", "DIGEST"];
+    out.list(headings, &listed.collect::<Vec<_>>(), |listed| {
+        let plugin = listed.plugin;
+        [
+            plugin.name.clone(),
+            listed.world.clone(),
+            plugin.version().unwrap_or_else(|| "-".to_owned()),
+            plugin.size.to_string(),
+            listed.mounts.join(" "),
+            plugin.digest.to_string(),
+        ]
+    })
 }
 
 /// Installs a file or a standard plugin, and returns its name and its digest.
@@ -117,10 +121,8 @@ async fn install(
     name: Option<String>,
 ) -> Result<(String, Digest), Failure> {
     if let (Some(plugin), None) = (standard_instead_of(file), &name) {
-        let (name, digest) = (
-            plugin.name,
-            find_or_install(session, &file.to_string_lossy()).await?,
-        );
+        let name = plugin.name;
+        let digest = find_or_install(session, &file.to_string_lossy()).await?;
         if digest != Digest::of(plugin.component) {
             note(format!(
                 "the cluster keeps its own plugin {name}: add --name NAME to install the one of \
@@ -185,15 +187,12 @@ fn encode(module: &[u8]) -> Result<Vec<u8>, String> {
 
 /// Returns the name of a file without its extension.
 pub(crate) fn stem(file: &Path) -> String {
-    file.file_stem()
-        .unwrap_or_default()
-        .to_string_lossy()
-        .into_owned()
+    file.file_stem().unwrap_or_default().display().to_string()
 }
 
 /// Removes a plugin that was not installed before. This is refused if somebody else uses it by now.
 pub(crate) async fn remove_unless_in(before: &[PluginInfo], session: &Session, digest: Digest) {
-    if before.iter().all(|plugin| plugin.digest != digest) {
+    if with_digest(before, digest).is_none() {
         let _ = session.remove_plugin(digest).await;
     }
 }
@@ -217,6 +216,10 @@ pub(crate) async fn mount_at(
         Ok(session.mount(path, digest, config).await?)
     };
     standard::without_rivals(session, path, mount).await
+}
+
+pub(crate) fn with_digest(plugins: &[PluginInfo], digest: Digest) -> Option<&PluginInfo> {
+    plugins.iter().find(|plugin| plugin.digest == digest)
 }
 
 /// Returns the name of a plugin with its version, as [`find`] accepts it.
@@ -271,6 +274,8 @@ fn find(plugins: &[PluginInfo], wanted: &str) -> Result<Digest, Failure> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use clap::Args;
 use folkmoot_client::{Recording, Session};
-use serde_json::json;
 use tokio::time::{Instant, sleep};
 
+use super::Done;
 use crate::args::duration;
 use crate::connect::interrupt;
 use crate::failure::Failure;
@@ -50,7 +50,6 @@ pub(crate) async fn run(session: &Session, options: &Record, out: Output) -> Res
         options.mount,
         path.display()
     ));
-
     let mut ended = tokio::select! {
         ended = copy(&mut recording, &path, &mut file) => ended,
         () = sleep(options.seconds) => Ok(()),
@@ -69,7 +68,7 @@ pub(crate) async fn run(session: &Session, options: &Record, out: Output) -> Res
         return Err(failure);
     }
     let text = format!("recorded {calls} calls in {file}");
-    out.print(&text, &json!({ "file": path, "calls": calls }))
+    out.print(&text, &Done::Recorded { file: &path, calls })
 }
 
 /// Appends the recording to the file until there is an error.

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use folkmoot_client::{Digest, Guard, NodeKind, PluginInfo, Refusal, Session, WriteError, Zxid};
 use folkmoot_proto::reply::STANDARD_MOUNTS;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::connect::retry_transient;
@@ -130,20 +131,30 @@ impl Provided {
     }
 }
 
+#[derive(Serialize)]
+struct Row {
+    name: &'static str,
+    plugin: &'static str,
+    path: Option<&'static str>,
+    mount: Option<&'static str>,
+}
+
 /// Runs `folkmoot plugin install --standard`.
 pub(super) async fn run(session: &Session, out: Output) -> Result<(), Failure> {
-    let (mut rows, mut documents) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
     for provided in install_all(session).await? {
         provided.obstacle().into_iter().for_each(note);
-        let plugin = if provided.is_new { "installed" } else { "kept" };
-        let (path, mount) = provided.mount.unzip();
-        let mount = mount.map(Mounted::word);
-        let row = [Some(provided.name), Some(plugin), path, mount];
-        rows.push(row.map(|cell| cell.unwrap_or("-").to_owned()).to_vec());
-        documents
-            .push(json!({ "name": provided.name, "plugin": plugin, "path": path, "mount": mount }));
+        rows.push(Row {
+            name: provided.name,
+            plugin: if provided.is_new { "installed" } else { "kept" },
+            path: provided.mount.map(|(path, _)| path),
+            mount: provided.mount.map(|(_, mounted)| mounted.word()),
+        });
     }
-    out.table(&["NAME", "PLUGIN", "PATH", "MOUNT"], &rows, &documents)
+    out.list(["NAME", "PLUGIN", "PATH", "MOUNT"], &rows, |row| {
+        let cells = [Some(row.name), Some(row.plugin), row.path, row.mount];
+        cells.map(|cell| cell.unwrap_or("-").to_owned())
+    })
 }
 
 impl Standard {
@@ -185,12 +196,12 @@ impl Standard {
     /// Returns the installed plugins that the name stands for: those of this name, or else this
     /// component under another name. The cluster stores a component only once.
     pub(super) fn among(self, installed: &[PluginInfo]) -> Vec<&PluginInfo> {
-        let named: Vec<_> = installed.iter().filter(|of| of.name == self.name).collect();
-        if !named.is_empty() {
-            return named;
+        let named = installed.iter().filter(|plugin| plugin.name == self.name);
+        let mut found: Vec<_> = named.collect();
+        if found.is_empty() {
+            found.extend(super::with_digest(installed, Digest::of(self.component)));
         }
-        let digest = Digest::of(self.component);
-        installed.iter().filter(|of| of.digest == digest).collect()
+        found
     }
 
     fn is_among(self, installed: &[PluginInfo]) -> bool {

@@ -5,12 +5,13 @@ use std::time::Duration;
 use clap::Args;
 use folkmoot_admin::status::ConsensusRole;
 use folkmoot_client::{
-    CalledPlugin, ClientConfig, Digest, MountInfo, PluginInfo, PluginUsage, ServerId, Session,
-    Term, cluster_status,
+    CalledPlugin, ClientConfig, MountInfo, PluginInfo, PluginUsage, ServerId, Session, Term,
+    cluster_status,
 };
-use serde_json::{Value, json};
+use serde::Serialize;
 use tokio::time::Instant;
 
+use super::with_digest;
 use crate::args::Format;
 use crate::failure::{Failure, NO_CLUSTER};
 use crate::ui::Output;
@@ -72,7 +73,7 @@ pub(crate) async fn run(
 
 async fn sample(config: &ClientConfig) -> Result<Sample, Failure> {
     let endpoints = cluster_status(config.clone()).await?;
-    let answered = endpoints.into_iter().filter_map(|of| of.status.ok());
+    let answered = endpoints.into_iter().flat_map(|asked| asked.status);
     let leaders = answered.filter(|status| status.consensus_role() == ConsensusRole::Leader);
     // A deposed leader may not have noticed it yet.
     let Some(leader) = leaders.max_by_key(|status| status.term) else {
@@ -121,33 +122,15 @@ fn show(now: &Sample, before: Option<&Sample>, names: &Names, out: Output) -> Re
         .iter()
         .filter_map(|usage| Some(row(usage, names.of(usage.plugin)?, period)))
         .collect();
-    let headings = match period {
-        Period::SinceElection => [
-            "MOUNT",
-            "PLUGIN",
-            "CALLS",
-            "EVENTS",
-            "REJECTED",
-            "FAULTS",
-            "FUEL EACH",
-            "µs EACH",
-            "SECONDS",
-            "STATE",
-        ],
-        Period::Seconds(_) => [
-            "MOUNT",
-            "PLUGIN",
-            "CALLS/s",
-            "EVENTS/s",
-            "REJECTED/s",
-            "FAULTS/s",
-            "FUEL EACH",
-            "µs EACH",
-            "TIME %",
-            "STATE",
-        ],
+    let (rate, time) = match period {
+        Period::SinceElection => ("", "SECONDS"),
+        Period::Seconds(_) => ("/s", "TIME %"),
     };
-    out.print(&title, &Value::Null)?;
+    let counts = ["CALLS", "EVENTS", "REJECTED", "FAULTS"].map(|count| format!("{count}{rate}"));
+    let mut headings = vec!["MOUNT", "PLUGIN"];
+    headings.extend(counts.iter().map(String::as_str));
+    headings.extend(["FUEL EACH", "µs EACH", time, "STATE"]);
+    out.text([title])?;
     out.text_table(&headings, &rows)
 }
 
@@ -192,24 +175,37 @@ fn row(usage: &PluginUsage, (mount, plugin): (String, String), period: Period) -
     ]
 }
 
-fn document(sample: &Sample, names: &Names) -> Value {
-    let plugins = sample.plugins.iter().filter_map(|usage| {
+#[derive(Serialize)]
+struct Totals {
+    leader: ServerId,
+    term: Term,
+    plugins: Vec<Total>,
+}
+
+#[derive(Serialize)]
+struct Total {
+    /// `None` for a policy.
+    mount: Option<String>,
+    plugin: String,
+    #[serde(flatten)]
+    usage: PluginUsage,
+}
+
+fn document(sample: &Sample, names: &Names) -> Totals {
+    let plugins = sample.plugins.iter().filter_map(|&usage| {
         let (mount, plugin) = names.of(usage.plugin)?;
         let mount = matches!(usage.plugin, CalledPlugin::Mount(_)).then_some(mount);
-        Some(json!({
-            "mount": mount,
-            "plugin": plugin,
-            "calls": usage.calls,
-            "events": usage.events,
-            "rejections": usage.rejections,
-            "faults": usage.faults,
-            "fuel": usage.fuel,
-            "nanos": usage.nanos,
-            "throttled": usage.throttled,
-        }))
+        Some(Total {
+            mount,
+            plugin,
+            usage,
+        })
     });
-    let plugins: Vec<_> = plugins.collect();
-    json!({ "leader": sample.leader, "term": sample.term, "plugins": plugins })
+    Totals {
+        leader: sample.leader,
+        term: sample.term,
+        plugins: plugins.collect(),
+    }
 }
 
 struct Names {
@@ -221,8 +217,8 @@ impl Names {
     /// Returns the path of the mount, or the kind of the policy, and the name of the plugin. Returns
     /// `None` if the mount was removed in the meantime.
     fn of(&self, called: CalledPlugin) -> Option<(String, String)> {
-        let plugin = |digest: Digest| self.plugins.iter().find(|of| of.digest == digest);
-        let name = |digest| plugin(digest).map_or_else(String::new, |of| of.name.clone());
+        let plugin = |digest| with_digest(&self.plugins, digest);
+        let name = |digest| plugin(digest).map_or_else(String::new, |found| found.name.clone());
         match called {
             CalledPlugin::Mount(id) => {
                 let mount = self.mounts.iter().find(|mount| mount.id == id)?;

@@ -18,7 +18,7 @@ use folkmoot_server::config::ZooKeeper;
 
 use crate::commands::plugin::{self, standard, stem};
 use crate::commands::server;
-use crate::connect::{CLOSE_WITHIN, interrupt};
+use crate::connect::{self, interrupt};
 use crate::failure::Failure;
 use crate::renamed::dev_config;
 use crate::ui::note;
@@ -90,7 +90,7 @@ pub(crate) async fn serve(
         ServerConfig::from_file(&dev_config(&directory)).map_err(Failure::configuration)?;
     let zookeeper = arguments.zookeeper.map(ZooKeeper::at);
     config.zookeeper = zookeeper.or(config.zookeeper);
-    let zookeeper = config.zookeeper.as_ref().and_then(|of| of.listen);
+    let zookeeper = config.zookeeper.as_ref().and_then(|gateway| gateway.listen);
     // No other server can have belonged to this cluster, so its first start waits for none.
     let first_server = vec![config.id];
     let server = server::start(config, first_server).await?;
@@ -224,7 +224,7 @@ async fn set_up(
     };
     // An unfinished upload ends with its session. While it exists, the next start cannot install
     // the same component.
-    let _ = tokio::time::timeout(CLOSE_WITHIN, session.close()).await;
+    connect::close(&session).await;
     client.close().await;
     result
 }
@@ -245,7 +245,7 @@ async fn install_directory(session: &Session, plugins: &Path) -> Result<(), Fail
         let digest = progress::install(session, &plugin::read(&file)?, &name).await?;
         let Some((_, path)) = STANDARD_MOUNTS.iter().find(|(plugin, _)| *plugin == name) else {
             let plugins = session.plugins().await?;
-            let world = plugins.iter().find(|plugin| plugin.digest == digest);
+            let world = plugin::with_digest(&plugins, digest);
             note(match world.map(PluginInfo::world).as_deref() {
                 None | Some("recipe") => {
                     format!("installed {name}; mount it with `folkmoot mount add PATH {name}`")

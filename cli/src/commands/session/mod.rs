@@ -5,7 +5,6 @@ use std::time::Duration;
 use clap::Subcommand;
 use folkmoot_client::{ReadError, ReadRefusal, Session, SessionId, SessionInfo, WallTime};
 use folkmoot_proto::session::Revocations;
-use serde_json::json;
 
 use crate::args::{Global, duration};
 use crate::commands::job::revoke::{of_kernel, until_gone, upgrade_needed};
@@ -39,6 +38,11 @@ pub(crate) enum SessionCommand {
     },
 }
 
+#[derive(serde::Serialize)]
+struct Ended {
+    session: SessionId,
+}
+
 pub(crate) async fn run(
     global: &Global,
     command: SessionCommand,
@@ -54,14 +58,11 @@ pub(crate) async fn run(
             } else {
                 session.expire_session(id).await.map_err(of_kernel)?;
                 note(format!("waiting until the lease of session {id} has ended"));
-
                 let pending = format!("session {id} is still open, and expires later");
-                until_gone(session, &[(Revocations::path(id), None)], wait, &pending).await?;
+                let path = Revocations::path(id);
+                until_gone(session, vec![(&path, None)], wait, &pending).await?;
             }
-            out.print(
-                &format!("session {id} has ended"),
-                &json!({ "session": id }),
-            )
+            out.print(&format!("session {id} has ended"), &Ended { session: id })
         }
     };
     with_session(global, Interrupts::End, body).await
@@ -70,13 +71,9 @@ pub(crate) async fn run(
 async fn list(session: &Session, out: Output) -> Result<(), Failure> {
     let mut sessions = session.sessions().await.map_err(of_read)?;
     sessions.retain(|info| info.id != session.id());
-    let rows = sessions
-        .iter()
-        .map(|info| facts(info).map(|(_, fact)| fact).to_vec());
     let headings = facts(&SessionInfo::default()).map(|(name, _)| name.to_uppercase());
-    let documents: Vec<_> = sessions.iter().map(|info| json!(info)).collect();
-    let headings = headings.each_ref().map(String::as_str);
-    out.table(&headings, &rows.collect::<Vec<_>>(), &documents)
+    let row = |info: &SessionInfo| facts(info).map(|(_, fact)| fact);
+    out.list(headings.each_ref().map(String::as_str), &sessions, row)
 }
 
 async fn show(session: &Session, id: SessionId, out: Output) -> Result<(), Failure> {
@@ -85,40 +82,27 @@ async fn show(session: &Session, id: SessionId, out: Output) -> Result<(), Failu
         return Err(Failure::new(REFUSED, "unknown-session", text));
     };
     let address = info.process.address.clone().unwrap_or_default();
-    let paths = info
-        .paths
-        .iter()
-        .flatten()
-        .map(|path| match info.revoked.contains(path) {
-            true => ("node", format!("{path} (revoked)")),
-            false => ("node", path.clone()),
-        });
-    let facts = facts(&info)
-        .into_iter()
-        .chain([("address", address)])
-        .chain(paths);
-    let facts = facts.filter(|(_, fact)| !fact.is_empty());
-    let lines: Vec<_> = facts
-        .map(|(name, fact)| format!("{name:<12}{fact}"))
-        .collect();
-    out.print_lines(lines, &json!(info))
+    let paths = info.paths.iter().flatten();
+    let paths = paths.map(|path| match info.revoked.contains(path) {
+        true => ("node", format!("{path} (revoked)")),
+        false => ("node", path.clone()),
+    });
+    let facts = facts(&info).into_iter().chain([("address", address)]);
+    let facts = facts.chain(paths).filter(|(_, fact)| !fact.is_empty());
+    out.print_lines(facts.map(|(name, fact)| format!("{name:<12}{fact}")), &info)
 }
 
 fn facts(info: &SessionInfo) -> [(&'static str, String); 10] {
     let process = &info.process;
+    let pid = process.pid.map(|pid| pid.to_string());
+    let timeout = f64::from(info.timeout_ms) / 1000.0;
     [
         ("session", info.id.to_string()),
         ("host", host(info).unwrap_or_default()),
-        (
-            "pid",
-            process.pid.map(|pid| pid.to_string()).unwrap_or_default(),
-        ),
+        ("pid", pid.unwrap_or_default()),
         ("program", process.program.clone().unwrap_or_default()),
         ("opened", info.opened.map(time).unwrap_or_default()),
-        (
-            "timeout",
-            format!("{} s", f64::from(info.timeout_ms) / 1000.0),
-        ),
+        ("timeout", format!("{timeout} s")),
         ("server", info.server.to_string()),
         ("ephemerals", info.ephemerals.to_string()),
         ("waits", info.waits.to_string()),
@@ -141,7 +125,8 @@ pub(crate) fn host(info: &SessionInfo) -> Option<String> {
 
 /// Returns what an operator has demanded of a session, for one of its grants or for any.
 pub(crate) fn state_of(info: &SessionInfo, grant: Option<&String>) -> Option<&'static str> {
-    let is_revoked = grant.map_or(!info.revoked.is_empty(), |of| info.revoked.contains(of));
+    let revoked = &info.revoked;
+    let is_revoked = grant.map_or(!revoked.is_empty(), |grant| revoked.contains(grant));
     match info.expiring {
         true => Some("expiring"),
         false => is_revoked.then_some("revoked"),
@@ -152,8 +137,8 @@ pub(crate) fn state_of(info: &SessionInfo, grant: Option<&String>) -> Option<&'s
 pub(crate) fn time(time: WallTime) -> String {
     let time = i64::try_from(time.0).ok();
     let time = time.and_then(chrono::DateTime::from_timestamp_millis);
-    time.map_or_else(String::new, |of| {
-        of.to_rfc3339_opts(chrono::SecondsFormat::Secs, true)
+    time.map_or_else(String::new, |time| {
+        time.to_rfc3339_opts(chrono::SecondsFormat::Secs, true)
     })
 }
 

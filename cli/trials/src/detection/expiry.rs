@@ -6,7 +6,7 @@ use crate::detection::suspicion::percentile;
 use crate::detection::trace::{Leaders, Session, Trace};
 
 /// The quality of expiry on a trace.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize)]
 pub struct Expiries {
     /// Crashes after which the session expired.
     pub crashes: u64,

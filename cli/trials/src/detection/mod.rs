@@ -26,8 +26,9 @@ use crate::detection::suspicion::{Curve, SuspicionWatcher};
 use crate::detection::trace::Trace;
 
 /// The quality of a policy on a trace.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, serde::Serialize)]
 pub struct Quality {
+    #[serde(flatten)]
     pub suspicion: Curve,
     pub expiry: Expiries,
 }

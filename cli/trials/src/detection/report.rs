@@ -25,7 +25,7 @@ pub struct Detectors {
 }
 
 /// The results on one trace.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize)]
 pub struct Outcome {
     pub trace: String,
     /// The total lifetime of all sessions in hours.

@@ -11,7 +11,7 @@ use crate::detection::trace::Trace;
 const THRESHOLDS: usize = 160;
 
 /// The quality with one threshold.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize)]
 pub struct Point {
     pub threshold: f64,
     /// The mean time from a crash to the suspicion, in milliseconds. If a new leader has to detect
@@ -34,11 +34,12 @@ impl Point {
 }
 
 /// The quality of a policy's suspicion on a trace.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, serde::Serialize)]
 pub struct Curve {
     /// In ascending order of thresholds. Thresholds that miss more than 1 % of the crashes are left
     /// out. A crash is missed if it is not detected within three timeouts; it then counts as
     /// detected after that time.
+    #[serde(rename = "curve")]
     pub points: Vec<Point>,
     /// The quality of the policy's own decisions (`suspect`), which do not depend on a threshold.
     pub configured: Point,

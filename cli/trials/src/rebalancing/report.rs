@@ -14,35 +14,43 @@ pub const HEADINGS: [&str; 9] = [
 ];
 
 /// The results of a policy on a trace.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, serde::Serialize)]
 pub struct Measures {
     pub trace: &'static str,
     pub policy: String,
     /// Plans that the policy was asked for.
     pub plans: u64,
     /// Plans that the policy did not return, or that the kernel would refuse.
+    #[serde(rename = "refused_plans")]
     pub refused: u64,
     /// The time in seconds and the reason of the first of these.
+    #[serde(skip)]
     pub refusal: Option<(u64, String)>,
     /// Replicas that were moved to another member.
     pub moves: u64,
     /// The total that all plans wanted to move, in replicas, weight or load.
+    #[serde(skip)]
     pub planned: f64,
     /// The lower bound for `planned`.
+    #[serde(skip)]
     pub bound: f64,
     /// Moves to a member that had the same partition before.
     pub taken_back: u64,
     /// The highest load of a member relative to its share, after the worst plan.
+    #[serde(rename = "worst_imbalance")]
     pub imbalance: f64,
     /// The same after the last plan.
     pub imbalance_at_end: f64,
     /// Partitions with too many replicas in a zone, after the worst plan.
     pub zone_violations: u64,
     /// The time without an owner in seconds, summed over all partitions.
+    #[serde(rename = "unowned_seconds")]
     pub unowned_s: u64,
     /// Times in seconds, with the number of moves up to each of them.
+    #[serde(skip)]
     pub samples: Vec<(u64, u64)>,
     /// The final loads of the live members relative to their mean, in descending order.
+    #[serde(skip)]
     pub loads: Vec<f64>,
 }
 

@@ -8,8 +8,7 @@ use folkmoot_host::{Components, Manifest, Sandbox, World};
 use folkmoot_io::text;
 use folkmoot_proto::Digest;
 use folkmoot_proto::limits::Limits;
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 
 use super::{Language, execute, output_of, packed, scenarios};
 use crate::commands::plugin;
@@ -275,23 +274,29 @@ impl Examined {
         let file = &self.component.file;
         let file = file.strip_prefix(here).unwrap_or(file).display();
         let (bytes, world) = (self.component.bytes.len(), manifest.world);
-        let width = manifest.operations.iter().map(|of| of.name.len()).max();
-        let width = width.unwrap_or_default();
-        let operations = manifest
-            .operations
-            .iter()
-            .map(|of| format!("  {:width$}  {}", of.name, of.summary));
+        let operations = manifest.operations.iter();
+        let lengths = operations.clone().map(|operation| operation.name.len());
+        let width = lengths.max().unwrap_or_default();
+        let operations = operations
+            .map(|operation| format!("  {:width$}  {}", operation.name, operation.summary));
         let text = format!(
             "{file}: {world} {} {}, {} kB",
             manifest.name,
             manifest.version,
             bytes.div_ceil(1000),
         );
-        let description: serde_json::Value =
-            serde_json::from_str(&manifest.json).map_err(Failure::configuration)?;
-        out.print_lines(
-            [text].into_iter().chain(operations),
-            &json!({ "file": self.component.file, "bytes": bytes, "description": description }),
-        )
+        let built = Built {
+            file: &self.component.file,
+            bytes,
+            description: serde_json::from_str(&manifest.json).map_err(Failure::configuration)?,
+        };
+        out.print_lines([text].into_iter().chain(operations), &built)
     }
+}
+
+#[derive(Serialize)]
+struct Built<'a> {
+    file: &'a Path,
+    bytes: usize,
+    description: serde_json::Value,
 }

@@ -5,17 +5,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
-use folkmoot_client::{
-    Digest, MapError, PartitionMap, PluginInfo, PolicyConfig, ReadError, ReadRefusal, Session,
-};
-use folkmoot_proto::group::GROUPS;
+use folkmoot_client::{Digest, MapView, PartitionMap, PluginInfo, PolicyConfig, Session};
 
 use super::component::{self, Component};
 use crate::args::{self, Global};
-use crate::commands::plugin::mount_at;
+use crate::commands::partition;
+use crate::commands::plugin::{mount_at, with_digest};
 use crate::commands::server::dev;
 use crate::connect::{Interrupts, with_session};
-use crate::failure::Failure;
+use crate::failure::{Failure, REFUSED};
 use crate::ui::note;
 use crate::ui::progress;
 
@@ -96,20 +94,13 @@ async fn install(session: &Session, component: &Component, arguments: &Dev) -> R
     let Component { name, bytes, .. } = component;
     let digest = progress::install(session, bytes, name).await?;
     let plugins = session.plugins().await?;
-    let Some(plugin) = plugins.iter().find(|plugin| plugin.digest == digest) else {
+    let Some(plugin) = with_digest(&plugins, digest) else {
         let text = format!("{name} was removed by somebody else");
-        return Err(Failure::new(
-            crate::failure::REFUSED,
-            "unknown-component",
-            text,
-        ));
+        return Err(Failure::new(REFUSED, "unknown-component", text));
     };
-    let is_former = |of: &&PluginInfo| of.name == *name && of.digest != digest;
-    let former: Vec<_> = plugins
-        .iter()
-        .filter(is_former)
-        .map(|of| of.digest)
-        .collect();
+    let namesakes = plugins.iter().filter(|other| other.name == *name);
+    let digests = namesakes.map(|other| other.digest);
+    let former: Vec<_> = digests.filter(|other| *other != digest).collect();
     let place = match plugin.world().as_str() {
         "recipe" => mount(session, plugin, arguments).await?,
         "rebalancer" => use_in_maps(session, plugin, &former, arguments).await?,
@@ -119,10 +110,8 @@ async fn install(session: &Session, component: &Component, arguments: &Dev) -> R
         // It remains if something else uses it.
         let _ = session.remove_plugin(digest).await;
     }
-    let (version, size) = (
-        plugin.version().unwrap_or_default(),
-        bytes.len().div_ceil(1000),
-    );
+    let version = plugin.version().unwrap_or_default();
+    let size = bytes.len().div_ceil(1000);
     note(format!("{name} {version} ({size} kB) {place}"));
     Ok(())
 }
@@ -145,26 +134,18 @@ async fn use_in_maps(
     former: &[Digest],
     arguments: &Dev,
 ) -> Result<String, Failure> {
-    let groups = match session.children(GROUPS).await {
-        Ok(children) => children.names,
-        Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => Vec::new(),
-        Err(error) => return Err(error.into()),
-    };
     let mut users = Vec::new();
-    for group in groups {
-        let map = PartitionMap::new(session, &group);
-        let mut config = match map.view().await {
-            Ok(view) => view.config,
-            Err(MapError::NoMap { .. }) => continue,
-            Err(error) => return Err(error.into()),
-        };
+    for MapView {
+        group, mut config, ..
+    } in partition::maps(session).await?
+    {
         let Some(policy) = &mut config.policy else {
             continue;
         };
         if policy.digest == plugin.digest || former.contains(&policy.digest) {
             *policy = choice(plugin.digest, &policy.configuration, arguments);
             session.check_policy(policy.clone()).await?;
-            map.configure(config).await?;
+            PartitionMap::new(session, &group).configure(config).await?;
             users.push(group);
         }
     }
@@ -209,10 +190,7 @@ async fn use_as_detector(
 fn choice(digest: Digest, present: &str, arguments: &Dev) -> PolicyConfig {
     PolicyConfig {
         digest,
-        configuration: arguments
-            .config
-            .clone()
-            .unwrap_or_else(|| present.to_owned()),
+        configuration: arguments.config.as_deref().unwrap_or(present).to_owned(),
     }
 }
 

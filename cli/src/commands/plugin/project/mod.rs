@@ -11,8 +11,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 
 use clap::{Args, Subcommand, ValueEnum};
-use serde_json::json;
+use serde::Serialize;
 
+use super::Done;
 use crate::args::Global;
 use crate::failure::{CONFIGURATION, Failure, REFUSED};
 use crate::ui::Output;
@@ -48,7 +49,7 @@ pub(crate) enum Project {
     Wit,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Args, Serialize)]
 pub(crate) struct New {
     /// Name of the plugin, and of the directory to create.
     #[arg(value_parser = template::name)]
@@ -68,7 +69,8 @@ pub(crate) struct Directory {
     pub(crate) directory: PathBuf,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
     /// Operations that clients call, such as those of a lock.
     Recipe,
@@ -78,7 +80,8 @@ pub(crate) enum Kind {
     FailureDetector,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub(crate) enum Language {
     Rust,
     Python,
@@ -116,8 +119,8 @@ pub(crate) async fn run(global: &Global, command: &Project, out: Output) -> Resu
         Project::Dev(arguments) => dev::run(global, arguments).await,
         Project::Replay(options) => replay::run(options, out),
         Project::Wit => {
-            let interfaces = packed::interfaces();
-            out.print_lines(interfaces.trim_end().lines(), &json!({ "wit": interfaces }))
+            let wit = &packed::interfaces();
+            out.print_lines(wit.trim_end().lines(), &Done::Interfaces { wit })
         }
     }
 }
@@ -136,7 +139,7 @@ fn test(directory: &Path, out: Output) -> Result<(), Failure> {
         true => component::build(directory)?.examine()?.test(&scenarios)?,
         false => 0,
     };
-    out.print("all tests passed", &json!({ "scenarios": count }))
+    out.print("all tests passed", &Done::Tested { scenarios: count })
 }
 
 /// Runs a tool that must succeed, with its output on stderr.

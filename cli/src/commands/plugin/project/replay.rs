@@ -10,7 +10,6 @@ use folkmoot_proto::Digest;
 use serde_json::Value;
 
 use super::component::Component;
-use crate::args::Format;
 use crate::commands::plugin;
 use crate::commands::plugin::shadow;
 use crate::failure::{DIFFERENT, Failure, REFUSED};
@@ -59,10 +58,7 @@ pub(super) fn run(options: &Replay, out: Output) -> Result<(), Failure> {
         );
         return Err(Failure::new(REFUSED, "nothing-compared", text));
     }
-    match out.format {
-        Format::Json => out.print("", &report)?,
-        Format::Text => out.print_lines(text(&report, options), &Value::Null)?,
-    }
+    out.print_lines(text(&report, options), &report)?;
     match number(&report, "/different") {
         0 => Ok(()),
         // The report has the details.

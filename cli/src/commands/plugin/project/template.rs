@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use clap::ValueEnum;
-use serde_json::json;
 
 use super::{Kind, Language, New, packed};
 use crate::failure::{Failure, REFUSED};
@@ -54,16 +53,14 @@ pub(super) fn create(arguments: &New, out: Output) -> Result<(), Failure> {
     if *language == Language::Rust {
         packed::unpack_crates(directory)?;
     }
-    out.print(
-        &format!(
-            "created {name}; run `folkmoot plugin dev {name}` to try it, and read {name}/README.md"
-        ),
-        &json!({ "name": name, "kind": kind, "language": common }),
-    )
+    let text = format!(
+        "created {name}; run `folkmoot plugin dev {name}` to try it, and read {name}/README.md"
+    );
+    out.print(&text, arguments)
 }
 
-fn value_name(of: &impl ValueEnum) -> String {
-    let value = of.to_possible_value();
+fn value_name(choice: &impl ValueEnum) -> String {
+    let value = choice.to_possible_value();
     value.map_or_else(String::new, |value| value.get_name().to_owned())
 }
 

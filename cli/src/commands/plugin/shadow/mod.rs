@@ -92,9 +92,9 @@ fn text(report: &Value, options: &Shadow) -> Vec<String> {
         options.path,
         count("calls"),
     )];
-    for of in SIDES.into_iter().filter(|_| compared > 0) {
+    for side in SIDES.into_iter().filter(|_| compared > 0) {
         let each = |what: &str| {
-            let cost = report.get(of).and_then(|cost| cost.get(what));
+            let cost = report.get(side).and_then(|cost| cost.get(what));
             cost.and_then(Value::as_u64).unwrap_or(0) as f64 / compared as f64
         };
         let micros = each("nanos") / 1000.0;
@@ -103,7 +103,7 @@ fn text(report: &Value, options: &Shadow) -> Vec<String> {
             Some(_) if micros == 0.0 => "the kernel itself".to_owned(),
             Some(call) => format!("{micros:.0} µs per {call}"),
         };
-        lines.push(format!("  {of:<9}  {cost}"));
+        lines.push(format!("  {side:<9}  {cost}"));
     }
     lines.extend(differences(report));
     lines
@@ -130,8 +130,8 @@ pub(crate) fn differences(report: &Value) -> Vec<String> {
         }
         let part = |name: &str| difference.get(name).cloned().unwrap_or_default();
         lines.push(format!("difference in {}", part("call")));
-        for of in SIDES {
-            lines.push(format!("  {of:<9}  {}", part(of)));
+        for side in SIDES {
+            lines.push(format!("  {side:<9}  {}", part(side)));
         }
     }
     if differences.len() > SHOWN {

@@ -135,7 +135,10 @@ mod tests {
         let text = "bob-2: take {\"amount\": 6}\nbob-2: => too-few\n=> {\"a\": 1}\n";
         assert_eq!(play(text, &mut checks), Ok(()));
         let expected = [("bob-2", "too-few"), ("", "{\"a\": 1}")];
-        assert_eq!(checks.0, expected.map(|(of, it)| (of.into(), it.into())));
+        assert_eq!(
+            checks.0,
+            expected.map(|(name, text)| (name.into(), text.into()))
+        );
     }
 
     #[test]

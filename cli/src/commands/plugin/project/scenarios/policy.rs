@@ -3,57 +3,20 @@
 use std::str::SplitWhitespace;
 use std::sync::Arc;
 
-use folkmoot_core::policy::{Cells, PolicyAnswer, PolicyCall, PolicyWorld, Table};
-use folkmoot_host::{Components, Policies, PolicyLimits};
-use folkmoot_proto::Digest;
+use folkmoot_core::policy::{Cells, PolicyWorld, Table};
+use folkmoot_host::Components;
 use folkmoot_sdk::detector::{Assessment, Subject, Verdict};
 use folkmoot_sdk::rebalancer::prelude::{Input, Plan, Rejection};
 use folkmoot_test_kernel::TestCluster;
 use folkmoot_test_kernel::tables::from_sdk;
 use folkmoot_trials::rebalancing::component as planner;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::{Stage, first_word};
+use crate::commands::plugin::policy::Policy;
 
 /// The line that sets the configuration of a policy.
 const CONFIGURE: &str = "configure";
-
-/// A component that is called as a server does.
-struct Policy {
-    world: PolicyWorld,
-    digest: Digest,
-    configuration: Vec<u8>,
-    policies: Policies,
-}
-
-impl Policy {
-    fn new(world: PolicyWorld, component: &[u8], components: &Arc<Components>) -> Self {
-        let components = Arc::clone(components);
-        Self {
-            world,
-            digest: Digest::of(component),
-            configuration: Vec::new(),
-            policies: Policies::new(components, PolicyLimits::default(), Arc::default()),
-        }
-    }
-
-    /// Calls the policy. Without tables, it is only configured.
-    fn ask(&mut self, tables: Option<Vec<Table>>) -> PolicyAnswer {
-        self.policies.ask(PolicyCall {
-            world: self.world,
-            digest: self.digest,
-            configuration: self.configuration.clone(),
-            tables,
-            for_operator: true,
-        })
-    }
-
-    fn configure(&mut self, configuration: &str) -> Result<(), String> {
-        configuration.as_bytes().clone_into(&mut self.configuration);
-        let configured = self.ask(None);
-        configured.map(|_| ()).map_err(|error| error.to_string())
-    }
-}
 
 /// A rebalancer and a partition map.
 pub(super) struct Plans {
@@ -118,7 +81,7 @@ impl Stage for Plans {
     /// Compares the number of replicas of each member, after the policy has planned.
     fn check(&mut self, _session: &str, expected: &str) -> Result<(), String> {
         self.plan()?;
-        let counts = json!(self.cluster.counts());
+        let counts = Value::from_iter(self.cluster.counts());
         if serde_json::from_str::<Value>(expected).ok().as_ref() != Some(&counts) {
             return Err(format!("expected {expected}, not {counts}"));
         }
@@ -189,8 +152,11 @@ impl Stage for Verdicts {
         };
         self.tables = assessment.to_tables().into_iter().map(from_sdk).collect();
         let mut given = object(line)?;
-        let subjects = self.tables.iter_mut().filter(|of| of.name == "subjects");
-        for column in subjects.flat_map(|of| &mut of.columns) {
+        let subjects = self
+            .tables
+            .iter_mut()
+            .filter(|table| table.name == "subjects");
+        for column in subjects.flat_map(|table| &mut table.columns) {
             let Some(value) = given.remove(&column.name) else {
                 continue;
             };
@@ -215,13 +181,8 @@ impl Stage for Verdicts {
             let column = columns.find(|column| column.name == name)?;
             first(&column.data)
         };
-        let ids = (cell("key"), cell("touch"));
-        if ids
-            != (
-                Some(json!(self.subject.key)),
-                Some(json!(self.subject.touch)),
-            )
-        {
+        let ids = [self.subject.key, self.subject.touch].map(|id| Some(id.into()));
+        if [cell("key"), cell("touch")] != ids {
             return Err("the verdict must have the key and the touch of its subject".to_owned());
         }
         for (name, expected) in object(expected)? {
@@ -253,10 +214,10 @@ fn cells(like: &Cells, value: &Value) -> Option<Cells> {
 /// Returns the first cell of a column.
 fn first(column: &Cells) -> Option<Value> {
     match column {
-        Cells::U32s(cells) => cells.first().map(|cell| json!(cell)),
-        Cells::U64s(cells) => cells.first().map(|cell| json!(cell)),
-        Cells::F64s(cells) => cells.first().map(|cell| json!(cell)),
-        Cells::Strings(cells) => cells.first().map(|cell| json!(cell)),
+        Cells::U32s(cells) => cells.first().copied().map(Value::from),
+        Cells::U64s(cells) => cells.first().copied().map(Value::from),
+        Cells::F64s(cells) => cells.first().copied().map(Value::from),
+        Cells::Strings(cells) => cells.first().cloned().map(Value::from),
         Cells::Other(_) => None,
     }
 }
@@ -273,7 +234,11 @@ mod tests {
         let change = |input: &Input| {
             let mut plan = Plan::new();
             for partition in input.partitions() {
-                let members = partition.replicas.iter().rev().map(|of| of.member);
+                let members = partition
+                    .replicas
+                    .iter()
+                    .rev()
+                    .map(|replica| replica.member);
                 plan.assign(partition.row, &members.collect::<Vec<_>>(), 0, "changed");
             }
             Ok(plan)
@@ -289,8 +254,8 @@ mod tests {
                 Ok(plan)
             })
         };
-        assert!(cluster().and_then(|of| settled(of, keep)).is_ok());
-        let changed = cluster().and_then(|of| settled(of, change));
+        assert!(cluster().and_then(|cluster| settled(cluster, keep)).is_ok());
+        let changed = cluster().and_then(|cluster| settled(cluster, change));
         assert!(changed.is_err_and(|reason| reason.contains("it plans 1 moves")));
     }
 }
