@@ -10,6 +10,8 @@ pub(crate) mod mount;
 pub(crate) mod node;
 pub(crate) mod partition;
 pub(crate) mod plugin;
+#[cfg(test)]
+mod reference;
 pub(crate) mod server;
 pub(crate) mod session;
 
