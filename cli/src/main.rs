@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use crate::commands::plugin::args::Plugin;
 use crate::commands::plugin::project::Project;
 use crate::commands::{Cli, Command};
-use crate::failure::{CONFIGURATION, Failure};
+use crate::failure::{Code, Failure};
 use crate::ui::log;
 
 /// A server often frees memory on another thread than the one that allocated it. With the system's
@@ -61,7 +61,7 @@ fn main() -> ExitCode {
 fn run_with_background_runtime(
     command: impl Future<Output = Result<u8, Failure>>,
 ) -> Result<u8, Failure> {
-    let failed = |error: std::io::Error| Failure::new(CONFIGURATION, "runtime", error);
+    let failed = |error: std::io::Error| Code::Runtime.because(error);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

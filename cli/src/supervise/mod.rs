@@ -31,7 +31,7 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf, pipe};
 
 use crate::args::Global;
 use crate::connect;
-use crate::failure::{CONFIGURATION, Failure, NO_LOCK};
+use crate::failure::{Code, Failure, NO_LOCK};
 use crate::ui::note;
 use messages::{Deadlines, Order, Report, Start};
 use system::{Inherited, Received, SignalRecord, SignalSet};
@@ -228,7 +228,7 @@ impl Supervisor {
             let text = "the grant ended at once, and the command did not run";
             return Err(match self.session.state() {
                 SessionState::Ended { .. } => session_ended(),
-                SessionState::Active => Failure::new(NO_LOCK, "grant-lost", text),
+                SessionState::Active => Code::GrantLost.because(text),
                 _ => no_answer(),
             });
         }
@@ -251,7 +251,7 @@ impl Supervisor {
             false => "a `job-keeper` process was killed, so the job was killed too",
             true => "both `job-keeper` processes were killed: check whether the job has ended",
         };
-        Err(Failure::new(KILLED, "keeper-killed", text))
+        Err(Code::KeeperKilled.because(text))
     }
 
     fn start(&self, job: &Job<'_>, claim: Claim<'_>) -> Start {
@@ -339,7 +339,7 @@ pub(crate) fn no_answer() -> Failure {
 
 fn cannot_supervise(error: io::Error) -> Failure {
     let text = format!("cannot supervise the command: {error}");
-    Failure::new(CONFIGURATION, "command", text)
+    Code::Command.because(text)
 }
 
 /// Writes a note on another thread: stderr can be a full pipe, and the keeper needs its orders.

@@ -13,7 +13,7 @@ use folkmoot_io::escape;
 use serde::Serialize;
 
 use crate::args::Format;
-use crate::failure::{BROKEN_PIPE, Failure, REFUSED};
+use crate::failure::{BROKEN_PIPE, Code, Failure};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Output {
@@ -91,11 +91,7 @@ impl Output {
             .map_err(|error| match error.kind() {
                 // In `folkmoot ls / | head -1`, this is not an error worth a message.
                 std::io::ErrorKind::BrokenPipe => Failure::new(BROKEN_PIPE, "stdout", ""),
-                _ => Failure::new(
-                    REFUSED,
-                    "stdout",
-                    format!("cannot write to stdout: {error}"),
-                ),
+                _ => Code::Stdout.because(format!("cannot write to stdout: {error}")),
             })
     }
 

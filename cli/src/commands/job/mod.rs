@@ -15,7 +15,7 @@ use crate::commands::mount::show::Place;
 use crate::commands::node::call::Call;
 use crate::commands::plugin::standard;
 use crate::connect::{Interrupts, retry_transient, with_session};
-use crate::failure::{Failure, NO_LOCK};
+use crate::failure::{Code, Failure};
 use crate::supervise::{Claim, Job, Supervisor, no_answer, session_ended, with_supervisor};
 use crate::ui::{Output, json, note};
 use args::{Grants, Hold, Lock, WhileHeld};
@@ -86,7 +86,7 @@ async fn lock(supervisor: &mut Supervisor, arguments: Lock) -> Result<u8, Failur
                 "{lock} is held by the job that this command belongs to, which would wait for \
                  itself: take the lock only once"
             );
-            return Err(Failure::new(NO_LOCK, "held", text));
+            return Err(Code::Held.because(text));
         }
     }
     let held = format!("{lock} is held by another session");
@@ -94,7 +94,7 @@ async fn lock(supervisor: &mut Supervisor, arguments: Lock) -> Result<u8, Failur
         Ok(grant) => grant,
         // This release accepts the name, so the plugin is from an earlier one.
         Err(failure)
-            if failure.code == "bad-name"
+            if failure.code == Code::BadName
                 && name.contains('/')
                 && QueueName::parse(name.to_owned()).is_ok() =>
         {
@@ -176,7 +176,7 @@ async fn acquire(supervisor: &mut Supervisor, call: &Call, held: &str) -> Result
     let reply = retry_transient(supervisor.timeout(), CallError::is_retryable, request);
     let reply = match supervisor.wait(reply).await? {
         Ok(Some(reply)) => reply,
-        Ok(None) => return Err(Failure::new(NO_LOCK, "held", held)),
+        Ok(None) => return Err(Code::Held.because(held)),
         Err(CallError::NoResponse(NoResponse::SessionEnded { .. }))
         | Err(CallError::Refused(Refusal::SessionEnded)) => return Err(session_ended()),
         Err(CallError::NoResponse(_)) => return Err(no_answer()),
@@ -210,7 +210,7 @@ async fn run_job(
         grace: arguments.grace,
     };
     let ended = supervisor.run(job, Claim::Grant(&guard)).await;
-    let lost = |text: &str| Failure::new(NO_LOCK, "grant-lost", text);
+    let lost = |text: &str| Code::GrantLost.because(text);
     let code = ended.and_then(|code| {
         code.ok_or_else(|| lost("the grant was lost, and the command was stopped"))
     });

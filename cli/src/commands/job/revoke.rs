@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::args::duration;
 use crate::commands::mount::show::{Place, describe};
 use crate::commands::session::host;
-use crate::failure::{Failure, NO_LOCK, REFUSED};
+use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
 #[derive(Debug, clap::Args)]
@@ -56,7 +56,7 @@ pub(crate) async fn run(session: &Session, arguments: &Revoke, out: Output) -> R
             "nobody holds {path}{}: see `folkmoot mount show`",
             token.unwrap_or_default()
         );
-        return Err(Failure::new(REFUSED, "not-held", text));
+        return Err(Code::NotHeld.because(text));
     }
     let holders = describe(session, grants.iter().map(|(_, holder)| *holder)).await?;
     let (mut lines, mut revoked) = (Vec::new(), Vec::new());
@@ -103,7 +103,7 @@ async fn find(session: &Session, path: &str) -> Result<Vec<(Guard, SessionId)>, 
     }
     let tables = match named {
         // The path of a node need not be a valid name.
-        Err(failure) if failure.code == "bad-name" => Vec::new(),
+        Err(failure) if failure.code == Code::BadName => Vec::new(),
         named => named?,
     };
     let tables = tables.into_iter().filter(|table| !table.is_queue());
@@ -159,10 +159,10 @@ pub(crate) async fn until_gone(
                 None => changes.next().await,
                 Some(end) => tokio::time::timeout_at(end, changes.next())
                     .await
-                    .map_err(|_| Failure::new(NO_LOCK, "pending", pending))?,
+                    .map_err(|_| Code::Pending.because(pending))?,
             };
             let Some(transaction) = next else {
-                return Err(Failure::new(NO_LOCK, "pending", pending));
+                return Err(Code::Pending.because(pending));
             };
             let mut changes = transaction?.changes.into_iter();
             exists = changes.all(|change| change.kind != ChangeKind::Deleted);
@@ -181,5 +181,5 @@ pub(crate) fn of_kernel(error: CallError) -> Failure {
 
 pub(crate) fn upgrade_needed() -> Failure {
     let text = "a server has an earlier release, which lacks this: upgrade all servers";
-    Failure::new(REFUSED, "upgrade-needed", text)
+    Code::UpgradeNeeded.because(text)
 }

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::args::Global;
 use crate::connect::{Interrupts, with_session};
-use crate::failure::{Failure, NO_LOCK, REFUSED};
+use crate::failure::{Code, Failure};
 use crate::supervise::{Claim, Job, Supervisor, no_answer, session_ended, with_supervisor};
 use crate::ui::{Changed, Output, note};
 
@@ -77,7 +77,7 @@ async fn join(supervisor: &mut Supervisor, arguments: args::Join) -> Result<u8, 
     };
     let Some(code) = supervisor.run(job, Claim::Membership).await? else {
         let text = "the lease of the session expired, and the command was stopped";
-        return Err(Failure::new(NO_LOCK, "session-lost", text));
+        return Err(Code::SessionLost.because(text));
     };
     // An error is only noted, so that this process still exits with the code of the command.
     if let Some(delay) = arguments.restart_delay
@@ -164,7 +164,7 @@ async fn safe_to_stop(
         Err(WriteError::Refused(Refusal::NotSafe { reasons })) => {
             let reasons = reasons.iter().map(|reason| format!("  {reason}"));
             let text = format!("it is not safe to stop {all}:");
-            Err(Failure::new(REFUSED, "not-safe", text).and_all(reasons))
+            Err(Code::NotSafe.because(text).and_all(reasons))
         }
         Err(error) => Err(error.into()),
     }

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use crate::args::Format;
 use crate::commands::plugin::{label, standard, with_digest};
 use crate::commands::session::{host, shortened, state_of, time};
-use crate::failure::{Failure, REFUSED};
+use crate::failure::{Code, Failure, REFUSED};
 use crate::ui::{Output, to_value};
 
 /// The directory of a fair queue's waiting requests.
@@ -357,7 +357,7 @@ pub(crate) async fn show(
             Some(mount) => Refusal::UnknownMount { mount }.to_string(),
             None => format!("nothing is mounted at or above {path}: see `folkmoot mount list`"),
         };
-        return Err(Failure::new(REFUSED, "unknown-mount", text));
+        return Err(Code::UnknownMount.because(text));
     };
     let plugins = session.plugins().await?;
     let plugin = with_digest(&plugins, place.mount.digest);

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::commands::plugin::standard::{self, Standard};
 use crate::commands::plugin::{self, find_or_install, label, read, remove_unless_in};
-use crate::failure::{Failure, REFUSED};
+use crate::failure::{Code, Failure};
 use crate::ui::Output;
 use crate::ui::progress;
 
@@ -43,7 +43,7 @@ pub(crate) async fn upgrade(
             true => Refusal::UnknownMount { mount }.to_string(),
             false => format!("nothing is mounted at {path}: see `folkmoot mount list`"),
         };
-        return Err(Failure::new(REFUSED, "unknown-mount", text));
+        return Err(Code::UnknownMount.because(text));
     };
     let installed = session.plugins().await?;
     let present = with_digest(&installed, mount.digest)?;
@@ -81,7 +81,7 @@ pub(crate) async fn upgrade(
              anyway, or --dry-run to see what would change",
             change.obstacle()
         );
-        return Err(Failure::new(REFUSED, "no-way-back", text));
+        return Err(Code::NoWayBack.because(text));
     }
     let zxid = session.mount(path, digest, mount.config).await?;
     let document = change.document(path, Effect::Zxid(zxid));
@@ -138,7 +138,7 @@ impl Change<'_> {
 fn with_digest(plugins: &[PluginInfo], digest: Digest) -> Result<&PluginInfo, Failure> {
     plugin::with_digest(plugins, digest).ok_or_else(|| {
         let text = format!("the plugin {digest} was replaced or removed meanwhile: try again");
-        Failure::new(REFUSED, "unknown-component", text)
+        Code::UnknownComponent.because(text)
     })
 }
 

@@ -9,7 +9,7 @@ use super::Data;
 use crate::args::{Format, json_error};
 use crate::commands::plugin::standard;
 use crate::connect::retry_transient;
-use crate::failure::{Failure, NO_LOCK};
+use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
 /// A call of a plugin.
@@ -36,7 +36,7 @@ impl Call {
             Some(reply) => print_reply(&reply, out),
             None => {
                 let text = "the call was still waiting at the end of --wait, and was cancelled";
-                Err(Failure::new(NO_LOCK, "wait-ended", text))
+                Err(Code::WaitEnded.because(text))
             }
         }
     }

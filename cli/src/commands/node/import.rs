@@ -17,7 +17,7 @@ use zookeeper_client::{
 };
 
 use crate::connect::interrupt;
-use crate::failure::{Failure, REFUSED};
+use crate::failure::{Code, Failure, REFUSED};
 use crate::ui::{Output, note};
 
 /// The number of nodes in a group.
@@ -416,7 +416,7 @@ fn copied_acl(path: &str, acl: &[Acl]) -> Result<Vec<AclEntry>, Failure> {
                 "ZooKeeper hides the access control list needed {path}: pass --auth with a user who \
                  may change it"
             );
-            return Err(Failure::new(REFUSED, "zookeeper", message));
+            return Err(Code::Zookeeper.because(message));
         }
         let permission = entry.permission();
         let bits = bits.iter().filter(|(needed, _)| permission.has(*needed));

@@ -19,7 +19,7 @@ use serde_json::Value;
 use crate::args::Global;
 use crate::commands::plugin;
 use crate::connect::{Interrupts, with_session};
-use crate::failure::{Failure, REFUSED};
+use crate::failure::{Code, Failure};
 use crate::renamed::with_former_key;
 use crate::ui::{Changed, Output};
 use args::{Create, OnePartition, Options, Partition, Policy, Set};
@@ -232,10 +232,10 @@ async fn plan(session: &Session, group: &str, policy: Policy, out: Output) -> Re
     let text = map.plan(choice).await?;
     let plan: Value = serde_json::from_str(&text).map_err(|error| {
         let text = format!("the plan is not JSON ({error}): {text}");
-        Failure::new(REFUSED, "bad-plan", text)
+        Code::BadPlan.because(text)
     })?;
     if let Some(problem) = plan.get("problem").and_then(Value::as_str) {
-        return Err(Failure::new(REFUSED, "no-plan", problem));
+        return Err(Code::NoPlan.because(problem));
     }
     out.print_lines(plan_text(&plan), &plan)
 }
@@ -349,13 +349,13 @@ async fn route(
     let router = Group::new(session, group).router().await?;
     if router.layout() == Zxid::ZERO {
         let text = format!("{group} has no partition map");
-        return Err(Failure::new(REFUSED, "unknown-map", text));
+        return Err(Code::UnknownMap.because(text));
     }
     let mut routes = Vec::new();
     for key in keys {
         let Some(route) = router.route(key) else {
             let text = format!("{group} has no partition for {key:?}");
-            return Err(Failure::new(REFUSED, "unknown-partition", text));
+            return Err(Code::UnknownPartition.because(text));
         };
         routes.push(Routed { routed: key, route });
     }

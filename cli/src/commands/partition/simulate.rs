@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use super::args::Simulate;
 use crate::commands::plugin::{self, policy};
-use crate::failure::{Failure, REFUSED};
+use crate::failure::{Code, Failure};
 use crate::ui::Output;
 
 pub(crate) fn simulate(arguments: &Simulate, out: Output) -> Result<(), Failure> {
@@ -149,12 +149,12 @@ fn load(files: &[PathBuf], configuration: &str) -> Result<Vec<Own>, Failure> {
     if files.is_empty() {
         return Ok(Vec::new());
     }
-    let sandbox = Sandbox::new().map_err(|error| Failure::new(REFUSED, "sandbox", error))?;
+    let sandbox = Sandbox::new().map_err(|error| Code::Sandbox.because(error))?;
     let components = Arc::new(Components::in_memory(sandbox));
     let load = |file: &PathBuf| {
         let refused = |reason: String| {
             let text = format!("{}: {reason}", file.display());
-            Failure::new(REFUSED, "component-refused", text)
+            Code::ComponentRefused.because(text)
         };
         let bytes = plugin::read(file)?;
         let digest = Digest::of(&bytes);

@@ -17,7 +17,7 @@ use wit_component::ComponentEncoder;
 
 use crate::args::{Format, Global};
 use crate::connect::{self, Interrupts, with_session};
-use crate::failure::{Failure, REFUSED};
+use crate::failure::{Code, Failure};
 use crate::ui::progress;
 use crate::ui::{Changed, Output, note};
 use args::Plugin;
@@ -157,7 +157,7 @@ pub(crate) fn read(file: &Path) -> Result<Vec<u8>, Failure> {
     };
     component.map_err(|reason| {
         let text = format!("{} {reason}", file.display());
-        Failure::new(REFUSED, "component-refused", text)
+        Code::ComponentRefused.because(text)
     })
 }
 
@@ -259,7 +259,7 @@ fn find(plugins: &[PluginInfo], wanted: &str) -> Result<Digest, Failure> {
         [one] => Ok(one.digest),
         [] => {
             let text = format!("no plugin {wanted:?} is installed: see `folkmoot plugin list`");
-            Err(Failure::new(REFUSED, "unknown-component", text).and(Standard::listed()))
+            Err(Code::UnknownComponent.because(text).and(Standard::listed()))
         }
         several => {
             let several = several.iter();

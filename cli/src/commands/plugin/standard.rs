@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::connect::retry_transient;
-use crate::failure::{Failure, REFUSED};
+use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
 include!(concat!(env!("OUT_DIR"), "/standard.rs"));
@@ -174,7 +174,7 @@ impl Standard {
     pub(crate) fn required(wanted: &str) -> Result<Self, Failure> {
         Self::named(wanted).ok_or_else(|| {
             let text = format!("{wanted:?} is not a standard plugin");
-            Failure::new(REFUSED, "unknown-component", text).and(Self::listed())
+            Code::UnknownComponent.because(text).and(Self::listed())
         })
     }
 
@@ -279,7 +279,7 @@ impl Standard {
                         "the node {path} blocks the installation of {}: delete it, and try again",
                         self.name
                     );
-                    return Err(Failure::new(REFUSED, "node-exists", text));
+                    return Err(Code::NodeExists.because(text));
                 }
                 tokio::time::sleep(LOOK_EVERY).await;
             }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::with_digest;
 use crate::args::Format;
-use crate::failure::{Failure, NO_CLUSTER};
+use crate::failure::{Code, Failure};
 use crate::ui::Output;
 
 /// The time between two refreshes.
@@ -78,14 +78,14 @@ async fn sample(config: &ClientConfig) -> Result<Sample, Failure> {
     // A deposed leader may not have noticed it yet.
     let Some(leader) = leaders.max_by_key(|status| status.term) else {
         let text = "the leader cannot be reached: only it has the figures of plugins";
-        return Err(Failure::new(NO_CLUSTER, "no-leader", text));
+        return Err(Code::NoLeader.because(text));
     };
     let Some(plugins) = leader.plugins else {
         let text = format!(
             "server {} leads, and its release does not report the use of plugins: upgrade it",
             leader.server
         );
-        return Err(Failure::new(NO_CLUSTER, "old-release", text));
+        return Err(Code::OldRelease.because(text));
     };
     Ok(Sample {
         leader: leader.server,

@@ -9,7 +9,7 @@ use folkmoot_proto::session::Revocations;
 use crate::args::{Global, duration};
 use crate::commands::job::revoke::{of_kernel, until_gone, upgrade_needed};
 use crate::connect::{Interrupts, with_session};
-use crate::failure::{Failure, REFUSED};
+use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
 #[derive(Debug, Subcommand)]
@@ -79,7 +79,7 @@ async fn list(session: &Session, out: Output) -> Result<(), Failure> {
 async fn show(session: &Session, id: SessionId, out: Output) -> Result<(), Failure> {
     let Some(info) = session.session_with_paths(id).await.map_err(of_read)? else {
         let text = format!("session {id} is not open: see `folkmoot session list`");
-        return Err(Failure::new(REFUSED, "unknown-session", text));
+        return Err(Code::UnknownSession.because(text));
     };
     let address = info.process.address.clone().unwrap_or_default();
     let paths = info.paths.iter().flatten();

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Language, execute, output_of, packed, scenarios};
 use crate::commands::plugin;
-use crate::failure::{Failure, REFUSED};
+use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
 const TARGET: &str = "wasm32-unknown-unknown";
@@ -225,7 +225,7 @@ impl Component {
     pub(super) fn examine(self) -> Result<Examined, Failure> {
         let refused = |error: String| {
             let text = format!("{} cannot be a plugin: {error}", self.file.display());
-            Failure::new(REFUSED, "component-refused", text)
+            Code::ComponentRefused.because(text)
         };
         let sandbox = Sandbox::new().map_err(|error| refused(error.to_string()))?;
         let components = Arc::new(Components::in_memory(sandbox));
@@ -256,7 +256,7 @@ impl Examined {
             World::Recipe => Ok(()),
             _ => {
                 let text = format!("{file} is a {world}, but only a recipe has recorded calls");
-                Err(Failure::new(REFUSED, "component-refused", text))
+                Err(Code::ComponentRefused.because(text))
             }
         }
     }

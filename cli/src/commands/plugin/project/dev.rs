@@ -13,7 +13,7 @@ use crate::commands::partition;
 use crate::commands::plugin::{mount_at, with_digest};
 use crate::commands::server::dev;
 use crate::connect::{Interrupts, with_session};
-use crate::failure::{Failure, REFUSED};
+use crate::failure::{Code, Failure};
 use crate::ui::note;
 use crate::ui::progress;
 
@@ -96,7 +96,7 @@ async fn install(session: &Session, component: &Component, arguments: &Dev) -> R
     let plugins = session.plugins().await?;
     let Some(plugin) = with_digest(&plugins, digest) else {
         let text = format!("{name} was removed by somebody else");
-        return Err(Failure::new(REFUSED, "unknown-component", text));
+        return Err(Code::UnknownComponent.because(text));
     };
     let namesakes = plugins.iter().filter(|other| other.name == *name);
     let digests = namesakes.map(|other| other.digest);

@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use super::Done;
 use crate::args::Global;
-use crate::failure::{CONFIGURATION, Failure, REFUSED};
+use crate::failure::{Code, Failure};
 use crate::ui::Output;
 
 #[derive(Debug, Subcommand)]
@@ -165,7 +165,7 @@ fn succeeded(command: &Command, status: ExitStatus) -> Result<(), Failure> {
     let subcommand = command.get_args().next().unwrap_or_default();
     let (program, subcommand) = (command.get_program().display(), subcommand.display());
     let text = format!("`{program} {subcommand}` failed ({status})");
-    Err(Failure::new(REFUSED, "tool-failed", text))
+    Err(Code::ToolFailed.because(text))
 }
 
 fn not_started(command: &Command, error: &std::io::Error) -> Failure {
@@ -177,5 +177,5 @@ fn not_started(command: &Command, error: &std::io::Error) -> Failure {
         _ => "install it",
     };
     let text = format!("{program} cannot be started ({error}): {advice}");
-    Failure::new(CONFIGURATION, "missing-tool", text)
+    Code::MissingTool.because(text)
 }

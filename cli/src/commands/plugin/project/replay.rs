@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::component::Component;
 use crate::commands::plugin;
 use crate::commands::plugin::shadow;
-use crate::failure::{DIFFERENT, Failure, REFUSED};
+use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
 #[derive(Debug, Args)]
@@ -43,7 +43,7 @@ pub(super) fn run(options: &Replay, out: Output) -> Result<(), Failure> {
     std::panic::set_hook(hook);
     let report = report.map_err(|error| {
         let text = format!("{}: {error}", path.display());
-        Failure::new(REFUSED, "bad-recording", text)
+        Code::BadRecording.because(text)
     })?;
     let ignored = number(&report, "/ignored_bytes");
     if ignored > 0 {
@@ -56,13 +56,13 @@ pub(super) fn run(options: &Replay, out: Output) -> Result<(), Failure> {
             "{} contains no complete call: record while clients call the mount",
             path.display()
         );
-        return Err(Failure::new(REFUSED, "nothing-compared", text));
+        return Err(Code::NothingCompared.because(text));
     }
     out.print_lines(text(&report, options), &report)?;
     match number(&report, "/different") {
         0 => Ok(()),
         // The report has the details.
-        _ => Err(Failure::new(DIFFERENT, "decisions-differ", "")),
+        _ => Err(Code::DecisionsDiffer.because("")),
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use clap::ValueEnum;
 
 use super::{Kind, Language, New, packed};
-use crate::failure::{Failure, REFUSED};
+use crate::failure::{Code, Failure};
 use crate::ui::Output;
 
 /// The name of the plugin in the templates.
@@ -37,7 +37,7 @@ pub(super) fn create(arguments: &New, out: Output) -> Result<(), Failure> {
     let directory = Path::new(name);
     if directory.exists() {
         let text = format!("{name} exists already: choose another name, or remove it");
-        return Err(Failure::new(REFUSED, "exists", text));
+        return Err(Code::Exists.because(text));
     }
     let is_policy = *kind != Kind::Recipe;
     let (kind, common) = (value_name(kind), value_name(language));

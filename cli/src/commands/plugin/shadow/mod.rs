@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::args::duration;
 use crate::commands::plugin;
 use crate::connect::interrupt;
-use crate::failure::{Failure, REFUSED};
+use crate::failure::{Code, Failure};
 use crate::ui::Output;
 use crate::ui::progress;
 
@@ -74,7 +74,7 @@ async fn compare(session: &Session, options: &Shadow, candidate: Digest) -> Resu
     {
         Err(WriteError::Refused(Refusal::DeadlineExceeded)) => {
             let text = "the leader has changed, and the comparison ended with its term: try again";
-            return Err(Failure::new(REFUSED, "leader-changed", text));
+            return Err(Code::LeaderChanged.because(text));
         }
         report => report?,
     };

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use folkmoot_host::{Components, World};
 use folkmoot_io::text;
 
-use crate::failure::{Failure, REFUSED};
+use crate::failure::{Code, Failure};
 use crate::ui::note;
 
 /// The plugin of a scenario, and its surroundings.
@@ -53,7 +53,7 @@ pub(super) fn run(
             .and_then(|mut stage| play(&text, &mut *stage));
         played.map_err(|(line, reason)| {
             let text = format!("{}:{line}: {reason}", file.display());
-            Failure::new(REFUSED, "scenario-failed", text)
+            Code::ScenarioFailed.because(text)
         })?;
         note(format!("{}: ok", file.display()));
         count += 1;
