@@ -31,7 +31,7 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf, pipe};
 
 use crate::args::Global;
 use crate::connect;
-use crate::failure::{Code, Failure, NO_LOCK};
+use crate::failure::{Code, Failure, KILLED, NO_LOCK};
 use crate::ui::note;
 use messages::{Deadlines, Order, Report, Start};
 use system::{Inherited, Received, SignalRecord, SignalSet};
@@ -45,8 +45,6 @@ const ENDING: [i32; 4] = [SIGTERM, SIGINT, SIGHUP, SIGQUIT];
 const PAUSING: [i32; 3] = [SIGTSTP, SIGTTIN, SIGTTOU];
 /// The signals that a process ignores by default.
 const HARMLESS: [i32; 3] = [SIGCONT, libc::SIGWINCH, libc::SIGURG];
-/// The exit code that shells use for SIGKILL.
-const KILLED: u8 = 137;
 
 /// Blocks the signals that this process passes on, so that they wait for [`with_supervisor`].
 pub(crate) fn block_signals() {
@@ -291,7 +289,7 @@ impl Supervisor {
                 report = channel.receive() => match report {
                     Some(Report::Note(text)) => note_in_background(text),
                     Some(Report::Failed { exit, message }) => {
-                        failure = Some(Failure::new(exit, "command", message));
+                        failure = Some(Code::Command.because(message).with_exit(exit));
                     }
                     Some(Report::Ended { code, was_stopped }) => {
                         let code = (!was_stopped && !is_stopping).then_some(code);
@@ -328,13 +326,13 @@ impl Supervisor {
 /// Returns the failure of a command whose session ended before its job could start.
 pub(crate) fn session_ended() -> Failure {
     let text = "the session ended during the wait, and the command did not run";
-    Failure::new(NO_LOCK, "session-ended", text)
+    Code::SessionEnded.because(text).with_exit(NO_LOCK)
 }
 
 /// Returns the failure of a command that lost the cluster before its job could start.
 pub(crate) fn no_answer() -> Failure {
     let text = "the cluster stopped answering during the wait, and the command did not run";
-    Failure::new(NO_LOCK, "no-answer", text)
+    Code::NoAnswer.because(text).with_exit(NO_LOCK)
 }
 
 fn cannot_supervise(error: io::Error) -> Failure {
@@ -447,7 +445,7 @@ impl Signals {
                 signal if HARMLESS.contains(&signal) => {}
                 signal => {
                     let exit = u8::try_from(128 + signal).unwrap_or(KILLED);
-                    return Failure::new(exit, "interrupted", "");
+                    return Code::Interrupted.because("").with_exit(exit);
                 }
             }
         }

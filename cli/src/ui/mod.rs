@@ -90,7 +90,7 @@ impl Output {
             .and_then(|()| stdout.flush())
             .map_err(|error| match error.kind() {
                 // In `folkmoot ls / | head -1`, this is not an error worth a message.
-                std::io::ErrorKind::BrokenPipe => Failure::new(BROKEN_PIPE, "stdout", ""),
+                std::io::ErrorKind::BrokenPipe => Code::Stdout.because("").with_exit(BROKEN_PIPE),
                 _ => Code::Stdout.because(format!("cannot write to stdout: {error}")),
             })
     }

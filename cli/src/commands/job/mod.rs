@@ -102,7 +102,7 @@ async fn lock(supervisor: &mut Supervisor, arguments: Lock) -> Result<u8, Failur
                 "the plugin at {mount} accepts no slash in a name: if it is the standard one, run \
                  `folkmoot mount upgrade {mount} lock --standard`"
             );
-            return Err(Failure::new(failure.exit, failure.code.name(), text));
+            return Err(Code::BadName.because(text));
         }
         Err(failure) => return Err(failure),
     };

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use crate::args::Format;
 use crate::commands::plugin::{label, standard, with_digest};
 use crate::commands::session::{host, shortened, state_of, time};
-use crate::failure::{Code, Failure, REFUSED};
+use crate::failure::{Code, Failure};
 use crate::ui::{Output, to_value};
 
 /// The directory of a fair queue's waiting requests.
@@ -51,7 +51,7 @@ impl Place {
     ) -> Result<Vec<Table>, Failure> {
         let top = &self.mount.path;
         let name = self.name.clone().map(QueueName::parse).transpose();
-        let name = name.map_err(|error| Failure::new(REFUSED, &error.code, &error.message))?;
+        let name = name.map_err(|error| Failure::rejected(&error.code, &error.message))?;
         let children = session.children_page(top, None, limit.max(100)).await?;
         let (directories, values): (Vec<_>, _) = read(session, top, children.names)
             .await?

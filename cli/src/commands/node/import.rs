@@ -17,7 +17,7 @@ use zookeeper_client::{
 };
 
 use crate::connect::interrupt;
-use crate::failure::{Code, Failure, REFUSED};
+use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
 /// The number of nodes in a group.
@@ -32,8 +32,6 @@ const RETRY: Duration = Duration::from_secs(1);
 const NOTE_EVERY: Duration = Duration::from_secs(5);
 /// ZooKeeper's own nodes, which are not copied.
 const OWN: &str = "/zookeeper";
-/// The code of a failure after which a new connection can continue.
-const DISCONNECTED: &str = "zookeeper-disconnected";
 
 #[derive(Debug, Args)]
 pub(crate) struct Import {
@@ -105,7 +103,7 @@ pub(crate) async fn run(session: &Session, options: &Import, out: Output) -> Res
         match result {
             Ok(Ended::Complete) => break,
             Ok(Ended::Interrupted) => copier.is_last = true,
-            Err(failure) if failure.code == DISCONNECTED => {
+            Err(failure) if failure.code == Code::ZookeeperDisconnected => {
                 note(format!("{failure}: connecting again"));
                 tokio::select! {
                     source = reconnect(options) => copier.source = source,
@@ -153,7 +151,7 @@ async fn next_changes(watcher: &mut PersistentWatcher) -> Result<BTreeSet<String
         if event.event_type == EventType::Session {
             // Events may be lost.
             let message = "the connection to ZooKeeper is lost";
-            return Err(Failure::new(REFUSED, DISCONNECTED, message));
+            return Err(Code::ZookeeperDisconnected.because(message));
         }
         // The number of the next sequential child belongs to the parent.
         let parent = event.path.rsplit_once('/').map(|(parent, _)| parent);
@@ -430,9 +428,11 @@ fn copied_acl(path: &str, acl: &[Acl]) -> Result<Vec<AclEntry>, Failure> {
 
 fn failed(what: &str, error: &Error) -> Failure {
     let (code, advice) = match error {
-        Error::NoAuth => ("zookeeper", ": pass --auth with a user who may"),
-        Error::ConnectionLoss | Error::SessionExpired | Error::ClientClosed => (DISCONNECTED, ""),
-        _ => ("zookeeper", ""),
+        Error::NoAuth => (Code::Zookeeper, ": pass --auth with a user who may"),
+        Error::ConnectionLoss | Error::SessionExpired | Error::ClientClosed => {
+            (Code::ZookeeperDisconnected, "")
+        }
+        _ => (Code::Zookeeper, ""),
     };
-    Failure::new(REFUSED, code, format!("{what}: {error}{advice}"))
+    code.because(format!("{what}: {error}{advice}"))
 }

@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::args::{Format, Global, for_plugin};
 use crate::connect::{self, Interrupts, with_session};
-use crate::failure::{Failure, NO_CLUSTER};
+use crate::failure::{Code, Failure, NO_CLUSTER};
 use crate::ui::{At, Changed, Output, note};
 use args::{Create, Guards, Node, ReadOptions};
 use call::Call;
@@ -167,7 +167,7 @@ async fn create(
         let ended = SessionState::Ended { expired: false };
         session.state_changes().wait_for(ended).await;
         let text = format!("the session has ended, and {path} was deleted with it");
-        return Err(Failure::new(NO_CLUSTER, "session-ended", text));
+        return Err(Code::SessionEnded.because(text).with_exit(NO_CLUSTER));
     }
     Ok(())
 }

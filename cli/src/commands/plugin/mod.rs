@@ -308,7 +308,7 @@ mod tests {
         }
         for unknown in ["barrier", "lock@3"] {
             let failure = find(&plugins, unknown).unwrap_err();
-            assert_eq!(failure.code, "unknown-component");
+            assert_eq!(failure.code, Code::UnknownComponent);
         }
     }
 }

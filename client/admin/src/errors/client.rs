@@ -5,7 +5,7 @@ use folkmoot_client::{
     NoResponse, ReadError, ReadRefusal, RecordingEnd, Refusal, WatchEnd, WatchError, WriteError,
 };
 
-use super::exit::{NO_CLUSTER, REFUSED};
+use super::exit::NO_CLUSTER;
 use super::{Code, Failure};
 
 /// Returns the failure of a session that has ended without a refusal of the cluster.
@@ -66,8 +66,8 @@ impl From<NoResponse> for Failure {
 impl From<WriteError> for Failure {
     fn from(error: WriteError) -> Self {
         match &error {
-            WriteError::Refused(Refusal::Rejected { code, .. }) => Self::new(REFUSED, code, &error),
-            WriteError::Refused(refusal) => Self::new(REFUSED, refusal.code(), refusal),
+            WriteError::Refused(Refusal::Rejected { code, .. }) => Self::rejected(code, &error),
+            WriteError::Refused(refusal) => Self::rejected(refusal.code(), refusal),
             WriteError::NoResponse(unanswered) => unanswered.clone().into(),
         }
     }
@@ -82,11 +82,7 @@ impl From<CallError> for Failure {
                 ..
             } => {
                 let details = details.iter().map(|(key, value)| format!(" {key}={value}"));
-                Self::new(
-                    REFUSED,
-                    code,
-                    format!("{error}{}", details.collect::<String>()),
-                )
+                Self::rejected(code, format!("{error}{}", details.collect::<String>()))
             }
             CallError::Fault { .. } => Code::PluginFault.because(error),
             CallError::Refused(refusal) => WriteError::Refused(refusal).into(),

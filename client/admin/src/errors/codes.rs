@@ -181,9 +181,3 @@ codes! {
         ServerEnded "server-ended" [REFUSED, CONFIGURATION] "The server stopped by itself: see the message."
     }
 }
-
-impl PartialEq<&str> for Code {
-    fn eq(&self, name: &&str) -> bool {
-        self.name() == *name
-    }
-}

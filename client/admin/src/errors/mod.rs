@@ -40,9 +40,9 @@ impl Code {
 }
 
 impl Failure {
-    /// Returns a failure whose code is only known at run time, such as that of a plugin.
-    pub fn new(exit: u8, code: &str, message: impl Display) -> Self {
-        Code::from(code).because(message).with_exit(exit)
+    /// Returns a refusal with a code that the cluster or a plugin has sent.
+    pub fn rejected(code: &str, message: impl Display) -> Self {
+        Code::from(code).because(message).with_exit(exit::REFUSED)
     }
 
     pub fn configuration(message: impl Display) -> Self {
