@@ -40,27 +40,28 @@ impl Partition {
 impl Map {
     /// Returns whether every partition has a live owner and none is moving.
     pub(crate) fn is_settled(&self) -> bool {
-        let settled = |of: &Partition| of.owner().is_some() && of.movement.is_none();
+        let settled =
+            |partition: &Partition| partition.owner().is_some() && partition.movement.is_none();
         self.partitions.iter().all(settled)
     }
 
     /// Returns the partitions that a member owns.
     pub(crate) fn owned_by(&self, member: &str) -> Vec<u32> {
         let owned = self.partitions.iter();
-        let owned = owned.filter(|of| of.owner() == Some(member));
-        owned.map(|of| of.partition).collect()
+        let owned = owned.filter(|partition| partition.owner() == Some(member));
+        owned.map(|partition| partition.partition).collect()
     }
 
     /// Returns the number of partitions with a live owner.
     pub(crate) fn owned(&self) -> usize {
-        let owned = self.partitions.iter().filter(|of| of.owner().is_some());
-        owned.count()
+        self.partitions.iter().filter_map(Partition::owner).count()
     }
 
     /// Returns the number of partitions whose owners are asked to release them.
     pub(crate) fn revoking(&self) -> usize {
-        let movements = self.partitions.iter().filter_map(|of| of.movement.as_ref());
-        movements.filter(|of| of.phase == "revoking").count()
+        let partitions = self.partitions.iter();
+        let moves = partitions.filter_map(|partition| partition.movement.as_ref());
+        moves.filter(|moving| moving.phase == "revoking").count()
     }
 
     /// Returns the most and the fewest partitions of a member, among those that own any.
@@ -77,19 +78,21 @@ impl Map {
     /// pair of old and new owner and reason.
     pub(crate) fn moved_since(&self, before: &Self) -> (usize, Vec<String>) {
         let mut ways: BTreeMap<(&str, &str, &str), Vec<u32>> = BTreeMap::new();
-        let was: BTreeMap<u32, Option<&str>> = before
-            .partitions
-            .iter()
-            // Include owners that were already gone.
-            .map(|of| (of.partition, of.owner.as_ref().map(|of| of.member.as_str())))
-            .collect();
-        for of in &self.partitions {
-            let from = was.get(&of.partition).copied().flatten();
-            if let Some(to) = of.owner()
+        // Include owners that were already gone.
+        let was = before.partitions.iter().filter_map(|partition| {
+            Some((
+                partition.partition,
+                partition.owner.as_ref()?.member.as_str(),
+            ))
+        });
+        let was: BTreeMap<u32, &str> = was.collect();
+        for partition in &self.partitions {
+            let from = was.get(&partition.partition).copied();
+            if let Some(to) = partition.owner()
                 && from != Some(to)
             {
-                let way = (from.unwrap_or("none"), to, of.why.as_str());
-                ways.entry(way).or_default().push(of.partition);
+                let way = (from.unwrap_or("none"), to, partition.why.as_str());
+                ways.entry(way).or_default().push(partition.partition);
             }
         }
         let count = ways.values().map(Vec::len).sum();

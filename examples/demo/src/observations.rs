@@ -55,7 +55,7 @@ impl Observations {
             Event::Acquired { token } => {
                 self.acknowledged_at.push(at);
                 let mut newer = self.grants.range(token..);
-                let is_bad = newer.any(|(_, of)| of.token == token || of.worker == worker);
+                let is_bad = newer.any(|(_, grant)| grant.token == token || grant.worker == worker);
                 self.bad_tokens += usize::from(is_bad);
                 self.grants.insert(token, Grant { worker, token, at });
             }

@@ -79,7 +79,7 @@ impl Ownership {
                 intervals.push((*from, *to, worker));
             }
         }
-        by_partition.values_mut().map(|of| overlaps(of)).sum()
+        by_partition.values_mut().map(|spans| overlaps(spans)).sum()
     }
 
     /// Returns the number of writes that took effect with an older token than an earlier write.

@@ -240,7 +240,7 @@ impl Cluster {
         let process = Process::start(command.current_dir(self.server_folder(id)));
         self.server_mut(id).process = Some(process);
         self.wait_for("the new process", |statuses| {
-            statuses.iter().find(|of| of.server == id).map(drop)
+            statuses.iter().find(|status| status.server == id).map(drop)
         });
     }
 
@@ -258,7 +258,8 @@ impl Cluster {
             let lines: Value = serde_json::from_str(&status().stdout).ok()?;
             let own = lines.as_array()?.iter().find(|line| line["server"] == id)?;
             let mut problems = own["problems"].as_array()?.iter();
-            let found = problems.find(|of| of["code"] == code && of["present"] == is_present)?;
+            let found = problems
+                .find(|problem| problem["code"] == code && problem["present"] == is_present)?;
             found["message"].as_str().map(str::to_owned)
         };
         wait_until(code, find, || status().to_string())
@@ -406,7 +407,10 @@ impl Cluster {
 
     /// Waits until all running servers have the same zxid and state hash, and returns these.
     pub fn wait_for_agreement(&self) -> (u64, String) {
-        let running = self.servers.iter().filter(|of| of.process.is_some());
+        let running = self
+            .servers
+            .iter()
+            .filter(|server| server.process.is_some());
         let count = running.count();
         self.wait_for("agreement of all servers", |statuses| {
             let first = statuses.first()?;

@@ -79,7 +79,7 @@ impl Load {
 
     fn workers(&self) -> impl Iterator<Item = &Worker> {
         let clients = self.clients.iter();
-        let commands = clients.flat_map(|of| [&of.writer, &of.adder, &of.locker]);
+        let commands = clients.flat_map(|client| [&client.writer, &client.adder, &client.locker]);
         commands.chain([&self.library])
     }
 
@@ -91,10 +91,10 @@ impl Load {
     pub(crate) fn await_progress(&self) -> Result<()> {
         let goals: Vec<_> = self
             .workers()
-            .map(|of| (of, of.rounds() + ROUNDS))
+            .map(|worker| (worker, worker.rounds() + ROUNDS))
             .collect();
         let reached = || {
-            let reached = goals.iter().all(|(of, goal)| of.rounds() >= *goal);
+            let reached = goals.iter().all(|(worker, goal)| worker.rounds() >= *goal);
             (reached || self.shared.failure.get().is_some()).then_some(())
         };
         wait_until("progress of all clients", reached, String::new);
@@ -112,21 +112,26 @@ impl Load {
         self.shared.stopped.store(true, Ordering::SeqCst);
         let ended = || {
             self.workers()
-                .all(|of| of.thread.is_finished())
+                .all(|worker| worker.thread.is_finished())
                 .then_some(())
         };
         wait_until("the end of all clients", ended, String::new);
         self.shared.check()?;
 
         let total = |worker: fn(&Clients) -> &Worker| -> u64 {
-            self.clients.iter().map(|of| worker(of).rounds()).sum()
+            self.clients
+                .iter()
+                .map(|client| worker(client).rounds())
+                .sum()
         };
-        let (additions, jobs) = (total(|of| &of.adder), total(|of| &of.locker));
+        let (additions, jobs) = (
+            total(|client| &client.adder),
+            total(|client| &client.locker),
+        );
         let updates = self.library.rounds();
-        let names = self
-            .clients
-            .iter()
-            .flat_map(|of| (0..of.writer.rounds()).map(|round| node_name(&of.version, round)));
+        let names = self.clients.iter().flat_map(|client| {
+            (0..client.writer.rounds()).map(|round| node_name(&client.version, round))
+        });
         let mut names: Vec<_> = names.collect();
         names.sort();
         let tokens = fs::read_to_string(self.folder.join("tokens"))?;
