@@ -66,18 +66,6 @@ enum Command {
         #[arg(long, default_value_t = u64::MAX, hide_default_value = true)]
         worlds: u64,
     },
-    /// Measure what a large partition map costs a leader, in time on this machine.
-    Scale {
-        /// Members of the group.
-        #[arg(long, default_value_t = 1000)]
-        members: u32,
-        /// Partitions of its map.
-        #[arg(long, default_value_t = 100_000)]
-        partitions: u32,
-        /// Clients that subscribe to the map for routing.
-        #[arg(long, default_value_t = 10_000)]
-        routers: u32,
-    },
     /// Switch off each rule in turn, search for a check that fails, and write `docs/internals/mutants.md`.
     #[cfg(feature = "mutants")]
     Mutants {
@@ -140,20 +128,6 @@ fn main() -> ExitCode {
             }
             run(seeds, threads, keep_going, &world.options(false))
         }
-        Command::Scale {
-            members,
-            partitions,
-            routers,
-        } => match folkmoot_sim::scenarios::scale(members, partitions, routers) {
-            Ok(report) => {
-                print!("{report}");
-                ExitCode::SUCCESS
-            }
-            Err(problem) => {
-                eprintln!("{problem}");
-                ExitCode::FAILURE
-            }
-        },
         Command::Soak { hours, worlds } => soak::run(soak::Length {
             time: Duration::from_secs_f64(hours * 3600.0),
             worlds,

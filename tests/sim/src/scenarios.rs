@@ -13,12 +13,9 @@ mod log;
 mod maps;
 mod plugins;
 mod revocations;
-mod scale;
 mod servers;
 mod sessions;
 mod watches;
-
-pub use scale::scale;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {

@@ -2,7 +2,6 @@
 //! or holds it back if the scenario asks for that.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use folkmoot_core::consensus::{ConsensusEvent, ProposeRefused, ProposedBatch, bootstrap_entry};
@@ -53,10 +52,6 @@ pub(super) struct Leader {
     pub(super) position: Option<Zxid>,
     /// Calls of policies that are not answered yet.
     pub(super) questions: VecDeque<(PolicyCallId, PolicyCall)>,
-    /// The longest step and the sum of all steps, in real time.
-    pub(super) steps: (Duration, Duration),
-    /// The size of all proposed batches, in bytes.
-    pub(super) proposed_bytes: usize,
     streams: u64,
 }
 
@@ -101,8 +96,6 @@ impl Leader {
             acknowledged: Vec::new(),
             position: None,
             questions: VecDeque::new(),
-            steps: (Duration::ZERO, Duration::ZERO),
-            proposed_bytes: 0,
             streams: 0,
         };
         let entries = vec![bootstrap_entry(bootstrap)];
@@ -180,7 +173,6 @@ impl Leader {
     }
 
     fn take(&mut self, batch: ProposedBatch) {
-        self.proposed_bytes += batch.payload.len();
         let (base, last) = (batch.base_zxid, self.last.1);
         match base == last {
             true => self.commit_entry(EntryKind::Batch, batch.last_zxid, batch.payload),
@@ -218,11 +210,7 @@ impl Leader {
     /// Runs until nothing more happens without time passing.
     pub(super) fn run(&mut self) -> Result<(), String> {
         for _ in 0..10_000 {
-            let started = Instant::now();
             let progress = self.execution.step(self.now, &mut self.runtime);
-            let (longest, all) = self.steps;
-            let took = started.elapsed();
-            self.steps = (longest.max(took), all + took);
             let mut busy = progress == Progress::More;
             while let Some(action) = self.execution.poll_action() {
                 busy = true;
@@ -386,7 +374,11 @@ impl Leader {
         let frames = self.frames.entry(client.stream).or_default();
         while let Some(frame) = frames.pop_front() {
             match frame {
-                ServerFrame::Reply { id: of, reply, .. } if of == id => return Ok(reply),
+                ServerFrame::Reply {
+                    id: answered,
+                    reply,
+                    ..
+                } if answered == id => return Ok(reply),
                 _ => {}
             }
         }

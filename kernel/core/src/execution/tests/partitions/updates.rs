@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use folkmoot_proto::client::{ClientFrame, ControlReply, Operation, ServerFrame};
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::partition::{
-    FullBody, Layout, MapDetail, MapOperation, MapUpdate, PartitionId, RoutingBody,
+    FullBody, Layout, MapConfig, MapDetail, MapOperation, MapUpdate, PartitionId, RoutingBody,
 };
 use folkmoot_proto::{Zxid, reply::Outcome};
 
@@ -92,6 +92,27 @@ fn a_router_gets_the_map_and_then_its_changes() {
         assert!(delta.body.len() <= 64 + 8, "{} bytes", delta.body.len());
     }
     assert!(!deltas.is_empty());
+}
+
+#[test]
+fn a_router_gets_at_most_8_bytes_for_each_partition_of_a_lost_member() {
+    let config = MapConfig {
+        offline_delay_ms: 0,
+        recovery_per_minute: 1_000_000,
+        ..config()
+    };
+    let mut shards = Shards::new(config, 200, 2);
+    shards.pass(2000);
+    let lost = shards.counts()["a"];
+    let router = shards.cluster.open(server(3));
+    watch(&mut shards, &router, MapDetail::Routing, None);
+    shards.cluster.frames(&router);
+    shards.close("a");
+    shards.pass(2000);
+    assert_eq!((lost, shards.counts()["b"]), (100, 200));
+    let deltas = updates(&shards.cluster.frames(&router));
+    let bytes: usize = deltas.iter().map(|delta| delta.body.len()).sum();
+    assert!((lost..=64 + 8 * lost).contains(&bytes), "{bytes} bytes");
 }
 
 #[test]
