@@ -16,6 +16,7 @@ mod cluster;
 mod process;
 pub mod projects;
 mod usage;
+pub mod zookeeper;
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;

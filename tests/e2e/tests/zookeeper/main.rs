@@ -9,11 +9,11 @@ mod rare_requests;
 mod read_only;
 mod tls;
 mod watches;
-mod wire;
 
 use std::time::Duration;
 
 use folkmoot_client::{Change, ChangeKind, Client, ContextChoice, NodeKind, WatchOptions};
+use folkmoot_e2e::zookeeper as wire;
 use folkmoot_e2e::{Cli, Cluster, PATIENCE, Process, Signal, free_ports};
 use zookeeper_client::{
     Acls, AddWatchMode, CreateMode, CreateOptions, Error, EventType, LockPrefix, PersistentWatcher,

@@ -3,124 +3,124 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 
-use folkmoot_e2e::PATIENCE;
+use crate::PATIENCE;
 
 // Operations.
-pub(crate) const CREATE: i32 = 1;
-pub(crate) const DELETE: i32 = 2;
-pub(crate) const EXISTS: i32 = 3;
-pub(crate) const GET_DATA: i32 = 4;
-pub(crate) const SET_DATA: i32 = 5;
-pub(crate) const GET_ACL: i32 = 6;
-pub(crate) const SET_ACL: i32 = 7;
-pub(crate) const GET_CHILDREN: i32 = 8;
-pub(crate) const SYNC: i32 = 9;
-pub(crate) const PING: i32 = 11;
-pub(crate) const CHECK: i32 = 13;
-pub(crate) const MULTI: i32 = 14;
-pub(crate) const CHECK_WATCHES: i32 = 17;
-pub(crate) const REMOVE_WATCHES: i32 = 18;
-pub(crate) const CREATE_CONTAINER: i32 = 19;
-pub(crate) const CREATE_TTL: i32 = 21;
-pub(crate) const MULTI_READ: i32 = 22;
-pub(crate) const AUTH: i32 = 100;
-pub(crate) const SET_WATCHES: i32 = 101;
-pub(crate) const GET_EPHEMERALS: i32 = 103;
-pub(crate) const COUNT_BELOW: i32 = 104;
-pub(crate) const SET_WATCHES_2: i32 = 105;
-pub(crate) const ADD_WATCH: i32 = 106;
-pub(crate) const WHO_AM_I: i32 = 107;
-pub(crate) const CLOSE: i32 = -11;
+pub const CREATE: i32 = 1;
+pub const DELETE: i32 = 2;
+pub const EXISTS: i32 = 3;
+pub const GET_DATA: i32 = 4;
+pub const SET_DATA: i32 = 5;
+pub const GET_ACL: i32 = 6;
+pub const SET_ACL: i32 = 7;
+pub const GET_CHILDREN: i32 = 8;
+pub const SYNC: i32 = 9;
+pub const PING: i32 = 11;
+pub const CHECK: i32 = 13;
+pub const MULTI: i32 = 14;
+pub const CHECK_WATCHES: i32 = 17;
+pub const REMOVE_WATCHES: i32 = 18;
+pub const CREATE_CONTAINER: i32 = 19;
+pub const CREATE_TTL: i32 = 21;
+pub const MULTI_READ: i32 = 22;
+pub const AUTH: i32 = 100;
+pub const SET_WATCHES: i32 = 101;
+pub const GET_EPHEMERALS: i32 = 103;
+pub const COUNT_BELOW: i32 = 104;
+pub const SET_WATCHES_2: i32 = 105;
+pub const ADD_WATCH: i32 = 106;
+pub const WHO_AM_I: i32 = 107;
+pub const CLOSE: i32 = -11;
 
 // Errors.
-pub(crate) const MARSHALLING: i32 = -5;
-pub(crate) const UNIMPLEMENTED: i32 = -6;
-pub(crate) const BAD_ARGUMENTS: i32 = -8;
-pub(crate) const NO_NODE: i32 = -101;
-pub(crate) const NO_AUTH: i32 = -102;
-pub(crate) const BAD_VERSION: i32 = -103;
-pub(crate) const EPHEMERAL_PARENT: i32 = -108;
-pub(crate) const NODE_EXISTS: i32 = -110;
-pub(crate) const NOT_EMPTY: i32 = -111;
-pub(crate) const BAD_ACL: i32 = -114;
-pub(crate) const AUTH_FAILED: i32 = -115;
-pub(crate) const NOT_READ_ONLY: i32 = -119;
-pub(crate) const NO_WATCHER: i32 = -121;
+pub const MARSHALLING: i32 = -5;
+pub const UNIMPLEMENTED: i32 = -6;
+pub const BAD_ARGUMENTS: i32 = -8;
+pub const NO_NODE: i32 = -101;
+pub const NO_AUTH: i32 = -102;
+pub const BAD_VERSION: i32 = -103;
+pub const EPHEMERAL_PARENT: i32 = -108;
+pub const NODE_EXISTS: i32 = -110;
+pub const NOT_EMPTY: i32 = -111;
+pub const BAD_ACL: i32 = -114;
+pub const AUTH_FAILED: i32 = -115;
+pub const NOT_READ_ONLY: i32 = -119;
+pub const NO_WATCHER: i32 = -121;
 
 /// The body of a request or a reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Body(pub(crate) Vec<u8>);
+pub struct Body(pub Vec<u8>);
 
-pub(crate) fn body() -> Body {
+pub fn body() -> Body {
     Body::default()
 }
 
 impl Body {
-    pub(crate) fn bytes(mut self, bytes: &[u8]) -> Self {
+    pub fn bytes(mut self, bytes: &[u8]) -> Self {
         self.0.extend(bytes);
         self
     }
 
-    pub(crate) fn int(self, number: i32) -> Self {
+    pub fn int(self, number: i32) -> Self {
         self.bytes(&number.to_be_bytes())
     }
 
-    pub(crate) fn long(self, number: i64) -> Self {
+    pub fn long(self, number: i64) -> Self {
         self.bytes(&number.to_be_bytes())
     }
 
-    pub(crate) fn flag(self, flag: bool) -> Self {
+    pub fn flag(self, flag: bool) -> Self {
         self.bytes(&[flag.into()])
     }
 
-    pub(crate) fn text(self, text: impl AsRef<[u8]>) -> Self {
+    pub fn text(self, text: impl AsRef<[u8]>) -> Self {
         self.int(text.as_ref().len() as i32).bytes(text.as_ref())
     }
 
     /// Adds an access control list that permits everything to one identity.
-    pub(crate) fn acl(self, scheme: &str, id: &str) -> Self {
+    pub fn acl(self, scheme: &str, id: &str) -> Self {
         self.int(1).int(31).text(scheme).text(id)
     }
 
     /// Adds an empty node that is open to all.
-    pub(crate) fn node(self, path: &str, flags: i32) -> Self {
+    pub fn node(self, path: &str, flags: i32) -> Self {
         self.text(path).text("").acl("world", "anyone").int(flags)
     }
 
     /// Adds the header of an operation in a `multi`, or of its result.
-    pub(crate) fn part(self, operation: i32) -> Self {
+    pub fn part(self, operation: i32) -> Self {
         self.int(operation).flag(false).int(0)
     }
 
     /// Adds the result of a failed operation in a `multi`.
-    pub(crate) fn failed(self, error: i32) -> Self {
+    pub fn failed(self, error: i32) -> Self {
         self.int(-1).flag(false).int(error).int(error)
     }
 
     /// Ends a `multi`.
-    pub(crate) fn end(self) -> Self {
+    pub fn end(self) -> Self {
         self.int(-1).flag(true).int(-1)
     }
 
     /// Returns the version in a body that is a stat.
-    pub(crate) fn version(&self) -> i32 {
+    pub fn version(&self) -> i32 {
         i32::from_be_bytes(at(&self.0, 32))
     }
 }
 
 /// The first frame in either direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Hello {
+pub struct Hello {
     /// Only from the client.
-    pub(crate) last_seen: i64,
-    pub(crate) timeout_ms: i32,
-    pub(crate) session: i64,
-    pub(crate) password: [u8; 16],
-    pub(crate) read_only: Option<bool>,
+    pub last_seen: i64,
+    pub timeout_ms: i32,
+    pub session: i64,
+    pub password: [u8; 16],
+    pub read_only: Option<bool>,
 }
 
 /// Requests a new session.
-pub(crate) const NEW: Hello = Hello {
+pub const NEW: Hello = Hello {
     last_seen: 0,
     timeout_ms: 40_000,
     session: 0,
@@ -128,39 +128,39 @@ pub(crate) const NEW: Hello = Hello {
     read_only: None,
 };
 
-pub(crate) struct Connection<S = TcpStream> {
+pub struct Connection<S = TcpStream> {
     stream: S,
     /// The answer of the server.
-    pub(crate) hello: Hello,
+    pub hello: Hello,
     /// The zxid of the last reply.
-    pub(crate) zxid: i64,
+    pub zxid: i64,
 }
 
-pub(crate) fn dial(address: &str) -> TcpStream {
-    let socket = TcpStream::connect(address).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+pub fn dial(address: &str) -> TcpStream {
+    let socket = TcpStream::connect(address).expect("a server that listens");
+    socket.set_read_timeout(Some(PATIENCE)).expect("a socket");
     socket
 }
 
 /// Opens a new session.
-pub(crate) fn session(address: &str) -> Connection {
-    Connection::open(dial(address), NEW).unwrap()
+pub fn session(address: &str) -> Connection {
+    Connection::open(dial(address), NEW).expect("a session")
 }
 
 /// Returns the answer to a command with four letters.
-pub(crate) fn command(address: &str, word: &str) -> String {
+pub fn command(address: &str, word: &str) -> String {
     let mut socket = dial(address);
-    socket.write_all(word.as_bytes()).unwrap();
-    std::io::read_to_string(socket).unwrap()
+    socket.write_all(word.as_bytes()).expect("a connection");
+    std::io::read_to_string(socket).expect("an answer")
 }
 
 fn at<const N: usize>(frame: &[u8], offset: usize) -> [u8; N] {
-    *frame[offset..].first_chunk().unwrap()
+    *frame[offset..].first_chunk().expect("a longer frame")
 }
 
 impl<S: Read + Write> Connection<S> {
     /// Returns `None` if the server closes the connection without an answer.
-    pub(crate) fn open(stream: S, hello: Hello) -> Option<Self> {
+    pub fn open(stream: S, hello: Hello) -> Option<Self> {
         let mut connection = Self {
             stream,
             hello,
@@ -181,13 +181,13 @@ impl<S: Read + Write> Connection<S> {
     }
 
     /// Sends a request, and returns the body of the reply or its error.
-    pub(crate) fn ask(&mut self, operation: i32, request: Body) -> Result<Body, i32> {
+    pub fn ask(&mut self, operation: i32, request: Body) -> Result<Body, i32> {
         self.send(operation, request);
         self.reply()
     }
 
     /// Returns the body of the next reply, or its error.
-    pub(crate) fn reply(&mut self) -> Result<Body, i32> {
+    pub fn reply(&mut self) -> Result<Body, i32> {
         let reply = self.receive().expect("an open connection");
         self.zxid = i64::from_be_bytes(at(&reply, 4));
         match i32::from_be_bytes(at(&reply, 12)) {
@@ -196,19 +196,19 @@ impl<S: Read + Write> Connection<S> {
         }
     }
 
-    pub(crate) fn send(&mut self, operation: i32, request: Body) {
+    pub fn send(&mut self, operation: i32, request: Body) {
         self.write(body().int(1).int(operation).bytes(&request.0));
     }
 
     /// Returns the next frame, or `None` if the connection is closed.
-    pub(crate) fn receive(&mut self) -> Option<Vec<u8>> {
+    pub fn receive(&mut self) -> Option<Vec<u8>> {
         let mut length = [0; 4];
         if let Err(error) = self.stream.read_exact(&mut length) {
             assert_ne!(error.kind(), ErrorKind::WouldBlock, "the server is silent");
             return None;
         }
         let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-        self.stream.read_exact(&mut frame).unwrap();
+        self.stream.read_exact(&mut frame).expect("a whole frame");
         Some(frame)
     }
 
