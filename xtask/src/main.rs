@@ -29,9 +29,9 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
   soak [--hours H]       Run the simulator on new seeds, and print the result
   mutants                Remove each rule of the kernel once, find a check that fails, and write
                          `docs/internals/mutants.md`
-  bench [ARGUMENTS]      Measure three servers with fsync on, and print ratios within the run
-  compare [ARGUMENTS]    Measure Folkmoot, ZooKeeper and etcd beside each other, and write
-                         `docs/reference/performance.md`
+  compare [ARGUMENTS]    Measure Folkmoot, ZooKeeper and etcd beside each other, and update the tables
+                         in `docs/reference/performance.md`
+  bench [ARGUMENTS]      Measure Folkmoot alone, like `compare --alone`
   release                Build the fastest `folkmoot`: profile servers under load, and optimise for that
   guests                 Build the plugins as components in `target/guests`
 ";
@@ -104,14 +104,12 @@ fn execute(arguments: &[String]) -> Result<()> {
             let simulator = ["run", "--package", "folkmoot-sim", "--features", "mutants"];
             cargo(&[&simulator[..], &["--", "mutants"]].concat())
         }
-        "bench" => {
-            build_guests(|guest| is_standard(guest) || guest == "for-tests/hostile")?;
-            run(build(&["folkmoot", "bench"]).arg(OPTIMISED))?;
-            Command::new(target_directory().join("optimised/bench"))
-        }
-        "compare" => {
+        "compare" | "bench" => {
             build_guests(is_recipe)?;
-            if !arguments.iter().any(|of| of.starts_with("--folkmoot")) {
+            if !arguments
+                .iter()
+                .any(|argument| argument.starts_with("--folkmoot"))
+            {
                 run(build(&["folkmoot"]).arg(OPTIMISED))?;
             }
             let mut compare = build(&["compare"]);
@@ -120,7 +118,9 @@ fn execute(arguments: &[String]) -> Result<()> {
                 compare.args(["--features", "folkmoot-compare/etcd"]);
             }
             run(compare.arg(OPTIMISED))?;
-            Command::new(target_directory().join("optimised/compare"))
+            let mut compare = Command::new(target_directory().join("optimised/compare"));
+            compare.args((command == "bench").then_some("--alone"));
+            compare
         }
         // Otherwise, `release --help` would start a long build.
         "release" if !arguments.is_empty() => {

@@ -171,7 +171,7 @@ impl Command {
             Self::Cluster(command) => cluster::run(global, command, out).await?,
             Self::Partition(command) => partition::run(global, command, out).await?,
             Self::Detector(command) => detector::run(global, command, out).await?,
-            Self::Bench(arguments) => bench::run(global, &arguments, out).await?,
+            Self::Bench(arguments) => bench::run(global, &arguments, out)?,
             Self::CompileComponent { .. } => unreachable!("`main` runs it before any thread"),
         }
         Ok(0)

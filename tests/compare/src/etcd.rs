@@ -9,12 +9,13 @@ use etcd_client::{
     Client, Compare, CompareOp, EventType, GetOptions, GetResponse, KeyValue, PutOptions,
     SortOrder, SortTarget, Txn, TxnOp, TxnOpResponse, TxnResponse, WatchOptions, WatchStream,
 };
+use folkmoot_bench::connection::{
+    Connection, Consistency, Recipe, SESSION_TIMEOUT, Swap, Versioned, Watch, count_request,
+};
 use tokio::sync::{Mutex, OnceCell};
 use tokio::task::JoinSet;
 
-use crate::connection::{
-    Connection, Consistency, Recipe, SESSION_TIMEOUT, Swap, Versioned, Watch, count_request,
-};
+use crate::clients::Dial;
 
 /// The number of operations that a transaction can have by default.
 const TRANSACTION: usize = 128;
@@ -121,11 +122,7 @@ impl Etcd {
     }
 }
 
-impl Connection for Etcd {
-    /// The key that stands for the grant.
-    type Grant = String;
-    type Watch = WatchStream;
-
+impl Dial for Etcd {
     async fn connect(endpoint: &str) -> Result<Self> {
         let mut client = Client::connect([endpoint], None).await?;
         // The client connects only when it sends the first request.
@@ -143,6 +140,13 @@ impl Connection for Etcd {
             let _ = self.0.client.lease_client().revoke(*lease).await;
         }
     }
+}
+
+impl Connection for Etcd {
+    /// The key that stands for the grant.
+    type Grant = String;
+    type Watch = Changes;
+    type Taken = ();
 
     async fn prepare(&self, _path: &str) -> Result<()> {
         Ok(())
@@ -196,12 +200,12 @@ impl Connection for Etcd {
         }))
     }
 
-    async fn watch(&self, path: &str) -> Result<WatchStream> {
+    async fn watch(&self, path: &str) -> Result<Changes> {
         count_request();
         let mut events = self.0.client.watch_client().watch(path, None).await?;
         let first = events.message().await?.context("the stream ended")?;
         ensure!(first.created(), "etcd has refused the watch");
-        Ok(events)
+        Ok(Changes(events))
     }
 
     async fn acquire(&self, recipe: Recipe, path: &str) -> Result<String> {
@@ -248,13 +252,16 @@ impl Connection for Etcd {
         Ok(())
     }
 
-    async fn put(&self, queue: &str, item: &[u8]) -> Result<()> {
+    async fn put(&self, queue: &str, items: &[&str]) -> Result<()> {
         static ITEMS: AtomicU64 = AtomicU64::new(0);
-        let number = ITEMS.fetch_add(1, Ordering::Relaxed);
-        self.create(&format!("{queue}/{number}"), item).await
+        for item in items {
+            let key = format!("{queue}/{}", ITEMS.fetch_add(1, Ordering::Relaxed));
+            self.create(&key, item.as_bytes()).await?;
+        }
+        Ok(())
     }
 
-    async fn take(&self, queue: &str) -> Result<()> {
+    async fn take(&self, queue: &str, _max: u32, (): &mut ()) -> Result<()> {
         let prefix = format!("{queue}/");
         loop {
             let first = one_by_creation(SortOrder::Ascend);
@@ -274,10 +281,12 @@ impl Connection for Etcd {
     }
 }
 
-impl Watch for WatchStream {
+pub(crate) struct Changes(WatchStream);
+
+impl Watch for Changes {
     async fn changed(&mut self) -> Result<()> {
         loop {
-            let message = self.message().await?.context("the stream ended")?;
+            let message = self.0.message().await?.context("the stream ended")?;
             if !message.events().is_empty() {
                 return Ok(());
             }

@@ -1,5 +1,5 @@
-//! `cargo xtask compare`: measures Folkmoot, ZooKeeper and etcd beside each other, and writes
-//! `docs/reference/performance.md`.
+//! `cargo xtask compare`: measures Folkmoot, ZooKeeper and etcd beside each other, and updates the
+//! tables in `docs/reference/performance.md`.
 
 #![allow(
     clippy::indexing_slicing,
@@ -7,16 +7,15 @@
 )]
 
 mod answers;
-mod connection;
+mod clients;
 #[cfg(feature = "etcd")]
 mod etcd;
-mod folkmoot;
-mod machine;
+mod load;
+mod maintenance;
 mod other;
 mod report;
 mod servers;
 mod situation;
-mod workload;
 mod zookeeper;
 
 use std::path::{Path, PathBuf};
@@ -25,33 +24,40 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Parser, ValueEnum};
-use folkmoot_e2e::{Cli, use_folkmoot};
+use folkmoot_bench::{Folkmoot, Workload, machine};
+use folkmoot_e2e::use_folkmoot;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 
+use clients::Dial;
+use load::{LOADS, Load};
 use other::{Other, Program};
-use report::{Place, Report, Sample};
-use servers::{Servers, System, start_folkmoot};
-use situation::{Figure, Situation};
-use workload::{LOADS, Load, Measured, Target, Workload};
+use report::{Figure, Report, SYNCS, Sample};
+use servers::{Own, Servers, System};
+use situation::Situation;
+use zookeeper::ZooKeeper;
 
-/// Measure Folkmoot, ZooKeeper and etcd beside each other, and write `docs/reference/performance.md`.
+/// Measure Folkmoot, ZooKeeper and etcd beside each other, and update the tables in
+/// `docs/reference/performance.md`.
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask compare")]
 struct Arguments {
-    /// Measure only these, and print the tables instead of writing the document.
+    /// Measure only these, and leave the page as it is.
     #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(names()))]
     only: Vec<String>,
-    /// Measure Folkmoot alone, with clients on all servers, for example under a profiler.
-    #[arg(long, requires = "only")]
+    /// Measure Folkmoot alone, also during a backup and a replacement, and leave the page as it is.
+    #[arg(long)]
     alone: bool,
+    /// Connect the clients of loads to the leader instead of all servers.
+    #[arg(long, requires = "only")]
+    leader: bool,
     /// Number of measurements for each figure, which is their median.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     repeats: u32,
     /// Duration of a measurement in seconds.
     #[arg(long, default_value_t = 5)]
     seconds: u64,
-    /// Number of nodes for measuring memory and restarts.
+    /// Number of nodes for measuring memory, restarts, backups and replacements; 0 skips these.
     #[arg(long, default_value_t = 1_000_000)]
     nodes: usize,
     /// Measure Folkmoot with ZooKeeper's client and ZooKeeper's recipes, through the gateway.
@@ -99,11 +105,22 @@ impl Arguments {
         self.only.is_empty() || self.only.contains(&name(value))
     }
 
-    /// Returns the directory for the data of all servers.
-    fn disk(&self) -> Result<PathBuf> {
-        let this = std::env::current_exe()?;
-        let here = this.parent().context("a program is in a directory")?;
-        Ok(self.directory.as_deref().unwrap_or(here).to_path_buf())
+    fn updates_page(&self) -> bool {
+        self.only.is_empty() && !self.alone
+    }
+
+    /// Returns how often a situation is measured.
+    fn repeats_of(&self, situation: Situation) -> u32 {
+        use Situation::{Backup, Failover, Nodes, Replacement, Watch};
+        match situation {
+            _ if !self.selects(&situation) => 0,
+            Nodes | Backup | Replacement if self.nodes == 0 => 0,
+            // The other systems have no such figures.
+            Backup | Replacement if self.updates_page() => 0,
+            Watch | Failover => self.repeats,
+            // They take long, or fill the servers.
+            _ => 1,
+        }
     }
 
     /// Returns whether a plugin of Folkmoot is needed. The names of its workloads begin with its
@@ -116,11 +133,7 @@ impl Arguments {
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let tasks = tokio::task::LocalSet::new();
-    tasks.block_on(&runtime, async {
+    folkmoot_bench::block_on(async {
         let mut terminated = signal(SignalKind::terminate())?;
         // Returning stops the servers, and deletes their data.
         tokio::select! {
@@ -129,224 +142,163 @@ fn main() -> Result<()> {
             _ = terminated.recv() => bail!("terminated"),
             result = compare(&arguments) => result,
         }
-    })
+    })?
 }
 
 async fn compare(arguments: &Arguments) -> Result<()> {
-    if let Some(requests) = arguments.answers {
-        if let Some(program) = &arguments.folkmoot {
-            use_folkmoot(program);
-        }
-        let program = Program::zookeeper(arguments.zookeeper.as_deref())?;
-        return answers::compare(program, &arguments.disk()?, requests, arguments.seed);
+    if let Some(program) = &arguments.folkmoot {
+        use_folkmoot(program);
     }
-    let mut comparison = Comparison::start(arguments)?;
-    comparison.measure_loads().await;
-    comparison.observe_situations().await;
-    let report = comparison.report;
-    if arguments.only.is_empty() {
-        let document =
+    let this = std::env::current_exe()?;
+    let disk = arguments.directory.as_deref().or(this.parent());
+    let disk = disk.context("a program is in a directory")?;
+    if let Some(requests) = arguments.answers {
+        let program = Program::zookeeper(arguments.zookeeper.as_deref())?;
+        return answers::compare(program, disk, requests, arguments.seed);
+    }
+    // They all run until the end, so that the systems can be measured in turn.
+    let mut clusters = start(arguments, disk)?;
+    let versions: Vec<_> = clusters.iter().map(|cluster| cluster.version()).collect();
+    let (repeats, seconds) = (arguments.repeats, arguments.seconds);
+    let settings = [
+        ("versions", versions.join(", ")),
+        (
+            "figures",
+            format!("median (range) of {repeats} × {seconds} s"),
+        ),
+        (
+            "nodes, for memory and restarts",
+            report::number(arguments.nodes as f64),
+        ),
+    ];
+    let mut report = Report {
+        systems: clusters.iter().map(|cluster| cluster.system()).collect(),
+        settings: settings
+            .map(|(name, value)| [name.to_owned(), value])
+            .into(),
+        samples: Vec::new(),
+    };
+    for (round, task) in tasks(arguments) {
+        let samples = task
+            .run_on_all(round, &mut clusters, arguments, disk)
+            .await?;
+        if round > 0 {
+            report.samples.extend(samples);
+        }
+    }
+    print!("{}{}", report.tables(), report.details());
+    if arguments.updates_page() {
+        let page =
             Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/performance.md");
-        std::fs::write(&document, report.document())?;
-        eprintln!("wrote {}", document.canonicalize()?.display());
-    } else {
-        print!("{}", report.tables());
+        std::fs::write(&page, report.update(&std::fs::read_to_string(&page)?)?)?;
+        eprintln!("updated {}", page.canonicalize()?.display());
     }
     // This comes last, so that a server that cannot be stopped does not cost the results.
-    comparison.clusters.into_iter().for_each(Servers::stop);
+    clusters.iter_mut().for_each(|cluster| cluster.stop());
     Ok(())
 }
 
-struct Comparison<'a> {
-    arguments: &'a Arguments,
-    /// The directory for the data of all servers.
-    disk: PathBuf,
-    /// They all run until the end, so that the systems can be measured in turn.
-    clusters: Vec<Servers>,
-    report: Report,
+/// Starts a cluster of each system that is installed.
+fn start(arguments: &Arguments, disk: &Path) -> Result<Vec<Box<dyn Servers>>> {
+    // Each of thousands of clients needs a socket, also in the servers.
+    let mut files = getrlimit(Resource::Nofile);
+    files.current = files.maximum;
+    setrlimit(Resource::Nofile, files)?;
+
+    eprintln!("starting Folkmoot");
+    let own = Own::start_all(disk, |plugin| arguments.needs(plugin), arguments.gateway)?;
+    let mut clusters: Vec<Box<dyn Servers>> = vec![Box::new(own)];
+    let zookeeper = Program::zookeeper(arguments.zookeeper.as_deref());
+    let etcd = Program::etcd(arguments.etcd.as_deref());
+    for (system, program) in [(System::ZooKeeper, zookeeper), (System::Etcd, etcd)] {
+        match program {
+            _ if arguments.alone || (arguments.gateway && system == System::Etcd) => {}
+            Ok(program) => {
+                eprintln!("starting {}", system.name());
+                clusters.push(Box::new(Other::start_all(program, disk)?));
+            }
+            Err(error) => eprintln!("skipping {}: {error:#}", system.name()),
+        }
+    }
+    Ok(clusters)
 }
 
-impl<'a> Comparison<'a> {
-    /// Starts a cluster of each system that is installed.
-    fn start(arguments: &'a Arguments) -> Result<Self> {
-        if let Some(program) = &arguments.folkmoot {
-            use_folkmoot(program);
-        }
-        let disk = &arguments.disk()?;
-        // Each of thousands of clients needs a socket, also in the servers.
-        let mut files = getrlimit(Resource::Nofile);
-        files.current = files.maximum;
-        setrlimit(Resource::Nofile, files)?;
-
-        eprintln!("starting Folkmoot");
-        let needs = |plugin: &str| arguments.needs(plugin);
-        let mut clusters = vec![start_folkmoot(disk, needs, arguments.gateway)?];
-        let zookeeper = Program::zookeeper(arguments.zookeeper.as_deref());
-        let etcd = Program::etcd(arguments.etcd.as_deref());
-        for (system, program) in [(System::ZooKeeper, zookeeper), (System::Etcd, etcd)] {
-            match program {
-                _ if arguments.alone || (arguments.gateway && system == System::Etcd) => {}
-                Ok(program) => {
-                    eprintln!("starting {}", system.name());
-                    clusters.push(Servers::Other(Other::start_all(program, disk)?));
-                }
-                Err(error) => eprintln!("skipping {}: {error:#}", system.name()),
-            }
-        }
-        let systems = clusters
-            .iter()
-            .map(|cluster| (cluster.system(), cluster.version()));
-        Ok(Self {
-            arguments,
-            disk: disk.to_path_buf(),
-            report: Report {
-                systems: systems.collect(),
-                repeats: arguments.repeats,
-                seconds: arguments.seconds,
-                nodes: arguments.nodes,
-                samples: Vec::new(),
-                figures: Vec::new(),
-            },
-            clusters,
-        })
+/// Returns what is measured, in its order and with its round. Round 0 warms up the JVM and all
+/// caches, and is not counted.
+fn tasks(arguments: &Arguments) -> Vec<(u32, Task)> {
+    let mut tasks = Vec::new();
+    for round in u32::from(arguments.alone)..=arguments.repeats {
+        let loads = LOADS.into_iter().filter(|load| arguments.selects(&load.1));
+        tasks.extend(loads.map(|load| (round, Task::Load(load))));
     }
-
-    async fn measure_loads(&mut self) {
-        let loads = LOADS.into_iter();
-        let loads: Vec<_> = loads
-            .filter(|load| self.arguments.selects(&load.workload))
-            .collect();
-        // Round 0 warms up the JVM and all caches, and is not counted.
-        let (first, places) = match self.arguments.alone {
-            true => (1, &[Place::AllServers][..]),
-            false => (0, &[Place::AllServers, Place::Leader][..]),
-        };
-        for round in first..=self.arguments.repeats {
-            for load in &loads {
-                let disk_rate = fsyncs_per_second(&self.disk);
-                for &place in places {
-                    let samples = self.measure(*load, place, disk_rate, round).await;
-                    if round > 0 {
-                        self.report.samples.extend(samples);
-                    }
-                }
-            }
-        }
+    for &situation in Situation::value_variants() {
+        let rounds = 1..=arguments.repeats_of(situation);
+        tasks.extend(rounds.map(|round| (round, Task::Situation(situation))));
     }
+    tasks
+}
 
+#[derive(Clone, Copy)]
+enum Task {
+    Load(Load),
+    Situation(Situation),
+}
+
+impl Task {
     /// Measures all systems, one immediately after the other.
-    async fn measure(
-        &mut self,
-        load: Load,
-        place: Place,
-        disk_rate: f64,
+    async fn run_on_all(
+        self,
         round: u32,
-    ) -> Vec<Sample> {
-        let (operation, size, place_name) = (load.operation(), load.size(), place.name());
-        eprint!("round {round}, {operation}, {size}, {place_name}:");
+        clusters: &mut [Box<dyn Servers>],
+        arguments: &Arguments,
+        disk: &Path,
+    ) -> Result<Vec<Sample>> {
+        let (load, title) = match self {
+            Self::Load(load) => (Some(load), format!("{}, {}", load.0, load.size())),
+            Self::Situation(situation) => (None, name(&situation)),
+        };
+        let syncs = load.map(|_| machine::disk(disk, Duration::from_secs(1)));
+        let syncs = syncs.transpose()?.map(|syncs| (SYNCS, syncs.per_second()));
         let mut samples = Vec::new();
-        for cluster in &mut self.clusters {
-            let system = cluster.system();
-            if system == System::Etcd && !load.is_in_etcd() {
-                continue;
-            }
-            let mut endpoints = cluster.endpoints();
-            let leader = endpoints.remove(cluster.leader());
-            if place == Place::Leader {
-                endpoints.clear();
-            }
-            // The leader comes last, so that a single client uses a follower in each system.
-            endpoints.push(leader);
-            let target = Target {
-                endpoints,
-                processes: cluster.processes(),
-                duration: Duration::from_secs(self.arguments.seconds),
-            };
-            let measured = match system {
-                System::Folkmoot if self.arguments.gateway => {
-                    workload::measure::<zookeeper::ZooKeeper>(load, &target).await
+        for cluster in clusters {
+            let (system, cluster) = (cluster.system(), cluster.as_mut());
+            let figures = match system {
+                System::Folkmoot if !arguments.gateway => {
+                    self.run::<Folkmoot>(cluster, arguments, disk).await
                 }
-                system => measure(system, load, &target).await,
+                System::Etcd if load.is_some_and(|load| !load.is_in_etcd()) => continue,
+                #[cfg(feature = "etcd")]
+                System::Etcd => self.run::<etcd::Etcd>(cluster, arguments, disk).await,
+                _ => self.run::<ZooKeeper>(cluster, arguments, disk).await,
             };
-            match &measured {
-                Ok(measured) => eprint!(" {} {:.0}/s", system.name(), measured.per_second),
-                Err(error) => eprint!(" {} failed: {error:#}", system.name()),
-            }
+            let result = match figures.as_deref() {
+                Ok([(name, value), ..]) => format!("{value:.1} {name}"),
+                Ok([]) => continue,
+                Err(error) => format!("failed: {error:#}"),
+            };
+            eprintln!("round {round}, {title}, {}: {result}", system.name());
+            let figures = figures.map(|figures| figures.into_iter().chain(syncs).collect());
             samples.push(Sample {
-                load,
-                place,
                 system,
-                measured: measured.ok(),
-                disk_rate,
+                load,
+                figures: figures.ok(),
             });
         }
-        eprintln!();
-        samples
+        Ok(samples)
     }
 
-    async fn observe_situations(&mut self) {
-        let situations = Situation::value_variants().iter();
-        for situation in situations.filter(|of| self.arguments.selects(*of)) {
-            let repeats = match situation {
-                // It fills the servers.
-                Situation::Nodes => 1,
-                // They take long, and vary little.
-                Situation::Idle | Situation::Clients | Situation::Sessions => 1,
-                _ => self.arguments.repeats,
-            };
-            for round in 1..=repeats {
-                for cluster in &mut self.clusters {
-                    let system = cluster.system();
-                    eprint!("round {round}, {}, {}:", name(situation), system.name());
-                    let nodes = self.arguments.nodes;
-                    let observed = match system {
-                        System::Folkmoot if self.arguments.gateway => {
-                            situation::observe::<zookeeper::ZooKeeper>(*situation, cluster, nodes)
-                                .await
-                        }
-                        _ => observe(*situation, cluster, nodes).await,
-                    };
-                    match observed {
-                        Ok(figures) => {
-                            for (name, value) in figures {
-                                eprint!(" {value:.1} {name};");
-                                self.report.figures.push((system, (name, value)));
-                            }
-                        }
-                        Err(error) => eprint!(" failed: {error:#}"),
-                    }
-                    eprintln!();
-                }
+    async fn run<C: Dial>(
+        self,
+        cluster: &mut dyn Servers,
+        arguments: &Arguments,
+        disk: &Path,
+    ) -> Result<Vec<Figure>> {
+        let duration = Duration::from_secs(arguments.seconds);
+        match self {
+            Self::Load(load) => load.measure::<C>(cluster, duration, arguments.leader).await,
+            Self::Situation(situation) => {
+                situation::observe::<C>(situation, cluster, disk, arguments.nodes).await
             }
         }
     }
-}
-
-async fn measure(system: System, load: Load, target: &Target) -> Result<Measured> {
-    match system {
-        System::Folkmoot => workload::measure::<folkmoot::Folkmoot>(load, target).await,
-        System::ZooKeeper => workload::measure::<zookeeper::ZooKeeper>(load, target).await,
-        #[cfg(feature = "etcd")]
-        System::Etcd => workload::measure::<etcd::Etcd>(load, target).await,
-        #[cfg(not(feature = "etcd"))]
-        System::Etcd => bail!("this program was built without etcd's client"),
-    }
-}
-
-async fn observe(of: Situation, cluster: &mut Servers, nodes: usize) -> Result<Vec<Figure>> {
-    match cluster.system() {
-        System::Folkmoot => situation::observe::<folkmoot::Folkmoot>(of, cluster, nodes).await,
-        System::ZooKeeper => situation::observe::<zookeeper::ZooKeeper>(of, cluster, nodes).await,
-        #[cfg(feature = "etcd")]
-        System::Etcd => situation::observe::<etcd::Etcd>(of, cluster, nodes).await,
-        #[cfg(not(feature = "etcd"))]
-        System::Etcd => bail!("this program was built without etcd's client"),
-    }
-}
-
-/// Measures how often the disk can sync 4 KiB in one second.
-fn fsyncs_per_second(disk: &Path) -> f64 {
-    let bench = ["bench", "disk", "--seconds", "1", "--directory", "."];
-    let measured = Cli::at_home(disk).ask(&bench);
-    measured["per_second"].as_f64().unwrap_or(f64::NAN)
 }

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, bail};
 use folkmoot_e2e::{Process, free_ports, wait_until};
 use tempfile::TempDir;
 
-use crate::servers::{SERVERS, System, directory};
+use crate::servers::{SERVERS, Servers, System, directory};
 
 /// The heap of a ZooKeeper server. It is committed at the start, so that it never grows during a
 /// measurement.
@@ -74,13 +74,6 @@ impl Program {
             bail!("it is not installed: run `apt install etcd-server`, or pass --etcd PROGRAM");
         }
         Ok(Self::Etcd { binary })
-    }
-
-    fn system(&self) -> System {
-        match self {
-            Self::ZooKeeper { .. } => System::ZooKeeper,
-            Self::Etcd { .. } => System::Etcd,
-        }
     }
 
     fn dialect(&self) -> Dialect {
@@ -199,39 +192,6 @@ impl Other {
         Ok(cluster)
     }
 
-    pub(crate) fn system(&self) -> System {
-        self.program.system()
-    }
-
-    pub(crate) fn version(&self) -> String {
-        let status = self.status(0).unwrap_or_default();
-        let marker = self.program.dialect().version;
-        let after = status.split_once(marker).map_or("", |(_, after)| after);
-        let digits = |c: char| c.is_ascii_digit() || c == '.';
-        let end = after.find(|c| !digits(c)).unwrap_or(after.len());
-        format!("{} {}", self.system().name(), &after[..end])
-    }
-
-    pub(crate) fn endpoints(&self) -> Vec<String> {
-        self.servers.iter().map(Server::endpoint).collect()
-    }
-
-    pub(crate) fn processes(&self) -> Vec<u32> {
-        let processes = self.servers.iter().filter_map(|of| of.process.as_ref());
-        processes.map(Process::id).collect()
-    }
-
-    pub(crate) fn kill(&mut self, server: usize) {
-        let process = self.servers[server].process.take();
-        drop(process.map(Process::kill));
-    }
-
-    pub(crate) fn start(&mut self, server: usize) {
-        let server = &mut self.servers[server];
-        server.process = Some(Process::start(&mut server.command));
-        self.wait_for_all();
-    }
-
     fn wait_for_all(&mut self) {
         let name = self.system().name();
         for server in 0..self.servers.len() {
@@ -262,8 +222,49 @@ impl Other {
         stream.read_to_string(&mut reply).ok()?;
         Some(reply)
     }
+}
 
-    pub(crate) fn leader(&self) -> usize {
+impl Servers for Other {
+    fn system(&self) -> System {
+        match self.program {
+            Program::ZooKeeper { .. } => System::ZooKeeper,
+            Program::Etcd { .. } => System::Etcd,
+        }
+    }
+
+    fn version(&self) -> String {
+        let status = self.status(0).unwrap_or_default();
+        let marker = self.program.dialect().version;
+        let after = status.split_once(marker).map_or("", |(_, after)| after);
+        let digits = |c: char| c.is_ascii_digit() || c == '.';
+        let end = after.find(|c| !digits(c)).unwrap_or(after.len());
+        format!("{} {}", self.system().name(), &after[..end])
+    }
+
+    fn endpoints(&self) -> Vec<String> {
+        self.servers.iter().map(Server::endpoint).collect()
+    }
+
+    fn processes(&mut self) -> Vec<u32> {
+        let processes = self
+            .servers
+            .iter()
+            .filter_map(|server| server.process.as_ref());
+        processes.map(Process::id).collect()
+    }
+
+    fn kill(&mut self, server: usize) {
+        let process = self.servers[server].process.take();
+        drop(process.map(Process::kill));
+    }
+
+    fn start(&mut self, server: usize) {
+        let server = &mut self.servers[server];
+        server.process = Some(Process::start(&mut server.command));
+        self.wait_for_all();
+    }
+
+    fn leader(&self) -> usize {
         let leads = |server: &usize| {
             let status = self.status(*server).unwrap_or_default();
             status.contains(self.program.dialect().leads)

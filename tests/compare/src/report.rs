@@ -1,244 +1,171 @@
-//! `docs/reference/performance.md`: medians, ranges, and how much they can be trusted.
+//! The tables of the comparison: medians, ranges, and how much they can be trusted.
 
-use std::fmt::Write as _;
-use std::process::Command;
+use anyhow::{Context as _, Result};
+use procfs_core::{CpuInfo, FromRead as _};
 
+use crate::load::{LOADS, Load};
 use crate::servers::System;
-use crate::situation::Figure;
-use crate::workload::{LOADS, Load, Measured};
 
-/// The servers to which the clients are connected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
-    AllServers,
-    Leader,
-}
+/// A figure and its name with the unit.
+pub(crate) type Figure = (&'static str, f64);
 
-impl Place {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::AllServers => "clients on all servers",
-            Self::Leader => "clients on the leader",
-        }
-    }
-}
+// The figures of a load. Those of costs are for one operation, and for all servers together.
+pub(crate) const RATE: &str = "per second";
+pub(crate) const P50: &str = "p50, ms";
+pub(crate) const P99: &str = "p99, ms";
+pub(crate) const REQUESTS: &str = "requests";
+pub(crate) const CPU: &str = "processor time, ms";
+pub(crate) const BYTES: &str = "bytes to disk";
+pub(crate) const SYNCS: &str = "`fdatasync` calls per second, without a cluster";
+pub(crate) const OTHERS: &str = "% of a processor that other programs used, with the idle servers";
+pub(crate) const STOLEN: &str = "% of a processor that other virtual machines used";
+
+/// The lines of the page between which the tables stand.
+const MARKERS: [&str; 2] = ["<!-- compare -->\n", "<!-- /compare -->\n"];
 
 /// One measurement of one system.
 pub(crate) struct Sample {
-    pub(crate) load: Load,
-    pub(crate) place: Place,
     pub(crate) system: System,
+    /// None for a situation.
+    pub(crate) load: Option<Load>,
     /// None if the measurement has failed.
-    pub(crate) measured: Option<Measured>,
-    /// How often the disk could sync in one second just before.
-    pub(crate) disk_rate: f64,
+    pub(crate) figures: Option<Vec<Figure>>,
 }
 
 pub(crate) struct Report {
-    /// The measured systems and their versions.
-    pub(crate) systems: Vec<(System, String)>,
-    pub(crate) repeats: u32,
-    pub(crate) seconds: u64,
-    /// The number of nodes for measuring memory and restarts.
-    pub(crate) nodes: usize,
+    pub(crate) systems: Vec<System>,
+    /// The names and values of the settings.
+    pub(crate) settings: Vec<[String; 2]>,
     pub(crate) samples: Vec<Sample>,
-    pub(crate) figures: Vec<(System, Figure)>,
 }
 
 impl Report {
-    /// Returns the whole document.
-    pub(crate) fn document(&self) -> String {
-        let introduction = include_str!("introduction.md");
-        let limits = include_str!("limits.md");
-        [introduction, &self.tables(), limits].concat()
-    }
-
-    /// Returns the conditions, and the tables of everything that was measured.
+    /// Returns the conditions, the rates and the situations.
     pub(crate) fn tables(&self) -> String {
-        let mut text = self.conditions();
-        if !self.samples.is_empty() {
-            for place in [Place::AllServers, Place::Leader] {
-                if self.samples.iter().all(|sample| sample.place != place) {
-                    continue;
-                }
-                let _ = write!(
-                    text,
-                    "\n## Rates with {}\n\n{}",
-                    place.name(),
-                    self.rates(place)
-                );
-            }
-            text += include_str!("costs.md");
-            text += &self.costs();
-        }
-        if !self.figures.is_empty() {
-            text += "\n## Notifications, failures and memory\n\n";
-            text += &self.situations();
-        }
-        text
+        [self.conditions(), self.rates(), self.situations()].concat()
     }
 
-    /// Describes the versions, the machine and its noise.
+    /// Returns the page with these tables in place of its own.
+    pub(crate) fn update(&self, page: &str) -> Result<String> {
+        let [begin, end] = MARKERS;
+        let (before, rest) = page.split_once(begin).context("the page has no marker")?;
+        let (_, after) = rest
+            .split_once(end)
+            .context("the page has only one marker")?;
+        Ok([before, begin, "\n", &self.tables(), end, after].concat())
+    }
+
+    /// Returns the table of the figures for which the page has no room.
+    pub(crate) fn details(&self) -> String {
+        let figures = [P50, REQUESTS, BYTES];
+        self.loads(&figures, |load| {
+            figures.map(|name| self.medians(load, name)).into()
+        })
+    }
+
+    /// Describes the settings, the machine and its noise.
     fn conditions(&self) -> String {
-        let all = |pick: fn(&Sample) -> Option<f64>| {
-            Values::of(self.samples.iter().filter_map(pick).collect())
-        };
-        let versions = self.systems.iter().map(|(_, version)| version.as_str());
-        let others = all(|sample| Some(sample.measured?.others * 100.0));
-        let stolen = all(|sample| Some(sample.measured?.stolen * 100.0));
         let processors = std::thread::available_parallelism().map_or(0, usize::from);
-        let rows = [
-            ("date", output("date", &["-u", "+%Y-%m-%d"])),
-            ("versions", versions.collect::<Vec<_>>().join(", ")),
-            (
-                "figures",
-                format!("median (range) of {} × {} s", self.repeats, self.seconds),
-            ),
-            ("nodes, for memory and restarts", number(self.nodes as f64)),
-            (
-                "machine",
-                format!("{processors} processors, {}", processor()),
-            ),
-            (
-                "`fdatasync` calls per second, without a cluster",
-                all(|of| Some(of.disk_rate)).to_string(),
-            ),
-            (
-                "% of a processor that other programs used, with the idle servers",
-                others.to_string(),
-            ),
-            (
-                "% of a processor that other virtual machines used",
-                stolen.to_string(),
-            ),
-        ];
-        let rows = rows.map(|(name, value)| format!("| {name} | {value} |\n"));
-        format!("| | |\n|---|---|\n{}", rows.concat())
+        let info = CpuInfo::from_file("/proc/cpuinfo").ok();
+        let model = info.as_ref().and_then(|info| info.model_name(0));
+        let machine = format!("{processors} processors, {}", model.unwrap_or("unknown"));
+        let mut rows = self.settings.clone();
+        rows.push(["machine".to_owned(), machine]);
+        for name in [SYNCS, OTHERS, STOLEN] {
+            rows.push([name.to_owned(), values(&self.samples, name).to_string()]);
+        }
+        table(&["", ""], rows.into_iter().map(Vec::from).collect())
     }
 
-    /// Returns the table of operations per second.
-    fn rates(&self, place: Place) -> String {
-        let mut table = format!(
-            "| operation | clients | {} | Folkmoot : ZooKeeper |\n|---|---|{}---|\n",
-            self.names(" | "),
-            "---|".repeat(self.systems.len())
-        );
-        for load in self.loads() {
-            let rate = |system| self.values(load, place, system, |of| of.per_second);
-            let cells = self.systems.iter().map(|(system, _)| {
-                let key = (load, place, *system);
-                let mut failed = self.samples.iter().filter(|of| of.measured.is_none());
-                match failed.any(|of| (of.load, of.place, of.system) == key) {
+    fn rates(&self) -> String {
+        let headings = [self.names(), vec!["Folkmoot : ZooKeeper", P99, CPU]];
+        self.loads(&headings.concat(), |load| {
+            let rate = |system| values(self.samples(system, load), RATE);
+            let cell = |system: &System| {
+                let mut samples = self.samples(*system, load);
+                match samples.any(|sample| sample.figures.is_none()) {
                     true => format!("{}, with failures", rate(*system)),
                     false => rate(*system).to_string(),
                 }
-            });
+            };
             let ratio = rate(System::Folkmoot).median / rate(System::ZooKeeper).median;
-            let _ = writeln!(
-                table,
-                "| {} | {} | {} | {} |",
-                load.operation(),
-                load.size(),
-                cells.collect::<Vec<_>>().join(" | "),
-                number(ratio)
-            );
-        }
-        table
+            let others = [
+                number(ratio),
+                self.medians(load, P99),
+                self.medians(load, CPU),
+            ];
+            self.systems.iter().map(cell).chain(others).collect()
+        })
     }
 
-    /// Returns the table of latencies and resources, with clients on all servers.
-    fn costs(&self) -> String {
-        let picks: [(&str, Pick); 5] = [
-            ("p50, ms", |of| of.p50),
-            ("p99, ms", |of| of.p99),
-            ("requests", |of| of.requests),
-            ("processor time, ms", |of| of.cpu),
-            ("bytes to disk", |of| of.written),
-        ];
-        let columns = picks.map(|(name, _)| format!(" {name} |")).concat();
-        let mut table = format!(
-            "| operation | clients |{columns}\n|---|---|{}\n",
-            "---|".repeat(5)
-        );
-        for load in self.loads() {
-            let _ = write!(table, "| {} | {} |", load.operation(), load.size());
-            for (_, pick) in picks {
-                let median = |system| self.values(load, Place::AllServers, system, pick).median;
-                let cells = self
-                    .systems
-                    .iter()
-                    .map(|(system, _)| number(median(*system)));
-                let _ = write!(table, " {} |", cells.collect::<Vec<_>>().join(" / "));
-            }
-            table.push('\n');
-        }
-        table
-    }
-
-    /// Returns the table of everything that is not a closed loop.
+    /// Returns the table of everything that is not a load.
     fn situations(&self) -> String {
-        let systems = self.systems.len();
-        let mut table = format!(
-            "| | {} |\n|---|{}\n",
-            self.names(" | "),
-            "---|".repeat(systems)
-        );
-        let mut names = Vec::new();
-        for (_, (name, _)) in &self.figures {
-            if !names.contains(name) {
-                names.push(*name);
+        let samples = self.samples.iter().filter(|sample| sample.load.is_none());
+        let mut rows = Vec::<Vec<String>>::new();
+        for &(name, _) in samples.flat_map(|sample| sample.figures.iter().flatten()) {
+            let cell = |system: &System| values(self.samples(*system, None), name).to_string();
+            if rows.iter().all(|row| row[0] != name) {
+                let cells = self.systems.iter().map(cell);
+                rows.push([name.to_owned()].into_iter().chain(cells).collect());
             }
         }
-        for name in names {
-            let _ = write!(table, "| {name} |");
-            for (system, _) in &self.systems {
-                let figures = self.figures.iter();
-                let figures = figures.filter(|(of, (figure, _))| (of, *figure) == (system, name));
-                let values = Values::of(figures.map(|(_, (_, value))| *value).collect());
-                let _ = write!(table, " {values} |");
-            }
-            table.push('\n');
-        }
-        table
+        table(&[vec![""], self.names()].concat(), rows)
     }
 
-    fn names(&self, separator: &str) -> String {
-        let names = self.systems.iter().map(|(system, _)| system.name());
-        names.collect::<Vec<_>>().join(separator)
-    }
-
-    /// Returns the loads that were measured.
-    fn loads(&self) -> impl Iterator<Item = Load> {
-        let measured = |load: &Load| self.samples.iter().any(|sample| sample.load == *load);
-        LOADS.into_iter().filter(measured)
-    }
-
-    fn values(&self, load: Load, place: Place, system: System, pick: Pick) -> Values {
-        let samples = self
-            .samples
-            .iter()
-            .filter(|sample| (sample.load, sample.place, sample.system) == (load, place, system));
-        Values::of(
-            samples
-                .filter_map(|sample| sample.measured.as_ref().map(pick))
-                .collect(),
+    /// Returns a table with a row for each load that was measured.
+    fn loads(&self, headings: &[&str], cells: impl Fn(Option<Load>) -> Vec<String>) -> String {
+        let measured = |load: &Load| self.samples.iter().any(|sample| sample.load == Some(*load));
+        let row = |load: Load| [vec![load.0.to_owned(), load.size()], cells(Some(load))].concat();
+        let rows = LOADS.into_iter().filter(measured).map(row);
+        table(
+            &[&["operation", "clients"], headings].concat(),
+            rows.collect(),
         )
+    }
+
+    /// Returns a figure of all systems, for one cell.
+    fn medians(&self, load: Option<Load>, name: &str) -> String {
+        let median = |system: &System| number(values(self.samples(*system, load), name).median);
+        Vec::from_iter(self.systems.iter().map(median)).join("/")
+    }
+
+    fn names(&self) -> Vec<&str> {
+        self.systems.iter().map(|system| system.name()).collect()
+    }
+
+    fn samples(&self, system: System, load: Option<Load>) -> impl Iterator<Item = &Sample> {
+        let samples = self.samples.iter();
+        samples.filter(move |sample| (sample.system, sample.load) == (system, load))
     }
 }
 
-/// Selects a figure of a measurement.
-type Pick = fn(&Measured) -> f64;
+/// Returns a table in Markdown and an empty line, or nothing if it has no rows.
+fn table(headings: &[&str], rows: Vec<Vec<String>>) -> String {
+    if rows.is_empty() {
+        return String::new();
+    }
+    let line = |cells: String| format!("| {cells} |\n").replace("  ", " ");
+    let rows: String = rows.iter().map(|row| line(row.join(" | "))).collect();
+    let rule = "|---".repeat(headings.len());
+    format!("{}{rule}|\n{rows}\n", line(headings.join(" | ")))
+}
+
+fn values<'a>(samples: impl IntoIterator<Item = &'a Sample>, name: &str) -> Values {
+    let figures = samples.into_iter().flat_map(|sample| &sample.figures);
+    let named = figures.flatten().filter(|figure| figure.0 == name);
+    Values::of(named.map(|(_, value)| *value).collect())
+}
 
 /// Several measurements of one figure. All are NaN if there is none.
 #[derive(Clone, Copy, Debug)]
-struct Values {
+pub(crate) struct Values {
     lowest: f64,
-    median: f64,
+    pub(crate) median: f64,
     highest: f64,
 }
 
 impl Values {
-    fn of(mut values: Vec<f64>) -> Self {
+    pub(crate) fn of(mut values: Vec<f64>) -> Self {
         values.sort_unstable_by(f64::total_cmp);
         let at = |index: usize| values.get(index).copied().unwrap_or(f64::NAN);
         Self {
@@ -261,7 +188,7 @@ impl std::fmt::Display for Values {
 }
 
 /// Formats a number with three significant digits, or as an integer with separators.
-fn number(value: f64) -> String {
+pub(crate) fn number(value: f64) -> String {
     if !value.is_finite() {
         return "–".to_owned();
     }
@@ -283,20 +210,6 @@ fn number(value: f64) -> String {
     separated
 }
 
-/// Returns the model of the processors.
-fn processor() -> String {
-    let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let model = info.lines().find(|line| line.starts_with("model name"));
-    let model = model.and_then(|line| line.split_once(": "));
-    model.map_or("unknown model", |(_, model)| model).to_owned()
-}
-
-fn output(program: &str, arguments: &[&str]) -> String {
-    let output = Command::new(program).args(arguments).output();
-    let text = output.map(|output| output.stdout).unwrap_or_default();
-    String::from_utf8_lossy(&text).trim().to_owned()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -312,5 +225,24 @@ mod tests {
         assert_eq!(text(&[12.34]), "12.3");
         assert_eq!(text(&[0.0]), "0");
         assert_eq!(text(&[]), "–");
+    }
+
+    #[test]
+    fn only_the_tables_of_the_page_are_replaced() {
+        let page = include_str!("../../../docs/reference/performance.md");
+        let report = Report {
+            systems: vec![System::Folkmoot],
+            settings: Vec::new(),
+            samples: vec![Sample {
+                system: System::Folkmoot,
+                load: None,
+                figures: Some(vec![("s of a test", 7.0)]),
+            }],
+        };
+        let updated = report.update(page).unwrap();
+        let (before, after) = (page.find(MARKERS[0]), page.find(MARKERS[1]));
+        assert!(updated.starts_with(&page[..before.unwrap()]));
+        let end = format!("| s of a test | 7.00 |\n\n{}", &page[after.unwrap()..]);
+        assert!(updated.ends_with(&end) && !updated.contains(LOADS[3].0));
     }
 }

@@ -15,7 +15,6 @@ mod cli;
 mod cluster;
 mod process;
 pub mod projects;
-mod usage;
 pub mod zookeeper;
 
 use std::path::{Path, PathBuf};
@@ -26,7 +25,6 @@ pub use cli::Cli;
 pub use cluster::{Address, Cluster, Status, free_ports, server};
 pub use process::{Blocked, Process, Ran};
 pub use rustix::process::Signal;
-pub use usage::Usage;
 
 /// The time limit for each condition that a caller waits for, generous enough for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);

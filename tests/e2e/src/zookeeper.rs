@@ -1,4 +1,5 @@
-//! ZooKeeper's protocol byte by byte, for requests that no client library sends.
+//! ZooKeeper's protocol byte by byte, for requests that no client library sends, and for load.
+//! It shares no code with the gateway, so that a mistake there is not repeated here.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -16,8 +17,10 @@ pub const SET_ACL: i32 = 7;
 pub const GET_CHILDREN: i32 = 8;
 pub const SYNC: i32 = 9;
 pub const PING: i32 = 11;
+pub const GET_CHILDREN_2: i32 = 12;
 pub const CHECK: i32 = 13;
 pub const MULTI: i32 = 14;
+pub const CREATE_2: i32 = 15;
 pub const CHECK_WATCHES: i32 = 17;
 pub const REMOVE_WATCHES: i32 = 18;
 pub const CREATE_CONTAINER: i32 = 19;
@@ -32,7 +35,13 @@ pub const ADD_WATCH: i32 = 106;
 pub const WHO_AM_I: i32 = 107;
 pub const CLOSE: i32 = -11;
 
+// Ids in place of that of a request.
+pub const EVENT_ID: i32 = -1;
+pub const PING_ID: i32 = -2;
+pub const AUTH_ID: i32 = -4;
+
 // Errors.
+pub const CONNECTION_LOSS: i32 = -4;
 pub const MARSHALLING: i32 = -5;
 pub const UNIMPLEMENTED: i32 = -6;
 pub const BAD_ARGUMENTS: i32 = -8;
@@ -57,7 +66,7 @@ pub fn body() -> Body {
 
 impl Body {
     pub fn bytes(mut self, bytes: &[u8]) -> Self {
-        self.0.extend(bytes);
+        self.0.extend_from_slice(bytes);
         self
     }
 
@@ -77,6 +86,15 @@ impl Body {
         self.int(text.as_ref().len() as i32).bytes(text.as_ref())
     }
 
+    /// Adds the length of a frame, and its content, without copying that.
+    pub fn frame(self, content: impl FnOnce(Self) -> Self) -> Self {
+        let start = self.0.len() + 4;
+        let mut all = content(self.int(0));
+        let length = (all.0.len() - start) as i32;
+        all.0[start - 4..start].copy_from_slice(&length.to_be_bytes());
+        all
+    }
+
     /// Adds an access control list that permits everything to one identity.
     pub fn acl(self, scheme: &str, id: &str) -> Self {
         self.int(1).int(31).text(scheme).text(id)
@@ -84,7 +102,13 @@ impl Body {
 
     /// Adds an empty node that is open to all.
     pub fn node(self, path: &str, flags: i32) -> Self {
-        self.text(path).text("").acl("world", "anyone").int(flags)
+        self.node_with(path, b"", flags)
+    }
+
+    /// Adds a node with a value that is open to all.
+    pub fn node_with(self, path: &str, value: &[u8], flags: i32) -> Self {
+        let node = self.text(path).text(value);
+        node.acl("world", "anyone").int(flags)
     }
 
     /// Adds the header of an operation in a `multi`, or of its result.
@@ -117,6 +141,28 @@ pub struct Hello {
     pub session: i64,
     pub password: [u8; 16],
     pub read_only: Option<bool>,
+}
+
+impl Hello {
+    /// Returns the frame of a client, with its length.
+    pub fn to_frame(self) -> Body {
+        body().frame(|frame| {
+            let frame = frame.int(0).long(self.last_seen).int(self.timeout_ms);
+            let frame = frame.long(self.session).text(self.password);
+            self.read_only.into_iter().fold(frame, Body::flag)
+        })
+    }
+
+    /// Reads the frame of a server, without its length.
+    pub fn from_answer(answer: &[u8]) -> Self {
+        Self {
+            last_seen: 0,
+            timeout_ms: i32::from_be_bytes(at(answer, 4)),
+            session: i64::from_be_bytes(at(answer, 8)),
+            password: at(answer, 20),
+            read_only: answer.get(36).map(|flag| *flag == 1),
+        }
+    }
 }
 
 /// Requests a new session.
@@ -166,17 +212,8 @@ impl<S: Read + Write> Connection<S> {
             hello,
             zxid: 0,
         };
-        let frame = body().int(0).long(hello.last_seen).int(hello.timeout_ms);
-        let frame = frame.long(hello.session).text(hello.password);
-        connection.write(hello.read_only.into_iter().fold(frame, Body::flag));
-        let answer = connection.receive()?;
-        connection.hello = Hello {
-            last_seen: 0,
-            timeout_ms: i32::from_be_bytes(at(&answer, 4)),
-            session: i64::from_be_bytes(at(&answer, 8)),
-            password: at(&answer, 20),
-            read_only: answer.get(36).map(|flag| *flag == 1),
-        };
+        connection.write(&hello.to_frame());
+        connection.hello = Hello::from_answer(&connection.receive()?);
         Some(connection)
     }
 
@@ -197,7 +234,11 @@ impl<S: Read + Write> Connection<S> {
     }
 
     pub fn send(&mut self, operation: i32, request: Body) {
-        self.write(body().int(1).int(operation).bytes(&request.0));
+        self.send_with_id(1, operation, &request);
+    }
+
+    pub fn send_with_id(&mut self, id: i32, operation: i32, request: &Body) {
+        self.write(&body().frame(|frame| frame.int(id).int(operation).bytes(&request.0)));
     }
 
     /// Returns the next frame, or `None` if the connection is closed.
@@ -212,8 +253,8 @@ impl<S: Read + Write> Connection<S> {
         Some(frame)
     }
 
-    fn write(&mut self, frame: Body) {
+    fn write(&mut self, frame: &Body) {
         // The next read reports a closed connection.
-        let _ = self.stream.write_all(&body().text(frame.0).0);
+        let _ = self.stream.write_all(&frame.0);
     }
 }

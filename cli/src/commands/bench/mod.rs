@@ -1,32 +1,32 @@
 //! `folkmoot bench`: measures a cluster with a closed loop of clients.
 
-mod beside;
-mod drive;
-mod machine;
 mod replan;
+mod report;
 
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::rc::Rc;
+use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use folkmoot_client::{
-    CallError, Client, ClientConfig, Counter, Delivery, Lock, NodeKind, Queue, Refusal, Session,
-    WriteError,
-};
-use hdrhistogram::Histogram;
-use serde::Serialize;
-use tokio::sync::Mutex;
+use folkmoot_bench::machine::{self, Usage};
+use folkmoot_bench::{Clients, ClosedLoop, Folkmoot, Measured, Mounts};
+use folkmoot_client::{Client, ClientConfig, NodeKind, Refusal, Session, WriteError};
+use futures_util::future::join_all;
 
 use crate::args::Global;
 use crate::commands::plugin::standard;
 use crate::connect;
 use crate::failure::Failure;
 use crate::ui::Output;
-use beside::Beside;
-use drive::{Measured, closed_loop};
-use machine::{Usage, Used};
-use replan::{Large, Replanned};
+use replan::Large;
+use report::{Beside, Repeated, Replanned, Report, Used};
+
+/// The number of sessions that call the mount of `--beside`.
+const BESIDE_SESSIONS: usize = 8;
+/// The number of nodes below one parent in `load`.
+const GROUP: usize = 1000;
+/// The exit code of a process that Ctrl-C has ended.
+const INTERRUPTED: i32 = 130;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Workload {
@@ -105,107 +105,15 @@ pub(crate) struct Bench {
     directory: PathBuf,
 }
 
-/// The JSON document that is printed. Latencies are in microseconds.
-#[derive(Debug, Serialize)]
-struct BenchReport {
-    workload: String,
-    clients: usize,
-    connections: usize,
-    pipeline: usize,
-    value_size: usize,
-    operations: u64,
-    errors: u64,
-    first_error: Option<String>,
-    elapsed_seconds: f64,
-    per_second: f64,
-    latency: Option<Latency>,
-    processes: Vec<Used>,
-    replan: Option<Replanned>,
-    beside: Option<Beside>,
-}
-
-#[derive(Debug, Serialize)]
-struct Latency {
-    min: u64,
-    p50: u64,
-    p90: u64,
-    p99: u64,
-    p999: u64,
-    max: u64,
-}
-
-impl From<&Histogram<u64>> for Latency {
-    fn from(histogram: &Histogram<u64>) -> Self {
-        Self {
-            min: histogram.min(),
-            p50: histogram.value_at_quantile(0.5),
-            p90: histogram.value_at_quantile(0.9),
-            p99: histogram.value_at_quantile(0.99),
-            p999: histogram.value_at_quantile(0.999),
-            max: histogram.max(),
-        }
-    }
-}
-
-impl std::fmt::Display for Latency {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self {
-            min,
-            p50,
-            p90,
-            p99,
-            p999,
-            max,
-        } = self;
-        writeln!(
-            f,
-            "latency in µs: min {min} · p50 {p50} · p90 {p90} · p99 {p99} · p99.9 {p999} · max {max}"
-        )
-    }
-}
-
-impl BenchReport {
-    fn to_text(&self) -> String {
-        use std::fmt::Write as _;
-        let mut text = format!(
-            "{}: {} clients × {} outstanding over {} connections, {} bytes\n{:.0} operations/s \
-             ({} in {:.2} s)\n",
-            self.workload,
-            self.clients,
-            self.pipeline,
-            self.connections,
-            self.value_size,
-            self.per_second,
-            self.operations,
-            self.elapsed_seconds
-        );
-        if let Some(latency) = &self.latency {
-            let _ = write!(text, "{latency}");
-        }
-        for used in &self.processes {
-            let _ = writeln!(text, "{used}");
-        }
-        if let Some(replan) = &self.replan {
-            text += &replan.to_text();
-        }
-        if let Some(beside) = &self.beside {
-            text += &beside.to_text();
-        }
-        if let Some(error) = &self.first_error {
-            let _ = writeln!(
-                text,
-                "{} operations failed; the first: {}",
-                self.errors,
-                folkmoot_io::escape::line(error)
-            );
-        }
-        text
+impl Bench {
+    fn duration(&self) -> Duration {
+        Duration::from_secs_f64(self.seconds)
     }
 }
 
 /// Runs one measurement. Clients connect only to the configured endpoints, so that a benchmark can
 /// use the leader alone.
-pub(crate) async fn run(global: &Global, options: &Bench, out: Output) -> Result<(), Failure> {
+pub(crate) fn run(global: &Global, options: &Bench, out: Output) -> Result<(), Failure> {
     if options.clients == 0 || options.pipeline == 0 {
         return Err(Failure::configuration(
             "--clients and --pipeline must be at least 1",
@@ -217,337 +125,226 @@ pub(crate) async fn run(global: &Global, options: &Bench, out: Output) -> Result
         ));
     }
     let report = if options.workload == Workload::Disk {
-        measure_disk(options)?
+        let measured = machine::disk(&options.directory, options.duration());
+        let measured = measured.map_err(|error| Failure::file(&options.directory, &error))?;
+        Report::new(options, 0, measured)
     } else {
         let mut config = connect::config(global)?;
         config.learn_servers = false;
-        measure_cluster(options, config).await?
+        // This thread belongs to a runtime already, whose tasks run on another one.
+        let measure = || folkmoot_bench::block_on(measure_cluster(options, &config));
+        let measured = std::thread::scope(|scope| scope.spawn(measure).join());
+        let measured = measured.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        measured.map_err(Failure::configuration)??
     };
-    let document = serde_json::to_value(&report).map_err(Failure::configuration)?;
-    out.print_lines(report.to_text().trim_end().lines(), &document)
+    out.print_lines(report.lines(), &report)
 }
 
-fn measure_disk(options: &Bench) -> Result<BenchReport, Failure> {
-    let duration = Duration::from_secs_f64(options.seconds);
-    let latency = machine::disk(&options.directory, duration)
-        .map_err(|error| Failure::file(&options.directory, &error))?;
-    let measured = Measured {
-        operations: latency.len(),
-        errors: 0,
-        first_error: None,
-        elapsed: duration,
-        latency,
-    };
-    Ok(report(options, 0, &measured, Vec::new()))
-}
-
-async fn measure_cluster(options: &Bench, config: ClientConfig) -> Result<BenchReport, Failure> {
+async fn measure_cluster(options: &Bench, config: &ClientConfig) -> Result<Report, Failure> {
     let connections = options.connections.unwrap_or(options.clients.min(8)).max(1);
-    let (clients, sessions) = connect(config.clone(), connections, options.clients).await?;
-    if let Some(session) = sessions.first() {
-        let called = match options.workload {
-            Workload::Lock => Some(&options.locks),
-            Workload::Counter => Some(&options.counter),
-            Workload::Queue => Some(&options.queues),
-            _ => None,
-        };
-        for mount in called.into_iter().chain(options.beside.first()) {
-            standard::mount_if_unused(session, mount).await?;
+    let run = Run::connect(options, config, connections).await?;
+    let mut large = None;
+    if let Some(Folkmoot { session, .. }) = run.clients.connections.first() {
+        run.prepare(session).await?;
+        if options.workload == Workload::Replan {
+            large = Some(Large::begin(options, config, session).await?);
         }
     }
-    let run = Run {
-        root: format!("/bench-{}", std::process::id()),
-        sessions,
-    };
-    run.prepare(options).await?;
-    let large = match (options.workload, run.sessions.first()) {
-        (Workload::Replan, Some(admin)) => Some(Large::begin(options, &config, admin).await?),
-        _ => None,
-    };
-    let before: Vec<Usage> = options.processes.iter().map(|id| Usage::of(*id)).collect();
-    let began = Instant::now();
-    let measured = run.measure(options).await;
-    let elapsed = began.elapsed();
-    let used = options
-        .processes
-        .iter()
-        .zip(before)
-        .map(|(id, before)| Usage::of(*id).since(before, *id, elapsed))
-        .collect();
-    let mut report = report(options, connections, &measured, used);
-    if let Some(large) = large {
-        report.replan = Some(run.replan(options, large, report.latency.as_ref()).await?);
+    let usages = || options.processes.iter().map(|id| (*id, Usage::of(&[*id])));
+    let before: Vec<_> = usages().collect();
+    let mut report = Report::new(options, connections, run.measure().await);
+    for ((id, after), (_, before)) in usages().zip(before) {
+        let used = Used::new(id, after.since(before), report.elapsed_seconds);
+        report.processes.push(used);
     }
-    report.beside = beside::measure(&run, options, &config, report.latency.as_ref()).await?;
-    run.finish(options).await;
-    for client in clients {
-        client.close().await;
+    if let Some(mut large) = large {
+        let (measured, lost) = tokio::join!(run.measure(), large.lose(options));
+        report.replan = Some(Replanned {
+            members: options.members,
+            partitions: options.partitions,
+            repeated: Repeated::new(measured, &report)?,
+            lost: lost?,
+        });
+        large.end().await?;
     }
+    report.beside = beside(&run, config, &report).await?;
+    run.finish().await;
     Ok(report)
 }
 
-fn report(
-    options: &Bench,
-    connections: usize,
-    measured: &Measured,
-    processes: Vec<Used>,
-) -> BenchReport {
-    let seconds = measured.elapsed.as_secs_f64();
-    BenchReport {
-        workload: options
-            .workload
-            .to_possible_value()
-            .map_or_else(String::new, |value| value.get_name().to_owned()),
-        clients: options.clients,
-        connections,
-        pipeline: options.pipeline,
-        value_size: options.value_size,
-        operations: measured.operations,
-        errors: measured.errors,
-        first_error: measured.first_error.clone(),
-        elapsed_seconds: seconds,
-        per_second: measured.operations as f64 / seconds.max(f64::EPSILON),
-        latency: latency(measured),
-        processes,
-        replan: None,
-        beside: None,
+/// Repeats the measurement while other sessions call `--beside`, each without a pause.
+async fn beside(
+    run: &Run<'_>,
+    config: &ClientConfig,
+    alone: &Report,
+) -> Result<Option<Beside>, Failure> {
+    let [mount, operation, payload] = run.options.beside.as_slice() else {
+        return Ok(None);
+    };
+    let client = Client::connect(config.clone()).await?;
+    let (mut sessions, mut calling) = (Vec::new(), ClosedLoop::default());
+    for _ in 0..BESIDE_SESSIONS {
+        let session = client.open_session().await?;
+        sessions.push(session.clone());
+        let (mount, operation, payload) = (mount.clone(), operation.clone(), payload.clone());
+        calling.add(async move |_| {
+            session.call(&mount, &operation, payload.clone()).await?;
+            Ok(())
+        });
     }
-}
-
-fn latency(measured: &Measured) -> Option<Latency> {
-    (!measured.latency.is_empty()).then(|| Latency::from(&measured.latency))
-}
-
-/// Opens `count` sessions, distributed evenly over `connections` connections.
-async fn connect(
-    config: ClientConfig,
-    connections: usize,
-    count: usize,
-) -> Result<(Vec<Client>, Vec<Session>), Failure> {
-    let mut clients = Vec::with_capacity(connections);
-    for _ in 0..connections {
-        clients.push(Client::connect(config.clone()).await?);
+    let measured = run.measure().await;
+    let called = calling.take();
+    drop(calling);
+    for session in sessions {
+        session.close().await?;
     }
-    let mut sessions = Vec::with_capacity(count);
-    for client in clients.iter().cycle().take(count) {
-        sessions.push(client.open_session().await?);
-    }
-    Ok((clients, sessions))
+    client.close().await;
+    Ok(Some(Beside {
+        calls: called.operations,
+        refused: called.errors,
+        repeated: Repeated::new(measured, alone)?,
+    }))
 }
 
 /// The sessions of a benchmark, and the path below which they write.
-struct Run {
+struct Run<'a> {
+    options: &'a Bench,
     root: String,
-    sessions: Vec<Session>,
+    connections: Vec<Client>,
+    clients: Clients<Folkmoot>,
 }
 
-/// Puts items into a queue until the task is aborted.
-async fn produce(queue: Queue, item: String) {
-    loop {
-        // The queue can be full if there are more producers than workers can serve.
-        if queue.put(&item).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
+impl<'a> Run<'a> {
+    /// Opens the sessions, distributed evenly over `count` connections.
+    async fn connect(
+        options: &'a Bench,
+        config: &ClientConfig,
+        count: usize,
+    ) -> Result<Self, Failure> {
+        let mut connections = Vec::new();
+        for _ in 0..count {
+            connections.push(Client::connect(config.clone()).await?);
         }
+        let mounts = Rc::new(Mounts {
+            locks: options.locks.clone(),
+            counter: options.counter.clone(),
+            queues: options.queues.clone(),
+        });
+        let mut sessions = Vec::new();
+        for client in connections.iter().cycle().take(options.clients) {
+            sessions.push(Folkmoot {
+                client: client.clone(),
+                session: client.open_session().await?,
+                mounts: Rc::clone(&mounts),
+            });
+        }
+        let root = format!("/bench-{}", std::process::id());
+        let nodes = (0..options.clients).map(|client| format!("{root}/{client}"));
+        let clients = Clients {
+            connections: sessions,
+            depth: options.pipeline,
+            path: "bench".into(),
+            nodes: nodes.collect(),
+            value: "x".repeat(options.value_size).into(),
+        };
+        Ok(Self {
+            options,
+            root,
+            connections,
+            clients,
+        })
     }
-}
 
-impl Run {
-    async fn prepare(&self, options: &Bench) -> Result<(), Failure> {
-        for (client, session) in self.sessions.iter().enumerate() {
-            if client == 0 {
-                session.create(&self.root, "", NodeKind::PERSISTENT).await?;
-            }
-            let value = vec![b'.'; options.value_size];
-            session
-                .create(&self.node(client), value, NodeKind::PERSISTENT)
-                .await?;
+    /// Returns each session with its node.
+    fn sessions(&self) -> impl Iterator<Item = (&Session, &String)> + Clone {
+        let sessions = self
+            .clients
+            .connections
+            .iter()
+            .map(|client| &client.session);
+        sessions.zip(self.clients.nodes.iter())
+    }
+
+    /// Mounts the standard plugins that are called, and creates the nodes.
+    async fn prepare(&self, admin: &Session) -> Result<(), Failure> {
+        let called = match self.options.workload {
+            Workload::Lock => Some(&self.options.locks),
+            Workload::Counter => Some(&self.options.counter),
+            Workload::Queue => Some(&self.options.queues),
+            _ => None,
+        };
+        for mount in called.into_iter().chain(self.options.beside.first()) {
+            standard::mount_if_unused(admin, mount).await?;
+        }
+        admin.create(&self.root, "", NodeKind::PERSISTENT).await?;
+        for (session, node) in self.sessions() {
+            let value = self.clients.value.as_bytes();
+            session.create(node, value, NodeKind::PERSISTENT).await?;
         }
         Ok(())
     }
 
-    fn node(&self, client: usize) -> String {
-        format!("{}/{client}", self.root)
+    async fn measure(&self) -> Measured {
+        let running = self.clients.start(match self.options.workload {
+            Workload::Write | Workload::Replan => folkmoot_bench::Workload::Write,
+            Workload::Read => folkmoot_bench::Workload::LocalRead,
+            Workload::Lock => folkmoot_bench::Workload::Lock,
+            Workload::Counter => folkmoot_bench::Workload::Counter,
+            Workload::Queue => folkmoot_bench::Workload::Queue,
+            Workload::Load | Workload::Disk => return self.load().await,
+        });
+        let (interrupt, interrupted) = tokio::sync::oneshot::channel::<()>();
+        tokio::spawn(async move {
+            connect::interrupt().await;
+            drop(interrupt);
+            // Another Ctrl-C ends the process, whose requests may be stuck.
+            connect::interrupt().await;
+            std::process::exit(INTERRUPTED);
+        });
+        let _ = tokio::time::timeout(self.options.duration(), interrupted).await;
+        running.finish().await
     }
 
-    /// Repeats the measurement while the large map loses members.
-    async fn replan(
-        &self,
-        options: &Bench,
-        mut large: Large,
-        before: Option<&Latency>,
-    ) -> Result<Replanned, Failure> {
-        let duration = Duration::from_secs_f64(options.seconds);
-        let pause = Duration::from_secs_f64(options.loss_every);
-        let (measured, lost) = tokio::join!(self.measure(options), large.lose(duration, pause));
-        if let Some(error) = measured.first_error {
-            return Err(Failure::configuration(error));
-        }
-        large
-            .end(options, lost?, (before, latency(&measured)))
-            .await
-    }
-
-    async fn measure(&self, options: &Bench) -> Measured {
-        let duration = Duration::from_secs_f64(options.seconds);
-        let nodes: Vec<(Session, String)> = self
-            .sessions
-            .iter()
-            .enumerate()
-            .map(|(client, session)| (session.clone(), self.node(client)))
-            .collect();
-        let value = vec![b'x'; options.value_size];
-        match options.workload {
-            Workload::Write | Workload::Replan => {
-                closed_loop(
-                    nodes,
-                    options.pipeline,
-                    duration,
-                    move |(session, path), _| {
-                        let value = value.clone();
-                        async move { session.set(&path, value, None).await.map(|_| ()) }
-                    },
-                )
-                .await
-            }
-            Workload::Read => {
-                closed_loop(
-                    nodes,
-                    options.pipeline,
-                    duration,
-                    |(session, path), _| async move { session.get(&path).await.map(|_| ()) },
-                )
-                .await
-            }
-            Workload::Lock => {
-                let mount = options.locks.clone();
-                closed_loop(
-                    nodes,
-                    options.pipeline,
-                    duration,
-                    move |(session, _), lane| {
-                        let lock = Lock::new(&session, &mount, &format!("bench-{lane}"));
-                        async move { lock.acquire().await?.release().await }
-                    },
-                )
-                .await
-            }
-            Workload::Counter => {
-                let mount = options.counter.clone();
-                closed_loop(nodes, options.pipeline, duration, move |(session, _), _| {
-                    let counter = Counter::new(&session, &mount);
-                    async move { counter.add(1).await.map(|_| ()) }
-                })
-                .await
-            }
-            Workload::Queue => self.queue(options).await,
-            Workload::Load | Workload::Disk => self.load(options).await,
-        }
-    }
-
-    async fn queue(&self, options: &Bench) -> Measured {
-        let queue = |session: &Session| Queue::new(session, &options.queues, "bench");
-        let (producers, workers) = self.sessions.split_at(self.sessions.len() / 2);
-        let lanes = |sessions: &[Session]| -> Vec<Queue> {
-            let lanes = sessions.iter().flat_map(|of| vec![of; options.pipeline]);
-            lanes.map(queue).collect()
-        };
-        let value = "x".repeat(options.value_size);
-        let producing: Vec<_> = lanes(producers)
-            .into_iter()
-            .map(|queue| tokio::spawn(produce(queue, value.clone())))
-            .collect();
-        // Each worker acknowledges its last item when it takes the next one.
-        let workers = lanes(workers)
-            .into_iter()
-            .map(|queue| (queue, Arc::new(Mutex::new(None::<Delivery>))))
-            .collect();
-        let duration = Duration::from_secs_f64(options.seconds);
-        let work = |(queue, last): (Queue, Arc<Mutex<Option<Delivery>>>), _| async move {
-            let mut last = last.lock().await;
-            *last = Some(match last.take() {
-                Some(delivery) => delivery.next().await?,
-                None => queue.take().await?,
-            });
-            Ok::<_, CallError>(())
-        };
-        let measured = closed_loop(workers, 1, duration, work).await;
-        producing.iter().for_each(tokio::task::JoinHandle::abort);
-        measured
-    }
-
-    /// Creates the nodes in groups of 1,000 below a parent, similar to real applications.
-    async fn load(&self, options: &Bench) -> Measured {
-        let began = Instant::now();
-        let lanes = self.sessions.len() * options.pipeline;
-        let mut tasks = Vec::with_capacity(lanes);
-        for lane in 0..lanes {
-            let Some(session) = self.sessions.get(lane % self.sessions.len()).cloned() else {
-                continue;
-            };
-            let (root, nodes, size) = (self.root.clone(), options.nodes, options.value_size);
-            tasks.push(tokio::spawn(async move {
-                let groups = (0..nodes.div_ceil(GROUP)).skip(lane).step_by(lanes);
-                load_groups(&session, &root, groups, nodes, size).await
-            }));
-        }
-        let mut measured = Measured {
-            operations: 0,
-            errors: 0,
-            first_error: None,
-            elapsed: Duration::ZERO,
-            latency: drive::new_histogram(),
-        };
-        for task in tasks {
-            match task.await {
-                Ok(Ok(created)) => measured.operations += created,
-                Ok(Err(error)) => {
-                    measured.errors += 1;
-                    measured.first_error.get_or_insert(error.to_string());
+    /// Creates the nodes in groups below a parent, similar to real applications.
+    async fn load(&self) -> Measured {
+        let mut measured = Measured::default();
+        let (nodes, value) = (self.options.nodes, self.clients.value.as_bytes());
+        let lanes = self.options.clients * self.options.pipeline;
+        let create = async |(lane, (session, _)): (usize, (&Session, _))| {
+            let mut created = 0;
+            for group in (lane..nodes.div_ceil(GROUP)).step_by(lanes) {
+                let parent = format!("{}/group-{group:06}", self.root);
+                match session.create(&parent, "", NodeKind::PERSISTENT).await {
+                    Ok(_) | Err(WriteError::Refused(Refusal::NodeExists { .. })) => {}
+                    Err(error) => return Err(error),
                 }
-                Err(_) => measured.errors += 1,
+                for node in (group * GROUP..nodes).take(GROUP) {
+                    let path = format!("{parent}/node-{node:08}");
+                    session.create(&path, value, NodeKind::PERSISTENT).await?;
+                    created += 1;
+                }
+            }
+            Ok(created)
+        };
+        for lane in join_all((0..lanes).zip(self.sessions().cycle()).map(create)).await {
+            match lane {
+                Ok(created) => measured.operations += created,
+                Err(error) => measured.failed(error),
             }
         }
-        measured.elapsed = began.elapsed();
-        measured
+        measured.end()
     }
 
-    async fn finish(&self, options: &Bench) {
-        if options.workload != Workload::Load {
-            for (client, session) in self.sessions.iter().enumerate() {
+    async fn finish(self) {
+        for (session, node) in self.sessions() {
+            if self.options.workload != Workload::Load {
                 // Remaining nodes do no harm: the next run uses another path.
-                let _ = session.delete(&self.node(client), None).await;
+                let _ = session.delete(node, None).await;
             }
-        }
-        for session in &self.sessions {
             let _ = session.close().await;
         }
-    }
-}
-
-/// The number of nodes below one parent in `load`.
-const GROUP: usize = 1000;
-
-async fn load_groups(
-    session: &Session,
-    root: &str,
-    groups: impl Iterator<Item = usize>,
-    nodes: usize,
-    size: usize,
-) -> Result<u64, WriteError> {
-    let mut created = 0;
-    for group in groups {
-        let parent = format!("{root}/group-{group:06}");
-        match session.create(&parent, "", NodeKind::PERSISTENT).await {
-            Ok(_) | Err(WriteError::Refused(Refusal::NodeExists { .. })) => {}
-            Err(error) => return Err(error),
-        }
-        for node in (group * GROUP..nodes).take(GROUP) {
-            let path = format!("{parent}/node-{node:08}");
-            session
-                .create(&path, vec![b'v'; size], NodeKind::PERSISTENT)
-                .await?;
-            created += 1;
+        for connection in self.connections {
+            connection.close().await;
         }
     }
-    Ok(created)
 }

@@ -1,19 +1,26 @@
 //! ZooKeeper, through its client protocol.
 
+mod pipeline;
 mod recipes;
-mod wire;
 
 use std::rc::Rc;
 
 use anyhow::{Context as _, Result, ensure};
-use bytes::{Buf as _, BufMut as _, BytesMut};
+use bytes::{Buf as _, Bytes};
+use folkmoot_bench::connection::{self, Connection, Consistency, Recipe, Swap, Versioned};
+use folkmoot_e2e::zookeeper::{
+    BAD_VERSION, CLOSE, CREATE, DELETE, EXISTS, GET_CHILDREN_2, GET_DATA, MULTI, NO_NODE,
+    NODE_EXISTS, SET_DATA, SYNC,
+};
 use tokio::sync::oneshot;
 
-use crate::connection::{Connection, Consistency, Recipe, Swap, Versioned};
-use wire::{Request, Wire, ZooKeeperError, put_bytes, take_bytes, take_string};
+use crate::clients::Dial;
+pub(crate) use pipeline::take_text;
+use pipeline::{Code, Pipeline, take_bytes};
 
 /// The number of operations in one `multi`. The default limit is 1 MiB.
-const MULTI: usize = 500;
+const BATCH: usize = 500;
+const ANY_VERSION: i32 = -1;
 
 #[derive(Clone, Copy)]
 enum Mode {
@@ -25,100 +32,85 @@ enum Mode {
 
 /// A session on a connection to one server.
 #[derive(Clone)]
-pub(crate) struct ZooKeeper(Rc<Wire>);
-
-/// The arguments of a request that concerns a node, and may leave a watch there.
-fn node(path: &str, watch: Option<bool>) -> impl FnOnce(&mut BytesMut) {
-    move |to| {
-        put_bytes(to, path.as_bytes());
-        if let Some(watch) = watch {
-            to.put_u8(watch.into());
-        }
-    }
-}
-
-fn put_create(to: &mut BytesMut, path: &str, value: &[u8], mode: Mode) {
-    put_bytes(to, path.as_bytes());
-    put_bytes(to, value);
-    // One access rule: everybody may do everything.
-    to.put_i32(1);
-    to.put_i32(0b11111);
-    put_bytes(to, b"world");
-    put_bytes(to, b"anyone");
-    to.put_i32(mode as i32);
-}
+pub(crate) struct ZooKeeper(Rc<Pipeline>);
 
 impl ZooKeeper {
     /// Creates a node, and returns its path. If its parents are missing, this creates them first,
     /// as Curator does.
-    async fn make(&self, path: &str, value: &[u8], mode: Mode) -> Result<String, ZooKeeperError> {
+    async fn make(&self, path: &str, value: &[u8], mode: Mode) -> Result<String, Code> {
         let create = || {
             self.0
-                .ask(Request::Create, |to| put_create(to, path, value, mode))
+                .ask(CREATE, |to| to.node_with(path, value, mode as i32))
         };
         let mut created = create().await;
-        if created == Err(ZooKeeperError::NoNode) {
+        if created == Err(Code(NO_NODE)) {
             for (end, _) in path.match_indices('/').skip(1) {
                 self.ensure(&path[..end]).await?;
             }
             created = create().await;
         }
-        Ok(take_string(&mut created?))
+        Ok(take_text(&mut created?))
     }
 
     /// Creates a node, if it does not exist.
-    async fn ensure(&self, path: &str) -> Result<(), ZooKeeperError> {
-        let create = |to: &mut BytesMut| put_create(to, path, b"", Mode::Persistent);
-        match self.0.ask(Request::Create, create).await {
-            Ok(_) | Err(ZooKeeperError::NodeExists) => Ok(()),
+    async fn ensure(&self, path: &str) -> Result<(), Code> {
+        match self.0.ask(CREATE, |to| to.node(path, 0)).await {
+            Ok(_) | Err(Code(NODE_EXISTS)) => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    async fn delete(&self, path: &str) -> Result<(), ZooKeeperError> {
-        let delete = self.0.ask(Request::Delete, |to| {
-            put_bytes(to, path.as_bytes());
-            to.put_i32(-1); // any version
-        });
+    async fn delete(&self, path: &str) -> Result<(), Code> {
+        let delete = self.0.ask(DELETE, |to| to.text(path).int(ANY_VERSION));
         delete.await.map(drop)
     }
 
+    /// Sends a request that concerns a node, and can leave a watch there.
+    async fn look(&self, operation: i32, path: &str, watch: bool) -> Result<Bytes, Code> {
+        self.0.ask(operation, |to| to.text(path).flag(watch)).await
+    }
+
     /// Returns whether a node exists.
-    async fn exists(&self, path: &str, watch: bool) -> Result<bool, ZooKeeperError> {
-        match self.0.ask(Request::Exists, node(path, Some(watch))).await {
+    async fn exists(&self, path: &str, watch: bool) -> Result<bool, Code> {
+        match self.look(EXISTS, path, watch).await {
             Ok(_) => Ok(true),
-            Err(ZooKeeperError::NoNode) => Ok(false),
+            Err(Code(NO_NODE)) => Ok(false),
             Err(error) => Err(error),
         }
     }
 
-    async fn read(&self, path: &str, watch: bool) -> Result<Versioned, ZooKeeperError> {
-        let mut reply = self
-            .0
-            .ask(Request::GetData, node(path, Some(watch)))
-            .await?;
-        let value = take_bytes(&mut reply).to_vec();
+    async fn read(&self, path: &str, watch: bool) -> Result<Versioned, Code> {
+        let mut reply = self.look(GET_DATA, path, watch).await?;
+        let value = take_bytes(&mut reply).unwrap_or_default().to_vec();
         reply.advance(32); // two transactions and two times
         Ok((value, reply.get_i32().into()))
     }
 
-    async fn write(&self, path: &str, value: &[u8], version: i32) -> Result<(), ZooKeeperError> {
-        let write = self.0.ask(Request::SetData, |to| {
-            put_bytes(to, path.as_bytes());
-            put_bytes(to, value);
-            to.put_i32(version);
-        });
+    async fn write(&self, path: &str, value: &[u8], version: i32) -> Result<(), Code> {
+        let write = self
+            .0
+            .ask(SET_DATA, |to| to.text(path).text(value).int(version));
         write.await.map(drop)
     }
 
     /// Returns the names of a node's children in their order.
-    async fn children(&self, path: &str, watch: bool) -> Result<Vec<String>, ZooKeeperError> {
-        let list = self.0.ask(Request::GetChildren, node(path, Some(watch)));
-        let mut reply = list.await?;
+    async fn children(&self, path: &str, watch: bool) -> Result<Vec<String>, Code> {
+        let mut reply = self.look(GET_CHILDREN_2, path, watch).await?;
         let count = reply.get_i32();
-        let mut names: Vec<_> = (0..count).map(|_| take_string(&mut reply)).collect();
+        let mut names: Vec<_> = (0..count).map(|_| take_text(&mut reply)).collect();
         names.sort_unstable();
         Ok(names)
+    }
+}
+
+impl Dial for ZooKeeper {
+    async fn connect(endpoint: &str) -> Result<Self> {
+        Ok(Self(Rc::new(Pipeline::connect(endpoint).await?)))
+    }
+
+    async fn close(&self) {
+        // An error means that the connection is closed already.
+        let _ = self.0.ask(CLOSE, |close| close).await;
     }
 }
 
@@ -126,19 +118,11 @@ impl Connection for ZooKeeper {
     /// The path of the node that stands for the grant.
     type Grant = String;
     type Watch = Watch;
-
-    async fn connect(endpoint: &str) -> Result<Self> {
-        Ok(Self(Rc::new(Wire::connect(endpoint).await?)))
-    }
-
-    async fn close(&self) {
-        // An error means that the connection is closed already.
-        let _ = self.0.ask(Request::Close, |_| ()).await;
-    }
+    type Taken = ();
 
     async fn prepare(&self, path: &str) -> Result<()> {
         match self.make(path, b"", Mode::Persistent).await {
-            Ok(_) | Err(ZooKeeperError::NodeExists) => Ok(()),
+            Ok(_) | Err(Code(NODE_EXISTS)) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
@@ -149,18 +133,11 @@ impl Connection for ZooKeeper {
     }
 
     async fn create_all(&self, paths: &[String], value: &[u8]) -> Result<()> {
-        for batch in paths.chunks(MULTI) {
-            let multi = self.0.ask(Request::Multi, |to| {
-                let header = |to: &mut BytesMut, kind, last: bool| {
-                    to.put_i32(kind);
-                    to.put_u8(last.into());
-                    to.put_i32(-1);
-                };
-                for path in batch {
-                    header(to, Request::Create as i32, false);
-                    put_create(to, path, value, Mode::Persistent);
-                }
-                header(to, -1, true);
+        for batch in paths.chunks(BATCH) {
+            let multi = self.0.ask(MULTI, |to| {
+                let paths = batch.iter();
+                let parts = paths.fold(to, |to, path| to.part(CREATE).node_with(path, value, 0));
+                parts.end()
             });
             // The reply is a success even if the operations have failed: their results then begin
             // with an error.
@@ -171,7 +148,7 @@ impl Connection for ZooKeeper {
     }
 
     async fn set(&self, path: &str, value: &[u8]) -> Result<()> {
-        Ok(self.write(path, value, -1).await?)
+        Ok(self.write(path, value, ANY_VERSION).await?)
     }
 
     async fn get(&self, path: &str, consistency: Consistency) -> Result<Versioned> {
@@ -179,7 +156,7 @@ impl Connection for ZooKeeper {
             return Ok(self.read(path, false).await?);
         }
         // The server answers requests in their order, so that both can be sent at once.
-        let sync = self.0.ask(Request::Sync, node(path, None));
+        let sync = self.0.ask(SYNC, |to| to.text(path));
         let read = self.read(path, false);
         let (synced, read) = tokio::join!(sync, read);
         synced?;
@@ -189,7 +166,7 @@ impl Connection for ZooKeeper {
     async fn compare_and_set(&self, path: &str, value: &[u8], version: i64) -> Result<Swap> {
         match self.write(path, value, i32::try_from(version)?).await {
             Ok(()) => Ok(Swap::Done),
-            Err(ZooKeeperError::BadVersion) => Ok(Swap::Conflict(None)),
+            Err(Code(BAD_VERSION)) => Ok(Swap::Conflict(None)),
             Err(error) => Err(error.into()),
         }
     }
@@ -200,7 +177,7 @@ impl Connection for ZooKeeper {
             path: path.to_owned(),
             event: None,
         };
-        crate::connection::Watch::renew(&mut watch).await?;
+        connection::Watch::renew(&mut watch).await?;
         Ok(watch)
     }
 
@@ -216,13 +193,16 @@ impl Connection for ZooKeeper {
         Ok(self.delete(&grant).await?)
     }
 
-    async fn put(&self, queue: &str, item: &[u8]) -> Result<()> {
+    async fn put(&self, queue: &str, items: &[&str]) -> Result<()> {
         let path = format!("{queue}/item-");
-        self.make(&path, item, Mode::PersistentSequential).await?;
+        for item in items {
+            self.make(&path, item.as_bytes(), Mode::PersistentSequential)
+                .await?;
+        }
         Ok(())
     }
 
-    async fn take(&self, queue: &str) -> Result<()> {
+    async fn take(&self, queue: &str, _max: u32, (): &mut ()) -> Result<()> {
         self.take_first(queue).await
     }
 
@@ -236,7 +216,7 @@ impl Connection for ZooKeeper {
     }
 
     async fn count_down(&self, path: &str) -> Result<()> {
-        crate::connection::change(self, path, -1).await
+        connection::change(self, path, -1).await
     }
 
     async fn wait_for_latch(&self, path: &str) -> Result<()> {
@@ -257,7 +237,7 @@ pub(crate) struct Watch {
     event: Option<oneshot::Receiver<()>>,
 }
 
-impl crate::connection::Watch for Watch {
+impl connection::Watch for Watch {
     async fn changed(&mut self) -> Result<()> {
         Ok(self
             .event

@@ -4,9 +4,10 @@
 //! That costs nothing while connections last.
 
 use anyhow::{Context as _, Result};
+use folkmoot_bench::connection::PERMITS;
+use folkmoot_e2e::zookeeper::NO_NODE;
 
-use super::{Mode, ZooKeeper, ZooKeeperError};
-use crate::connection::PERMITS;
+use super::{Code, Mode, ZooKeeper};
 
 /// The node that opens a barrier. It is sorted after the participants.
 const READY: &str = "ready";
@@ -27,7 +28,7 @@ impl ZooKeeper {
             let changed = self.0.next_event(&before);
             match self.read(&before, true).await {
                 Ok(_) => changed.await?,
-                Err(ZooKeeperError::NoNode) => {}
+                Err(Code(NO_NODE)) => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -65,7 +66,7 @@ impl ZooKeeper {
                 };
                 match taken {
                     Ok(()) => return Ok(()),
-                    Err(ZooKeeperError::NoNode) => {}
+                    Err(Code(NO_NODE)) => {}
                     Err(error) => return Err(error.into()),
                 }
             }
@@ -124,7 +125,7 @@ impl ZooKeeper {
             }
         }
         match self.delete(&format!("{path}/{READY}")).await {
-            Ok(()) | Err(ZooKeeperError::NoNode) => Ok(()),
+            Ok(()) | Err(Code(NO_NODE)) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }

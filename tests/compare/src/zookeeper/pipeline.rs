@@ -1,4 +1,4 @@
-//! ZooKeeper's client protocol: records with a length, and replies in the order of the requests.
+//! A connection with many requests in flight, whose replies have the order of the requests.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
@@ -6,64 +6,24 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
+use folkmoot_bench::connection::{SESSION_TIMEOUT, count_request};
+use folkmoot_e2e::zookeeper::{Body, CONNECTION_LOSS, EVENT_ID, Hello, NEW, PING, PING_ID};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 
-use crate::connection::{SESSION_TIMEOUT, count_request};
-
-/// The types of requests, from `ZooDefs.OpCode`.
-#[derive(Clone, Copy)]
-pub(super) enum Request {
-    Create = 1,
-    Delete = 2,
-    Exists = 3,
-    GetData = 4,
-    SetData = 5,
-    Sync = 9,
-    Ping = 11,
-    GetChildren = 12,
-    Multi = 14,
-    Close = -11,
-}
-
-/// The ids of messages that are not replies.
-const WATCH: i32 = -1;
-const PING: i32 = -2;
-
-/// An error of the server, from `KeeperException.Code`.
+/// An error of ZooKeeper's `KeeperException.Code`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum ZooKeeperError {
-    #[error("the connection to ZooKeeper was lost")]
-    Closed,
-    #[error("ZooKeeper has no such node")]
-    NoNode,
-    #[error("the version does not match")]
-    BadVersion,
-    #[error("the node exists")]
-    NodeExists,
-    #[error("ZooKeeper returned the error {0}")]
-    Other(i32),
-}
+#[error("ZooKeeper returned the error {0}")]
+pub(super) struct Code(pub(super) i32);
 
-impl From<i32> for ZooKeeperError {
-    fn from(code: i32) -> Self {
-        match code {
-            -101 => Self::NoNode,
-            -103 => Self::BadVersion,
-            -110 => Self::NodeExists,
-            code => Self::Other(code),
-        }
-    }
-}
-
-type Reply = Result<Bytes, ZooKeeperError>;
+type Reply = Result<Bytes, Code>;
 
 /// A connection with a session, which ends when this is dropped.
-pub(super) struct Wire {
+pub(super) struct Pipeline {
     /// The id of the session.
     pub(super) session: i64,
     shared: Rc<Shared>,
@@ -79,41 +39,36 @@ struct Shared {
 #[derive(Default)]
 struct State {
     last_id: i32,
-    unsent: BytesMut,
+    unsent: Body,
     pending: VecDeque<(i32, oneshot::Sender<Reply>)>,
     watches: HashMap<String, Vec<oneshot::Sender<()>>>,
     closed: bool,
 }
 
-impl Wire {
+impl Pipeline {
     pub(super) async fn connect(endpoint: &str) -> Result<Self> {
         let mut socket = TcpStream::connect(endpoint).await?;
         socket.set_nodelay(true)?;
-        let mut hello = BytesMut::new();
-        put_record(&mut hello, |hello| {
-            hello.put_i32(0); // the version of the protocol
-            hello.put_i64(0); // the last transaction that this client has seen
-            hello.put_i32(i32::try_from(SESSION_TIMEOUT.as_millis()).unwrap_or(i32::MAX));
-            hello.put_i64(0); // a new session
-            put_bytes(hello, &[0; 16]); // its password
-            hello.put_u8(0); // a server without a majority is not accepted
-        });
-        socket.write_all(&hello).await?;
+        let hello = Hello {
+            timeout_ms: SESSION_TIMEOUT.as_millis().try_into()?,
+            read_only: Some(false),
+            ..NEW
+        };
+        socket.write_all(&hello.to_frame().0).await?;
         let length = socket.read_u32().await.context("no session")?;
-        let mut reply = BytesMut::zeroed(length as usize);
-        socket.read_exact(&mut reply).await?;
-        reply.advance(4); // the version of the protocol
-        let timeout = u64::try_from(reply.get_i32()).unwrap_or(0);
-        ensure!(timeout > 0, "ZooKeeper has refused the session");
-        let session = reply.get_i64();
+        let mut answer = vec![0; length as usize];
+        socket.read_exact(&mut answer).await?;
+        let hello = Hello::from_answer(&answer);
+        ensure!(hello.timeout_ms > 0, "ZooKeeper has refused the session");
+        let ping_every = Duration::from_millis(hello.timeout_ms.try_into()?) / 3;
 
         let (reader, writer) = socket.into_split();
         let shared = Rc::new(Shared::default());
         let mut loops = JoinSet::new();
         loops.spawn_local(Rc::clone(&shared).receive(reader));
-        loops.spawn_local(Rc::clone(&shared).send(writer, Duration::from_millis(timeout / 3)));
+        loops.spawn_local(Rc::clone(&shared).send(writer, ping_every));
         Ok(Self {
-            session,
+            session: hello.session,
             shared,
             _loops: loops,
         })
@@ -121,9 +76,9 @@ impl Wire {
 
     /// Sends a request. This happens even if the future is never polled, and in the order of the
     /// calls.
-    pub(super) fn ask<A: FnOnce(&mut BytesMut)>(
+    pub(super) fn ask<A: FnOnce(Body) -> Body>(
         &self,
-        request: Request,
+        operation: i32,
         arguments: A,
     ) -> impl Future<Output = Reply> + use<A> {
         let (sender, reply) = oneshot::channel();
@@ -132,11 +87,11 @@ impl Wire {
             count_request();
             state.last_id = (state.last_id + 1) & i32::MAX;
             let id = state.last_id;
-            state.put_request(id, request, arguments);
+            state.put_request(id, operation, arguments);
             state.pending.push_back((id, sender));
             self.shared.unsent.notify_one();
         }
-        async { reply.await.unwrap_or(Err(ZooKeeperError::Closed)) }
+        async { reply.await.unwrap_or(Err(Code(CONNECTION_LOSS))) }
     }
 
     /// Returns the next event of the watches at a path. Call this before the request that sets the
@@ -153,12 +108,9 @@ impl Wire {
 }
 
 impl State {
-    fn put_request(&mut self, id: i32, request: Request, arguments: impl FnOnce(&mut BytesMut)) {
-        put_record(&mut self.unsent, |record| {
-            record.put_i32(id);
-            record.put_i32(request as i32);
-            arguments(record);
-        });
+    fn put_request(&mut self, id: i32, operation: i32, arguments: impl FnOnce(Body) -> Body) {
+        let unsent = std::mem::take(&mut self.unsent);
+        self.unsent = unsent.frame(|frame| arguments(frame.int(id).int(operation)));
     }
 }
 
@@ -167,16 +119,19 @@ impl Shared {
     async fn send(self: Rc<Self>, mut socket: OwnedWriteHalf, ping_every: Duration) {
         let mut pings = tokio::time::interval(ping_every);
         pings.tick().await;
+        // Two buffers take turns, so that no request allocates.
+        let mut sending = Body::default();
         loop {
             tokio::select! {
                 biased;
                 () = self.unsent.notified() => {}
                 _ = pings.tick() => {
-                    self.state.borrow_mut().put_request(PING, Request::Ping, |_| ());
+                    self.state.borrow_mut().put_request(PING_ID, PING, |ping| ping);
                 }
             }
-            let bytes = self.state.borrow_mut().unsent.split();
-            if socket.write_all(&bytes).await.is_err() {
+            sending.0.clear();
+            std::mem::swap(&mut sending, &mut self.state.borrow_mut().unsent);
+            if socket.write_all(&sending.0).await.is_err() {
                 return self.close();
             }
         }
@@ -185,7 +140,7 @@ impl Shared {
     async fn receive(self: Rc<Self>, mut socket: OwnedReadHalf) {
         let mut received = BytesMut::with_capacity(1 << 14);
         while let Ok(1..) = socket.read_buf(&mut received).await {
-            while let Some(length) = received.first_chunk().map(|of| u32::from_be_bytes(*of)) {
+            while let Some(length) = received.first_chunk().copied().map(u32::from_be_bytes) {
                 if received.len() < 4 + length as usize {
                     break;
                 }
@@ -200,10 +155,10 @@ impl Shared {
         let (id, _zxid, error) = (message.get_i32(), message.get_i64(), message.get_i32());
         let mut state = self.state.borrow_mut();
         match id {
-            PING => {}
-            WATCH => {
+            PING_ID => {}
+            EVENT_ID => {
                 let (_event, _session_state) = (message.get_i32(), message.get_i32());
-                let waiting = state.watches.remove(&take_string(&mut message));
+                let waiting = state.watches.remove(&take_text(&mut message));
                 for sender in waiting.into_iter().flatten() {
                     // Nobody may wait any more.
                     let _ = sender.send(());
@@ -218,7 +173,7 @@ impl Shared {
                 );
                 let reply = match error {
                     0 => Ok(message),
-                    code => Err(code.into()),
+                    code => Err(Code(code)),
                 };
                 let _ = sender.send(reply);
             }
@@ -234,25 +189,13 @@ impl Shared {
     }
 }
 
-fn put_record(to: &mut BytesMut, content: impl FnOnce(&mut BytesMut)) {
-    let start = to.len();
-    to.put_i32(0);
-    content(to);
-    let length = i32::try_from(to.len() - start - 4).unwrap_or_else(|_| panic!("a short record"));
-    (&mut to[start..]).put_i32(length);
+/// Reads a value, which can be null.
+pub(super) fn take_bytes(from: &mut Bytes) -> Option<Bytes> {
+    let length = usize::try_from(from.get_i32()).ok()?;
+    Some(from.split_to(length))
 }
 
-pub(super) fn put_bytes(to: &mut BytesMut, bytes: &[u8]) {
-    to.put_i32(i32::try_from(bytes.len()).unwrap_or_else(|_| panic!("a short value")));
-    to.put_slice(bytes);
-}
-
-pub(super) fn take_bytes(from: &mut Bytes) -> Bytes {
-    // A missing value has the length -1.
-    let length = usize::try_from(from.get_i32()).unwrap_or(0);
-    from.split_to(length)
-}
-
-pub(super) fn take_string(from: &mut Bytes) -> String {
-    String::from_utf8_lossy(&take_bytes(from)).into_owned()
+pub(crate) fn take_text(from: &mut Bytes) -> String {
+    let text = take_bytes(from).unwrap_or(Bytes::from_static(b"null"));
+    String::from_utf8_lossy(&text).into_owned()
 }

@@ -1,34 +1,36 @@
 //! The operations of a coordination service that the workloads need.
 
+#![allow(async_fn_in_trait, reason = "all clients run on one thread")]
+
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 
 /// The timeout of sessions and leases, for all systems.
-pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
+pub const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The number of permits of each semaphore.
-pub(crate) const PERMITS: usize = 4;
+pub const PERMITS: usize = 4;
 
 /// The requests that all connections have sent, without heartbeats.
 static REQUESTS: AtomicU64 = AtomicU64::new(0);
 
 /// Counts a request from a client to a server.
-pub(crate) fn count_request() {
+pub fn count_request() {
     REQUESTS.fetch_add(1, Ordering::Relaxed);
 }
 
 /// Returns the number of requests so far.
-pub(crate) fn requests() -> u64 {
+pub fn requests() -> u64 {
     REQUESTS.load(Ordering::Relaxed)
 }
 
 /// A value and its version, for [`Connection::compare_and_set`].
-pub(crate) type Versioned = (Vec<u8>, i64);
+pub type Versioned = (Vec<u8>, i64);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Consistency {
+pub enum Consistency {
     /// The connected server answers from its own state.
     Local,
     /// The read reflects every write acknowledged before it.
@@ -37,7 +39,7 @@ pub(crate) enum Consistency {
 
 /// The recipes that grant something until it is released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Recipe {
+pub enum Recipe {
     Lock,
     /// A semaphore with [`PERMITS`] permits, of which each grant takes one.
     Semaphore,
@@ -45,7 +47,7 @@ pub(crate) enum Recipe {
 }
 
 /// The result of [`Connection::compare_and_set`].
-pub(crate) enum Swap {
+pub enum Swap {
     Done,
     /// Another client has changed the value. Some systems reply with the current one.
     Conflict(Option<Versioned>),
@@ -55,18 +57,12 @@ pub(crate) enum Swap {
 ///
 /// There is one implementation for each protocol, and each workload is written once. Recipes take
 /// the path of a node that [`Connection::prepare`] has created for them.
-pub(crate) trait Connection: Clone + 'static {
+pub trait Connection: Clone + 'static {
     /// A grant of a recipe.
     type Grant;
     type Watch: Watch;
-
-    async fn connect(endpoint: &str) -> Result<Self>;
-
-    /// Opens another session, on the same connection if the protocol permits that.
-    async fn another_session(&self, endpoint: &str) -> Result<Self> {
-        Self::connect(endpoint).await
-    }
-    async fn close(&self);
+    /// The items of a queue that a worker has taken.
+    type Taken: Default;
 
     /// Creates a node for a recipe or as the parent of others, if the system has parents.
     async fn prepare(&self, path: &str) -> Result<()>;
@@ -81,20 +77,11 @@ pub(crate) trait Connection: Clone + 'static {
 
     async fn acquire(&self, recipe: Recipe, path: &str) -> Result<Self::Grant>;
     async fn release(&self, grant: Self::Grant) -> Result<()>;
-    async fn put(&self, queue: &str, item: &[u8]) -> Result<()>;
-    /// Waits for an item of a queue, and completes it before the next one.
-    async fn take(&self, queue: &str) -> Result<()>;
-    /// Adds several items, in one request if the recipe permits that.
-    async fn put_all(&self, queue: &str, items: &[&[u8]]) -> Result<()> {
-        for item in items {
-            self.put(queue, item).await?;
-        }
-        Ok(())
-    }
-    /// Like [`Connection::take`], but fetches up to `max` items at a time if the recipe permits that.
-    async fn take_from_batch(&self, queue: &str, _max: u32) -> Result<()> {
-        self.take(queue).await
-    }
+    /// Adds items, in one request if the recipe permits that.
+    async fn put(&self, queue: &str, items: &[&str]) -> Result<()>;
+    /// Waits for an item, and completes the one before. Fetches up to `max` items at a time if the
+    /// recipe permits that.
+    async fn take(&self, queue: &str, max: u32, taken: &mut Self::Taken) -> Result<()>;
 
     /// Enters a double barrier, and leaves it again, together with all participants.
     async fn pass_barrier(&self, _path: &str, _participants: usize) -> Result<()> {
@@ -123,7 +110,7 @@ pub(crate) trait Connection: Clone + 'static {
 }
 
 /// Notifications of the changes of one node.
-pub(crate) trait Watch: 'static {
+pub trait Watch: 'static {
     /// Waits for the next change.
     async fn changed(&mut self) -> Result<()>;
     /// Prepares for another change, where a watch ends with its first one.
@@ -133,10 +120,10 @@ pub(crate) trait Watch: 'static {
 }
 
 /// The first value of a shared number, high enough to be reduced many times.
-pub(crate) const NUMBER: &[u8] = b"1000000000000";
+pub const NUMBER: &[u8] = b"1000000000000";
 
 /// Changes a shared number by compare-and-set.
-pub(crate) async fn change<C: Connection>(connection: &C, path: &str, by: i64) -> Result<()> {
+pub async fn change<C: Connection>(connection: &C, path: &str, by: i64) -> Result<()> {
     let mut current = connection.get(path, Consistency::Local).await?;
     loop {
         let number: i64 = std::str::from_utf8(&current.0)?.parse()?;

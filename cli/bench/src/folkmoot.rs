@@ -1,84 +1,46 @@
 //! Folkmoot, through its Rust client and the standard plugins.
 
-use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::OnceLock;
 
 use anyhow::{Context as _, Result, ensure};
 use folkmoot_client::{
-    Barrier, CallError, Client, ContextChoice, Counter, Delivery, Election, GrantGuard, Latch,
-    Lock, Multi, NodeKind, PutOptions, Queue, RateLimit, Refusal, Semaphore, Session, WatchOptions,
-    WriteError,
+    Barrier, CallError, Client, Counter, Delivery, Election, GrantGuard, Latch, Lock, Multi,
+    NodeKind, PutOptions, Queue, RateLimit, Refusal, Semaphore, Session, WatchOptions, WriteError,
 };
-use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
-use crate::connection::{
-    Connection, Consistency, PERMITS, Recipe, SESSION_TIMEOUT, Swap, Versioned, Watch,
-    count_request,
-};
-
-/// The context file with the certificates of the cluster.
-pub(crate) static CONTEXT: OnceLock<PathBuf> = OnceLock::new();
+use crate::connection::{Connection, Consistency, Recipe, Swap, Versioned, Watch, count_request};
 
 /// The number of operations in one `multi`.
 const MULTI: usize = 500;
 
-/// Returns the plugins that the recipes need: name, mount and configuration.
-pub(crate) fn mounts() -> [(&'static str, &'static str, String); 8] {
-    let plain = |name, mount| (name, mount, String::new());
-    let permits = format!(r#"{{"permits": {PERMITS}}}"#);
-    [
-        plain("lock", "/locks"),
-        plain("election", "/elections"),
-        plain("queue", "/queues"),
-        plain("barrier", "/barriers"),
-        plain("latch", "/latches"),
-        plain("counter", "/counter"),
-        ("semaphore", "/semaphores", permits),
-        // A limit that is never reached.
-        (
-            "rate-limit",
-            "/rate-limits",
-            r#"{"permits": 1000000000}"#.to_owned(),
-        ),
-    ]
+/// The paths of the recipes that `folkmoot bench` calls. The others have their standard paths.
+pub struct Mounts {
+    pub locks: String,
+    pub counter: String,
+    pub queues: String,
 }
 
-/// A session on a connection to one server.
+/// A session, and the connection on which it is.
 #[derive(Clone)]
-pub(crate) struct Folkmoot(Rc<Shared>);
-
-struct Shared {
-    client: Client,
-    session: Session,
-    /// The item that this worker has taken last.
-    delivery: Mutex<Option<Delivery>>,
-    batch: Mutex<Batch>,
+pub struct Folkmoot {
+    pub client: Client,
+    pub session: Session,
+    pub mounts: Rc<Mounts>,
 }
 
-/// The items that a worker has taken together.
+/// The items of a worker.
 #[derive(Default)]
-struct Batch {
+pub struct Taken {
     waiting: Vec<Delivery>,
     acknowledging: JoinSet<Result<(), CallError>>,
 }
 
 impl Folkmoot {
-    async fn open(client: Client) -> Result<Self> {
-        let session = client.open_session().await?;
-        Ok(Self(Rc::new(Shared {
-            client,
-            session,
-            delivery: Mutex::default(),
-            batch: Mutex::default(),
-        })))
-    }
-
     /// The session, for sending one request.
     fn session(&self) -> &Session {
         count_request();
-        &self.0.session
+        &self.session
     }
 }
 
@@ -90,27 +52,7 @@ fn name(path: &str) -> &str {
 impl Connection for Folkmoot {
     type Grant = GrantGuard;
     type Watch = folkmoot_client::Watch;
-
-    async fn connect(endpoint: &str) -> Result<Self> {
-        let choice = ContextChoice {
-            endpoints: vec![endpoint.to_owned()],
-            context: CONTEXT.get().cloned(),
-            ..ContextChoice::default()
-        };
-        let mut config = choice.resolve()?.session_timeout(SESSION_TIMEOUT);
-        config.learn_servers = false;
-        Self::open(Client::connect(config).await?).await
-    }
-
-    async fn another_session(&self, _endpoint: &str) -> Result<Self> {
-        Self::open(self.0.client.clone()).await
-    }
-
-    async fn close(&self) {
-        // An error means that the session has ended already.
-        let _ = self.0.session.close().await;
-        self.0.client.close().await;
-    }
+    type Taken = Taken;
 
     async fn prepare(&self, path: &str) -> Result<()> {
         let parents = path.match_indices('/').skip(1).map(|(end, _)| end);
@@ -174,7 +116,7 @@ impl Connection for Folkmoot {
     async fn acquire(&self, recipe: Recipe, path: &str) -> Result<GrantGuard> {
         let (session, name) = (self.session(), name(path));
         let grant = match recipe {
-            Recipe::Lock => Lock::new(session, "/locks", name).acquire().await,
+            Recipe::Lock => Lock::new(session, &self.mounts.locks, name).acquire().await,
             Recipe::Semaphore => Semaphore::new(session, "/semaphores", name).acquire().await,
             Recipe::Election => {
                 let election = Election::new(session, "/elections", name);
@@ -189,39 +131,31 @@ impl Connection for Folkmoot {
         Ok(grant.release().await?)
     }
 
-    async fn put(&self, queue: &str, item: &[u8]) -> Result<()> {
-        self.put_all(queue, &[item]).await
+    async fn put(&self, queue: &str, items: &[&str]) -> Result<()> {
+        let queue = Queue::new(self.session(), &self.mounts.queues, name(queue));
+        Ok(queue.put_all(items, PutOptions::default()).await?)
     }
 
-    async fn put_all(&self, queue: &str, items: &[&[u8]]) -> Result<()> {
-        let queue = Queue::new(self.session(), "/queues", name(queue));
-        let items = items.iter().map(|item| str::from_utf8(item));
-        let items = items.collect::<Result<Vec<_>, _>>()?;
-        Ok(queue.put_all(&items, PutOptions::default()).await?)
-    }
-
-    async fn take_from_batch(&self, queue: &str, max: u32) -> Result<()> {
-        let mut batch = self.0.batch.lock().await;
-        if batch.waiting.is_empty() {
-            let queue = Queue::new(self.session(), "/queues", name(queue));
-            batch.waiting = queue.take_up_to(max).await?;
-            while let Some(acknowledged) = batch.acknowledging.join_next().await {
+    async fn take(&self, queue: &str, max: u32, taken: &mut Taken) -> Result<()> {
+        let queue = || Queue::new(self.session(), &self.mounts.queues, name(queue));
+        if max == 1 {
+            // One request acknowledges the last item and takes the next one.
+            let (queue, last) = (queue(), taken.waiting.pop());
+            taken.waiting.push(match last {
+                Some(last) => last.next().await?,
+                None => queue.take().await?,
+            });
+            return Ok(());
+        }
+        if taken.waiting.is_empty() {
+            taken.waiting = queue().take_up_to(max).await?;
+            while let Some(acknowledged) = taken.acknowledging.join_next().await {
                 acknowledged??;
             }
         }
-        let delivery = batch.waiting.pop().context("a reply without an item")?;
+        let delivery = taken.waiting.pop().context("a reply without an item")?;
         count_request();
-        batch.acknowledging.spawn_local(delivery.ack());
-        Ok(())
-    }
-
-    async fn take(&self, queue: &str) -> Result<()> {
-        let mut delivery = self.0.delivery.lock().await;
-        let queue = Queue::new(self.session(), "/queues", name(queue));
-        *delivery = Some(match delivery.take() {
-            Some(last) => last.next().await?,
-            None => queue.take().await?,
-        });
+        taken.acknowledging.spawn_local(delivery.ack());
         Ok(())
     }
 
@@ -251,7 +185,9 @@ impl Connection for Folkmoot {
     }
 
     async fn count(&self, _path: &str) -> Result<()> {
-        Counter::new(self.session(), "/counter").add(1).await?;
+        Counter::new(self.session(), &self.mounts.counter)
+            .add(1)
+            .await?;
         Ok(())
     }
 

@@ -1,0 +1,109 @@
+//! Opens and closes the connections of many clients.
+
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use folkmoot_bench::connection::{Connection, Consistency, NUMBER, SESSION_TIMEOUT};
+use folkmoot_bench::{Folkmoot, Mounts};
+use folkmoot_client::{Client, ContextChoice};
+use futures_util::future::{join_all, try_join_all};
+use tokio::time::timeout;
+
+/// The time limit for a connection.
+const CONNECTING: Duration = Duration::from_secs(30);
+/// The number of connections that are opened at the same time.
+const AT_ONCE: usize = 16;
+
+/// The context file with the certificates of Folkmoot's cluster.
+pub(crate) static CONTEXT: OnceLock<PathBuf> = OnceLock::new();
+
+/// A connection to one server that the comparison has started.
+pub(crate) trait Dial: Connection {
+    async fn connect(endpoint: &str) -> Result<Self>;
+    /// Opens another session, on the same connection if the protocol permits that.
+    async fn another_session(&self, endpoint: &str) -> Result<Self> {
+        Self::connect(endpoint).await
+    }
+    async fn close(&self);
+}
+
+impl Dial for Folkmoot {
+    async fn connect(endpoint: &str) -> Result<Self> {
+        let choice = ContextChoice {
+            endpoints: vec![endpoint.to_owned()],
+            context: CONTEXT.get().cloned(),
+            ..ContextChoice::default()
+        };
+        let mut config = choice.resolve()?.session_timeout(SESSION_TIMEOUT);
+        config.learn_servers = false;
+        let client = Client::connect(config).await?;
+        Ok(Self {
+            session: client.open_session().await?,
+            client,
+            mounts: Rc::new(Mounts {
+                locks: "/locks".to_owned(),
+                counter: "/counter".to_owned(),
+                queues: "/queues".to_owned(),
+            }),
+        })
+    }
+
+    async fn another_session(&self, _endpoint: &str) -> Result<Self> {
+        Ok(Self {
+            session: self.client.open_session().await?,
+            ..self.clone()
+        })
+    }
+
+    async fn close(&self) {
+        // An error means that the session has ended already.
+        let _ = self.session.close().await;
+        self.client.close().await;
+    }
+}
+
+/// Opens connections, in turn to each endpoint.
+pub(crate) async fn connect<C: Dial>(endpoints: &[String], count: usize) -> Result<Vec<C>> {
+    let endpoints: Vec<_> = endpoints.iter().cycle().take(count).collect();
+    let mut connections = Vec::with_capacity(count);
+    for some in endpoints.chunks(AT_ONCE) {
+        let connecting = try_join_all(some.iter().map(|endpoint| C::connect(endpoint)));
+        let connected = timeout(CONNECTING, connecting).await;
+        connections.extend(connected.context("no connection in time")??);
+    }
+    Ok(connections)
+}
+
+/// Closes connections. Sessions that are not closed in time expire.
+pub(crate) async fn close<C: Dial>(connections: &[C]) {
+    let closing = join_all(connections.iter().map(C::close));
+    let _ = timeout(Duration::from_secs(5), closing).await;
+}
+
+/// Returns a path that no measurement has used.
+pub(crate) fn new_path() -> String {
+    static PATHS: AtomicU64 = AtomicU64::new(0);
+    format!("/compare/{}", PATHS.fetch_add(1, Ordering::Relaxed))
+}
+
+/// Creates a node with a number that all clients can read, and returns its path.
+pub(crate) async fn new_node<C: Dial>(connections: &[C]) -> Result<String> {
+    let path = new_path();
+    connections[0].prepare("/compare").await?;
+    connections[0].create(&path, NUMBER).await?;
+    replicated(&path, connections).await?;
+    Ok(path)
+}
+
+/// Waits until the servers of all connections have a node that one of them has created. Otherwise, a
+/// local read could fail.
+pub(crate) async fn replicated<C: Dial>(path: &str, connections: &[C]) -> Result<()> {
+    for connection in connections {
+        connection.get(path, Consistency::Linearizable).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,176 @@
+//! Workloads with their numbers of clients, and what they cost the machine.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use folkmoot_bench::connection::{Consistency, requests};
+use folkmoot_bench::machine::{Usage, seconds};
+use folkmoot_bench::{Clients, ClosedLoop, Workload};
+use procfs_core::{ExplicitSystemInfo, FromReadSI as _, KernelStats};
+use tokio::time::sleep;
+
+use crate::clients::{Dial, close, connect, new_node, replicated};
+use crate::report::{BYTES, CPU, Figure, OTHERS, P50, P99, RATE, REQUESTS, STOLEN};
+use crate::servers::Servers;
+
+/// The time before a measurement in which the clients run already.
+const RAMP: Duration = Duration::from_millis(500);
+/// The size of a value in bytes.
+const VALUE: usize = 128;
+/// The number of nodes that are read and written.
+const NODES: usize = 10_000;
+
+/// The operation that is counted, its workload, the number of clients, and the number of requests
+/// that each keeps outstanding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Load(pub(crate) &'static str, pub(crate) Workload, usize, usize);
+
+/// Everything that is measured.
+#[rustfmt::skip]
+pub(crate) const LOADS: [Load; 19] = [
+    Load("write", Workload::Write, 1, 1),
+    Load("write", Workload::Write, 64, 1),
+    Load("write", Workload::Write, 8, 32),
+    Load("create a node", Workload::Create, 8, 32),
+    Load("linearizable read", Workload::Read, 8, 1),
+    Load("linearizable read", Workload::Read, 8, 32),
+    Load("local read", Workload::LocalRead, 8, 32),
+    Load("90 % linearizable reads, 10 % writes", Workload::Mixed, 8, 32),
+    Load("acquire and release one lock", Workload::Lock, 1, 1),
+    Load("acquire and release one lock", Workload::Lock, 8, 1),
+    Load("acquire and release one lock", Workload::Lock, 64, 1),
+    Load("acquire and release one of 4 permits", Workload::Semaphore, 16, 1),
+    Load("win one election, and resign", Workload::Election, 8, 1),
+    Load("item through one queue", Workload::Queue, 32, 1),
+    Load("item through one queue, up to 10 at a time", Workload::QueueBatches, 32, 1),
+    Load("round of a double barrier", Workload::Barrier, 8, 1),
+    Load("round of a latch", Workload::Latch, 8, 1),
+    Load("permit of one rate limit", Workload::RateLimit, 16, 1),
+    Load("add 1 to one number", Workload::Counter, 64, 1),
+];
+
+impl Load {
+    /// Returns the clients and their outstanding requests.
+    pub(crate) fn size(self) -> String {
+        let Self(_, workload, clients, depth) = self;
+        match workload {
+            Workload::Queue | Workload::QueueBatches => format!("{0} + {0}", clients / 2),
+            _ => format!("{clients} × {depth}"),
+        }
+    }
+
+    /// Returns whether the recipe exists for etcd's Go client.
+    pub(crate) fn is_in_etcd(self) -> bool {
+        use Workload::{Barrier, Latch, Semaphore};
+        !matches!(self.1, Barrier | Latch | Semaphore)
+    }
+
+    /// Measures a cluster, with clients on the leader or on all servers.
+    pub(crate) async fn measure<C: Dial>(
+        self,
+        cluster: &mut dyn Servers,
+        duration: Duration,
+        on_leader: bool,
+    ) -> Result<Vec<Figure>> {
+        let Self(_, workload, clients, depth) = self;
+        let mut endpoints = cluster.endpoints();
+        let leader = endpoints.remove(cluster.leader());
+        if on_leader {
+            endpoints.clear();
+        }
+        // The leader comes last, so that a single client uses a follower in each system.
+        endpoints.push(leader);
+        let clients = prepare::<C>(workload, connect(&endpoints, clients).await?, depth).await?;
+        let mut figures = meter(clients.start(workload), &cluster.processes(), duration).await;
+        close(&clients.connections).await;
+        if let (Workload::QueueBatches, Ok(figures)) = (workload, &mut figures) {
+            // Most items are at their worker already, so their latency is none of the system.
+            figures.retain(|(name, _)| *name != P50);
+        }
+        figures
+    }
+}
+
+/// Creates the nodes that a workload needs.
+async fn prepare<C: Dial>(
+    workload: Workload,
+    connections: Vec<C>,
+    depth: usize,
+) -> Result<Clients<C>> {
+    let (first, directory) = (&connections[0], "/compare/nodes");
+    let path = new_node(&connections).await?;
+    let nodes = (0..NODES).map(|node| format!("{directory}/{node}"));
+    let nodes: Rc<[_]> = nodes.collect();
+    match workload {
+        Workload::Write | Workload::Read | Workload::LocalRead | Workload::Mixed => {
+            let last = &nodes[NODES - 1];
+            if first.get(last, Consistency::Linearizable).await.is_err() {
+                first.prepare(directory).await?;
+                first.create_all(&nodes, &[b'.'; VALUE]).await?;
+            }
+            replicated(last, &connections).await?;
+        }
+        Workload::Create => {
+            for lane in 0..connections.len() * depth {
+                first.prepare(&format!("{path}/{lane}")).await?;
+            }
+        }
+        _ => {}
+    }
+    Ok(Clients {
+        connections,
+        depth,
+        path: path.into(),
+        nodes,
+        value: "x".repeat(VALUE).into(),
+    })
+}
+
+/// Measures clients after a while, and the machine meanwhile.
+async fn meter(running: ClosedLoop, servers: &[u32], duration: Duration) -> Result<Vec<Figure>> {
+    let usages = || [servers, &[std::process::id()]].map(Usage::of);
+    sleep(RAMP).await;
+    let (before, (busy_before, stolen_before)) = (usages(), processors()?);
+    let (ramp, requests_before) = (running.take(), requests());
+    sleep(duration).await;
+    let (measured, sent) = (running.take(), requests() - requests_before);
+    let (after, (busy, stolen)) = (usages(), processors()?);
+    let (servers, clients) = (after[0].since(before[0]), after[1].since(before[1]));
+    if let Some(error) = ramp.first_error.as_ref().or(measured.first_error.as_ref()) {
+        bail!("{error}");
+    }
+    // Without a single operation, show what one would have cost at least.
+    let operations = measured.operations.max(1) as f64;
+    let millis = |micros: Option<u64>| micros.map_or(f64::NAN, |micros| micros as f64 / 1000.0);
+    let percent = |seconds: f64| 100.0 * seconds.max(0.0) / measured.elapsed.as_secs_f64();
+    Ok(vec![
+        (RATE, measured.per_second()),
+        (P50, millis(measured.latency().map(|latency| latency.p50))),
+        (P99, millis(measured.latency().map(|latency| latency.p99))),
+        (REQUESTS, sent as f64 / operations),
+        (CPU, servers.cpu * 1000.0 / operations),
+        (BYTES, servers.written as f64 / operations),
+        (
+            OTHERS,
+            percent(busy - busy_before - servers.cpu - clients.cpu),
+        ),
+        (STOLEN, percent(stolen - stolen_before)),
+    ])
+}
+
+/// Returns the seconds for which all processors were busy, and those that the host gave to other
+/// machines.
+fn processors() -> Result<(f64, f64)> {
+    // Only conversions that are not used here depend on these values.
+    let system = ExplicitSystemInfo {
+        boot_time_secs: 0,
+        ticks_per_second: 0,
+        page_size: 0,
+        is_little_endian: true,
+    };
+    let time = KernelStats::from_file("/proc/stat", &system)?.total;
+    let interrupts = time.irq.unwrap_or(0) + time.softirq.unwrap_or(0);
+    let busy = time.user + time.nice + time.system + interrupts;
+    Ok((seconds(busy), seconds(time.steal.unwrap_or(0))))
+}
