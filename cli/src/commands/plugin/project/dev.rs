@@ -1,13 +1,10 @@
 //! `folkmoot plugin dev`: builds a plugin and replaces it in a local cluster after every change.
 
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
-
 use clap::Args;
 use folkmoot_client::{Digest, MapView, PartitionMap, PluginInfo, PolicyConfig, Session};
 
 use super::component::{self, Component};
+use super::sources::Sources;
 use crate::args::{self, Global};
 use crate::commands::partition;
 use crate::commands::plugin::{mount_at, with_digest};
@@ -16,19 +13,6 @@ use crate::connect::{Interrupts, with_session};
 use crate::failure::{Code, Failure};
 use crate::ui::note;
 use crate::ui::progress;
-
-/// The time between two looks at the files of the project.
-const LOOK_EVERY: Duration = Duration::from_millis(300);
-/// Directories that contain results or dependencies, and no sources. Hidden ones are skipped too.
-const NOT_SOURCES: [&str; 5] = [
-    "target",
-    "node_modules",
-    "bindings",
-    "__pycache__",
-    "folkmoot-data",
-];
-/// Files that the first build creates. They would cause a second build.
-const LOCK_FILES: [&str; 2] = ["Cargo.lock", "package-lock.json"];
 
 #[derive(Debug, Args)]
 pub(crate) struct Dev {
@@ -67,16 +51,13 @@ pub(super) async fn run(global: &Global, arguments: &Dev) -> Result<(), Failure>
 /// Builds and installs the plugin, now and after every change. Errors are printed, because the next
 /// change can repair them.
 async fn replace_after_changes(global: &Global, arguments: &Dev) -> Result<(), Failure> {
-    let directory = &arguments.project.directory;
+    let mut sources = Sources::watch(&arguments.project.directory)?;
     loop {
-        let sources = last_change(directory);
         if let Err(failure) = replace(global, arguments).await {
             crate::failure::report(&failure, args::Format::Text);
         }
         note("Waiting for changes. Press Ctrl-C to stop.");
-        while last_change(directory) == sources {
-            tokio::time::sleep(LOOK_EVERY).await;
-        }
+        sources.changed().await?;
     }
 }
 
@@ -191,47 +172,5 @@ fn choice(digest: Digest, present: &str, arguments: &Dev) -> PolicyConfig {
     PolicyConfig {
         digest,
         configuration: arguments.config.as_deref().unwrap_or(present).to_owned(),
-    }
-}
-
-/// Returns the number of source files, and the time of the last change to one.
-fn last_change(directory: &Path) -> (usize, Option<SystemTime>) {
-    let mut directories = vec![PathBuf::from(directory)];
-    let mut found = (0, None);
-    while let Some(directory) = directories.pop() {
-        // A file can disappear while this runs. The next look then finds the change.
-        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-            let name = entry.file_name();
-            let name = name.to_string_lossy();
-            let Ok(metadata) = entry.metadata() else {
-                continue;
-            };
-            if metadata.is_file() && !LOCK_FILES.contains(&&*name) {
-                found = (found.0 + 1, found.1.max(metadata.modified().ok()));
-            } else if metadata.is_dir() && !name.starts_with('.') && !NOT_SOURCES.contains(&&*name)
-            {
-                directories.push(entry.path());
-            }
-        }
-    }
-    found
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_results_of_a_build_are_no_change() {
-        let project = tempfile::tempdir().unwrap();
-        let project = project.path();
-        let before = last_change(project);
-        fs::create_dir(project.join("target")).unwrap();
-        for result in ["Cargo.lock", "package-lock.json", "target/stock.wasm"] {
-            fs::write(project.join(result), "").unwrap();
-        }
-        assert_eq!(last_change(project), before);
-        fs::write(project.join("Cargo.toml"), "").unwrap();
-        assert_ne!(last_change(project), before);
     }
 }

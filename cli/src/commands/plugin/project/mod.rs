@@ -5,6 +5,7 @@ mod dev;
 mod packed;
 mod replay;
 mod scenarios;
+mod sources;
 mod template;
 
 use std::path::{Path, PathBuf};

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use folkmoot_host::{Components, World};
 use folkmoot_io::text;
 
+use super::sources::is_left_by_tools;
 use crate::failure::{Code, Failure};
 use crate::ui::note;
 
@@ -59,15 +60,6 @@ pub(super) fn run(
         count += 1;
     }
     Ok(count)
-}
-
-/// Returns whether a file is one of those that editors and file managers leave in a directory.
-fn is_left_by_tools(file: &Path) -> bool {
-    let name = file.file_name().unwrap_or_default().to_string_lossy();
-    let ends = ["~", ".bak", ".orig", ".swp", ":Zone.Identifier"];
-    name.starts_with(['.', '#'])
-        || ends.iter().any(|end| name.ends_with(end))
-        || ["Thumbs.db", "desktop.ini", "__MACOSX"].contains(&&*name)
 }
 
 /// Divides a line into its first word and the rest.
@@ -147,14 +139,6 @@ mod tests {
         assert_eq!(play("\tbob:\t=>\t5 \n", &mut checks), Ok(()));
         assert_eq!(checks.0, [("bob".into(), "5".into())]);
         assert_eq!(first_word("take\t{ }"), ("take", "{ }"));
-    }
-
-    #[test]
-    fn the_files_of_editors_are_no_scenarios() {
-        for name in [".DS_Store", ".a.txt.swp", "a.txt~", "#a.txt#"] {
-            assert!(is_left_by_tools(Path::new(name)), "{name}");
-        }
-        assert!(!is_left_by_tools(Path::new("./scenarios/a.txt")));
     }
 
     #[test]

@@ -1,0 +1,143 @@
+//! Waits for changes of a project's source files.
+//!
+//! Events only say when to look at the files. Editors and builds create files that are gone again a
+//! moment later, and these are no change.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use notify::{Config, ErrorKind, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher as _};
+use tokio::sync::Notify;
+
+use crate::failure::Failure;
+
+/// The time without events after which an editor or `git` has probably written all of its files.
+const QUIET: Duration = Duration::from_millis(150);
+/// Results and dependencies. The first build creates the lock files, which would cause a second one.
+const NOT_SOURCES: [&str; 7] = [
+    "target",
+    "node_modules",
+    "bindings",
+    "__pycache__",
+    "folkmoot-data",
+    "Cargo.lock",
+    "package-lock.json",
+];
+
+pub(super) struct Sources {
+    project: PathBuf,
+    watcher: RecommendedWatcher,
+    event: Arc<Notify>,
+    /// The time of each file's last change.
+    files: BTreeMap<PathBuf, Option<SystemTime>>,
+}
+
+impl Sources {
+    pub(super) fn watch(project: &Path) -> Result<Self, Failure> {
+        let event = Arc::new(Notify::new());
+        let sender = Arc::clone(&event);
+        // Without reads, because each look would cause the next one.
+        let config = Config::default().with_event_kinds(EventKindMask::CORE);
+        let watcher = RecommendedWatcher::new(move |_| sender.notify_one(), config);
+        let mut sources = Self {
+            project: project.to_owned(),
+            watcher: watcher.map_err(cannot_watch)?,
+            event,
+            files: BTreeMap::new(),
+        };
+        sources.look()?;
+        Ok(sources)
+    }
+
+    /// Waits until the files differ from those at the previous return, which they may already do.
+    pub(super) async fn changed(&mut self) -> Result<(), Failure> {
+        loop {
+            self.event.notified().await;
+            while let Ok(()) = tokio::time::timeout(QUIET, self.event.notified()).await {}
+            if self.look()? {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Watches all directories with sources, and returns whether their files have changed.
+    fn look(&mut self) -> Result<bool, Failure> {
+        let before = std::mem::take(&mut self.files);
+        let mut directories = vec![self.project.clone()];
+        while let Some(directory) = directories.pop() {
+            // A recursive watch would include the many directories of a build.
+            if let Err(error) = self.watcher.watch(&directory, RecursiveMode::NonRecursive)
+                && matches!(error.kind, ErrorKind::MaxFilesWatch)
+            {
+                return Err(cannot_watch(error));
+            }
+            // A file can disappear while this runs. Its event then causes another look.
+            for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+                let path = entry.path();
+                if is_left_by_tools(&path) || NOT_SOURCES.iter().any(|name| path.ends_with(name)) {
+                    continue;
+                }
+                match entry.metadata() {
+                    Ok(found) if found.is_dir() => directories.push(path),
+                    Ok(found) => _ = self.files.insert(path, found.modified().ok()),
+                    Err(_) => {}
+                }
+            }
+        }
+        Ok(self.files != before)
+    }
+}
+
+fn cannot_watch(error: notify::Error) -> Failure {
+    Failure::configuration(format!(
+        "cannot watch the project's files ({error}): raise the limits in /proc/sys/fs/inotify"
+    ))
+}
+
+/// Returns whether a file is one of those that editors and file managers leave in a directory.
+pub(super) fn is_left_by_tools(file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    let ends = ["~", ".bak", ".orig", ".swp", ":Zone.Identifier"];
+    name.starts_with(['.', '#'])
+        || ends.iter().any(|end| name.ends_with(end))
+        || ["Thumbs.db", "desktop.ini", "__MACOSX"].contains(&&*name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn sources_change_once_and_the_results_of_a_build_never() {
+        let project = tempfile::tempdir().unwrap();
+        let path = |name: &str| project.path().join(name);
+        let mut sources = Sources::watch(project.path()).unwrap();
+        fs::create_dir(path("target")).unwrap();
+        for result in ["Cargo.lock", "package-lock.json", "target/stock.wasm"] {
+            fs::write(path(result), "").unwrap();
+        }
+        assert_eq!(sources.look(), Ok(false));
+
+        // Nothing waits for these events yet, as during a build.
+        fs::create_dir(path("src")).unwrap();
+        fs::write(path("src/a.rs"), "").unwrap();
+        fs::write(path("src/b.rs"), "").unwrap();
+        sources.changed().await.unwrap();
+        assert_eq!(sources.look(), Ok(false));
+
+        fs::rename(path("src/b.rs"), path("src/a.rs")).unwrap();
+        sources.changed().await.unwrap();
+        assert_eq!(sources.look(), Ok(false));
+    }
+
+    #[test]
+    fn the_files_of_editors_are_no_scenarios() {
+        for name in [".DS_Store", ".a.txt.swp", "a.txt~", "#a.txt#"] {
+            assert!(is_left_by_tools(Path::new(name)), "{name}");
+        }
+        assert!(!is_left_by_tools(Path::new("./scenarios/a.txt")));
+    }
+}
