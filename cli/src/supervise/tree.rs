@@ -3,11 +3,13 @@
 //! A child subreaper adopts the orphans among its descendants, so no process can leave its tree.
 
 use std::collections::HashSet;
-use std::fs;
+
 use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use procfs::FromRead as _;
+use procfs::process::{Stat, all_processes};
 use rustix::io::Errno;
 use rustix::process::{Pid, WaitOptions, WaitStatus, getpid, wait};
 
@@ -33,24 +35,20 @@ pub(super) struct Process {
 
 impl Process {
     fn read(id: Pid) -> Option<Self> {
-        let stat = fs::read(format!("/proc/{}/stat", id.as_raw_nonzero())).ok()?;
-        Self::parse(id, &String::from_utf8_lossy(&stat))
+        let stat = Stat::from_file(format!("/proc/{}/stat", id.as_raw_nonzero()));
+        Some(Self::new(id, stat.ok()?))
     }
 
-    /// Parses the fields of proc_pid_stat(5). The name can contain spaces and parentheses.
-    fn parse(id: Pid, stat: &str) -> Option<Self> {
-        let (name, fields) = stat.split_once('(')?.1.rsplit_once(')')?;
-        let mut fields = fields.split_whitespace();
-        let state = fields.next()?;
-        Some(Self {
+    fn new(id: Pid, stat: Stat) -> Self {
+        Self {
             id,
-            name: name.to_owned(),
-            is_running: state == "R",
-            is_paused: state == "T",
-            parent: parse_id(fields.next()?),
-            group: parse_id(fields.next()?),
-            ignored: SignalSet(fields.nth(27)?.parse().ok()?),
-        })
+            name: stat.comm,
+            is_running: stat.state == 'R',
+            is_paused: stat.state == 'T',
+            parent: single(stat.ppid),
+            group: single(stat.pgrp),
+            ignored: SignalSet(stat.sigignore),
+        }
     }
 
     /// Describes a child that the mount option `hidepid` hides, because it has changed its user.
@@ -72,8 +70,9 @@ pub(super) fn group_of(process: Pid) -> Option<Pid> {
     Process::read(process)?.group
 }
 
-fn parse_id(text: &str) -> Option<Pid> {
-    Pid::from_raw(text.parse().ok().filter(|id| *id > 0)?)
+/// Refuses the numbers that stand for several processes when a signal is sent.
+fn single(id: i32) -> Option<Pid> {
+    Pid::from_raw(id.max(0))
 }
 
 #[derive(Clone, Copy)]
@@ -87,8 +86,8 @@ impl Tree {
     pub(super) fn of_this_process() -> io::Result<Self> {
         let root = getpid();
         // In the `/proc` of another namespace, the ids would be those of unrelated processes.
-        let this = fs::read_link("/proc/self").unwrap_or_default();
-        if this.to_str().and_then(parse_id) != Some(root) {
+        let this = procfs::process::Process::myself().ok();
+        if this.and_then(|this| single(this.pid)) != Some(root) {
             let text = "/proc does not show this process: mount it for this PID namespace";
             return Err(io::Error::other(text));
         }
@@ -103,19 +102,17 @@ impl Tree {
     }
 
     fn children(self, parent: Pid) -> Vec<Pid> {
-        let entries = |path: &str| fs::read_dir(path).into_iter().flatten().flatten();
         if !self.lists_children {
-            let all = entries("/proc").filter_map(|entry| parse_id(entry.file_name().to_str()?));
-            let is_child =
-                |id: &Pid| Process::read(*id).is_some_and(|it| it.parent == Some(parent));
-            return all.filter(is_child).collect();
+            let all = all_processes().into_iter().flatten().flatten();
+            let all = all.filter_map(|process| Process::read(single(process.pid)?));
+            let children = all.filter(|process| process.parent == Some(parent));
+            return children.map(|child| child.id).collect();
         }
-        let mut children = Vec::new();
-        for thread in entries(&format!("/proc/{}/task", parent.as_raw_nonzero())) {
-            let listed = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
-            children.extend(listed.split_whitespace().filter_map(parse_id));
-        }
-        children
+        let parent = procfs::process::Process::new(parent.as_raw_nonzero().get());
+        let threads = parent.and_then(|parent| parent.tasks());
+        let threads = threads.into_iter().flatten().flatten();
+        let ids = threads.flat_map(|thread| thread.children().unwrap_or_default());
+        ids.filter_map(|id| single(id.cast_signed())).collect()
     }
 
     /// Visits each process before its children, and the youngest child first: it may be about to
@@ -219,9 +216,10 @@ mod tests {
 
     #[test]
     fn a_name_cannot_pose_as_the_fields_after_it() {
-        let stat = format!("7 (a) S 1 1 (b) R 5 6 {}4096 0", "0 ".repeat(27));
-        let process = Process::parse(getpid(), &stat).unwrap();
-        assert_eq!(process.name, "a) S 1 1 (b");
+        let fields = format!(" R 5 6 {}4096{}", "0 ".repeat(27), " 0".repeat(19));
+        let stat = [b"7 (a) S 1 1 (\xff\n)", fields.as_bytes()].concat();
+        let process = Process::new(getpid(), Stat::from_read(&stat[..]).unwrap());
+        assert_eq!(process.name, "a) S 1 1 (\u{fffd}\n");
         assert_eq!(process.parent, Pid::from_raw(5));
         assert_eq!(process.group, Pid::from_raw(6));
         assert_eq!(process.ignored.iter().collect::<Vec<_>>(), [libc::SIGPIPE]);
@@ -230,7 +228,7 @@ mod tests {
 
     #[test]
     fn only_single_processes_have_ids() {
-        assert_eq!(["0", "-1", "-7", "self"].map(parse_id), [None; 4]);
+        assert_eq!([0, -1, -7].map(single), [None; 3]);
     }
 
     #[test]
