@@ -12,8 +12,7 @@ use folkmoot_trials::detection::{plot, recorded, report};
 use serde::Serialize;
 
 use crate::args::{Global, json_error, plugin_text, whole_hours};
-use crate::commands::cluster;
-use crate::commands::plugin;
+use crate::commands::{cluster, plugin};
 use crate::connect::{Interrupts, with_session};
 use crate::failure::Failure;
 use crate::ui::{Changed, Output, note};

@@ -8,8 +8,7 @@ use serde::Serialize;
 use crate::commands::plugin::standard::{self, Standard};
 use crate::commands::plugin::{self, find_or_install, label, read, remove_unless_in};
 use crate::failure::{Code, Failure};
-use crate::ui::Output;
-use crate::ui::progress;
+use crate::ui::{Output, progress};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Upgrade {

@@ -18,8 +18,7 @@ use wit_component::ComponentEncoder;
 use crate::args::{Format, Global};
 use crate::connect::{self, Interrupts, with_session};
 use crate::failure::{Code, Failure};
-use crate::ui::progress;
-use crate::ui::{Changed, Output, note};
+use crate::ui::{Changed, Output, note, progress};
 use args::Plugin;
 use standard::Standard;
 

@@ -42,8 +42,11 @@ pub(crate) async fn run(session: &Session, options: &Record, out: Output) -> Res
     let mut recording = session.record(&options.mount);
     // This fails if the mount cannot be recorded, and then no file is created.
     let begin = recording.read().await?;
-    let mut file = create(&path)?;
-    write(&path, &mut file, &begin)?;
+    let mut open = OpenOptions::new();
+    open.write(true).create_new(true).mode(PRIVATE);
+    let failed = |error| Failure::file(&path, &error);
+    let mut file = open.open(&path).map_err(failed)?;
+    file.write_all(&begin).map_err(failed)?;
     note(format!(
         "recording the calls of {} to {}: the file contains the data of users, so protect it \
          accordingly",
@@ -101,18 +104,7 @@ async fn copy_part(
     file: &mut File,
 ) -> Result<usize, Failure> {
     let part = recording.read().await?;
-    write(path, file, &part)?;
+    let written = file.write_all(&part);
+    written.map_err(|error| Failure::file(path, &error))?;
     Ok(part.len())
-}
-
-fn create(path: &Path) -> Result<File, Failure> {
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true).mode(PRIVATE);
-    let created = options.open(path);
-    created.map_err(|error| Failure::file(path, &error))
-}
-
-fn write(path: &Path, file: &mut File, part: &[u8]) -> Result<(), Failure> {
-    let written = file.write_all(part);
-    written.map_err(|error| Failure::file(path, &error))
 }

@@ -21,8 +21,7 @@ use crate::commands::server;
 use crate::connect::{self, interrupt};
 use crate::failure::Failure;
 use crate::renamed::dev_config;
-use crate::ui::note;
-use crate::ui::progress;
+use crate::ui::{note, progress};
 
 /// The subdirectory of the plugins that are installed but not mounted.
 const POLICIES: &str = "policies";

@@ -18,8 +18,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::connect::interrupt;
 use crate::failure::{CONFIGURATION, Code, Failure, REFUSED};
-use crate::ui::log;
-use crate::ui::note;
+use crate::ui::{log, note};
 
 /// The signals that would end a server by default. Tools for logs and reloads send the first three,
 /// and a file that reaches its limit causes the last.

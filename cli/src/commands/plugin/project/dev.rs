@@ -11,8 +11,7 @@ use crate::commands::plugin::{mount_at, with_digest};
 use crate::commands::server::dev;
 use crate::connect::{Interrupts, with_session};
 use crate::failure::{Code, Failure};
-use crate::ui::note;
-use crate::ui::progress;
+use crate::ui::{note, progress};
 
 #[derive(Debug, Args)]
 pub(crate) struct Dev {

@@ -10,8 +10,7 @@ use folkmoot_proto::Digest;
 use serde_json::Value;
 
 use super::component::Component;
-use crate::commands::plugin;
-use crate::commands::plugin::shadow;
+use crate::commands::plugin::{self, shadow};
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 

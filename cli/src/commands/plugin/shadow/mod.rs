@@ -14,8 +14,7 @@ use crate::args::duration;
 use crate::commands::plugin;
 use crate::connect::interrupt;
 use crate::failure::{Code, Failure};
-use crate::ui::Output;
-use crate::ui::progress;
+use crate::ui::{Output, progress};
 
 /// The number of differences in the output for people.
 const SHOWN: usize = 3;
