@@ -32,7 +32,8 @@
 //! ```
 //!
 //! [`Server`] is the server below a mount. With another [`PluginHost`], it runs components instead
-//! of native code.
+//! of native code. [`Server::for_policies`] runs partition maps and the expiry of sessions with the
+//! caller's policy.
 //!
 //! [`TestCluster`] is a partition map for the tests of rebalancers. It checks their plans as the
 //! kernel does.
@@ -51,4 +52,4 @@ pub use cluster::TestCluster;
 pub use folkmoot_proto::reply::Refusal;
 pub use mount::{Answer, Completion, Mount};
 pub use plan::{check_invariants, violations};
-pub use server::{Client, PluginHost, Server};
+pub use server::{Client, Heartbeat, PluginHost, Server};

@@ -1,6 +1,9 @@
 //! A cluster of one server, in memory.
 
-use std::collections::BTreeMap;
+mod leadership;
+mod policies;
+
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use folkmoot_core::consensus::{ConsensusEvent, ProposedBatch};
@@ -11,13 +14,14 @@ use folkmoot_core::plugin::{
     CallResult, Discard, FaultKind, GuestCall, GuestOutcome, InstanceKey, PluginFault,
     PluginRuntime, TxnView,
 };
-use folkmoot_core::policy::{PolicyAnswer, PolicyCall};
+use folkmoot_core::policy::{PolicyAnswer, PolicyCall, PolicyCallId};
 use folkmoot_core::state::{FEATURE_LEVEL, State};
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::client::{ClientFrame, Guard, Operation, Request, ServerFrame};
 use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::limits::{CHUNK_BYTES_MAX, Limits};
+use folkmoot_proto::peer::ReadContext;
 use folkmoot_proto::reply::{Outcome, Reply};
 use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{
@@ -25,9 +29,12 @@ use folkmoot_proto::{
     Tick, Ticket, WallTime, Zxid,
 };
 
+pub use self::leadership::Heartbeat;
+
+const SERVER: ServerId = ServerId(1);
 /// The message of the fault that keeps an event in its queue.
 const HELD_BACK: &str = "events are held back";
-/// The timeout of sessions in milliseconds. It has no effect: see [`Server`].
+/// The timeout of sessions in milliseconds, unless the caller chooses one.
 const SESSION_TIMEOUT_MS: u32 = 60_000;
 /// The server's clock when the log clock starts.
 const START: Now = Now {
@@ -59,13 +66,18 @@ pub trait PluginHost: PluginRuntime {
 
 /// A cluster of one server: the kernel's execution, without disks and connections.
 ///
-/// Everything that it does takes no time. Its clock advances only in [`Server::advance_millis`].
-/// Sessions do not expire, because that takes a read barrier, and none completes.
+/// Everything that it does takes no time. Its clock advances only when the caller advances it.
+/// Sessions expire only in [`Server::take_turn`], because that takes a quorum round.
 pub struct Server {
     execution: Execution,
     plugins: Plugins,
     now: Now,
+    term: Term,
     last_index: LogIndex,
+    /// The quorum rounds that have begun.
+    rounds: Vec<ReadContext>,
+    /// The calls that wait for the caller's answer; `None` if the plugin host answers them.
+    questions: Option<VecDeque<(PolicyCallId, PolicyCall)>>,
     /// Entries that execution has not received yet. They are committed immediately.
     committed: Vec<Entry>,
     frames: BTreeMap<StreamId, Vec<ServerFrame>>,
@@ -161,18 +173,22 @@ impl Server {
     /// Starts a server with an empty tree.
     #[must_use]
     pub fn start(host: Box<dyn PluginHost>) -> Self {
+        Self::with_limits(host, Limits::default())
+    }
+
+    fn with_limits(host: Box<dyn PluginHost>, limits: Limits) -> Self {
         let bootstrap = Bootstrap {
             cluster: ClusterId([7; 16]),
             created: WallTime(1),
             servers: vec![BootstrapServer {
-                id: ServerId(1),
+                id: SERVER,
                 peer_address: String::new(),
                 client_address: String::new(),
             }],
-            limits: Limits::default(),
+            limits,
             restored: None,
         };
-        let members = Servers {
+        let servers = Servers {
             feature_level: Some(FEATURE_LEVEL),
             ..Servers::of_bootstrap(&bootstrap)
         };
@@ -186,7 +202,7 @@ impl Server {
                 ExecutionConfig {
                     // Time passes only when a test advances it.
                     batch_linger_ms: 0,
-                    ..ExecutionConfig::new(ServerId(1), 1)
+                    ..ExecutionConfig::new(SERVER, 1)
                 },
                 state,
                 START,
@@ -198,7 +214,10 @@ impl Server {
                 last_result: None,
             },
             now: START,
+            term: Term(1),
             last_index: LogIndex(0),
+            rounds: Vec::new(),
+            questions: None,
             committed: Vec::new(),
             frames: BTreeMap::new(),
             completions: BTreeMap::new(),
@@ -207,17 +226,9 @@ impl Server {
             policy_calls: 0,
         };
         server.append(Term(1), EntryKind::Bootstrap, Zxid::ZERO, bootstrap);
-        server.append(Term(2), EntryKind::NoOp, Zxid::ZERO, Bytes::new());
-        server.append(
-            Term(2),
-            EntryKind::Servers,
-            Zxid::ZERO,
-            members.to_bytes().into(),
-        );
-        let (term, leader) = (Term(2), Some(ServerId(1)));
-        let first_index = LogIndex(2);
-        server.consensus(ConsensusEvent::Elected { term, first_index });
-        server.consensus(ConsensusEvent::LeaderChanged { term, leader });
+        server.begin_term();
+        let servers = servers.to_bytes().into();
+        server.append(server.term, EntryKind::Servers, Zxid::ZERO, servers);
         server.run();
         server
     }
@@ -254,8 +265,7 @@ impl Server {
 
     /// Advances the clock in one step.
     pub fn advance_millis(&mut self, millis: u64) {
-        self.now.tick = self.now.tick.plus_millis(millis);
-        self.now.wall.0 += millis;
+        self.advance_clock(millis);
         self.run();
     }
 
@@ -276,12 +286,17 @@ impl Server {
 
     /// Opens a session.
     pub fn open(&mut self) -> Client {
+        self.open_with_timeout(SESSION_TIMEOUT_MS)
+    }
+
+    /// Opens a session with a timeout in milliseconds.
+    pub fn open_with_timeout(&mut self, timeout_ms: u32) -> Client {
         let stream = StreamId(self.frames.len() as u64 + 1);
         let mut secret = [0; 32];
         secret[..8].copy_from_slice(&stream.0.to_be_bytes());
         let open = ClientFrame::Open {
             secret: SessionSecret(secret),
-            timeout_ms: SESSION_TIMEOUT_MS,
+            timeout_ms,
         };
         match self.exchange(stream, open) {
             Some(ServerFrame::Attached { session, .. }) => Client {
@@ -320,9 +335,14 @@ impl Server {
             operation,
         };
         match self.exchange(client.stream, ClientFrame::Request(request)) {
-            Some(ServerFrame::Reply { id: of, reply, .. }) if of == id => reply,
+            Some(ServerFrame::Reply { id: answered, reply, .. }) if answered == id => reply,
             other => panic!("expected the reply to {id}, not {other:?}"),
         }
+    }
+
+    /// Sends a frame that has no reply, such as the loads of partitions.
+    pub fn notify(&mut self, client: &Client, frame: ClientFrame) {
+        self.exchange(client.stream, frame);
     }
 
     /// Returns the result of a wait, or `None` if there is none yet, or the session has ended.
@@ -392,6 +412,11 @@ impl Server {
 }
 
 impl Server {
+    fn advance_clock(&mut self, millis: u64) {
+        self.now.tick = self.now.tick.plus_millis(millis);
+        self.now.wall.0 += millis;
+    }
+
     fn append(&mut self, term: Term, kind: EntryKind, last_zxid: Zxid, payload: Bytes) {
         self.last_index = self.last_index.next();
         self.committed.push(Entry {
@@ -440,6 +465,7 @@ impl Server {
         }
         panic!("the server does not become idle");
     }
+
     fn carry_out(&mut self, action: ExecutionAction) {
         match action {
             ExecutionAction::ToStream {
@@ -471,9 +497,13 @@ impl Server {
             }
             ExecutionAction::AskPolicy { id, call } => {
                 self.policy_calls += 1;
+                if let Some(questions) = &mut self.questions {
+                    return questions.push_back((id, *call));
+                }
                 let answer = self.plugins.host.ask_policy(*call);
                 self.execution.handle_policy(self.now, id, answer);
             }
+            ExecutionAction::ConfirmLeadership { context } => self.rounds.push(context),
             // The recipe did not cause this fault.
             ExecutionAction::GuestLog { line, .. } if line.ends_with(HELD_BACK) => {}
             ExecutionAction::GuestLog { line, .. } => self.lines.push(line),
