@@ -1,5 +1,16 @@
 //! Compares policies offline: [rebalancers](rebalancing) on traces of churn, and
-//! [failure detectors](detection) on traces of heartbeats.
+//! [failure detectors](detection) on traces of heartbeats. Both run on the kernel's own execution,
+//! in the test kernel.
 
 pub mod detection;
 pub mod rebalancing;
+
+use folkmoot_proto::client::Operation;
+use folkmoot_test_kernel::{Client, Server};
+
+/// Executes a request that the kernel has no reason to refuse.
+#[track_caller]
+fn execute(server: &mut Server, client: &mut Client, operation: Operation) {
+    let reply = server.request(client, Vec::new(), operation);
+    assert!(reply.is_ok(), "the kernel refuses a request: {reply:?}");
+}

@@ -77,7 +77,7 @@ fn a_policy_that_never_settles_is_reported() {
     });
     let (at_s, reason) = measures.refusal.expect("a reason");
     assert_eq!(at_s, 0);
-    assert!(reason.contains("further moves"), "{reason}");
+    assert!(reason.contains("keeps moving partitions"), "{reason}");
 }
 
 #[test]

@@ -219,14 +219,14 @@ impl Client {
 
     fn next_congestion(&mut self, after_ms: f64) -> (f64, f64) {
         match self.behaviour.congestion {
-            Some(of) => self.next_period(after_ms, of.every_ms, of.length_ms),
+            Some(jam) => self.next_period(after_ms, jam.every_ms, jam.length_ms),
             None => (f64::INFINITY, f64::INFINITY),
         }
     }
 
     fn next_burst(&mut self, after_ms: f64) -> (f64, f64) {
         match self.behaviour.loss {
-            Some(of) => self.next_period(after_ms, of.every_ms, of.burst_ms),
+            Some(loss) => self.next_period(after_ms, loss.every_ms, loss.burst_ms),
             None => (f64::INFINITY, f64::INFINITY),
         }
     }

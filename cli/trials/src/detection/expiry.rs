@@ -1,9 +1,15 @@
 //! The quality of expiry: sessions that expired although their clients were alive, and the time
 //! from a crash to the end of the session.
 
-use crate::detection::leader::{CEILING_TIMEOUTS, Expiry, POLL_INTERVAL_MS, Watcher};
+use folkmoot_core::detection::{Brake, CEILING_TIMEOUTS};
+
+use crate::detection::leader::Expiry;
 use crate::detection::suspicion::percentile;
 use crate::detection::trace::{Leaders, Session, Trace};
+
+/// The time that the kernel can take to expire a session, in milliseconds: it checks a held session
+/// every 100 ms, and then waits for a quorum round.
+const SLACK_MS: u64 = 400;
 
 /// The quality of expiry on a trace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize)]
@@ -17,7 +23,7 @@ pub struct Expiries {
     /// The 99th percentile of the same time.
     pub p99_timeouts: f64,
     /// Sessions that expired before their timeout. If this or one of the next two numbers is not 0,
-    /// the model of the kernel has a bug.
+    /// the kernel has a bug.
     pub before_floor: u64,
     /// Sessions that expired after the ceiling for a reason other than the brake.
     pub after_ceiling: u64,
@@ -26,61 +32,36 @@ pub struct Expiries {
     pub by_sick_observer: u64,
 }
 
-/// Measures the quality of expiry.
-#[derive(Debug)]
-pub(crate) struct ExpiryWatcher<'a> {
-    trace: &'a Trace,
-    seen: Expiries,
-    /// The time from each crash to the expiry, in thousandths of the timeout.
-    detections: Vec<u64>,
-}
-
-impl<'a> ExpiryWatcher<'a> {
-    pub(crate) fn new(trace: &'a Trace) -> Self {
-        Self {
-            trace,
-            seen: Expiries::default(),
-            detections: Vec::new(),
-        }
-    }
-
-    pub(crate) fn expiries(mut self) -> Expiries {
-        self.seen.crashes = self.detections.len() as u64;
-        self.seen.p50_timeouts = percentile(&mut self.detections, 50) as f64 / 1000.0;
-        self.seen.p99_timeouts = percentile(&mut self.detections, 99) as f64 / 1000.0;
-        self.seen
-    }
-}
-
-impl Watcher for ExpiryWatcher<'_> {
-    fn touched(&mut self, _session: usize, _at_ms: u64) {}
-
-    fn judged(&mut self, _session: usize, _at_ms: u64, _suspicion: f64, _suspect: bool) {}
-
-    fn expired(&mut self, expiry: Expiry) {
-        let Some(session) = self.trace.sessions.get(expiry.session) else {
-            return;
-        };
-        let timeout_ms = session.timeout_ms;
-        self.seen.before_floor += u64::from(expiry.silent_ms < timeout_ms);
-        // An expiry waits for a quorum round, which is delayed when the leader runs late.
-        let late_ms = self.trace.leaders.lags.iter().map(|(_, most_ms)| *most_ms);
-        let slack_ms = POLL_INTERVAL_MS + late_ms.max().unwrap_or(0);
-        let is_after = expiry.silent_ms > CEILING_TIMEOUTS * timeout_ms + slack_ms;
-        self.seen.after_ceiling += u64::from(is_after && !expiry.was_braked);
-        let leaders = &self.trace.leaders;
-        let active_ms = leaders.active_ms(expiry.at_ms);
-        let in_time = |at_ms| active_ms - leaders.active_ms(at_ms) < timeout_ms;
-        let elected_ms = leaders.elected_before(expiry.at_ms);
-        let is_young = elected_ms > 0 && in_time(elected_ms);
-        self.seen.by_sick_observer +=
-            u64::from(ignored_touch(session, leaders, expiry.at_ms) || is_young);
-        match session.died_ms {
-            Some(died_ms) if died_ms <= expiry.at_ms => {
-                self.detections
-                    .push((expiry.at_ms - died_ms) * 1000 / timeout_ms.max(1));
+impl Expiries {
+    pub(crate) fn measure(trace: &Trace, expiries: &[Expiry]) -> Self {
+        let mut seen = Self::default();
+        // The time from each crash to the expiry, in thousandths of the timeout.
+        let mut detections = Vec::new();
+        let mut brake = Brake::default();
+        for expiry in expiries {
+            let Some(session) = trace.sessions.get(expiry.session) else {
+                continue;
+            };
+            let timeout_ms = session.timeout_ms;
+            let silent_ms = expiry.silent_ms.min(expiry.led_ms);
+            seen.before_floor += u64::from(silent_ms < timeout_ms);
+            // The brake acts earliest with the smallest population.
+            let was_braked = brake.is_on(expiry.running_ms.saturating_sub(SLACK_MS), 0);
+            brake.expired(expiry.running_ms);
+            let is_after = silent_ms > CEILING_TIMEOUTS * timeout_ms + SLACK_MS;
+            seen.after_ceiling += u64::from(is_after && !was_braked);
+            let is_ignored = ignored_touch(session, &trace.leaders, expiry.at_ms);
+            seen.by_sick_observer += u64::from(is_ignored || expiry.led_ms < timeout_ms);
+            match session.died_ms.filter(|died_ms| *died_ms <= expiry.at_ms) {
+                Some(died_ms) => detections.push((expiry.at_ms - died_ms) * 1000 / timeout_ms),
+                None => seen.mistaken += 1,
             }
-            _ => self.seen.mistaken += 1,
+        }
+        Self {
+            crashes: detections.len() as u64,
+            p50_timeouts: percentile(&mut detections, 50) as f64 / 1000.0,
+            p99_timeouts: percentile(&mut detections, 99) as f64 / 1000.0,
+            ..seen
         }
     }
 }

@@ -2,12 +2,10 @@
 //! how often they are wrong. This is measured for their suspicion alone, and for expiry within the
 //! kernel's bounds.
 //!
-//! [`judge`] runs a policy on a [`trace`](trace::Trace), with a model of the kernel. The policy is
-//! called through the same trait as in the kernel. `docs/use/failure-detection.md` explains the
-//! results.
+//! [`judge`] plays a [`trace`](trace::Trace) to the kernel, which asks the policy.
+//! `docs/use/failure-detection.md` explains the results.
 
 pub mod expiry;
-pub mod leader;
 pub mod plot;
 pub mod recorded;
 pub mod report;
@@ -17,11 +15,11 @@ pub mod worlds;
 
 mod client;
 mod dice;
+mod leader;
 
-use folkmoot_sdk::detector::FailureDetector;
+use folkmoot_sdk::detector::{Assessment, FailureDetector, Verdict};
 
-use crate::detection::expiry::{Expiries, ExpiryWatcher};
-use crate::detection::leader::Expiring;
+use crate::detection::expiry::Expiries;
 use crate::detection::suspicion::{Curve, SuspicionWatcher};
 use crate::detection::trace::Trace;
 
@@ -34,23 +32,38 @@ pub struct Quality {
 }
 
 /// Evaluates a policy on a trace. `range` is the range of thresholds for its suspicion.
-pub fn judge<D: FailureDetector>(trace: &Trace, policy: &D, range: (f64, f64)) -> Quality {
-    Quality {
-        suspicion: suspicion(trace, policy, range),
-        expiry: expiries(trace, policy),
-    }
+pub fn judge<D: FailureDetector + Sync>(trace: &Trace, policy: &D, range: (f64, f64)) -> Quality {
+    let (suspicion, expiry) = both(|| suspicion(trace, policy, range), || expiries(trace, policy));
+    Quality { suspicion, expiry }
 }
 
-/// Evaluates the suspicion of a policy. Sessions of live clients never expire in this run.
+/// Evaluates the suspicion of a policy. In this run, every session is held up to the kernel's
+/// ceiling, so that thresholds beyond the timeout are measured too.
 pub fn suspicion<D: FailureDetector>(trace: &Trace, policy: &D, range: (f64, f64)) -> Curve {
+    let assess = |assessment: &Assessment| {
+        let hold = |verdict| Verdict {
+            hold_ms: u64::MAX,
+            ..verdict
+        };
+        policy.assess(assessment).into_iter().map(hold).collect()
+    };
     let mut watcher = SuspicionWatcher::new(trace, range);
-    leader::run(trace, policy, Expiring::No, &mut watcher);
+    leader::run(trace, assess, |session, at_ms, verdict| {
+        watcher.judged(session, at_ms, verdict);
+    });
     watcher.curve()
 }
 
 /// Evaluates the expiry of sessions with a policy, within the kernel's bounds.
 pub fn expiries<D: FailureDetector>(trace: &Trace, policy: &D) -> Expiries {
-    let mut watcher = ExpiryWatcher::new(trace);
-    leader::run(trace, policy, Expiring::Yes, &mut watcher);
-    watcher.expiries()
+    let expiries = leader::run(trace, |assessment| policy.assess(assessment), |_, _, _| {});
+    Expiries::measure(trace, &expiries)
+}
+
+/// Runs two functions at the same time.
+fn both<A: Send, B>(one: impl FnOnce() -> A + Send, other: impl FnOnce() -> B) -> (A, B) {
+    std::thread::scope(|scope| {
+        let (one, other) = (scope.spawn(one), other());
+        (one.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), other)
+    })
 }

@@ -44,7 +44,6 @@ pub fn read(name: &str, text: &str) -> Result<Trace, RecordingError> {
     let mut trace = Trace {
         name: name.to_owned(),
         length_ms,
-        zones: Vec::new(),
         sessions: sessions.collect::<Result<_, _>>()?,
         leaders: Leaders::default(),
     };
@@ -52,10 +51,6 @@ pub fn read(name: &str, text: &str) -> Result<Trace, RecordingError> {
         return Err(RecordingError::Empty);
     }
     trace.sessions.sort_by_key(Session::opened_ms);
-    let zones = trace.sessions.iter().map(|session| session.zone + 1).max();
-    trace.zones = (0..zones.unwrap_or(0))
-        .map(|zone| format!("zone-{zone}"))
-        .collect();
     Ok(trace)
 }
 
@@ -180,10 +175,11 @@ mod tests {
     fn a_recording_is_decoded() {
         let text = "# a\nlength-ms 9000\n\nweb\t1 2000 5000 100 400 410\nbatch 0 2000 - 50 \n\n";
         let trace = read("r", text).unwrap();
-        assert_eq!((trace.length_ms, trace.zones.len()), (9_000, 2));
+        assert_eq!(trace.length_ms, 9_000);
         let [batch, web] = &trace.sessions[..] else {
             panic!("{trace:?}")
         };
+        assert_eq!((batch.zone, web.zone), (0, 1));
         assert_eq!((batch.died_ms, web.died_ms), (None, Some(5_000)));
         let arrived: Vec<u64> = web.touches.iter().map(|touch| touch.arrived_ms).collect();
         assert_eq!(arrived, [100, 500, 910]);

@@ -7,7 +7,7 @@ use folkmoot_sdk::rejection::Rejection;
 
 use crate::detection::trace::Trace;
 use crate::detection::worlds::{Set, worlds};
-use crate::detection::{Quality, judge};
+use crate::detection::{Quality, both, judge};
 
 /// The range of thresholds: in timeouts for `fixed-timeout`, and in φ for `phi-accrual`.
 const FIXED_RANGE: (f64, f64) = (0.15, 2.5);
@@ -71,12 +71,13 @@ impl Detectors {
     #[must_use]
     pub fn run(&self, trace: &Trace) -> Outcome {
         let timeouts = trace.sessions.iter().map(|session| session.timeout_ms);
+        let (fixed, phi) = both(|| judge(trace, &self.fixed, FIXED_RANGE), || judge(trace, &self.phi, PHI_RANGE));
         Outcome {
             trace: trace.name.clone(),
             session_hours: trace.session_hours(),
             timeout_ms: timeouts.max().unwrap_or(1) as f64,
-            fixed: judge(trace, &self.fixed, FIXED_RANGE),
-            phi: judge(trace, &self.phi, PHI_RANGE),
+            fixed,
+            phi,
         }
     }
 }

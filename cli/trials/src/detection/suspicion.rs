@@ -4,7 +4,9 @@
 //! The suspicion of a detector is a number, and each threshold turns it into a different detector.
 //! One run therefore gives a whole curve of detection time against mistakes.
 
-use crate::detection::leader::{CEILING_TIMEOUTS, Expiry, Watcher};
+use folkmoot_core::detection::CEILING_TIMEOUTS;
+use folkmoot_sdk::detector::Verdict;
+
 use crate::detection::trace::Trace;
 
 /// The number of thresholds on a curve.
@@ -150,20 +152,12 @@ impl<'a> SuspicionWatcher<'a> {
         }
         crashes
     }
-}
 
-impl Watcher for SuspicionWatcher<'_> {
-    fn touched(&mut self, _session: usize, _at_ms: u64) {}
-
-    fn judged(&mut self, session: usize, at_ms: u64, suspicion: f64, suspect: bool) {
-        let lives = self
-            .trace
-            .sessions
-            .get(session)
-            .is_some_and(|of| of.lives(at_ms));
-        let level = self
-            .thresholds
-            .partition_point(|threshold| *threshold <= suspicion);
+    pub(crate) fn judged(&mut self, session: usize, at_ms: u64, verdict: &Verdict) {
+        let client = self.trace.sessions.get(session);
+        let lives = client.is_some_and(|client| client.lives(at_ms));
+        let is_exceeded = |threshold: &f64| *threshold <= verdict.suspicion;
+        let level = self.thresholds.partition_point(is_exceeded);
         let Some(seen) = self.sessions.get_mut(session) else {
             return;
         };
@@ -174,7 +168,7 @@ impl Watcher for SuspicionWatcher<'_> {
             tally.ends(lives, at_ms - since_ms);
         }
         seen.since.resize(level, at_ms);
-        match (seen.configured_since, suspect) {
+        match (seen.configured_since, verdict.suspect) {
             (Some(since_ms), false) => {
                 self.configured.ends(lives, at_ms - since_ms);
                 seen.configured_since = None;
@@ -188,8 +182,6 @@ impl Watcher for SuspicionWatcher<'_> {
             seen.configured_detected = seen.configured_detected.or(seen.configured_since);
         }
     }
-
-    fn expired(&mut self, _expiry: Expiry) {}
 }
 
 impl Tally {

@@ -20,7 +20,6 @@ impl Span {
 pub struct Trace {
     pub name: String,
     pub length_ms: u64,
-    pub zones: Vec<String>,
     /// In the order in which they were opened.
     pub sessions: Vec<Session>,
     pub leaders: Leaders,
@@ -31,7 +30,7 @@ pub struct Trace {
 pub struct Session {
     /// The kind of client, as in the table `subjects`; empty if it is not declared.
     pub class: String,
-    /// The index in [`Trace::zones`].
+    /// The number of its zone.
     pub zone: u32,
     pub timeout_ms: u64,
     /// The time at which the client crashed.
@@ -53,12 +52,11 @@ pub struct Touch {
 
 #[derive(Clone, Debug, Default)]
 pub struct Leaders {
-    /// The times of elections, without that of the first leader. Each one follows the death of the
-    /// previous leader.
-    pub elected_ms: Vec<u64>,
+    /// The periods from the death of a leader to the election of the next one.
+    pub elections: Vec<Span>,
     /// The periods in which the leader's process was stopped.
     pub stalls: Vec<Span>,
-    /// The periods in which the leader ran late, with the maximum delay in milliseconds.
+    /// The periods in which the leader ran late, with the delay of its turns in milliseconds.
     pub lags: Vec<(Span, u64)>,
 }
 
@@ -82,11 +80,18 @@ impl Leaders {
         at_ms.saturating_sub(self.stalls.iter().map(stalled).sum())
     }
 
-    /// Returns the time at which the current leader was elected; 0 for the first one.
-    #[must_use]
-    pub fn elected_before(&self, at_ms: u64) -> u64 {
-        let before = self.elected_ms.iter().filter(|elected| **elected <= at_ms);
-        before.max().copied().unwrap_or(0)
+    /// Returns the time at which the leader takes a turn that is due at `due_ms`.
+    pub(crate) fn runs_at(&self, due_ms: u64) -> u64 {
+        let lag = self.lags.iter().find(|(lag, _)| lag.has(due_ms));
+        let at_ms = due_ms + lag.map_or(0, |(_, delay_ms)| *delay_ms);
+        let stall = self.stalls.iter().find(|stall| stall.has(at_ms));
+        stall.map_or(at_ms, |stall| stall.to_ms)
+    }
+
+    /// Returns the election after a leader's death between two turns.
+    pub(crate) fn election_within(&self, last_ms: u64, next_ms: u64) -> Option<Span> {
+        let is_within = |election: &Span| (last_ms + 1..=next_ms).contains(&election.from_ms);
+        self.elections.iter().copied().find(is_within)
     }
 }
 

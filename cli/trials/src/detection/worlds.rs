@@ -62,7 +62,7 @@ pub fn worlds(set: Set) -> [World; 9] {
         elections_every_ms: None,
         cuts_every_ms: None,
     };
-    let of = |name, clients| World {
+    let with = |name, clients| World {
         name,
         clients,
         ..calm
@@ -71,27 +71,27 @@ pub fn worlds(set: Set) -> [World; 9] {
         stalls_every_ms: minutes(30),
         elections_every_ms: minutes(40),
         cuts_every_ms: minutes(60),
-        ..of(
+        ..with(
             "mixed",
             &[STEADY, JITTERY, STEADY, COLLECTED, STEADY, LOSSY],
         )
     };
     [
         calm,
-        of("jittery", &[JITTERY]),
-        of("gc", &[COLLECTED]),
-        of("lossy", &[LOSSY]),
+        with("jittery", &[JITTERY]),
+        with("gc", &[COLLECTED]),
+        with("lossy", &[LOSSY]),
         World {
             stalls_every_ms: minutes(4),
-            ..of("observer-paused", &[STEADY])
+            ..with("observer-paused", &[STEADY])
         },
         World {
             elections_every_ms: minutes(8),
-            ..of("leader-change", &[STEADY])
+            ..with("leader-change", &[STEADY])
         },
         World {
             cuts_every_ms: minutes(15),
-            ..of("zone-cut", &[STEADY])
+            ..with("zone-cut", &[STEADY])
         },
         mixed,
         World {
@@ -119,7 +119,6 @@ impl World {
         let mut trace = Trace {
             name: self.name.to_owned(),
             length_ms: hours * 3_600_000,
-            zones: (0..PLACES).map(|zone| format!("zone-{zone}")).collect(),
             sessions: Vec::new(),
             leaders: events.leaders(),
         };
@@ -288,7 +287,7 @@ impl Events {
             to_ms: *to as u64,
         };
         Leaders {
-            elected_ms: self.elections.iter().map(|(_, to, _)| *to as u64).collect(),
+            elections: self.elections.iter().map(|(from, to, _)| span(&(*from, *to))).collect(),
             stalls: self.stalls.iter().map(span).collect(),
             lags: self
                 .lags
@@ -300,14 +299,14 @@ impl Events {
 
     /// Returns the end of the cut if the zone is cut off at this time.
     fn cut(&self, zone: u32, at_ms: f64) -> Option<f64> {
-        let at = |(from, to, of): &&(f64, f64, u32)| *of == zone && (*from..*to).contains(&at_ms);
+        let at = |(from, to, cut): &&(f64, f64, u32)| *cut == zone && (*from..*to).contains(&at_ms);
         self.cuts.iter().find(at).map(|(_, to, _)| *to)
     }
 
     /// Returns the time until which the server does not respond, and whether it was only paused.
     fn server_down(&self, server: u64, at_ms: f64) -> Option<(f64, bool)> {
-        let dead = |(from, _, of): &&(f64, f64, u64)| {
-            *of == server && (*from..*from + RESTART_MS).contains(&at_ms)
+        let dead = |(from, _, dead): &&(f64, f64, u64)| {
+            *dead == server && (*from..*from + RESTART_MS).contains(&at_ms)
         };
         if let Some((from, _, _)) = self.elections.iter().find(dead) {
             return Some((from + RESTART_MS, false));
@@ -348,7 +347,7 @@ mod tests {
         let [.., mixed] = worlds(Set::Judged);
         let touches = |seed| {
             let sessions = mixed.trace(seed, 1).sessions.into_iter();
-            sessions.map(|of| of.touches).collect::<Vec<_>>()
+            sessions.map(|session| session.touches).collect::<Vec<_>>()
         };
         assert_eq!(touches(1), touches(1));
         assert_ne!(touches(1), touches(2));
@@ -365,7 +364,7 @@ mod tests {
                     session
                         .touches
                         .iter()
-                        .all(|of| of.arrived_ms <= of.known_ms)
+                        .all(|touch| touch.arrived_ms <= touch.known_ms)
                 );
                 assert!(
                     session

@@ -36,6 +36,30 @@ pub(super) struct Judged {
     pub(super) imbalance: f64,
 }
 
+/// Returns the placement after a plan.
+pub(super) fn target(input: &Input, plan: &Plan) -> Target {
+    let present = |partition: Partition| {
+        let members = partition.replicas.iter().map(|replica| replica.member);
+        members.filter(|row| input.members()[*row].liveness != Liveness::Gone).collect()
+    };
+    let mut target: Target = Each::of(input.partitions().map(present).collect());
+    for assignment in plan.assignments() {
+        target[assignment.partition] = assignment.members.to_vec();
+    }
+    target
+}
+
+/// Returns the number of partitions with too many replicas in a zone.
+pub(super) fn zone_violations(input: &Input, target: &Target) -> u64 {
+    let rules = Draft::from_scratch(input);
+    let violates = |partition: &Partition| {
+        let zones = || target[partition.row].iter().map(|row| input.zone(*row));
+        let in_zone = |zone| zones().filter(|other| *other == zone).count();
+        partition.copies > 1 && zones().any(|zone| in_zone(zone) > rules.zone_limit(partition))
+    };
+    input.partitions().filter(violates).count() as u64
+}
+
 /// Evaluates a target, starting from the state in `input`.
 pub(super) fn judge(input: &Input, target: &Target) -> Judged {
     let weighs = Weighs::of(input);
@@ -49,14 +73,16 @@ pub(super) fn judge(input: &Input, target: &Target) -> Judged {
     let band = Each::of(shares.values().iter().map(band).collect());
     let small = input.partitions().len() * input.members().len() <= FLOW_MAX;
     let several = input.partitions().any(|partition| partition.copies > 1);
-    let bound = if several && small && weighs == Weighs::Replicas {
+    let moved = moved(input, weighs, target);
+    // After each completed plan, the kernel asks for one that should move nothing.
+    let bound = if moved > 0.0 && several && small && weighs == Weighs::Replicas {
         cheapest(input, &band)
     } else {
         counted(input, weighs, &band)
     };
     let ratio = |row: &MemberRow| after[*row] / shares[*row].max(EPSILON);
     Judged {
-        moved: moved(input, weighs, target),
+        moved,
         bound,
         imbalance: takers.iter().map(ratio).fold(0.0, f64::max),
     }
@@ -252,13 +278,8 @@ mod tests {
     /// Returns the moves of the policy's plan, and their lower bound.
     fn judged(cluster: &TestCluster, name: &str) -> (f64, f64) {
         let input = cluster.input();
-        let members = |it: Partition| it.replicas.iter().map(|replica| replica.member).collect();
-        let mut target: Target = Each::of(input.partitions().map(members).collect());
         let (_, policy) = policy(name);
-        for assignment in policy(&input).unwrap().assignments() {
-            target[assignment.partition] = assignment.members.to_vec();
-        }
-        let judged = judge(&input, &target);
+        let judged = judge(&input, &target(&input, &policy(&input).unwrap()));
         (judged.moved, judged.bound)
     }
 

@@ -1,24 +1,37 @@
-//! A controller in virtual time, which calls the policy after each change and carries out the
-//! moves.
+//! Plays a trace to the kernel's controller of partition maps. The members do their part of each
+//! move, and the policy's plans are measured.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use folkmoot_core::policy::PolicyWorld;
+use folkmoot_core::state::View;
+use folkmoot_proto::Zxid;
+use folkmoot_proto::client::{ClientFrame, Operation};
+use folkmoot_proto::group::{GroupOperation, MemberSpec};
+use folkmoot_proto::limits::{Limits, MAP_NAMED_MAX, MOVES_IN_FLIGHT_MAX};
+use folkmoot_proto::partition::{
+    Assignment, Layout, MapConfig, MapOperation, MemberIndex, MovePhase, MoveReason,
+    PartitionChange, PartitionId, PartitionLoad, PartitionReport,
+};
 use folkmoot_sdk::rebalancer::prelude::*;
-use folkmoot_sdk::rebalancer::{Load, PartitionSpec, Replica, Role};
+use folkmoot_sdk::table::{Data, Table};
+use folkmoot_test_kernel::{Client, Server};
 
-use super::bound::{Target, judge};
+use super::bound::{judge, target, zone_violations};
 use super::report::Measures;
 use super::trace::{Event, Trace};
+use crate::execute;
 
 /// The time for which the partitions of an absent member wait for its return, in seconds.
 pub(super) const DELAY_S: u64 = 60;
-/// The maximum number of moves for balance that are in progress at the same time. Recovery has no
-/// limit.
-const BUDGET: usize = 16;
-/// The time in seconds in which a new replica catches up and is promoted.
+/// The maximum number of moves that are in progress at the same time.
+const BUDGET: u32 = 16;
+/// The time in seconds in which a new replica catches up.
 const MOVE_S: u64 = 10;
-/// The time in seconds in which a partition without an owner gets one, if the plan provides it.
+/// The same for a partition without an owner, whose replica has nothing to copy.
 const RECOVERY_S: u64 = 1;
+/// The time in seconds in which even the largest map is placed, without a budget.
+const PLACEMENT_S: u64 = 600;
 /// The number of labels, which the partitions get in turn.
 const TENANTS: usize = 8;
 
@@ -26,333 +39,408 @@ const TENANTS: usize = 8;
 pub type Planner<'a> = dyn FnMut(&Input) -> Result<Plan, Rejection> + 'a;
 
 /// Runs a policy on a trace. First, the policy places all partitions, which does not count. After a
-/// rejection, everything stays where it is until the next change.
+/// rejection, everything stays where it is until the next change. If the kernel stops asking the
+/// policy, an operator approves it at the next change.
+///
+/// # Panics
+///
+/// If the trace has more members or partitions than a map can have.
 pub fn run(trace: &Trace, name: &str, policy: &mut Planner<'_>) -> Measures {
-    let mut controller = Controller::new(trace, policy);
-    controller.begin(name);
-    let mut events = trace.events.iter().peekable();
-    loop {
-        let next = events.peek().map(|(at, _)| *at);
-        let now = controller.next_time(next).min(trace.end_s);
-        controller.advance_to(now);
-        while let Some((_, event)) = events.next_if(|(at, _)| *at <= now) {
-            controller.apply(event);
+    let mut cluster = Cluster::start(trace, policy);
+    cluster.place();
+    for events in trace.events.chunk_by(|(one, _), (other, _)| one == other) {
+        for (at_s, event) in events {
+            cluster.run_until(*at_s);
+            cluster.apply(event);
         }
-        controller.step();
-        if now == trace.end_s {
-            return controller.finish();
-        }
+        cluster.replan();
+    }
+    cluster.run_until(trace.end_s);
+    Measures {
+        trace: trace.name,
+        policy: name.to_owned(),
+        loads: cluster.final_loads(),
+        ..cluster.measures
     }
 }
 
-#[derive(Default)]
-struct Node {
+/// A member. Its place among them is also its number in the map, and its row for the policy.
+struct Process {
     zone: String,
-    /// The time at which the member disappeared.
-    down_since: Option<u64>,
+    /// `None` while it is down.
+    client: Option<Client>,
     drains: bool,
-    gone: bool,
 }
 
-#[derive(Default)]
-struct Slot {
-    /// The replicas; the first one that is up owns the partition.
-    members: Vec<MemberRow>,
-    /// The replicas after the move in progress, and the time at which it ends.
-    flight: Option<(Vec<MemberRow>, u64)>,
-    /// The planned replicas, if their move has not begun.
-    target: Option<Vec<MemberRow>>,
-    /// Members that had the partition before.
-    left: BTreeSet<MemberRow>,
-}
-
-impl Slot {
-    /// Returns the replicas after the move in progress.
-    fn settled(&self) -> &[MemberRow] {
-        self.flight.as_ref().map_or(&self.members, |(to, _)| to)
-    }
-}
-
-struct Controller<'a, 'p> {
+struct Cluster<'a, 'p> {
     trace: &'a Trace,
     policy: &'a mut Planner<'p>,
-    now: u64,
-    nodes: Each<MemberRow, Node>,
-    slots: Each<PartitionRow, Slot>,
-    /// The reported load of each partition: its weight, unless the trace contains loads.
-    loads: Vec<f64>,
-    changed: bool,
+    server: Server,
+    operator: Client,
+    /// The name of the group. It contains the seed, because the keys of partitions depend on it.
+    group: String,
+    members: Vec<Process>,
+    /// The load of each partition: its weight, unless the trace contains loads.
+    loads: &'a [u64],
+    now_s: u64,
+    /// No timer of the kernel or of a member ends after this time.
+    busy_until_s: u64,
+    /// The time at which the new replicas of each move have caught up.
+    ready_s: BTreeMap<(PartitionId, Zxid), u64>,
+    /// The partitions that members have given up.
+    left: BTreeSet<(PartitionId, MemberIndex)>,
+    /// The partitions without an owner, and the state in which they were counted.
+    unowned: (u64, Zxid),
+    /// Whether the kernel has stopped asking the policy.
+    is_stopped: bool,
     measures: Measures,
 }
 
-impl<'a, 'p> Controller<'a, 'p> {
-    fn new(trace: &'a Trace, policy: &'a mut Planner<'p>) -> Self {
-        let nodes = trace.zones.iter().map(|zone| node(zone)).collect();
-        let slots = trace.weights.iter().map(|_| Slot::default()).collect();
+impl<'a, 'p> Cluster<'a, 'p> {
+    fn start(trace: &'a Trace, policy: &'a mut Planner<'p>) -> Self {
+        let mut server = Server::for_policies(Limits::default());
         Self {
             trace,
             policy,
-            now: 0,
-            nodes: Each::of(nodes),
-            slots: Each::of(slots),
-            loads: trace.weights.iter().map(|weight| *weight as f64).collect(),
-            changed: false,
+            operator: server.open(),
+            server,
+            group: format!("trial-{}", trace.seed),
+            members: Vec::new(),
+            loads: match trace.events.first() {
+                Some((0, Event::Loads(loads))) => loads,
+                _ => &trace.weights,
+            },
+            now_s: 0,
+            busy_until_s: 0,
+            ready_s: BTreeMap::new(),
+            left: BTreeSet::new(),
+            unowned: (0, Zxid::ZERO),
+            is_stopped: false,
             measures: Measures::default(),
         }
     }
 
-    /// Calls the policy repeatedly, so that it places all partitions and settles.
-    fn begin(&mut self, policy: &str) {
-        if let Some((0, Event::Loads(loads))) = self.trace.events.first() {
-            self.loads.clone_from(loads);
+    /// Creates the map, and lets the policy place the partitions and settle.
+    fn place(&mut self) {
+        let world = PolicyWorld::Rebalancer;
+        let config = MapConfig {
+            replicas: self.trace.replicas,
+            policy: Some(self.server.install_policy(&mut self.operator, world)),
+            readiness: false,
+            offline_delay_ms: DELAY_S * 1000,
+            moves_in_flight_max: MOVES_IN_FLIGHT_MAX,
+            member_moves_in_flight_max: MOVES_IN_FLIGHT_MAX,
+            balance_per_minute: MapConfig::default().recovery_per_minute,
+            ..MapConfig::default()
+        };
+        self.operate(MapOperation::Create {
+            config: config.clone(),
+            layout: Layout::Ranges(self.trace.weights.len() as u32),
+        });
+        self.describe_partitions();
+        for zone in &self.trace.zones {
+            self.join(zone);
         }
-        let mut settled = false;
-        for _ in 0..10 {
-            self.plan();
-            settled = true;
-            for row in self.slots.rows() {
-                if let Some(target) = self.slots[row].target.take() {
-                    settled &= self.slots[row].members == target;
-                    self.slots[row].members = target;
-                }
-            }
+        // The second plan has the loads, which only owners can report.
+        for _ in 0..2 {
+            self.replan();
+            self.run_until(self.now_s + PLACEMENT_S);
         }
-        if !settled {
-            self.refuse("it plans further moves after its plan was carried out".to_owned());
-        }
+        let config = MapConfig {
+            readiness: true,
+            moves_in_flight_max: BUDGET,
+            ..config
+        };
+        self.operate(MapOperation::Configure { config });
+        self.replan();
+        self.now_s = 0;
+        self.busy_until_s = DELAY_S;
+        self.left.clear();
         self.measures = Measures {
-            trace: self.trace.name,
-            policy: policy.to_owned(),
             plans: self.measures.plans,
             refused: self.measures.refused,
-            refusal: self.measures.refusal.take(),
+            refusal: self.measures.refusal.take().map(|(_, reason)| (0, reason)),
             ..Measures::default()
         };
     }
 
-    /// Returns the time of the next change; `event` is that of the trace's next event.
-    fn next_time(&self, event: Option<u64>) -> u64 {
-        let slots = self.slots.values().iter();
-        let flights = slots.filter_map(|slot| Some(slot.flight.as_ref()?.1));
-        let nodes = self.nodes.values().iter().filter(|node| !node.gone);
-        let expiries = nodes.filter_map(|node| Some(node.down_since? + DELAY_S));
-        let next = flights.chain(expiries).chain(event).min();
-        next.unwrap_or(u64::MAX)
+    fn describe_partitions(&mut self) {
+        let mut alike: BTreeMap<(u64, usize), Vec<PartitionId>> = BTreeMap::new();
+        for (place, weight) in self.trace.weights.iter().enumerate() {
+            let partitions = alike.entry((*weight, place % TENANTS)).or_default();
+            partitions.push(PartitionId(place as u32));
+        }
+        for ((weight, tenant), partitions) in alike {
+            for chunk in partitions.chunks(MAP_NAMED_MAX) {
+                self.operate(MapOperation::Change {
+                    partitions: chunk.to_vec(),
+                    change: PartitionChange {
+                        weights: Some(vec![weight]),
+                        ..PartitionChange::default()
+                    },
+                });
+                self.operate(MapOperation::Label {
+                    partitions: chunk.to_vec(),
+                    label: format!("tenant-{tenant}"),
+                });
+            }
+        }
     }
 
-    fn advance_to(&mut self, now: u64) {
-        let slots = self.slots.values().iter();
-        let unowned = slots.filter(|slot| !self.is_owned(slot));
-        self.measures.unowned_s += unowned.count() as u64 * (now - self.now);
-        self.now = now;
-    }
-
-    fn apply(&mut self, event: &Event) {
-        self.changed = true;
+    fn apply(&mut self, event: &'a Event) {
         match event {
-            Event::Down(member) => self.nodes[MemberRow::at(*member)].down_since = Some(self.now),
-            Event::Up(member) => {
-                let node = &mut self.nodes[MemberRow::at(*member)];
-                (node.down_since, node.gone) = (None, false);
+            Event::Join(zone) => self.join(zone),
+            Event::Up(member) => self.bring_up(*member),
+            Event::Down(member) => self.bring_down(*member),
+            Event::Drain(member) => {
+                self.act(*member, GroupOperation::Drain { drain: true });
+                self.member(*member).drains = true;
             }
-            Event::Join(zone) => self.nodes.push(node(zone)),
-            Event::Drain(member) => self.nodes[MemberRow::at(*member)].drains = true,
-            Event::Leave(member) => self.lose(MemberRow::at(*member)),
-            Event::Loads(loads) => self.loads.clone_from(loads),
+            Event::Leave(member) => {
+                self.act(*member, GroupOperation::Leave);
+                self.bring_down(*member);
+            }
+            Event::Loads(loads) => self.loads = loads,
         }
     }
 
-    /// Removes a member, with its replicas and the moves to it.
-    fn lose(&mut self, member: MemberRow) {
-        self.nodes[member].gone = true;
-        self.changed = true;
-        for row in self.slots.rows() {
-            let slot = &mut self.slots[row];
-            slot.members.retain(|it| *it != member);
-            slot.flight.take_if(|(to, _)| to.contains(&member));
-            slot.target = None;
+    /// Adds a member. The kernel does not get its zone, and only the policy does. Otherwise, the
+    /// kernel would refuse the plans of the models that ignore zones.
+    fn join(&mut self, zone: &str) {
+        self.members.push(Process {
+            zone: zone.to_owned(),
+            client: None,
+            drains: false,
+        });
+        self.bring_up(self.members.len() - 1);
+    }
+
+    fn bring_up(&mut self, member: usize) {
+        self.member(member).client = Some(self.server.open());
+        let (spec, predecessor) = (MemberSpec::at(""), None);
+        self.act(member, GroupOperation::Join { spec, predecessor });
+    }
+
+    fn bring_down(&mut self, member: usize) {
+        self.request(member, Operation::CloseSession);
+        self.member(member).client = None;
+    }
+
+    /// Reports the loads, and has the kernel ask for one plan for all changes of this moment.
+    fn replan(&mut self) {
+        let mut loads: BTreeMap<usize, Vec<PartitionLoad>> = BTreeMap::new();
+        for (partition, &load) in (0..).map(PartitionId).zip(self.loads) {
+            if let Some(owner) = self.assignment(partition).owner {
+                let token = owner.token;
+                let owned = loads.entry(owner.member.0 as usize).or_default();
+                owned.push(PartitionLoad { partition, token, load });
+            }
+        }
+        for (member, loads) in loads {
+            let client = self.members.get(member).and_then(|it| it.client.as_ref());
+            for (client, loads) in client.iter().cycle().zip(loads.chunks(MAP_NAMED_MAX)) {
+                let (group, loads) = (self.group.clone(), loads.to_vec());
+                self.server.notify(client, ClientFrame::Loads { group, loads });
+            }
+        }
+        // The kernel may have asked after the first change. It asks again because of the approval.
+        if let Some((id, _)) = self.server.take_question() {
+            self.server.answer(id, Vec::new());
+        }
+        self.operate(MapOperation::Approve);
+        self.is_stopped = false;
+        self.busy_until_s = self.now_s + DELAY_S;
+    }
+
+    /// Lets time pass: second by second while something can happen, and otherwise at once.
+    fn run_until(&mut self, until_s: u64) {
+        while self.now_s < until_s {
+            let is_busy = self.now_s <= self.busy_until_s;
+            let seconds = if is_busy { 1 } else { until_s - self.now_s };
+            self.measures.unowned_s += self.count_unowned() * seconds;
+            self.now_s += seconds;
+            self.server.advance_millis(seconds * 1000);
+            while self.answer_question() || self.report_moves() {
+                self.busy_until_s = self.now_s + DELAY_S;
+            }
+            let map = self.server.state().map_of(&self.group);
+            if let Some(reason) = map.and_then(|(_, record)| record.breaker.clone())
+                && !core::mem::replace(&mut self.is_stopped, true)
+            {
+                self.refuse(reason);
+            }
+            self.measures.sample(self.now_s);
         }
     }
 
-    fn step(&mut self) {
-        for row in self.slots.rows() {
-            let slot = &mut self.slots[row];
-            if let Some((to, _)) = slot.flight.take_if(|(_, done_at)| *done_at <= self.now) {
-                slot.members = to;
-            }
-        }
-        for row in self.nodes.rows() {
-            let node = &self.nodes[row];
-            let over = |since: u64| self.now >= since + DELAY_S;
-            if !node.gone && node.down_since.is_some_and(over) {
-                self.lose(row);
-            }
-        }
-        if core::mem::take(&mut self.changed) {
-            self.plan();
-        }
-        self.begin_moves();
-    }
-
-    fn plan(&mut self) {
-        let input = self.input(self.trace.weights.clone());
+    /// Lets the policy answer the kernel's question. Returns false if there is none.
+    fn answer_question(&mut self) -> bool {
+        let Some((id, mut tables)) = self.server.take_question() else {
+            return false;
+        };
+        let zones = self.members.iter().map(|member| member.zone.clone());
+        let mut input = input_with(&mut tables, "topology", Data::Strings(zones.collect()));
         self.measures.plans += 1;
         let plan = (self.policy)(&input).unwrap_or_else(|rejection| {
             self.refuse(rejection.message);
             Plan::new()
         });
-        let slots = self.slots.values().iter();
-        let mut target: Target = Each::of(slots.map(|slot| slot.settled().to_vec()).collect());
-        for row in self.slots.rows() {
-            self.slots[row].target = None;
+        if self.trace.measured {
+            input = input_with(&mut tables, "weight", Data::U64s(self.loads.to_vec()));
         }
-        for assignment in plan.assignments() {
-            let members = assignment.members.to_vec();
-            self.slots[assignment.partition].target = Some(members.clone());
-            target[assignment.partition] = members;
-        }
-        self.judge(&input, &target);
-    }
-
-    fn refuse(&mut self, reason: String) {
-        self.measures.refused += 1;
-        self.measures.refusal.get_or_insert((self.now, reason));
-    }
-
-    fn judge(&mut self, input: &Input, target: &Target) {
-        let judged = if self.trace.measured {
-            // Weights are integers: thousandths of the load.
-            let weights = self.loads.iter().map(|load| (load * 1000.0) as u64);
-            judge(&self.input(weights.collect()), target)
-        } else {
-            judge(input, target)
-        };
-        let rules = Draft::from_scratch(input);
-        let violates = |partition: &Partition| {
-            let members = target[partition.row].iter();
-            let zones: Vec<ZoneRow> = members.map(|row| input.zone(*row)).collect();
-            let in_zone = |zone| zones.iter().filter(|it| **it == zone).count();
-            let limit = rules.zone_limit(partition);
-            partition.copies > 1 && zones.iter().any(|zone| in_zone(*zone) > limit)
-        };
-        let violations = input.partitions().filter(violates).count() as u64;
-        let measures = &mut self.measures;
+        let target = target(&input, &plan);
+        let (judged, measures) = (judge(&input, &target), &mut self.measures);
         measures.planned += judged.moved;
         measures.bound += judged.bound;
         measures.imbalance = measures.imbalance.max(judged.imbalance);
         measures.imbalance_at_end = judged.imbalance;
-        measures.zone_violations = measures.zone_violations.max(violations);
+        measures.zone_violations = zone_violations(&input, &target).max(measures.zone_violations);
+        self.server.answer(id, plan.into_tables());
+        true
     }
 
-    /// Begins the planned moves: all for partitions without an owner, and others within the budget.
-    fn begin_moves(&mut self) {
-        let slots = self.slots.values().iter();
-        let mut in_flight = slots.filter(|slot| slot.flight.is_some()).count();
-        for row in self.slots.rows() {
-            let slot = &self.slots[row];
-            let owned = self.is_owned(slot);
-            if slot.flight.is_some() || (owned && in_flight >= BUDGET) {
-                continue;
+    fn refuse(&mut self, reason: String) {
+        self.measures.refused += 1;
+        self.measures.refusal.get_or_insert((self.now_s, reason));
+    }
+
+    /// Sends the reports that members have about their moves. Returns false if there are none.
+    fn report_moves(&mut self) -> bool {
+        let state = self.server.state();
+        let moving = state.map_of(&self.group).map(|(map, _)| state.moving(map));
+        let mut by_member: BTreeMap<usize, Vec<PartitionReport>> = BTreeMap::new();
+        for partition in moving.unwrap_or_default() {
+            for (member, report) in self.reports(partition) {
+                by_member.entry(member.0 as usize).or_default().push(report);
             }
-            let slot = &mut self.slots[row];
-            let Some(target) = slot.target.take() else {
-                continue;
-            };
-            let new = target.iter().filter(|row| !slot.members.contains(row));
-            let new: Vec<MemberRow> = new.copied().collect();
-            if new.is_empty() {
-                slot.members = target;
-                continue;
-            }
-            let back = new.iter().filter(|row| slot.left.contains(row)).count();
-            let left = slot.members.iter().filter(|row| !target.contains(row));
-            slot.left.extend(left.copied());
-            let takes = if owned { MOVE_S } else { RECOVERY_S };
-            slot.flight = Some((target, self.now + takes));
-            in_flight += 1;
-            self.measures.moves += new.len() as u64;
-            self.measures.taken_back += back as u64;
         }
-        let sample = (self.now, self.measures.moves);
-        self.measures.samples.push(sample);
+        let mut is_sent = false;
+        for (place, reports) in by_member {
+            let (group, member) = (self.group.clone(), self.name(place));
+            let operation = MapOperation::Report { member, reports };
+            is_sent |= self.request(place, Operation::Map { group, operation });
+        }
+        is_sent
     }
 
-    fn is_owned(&self, slot: &Slot) -> bool {
-        slot.members.iter().any(|row| self.is_up(*row))
-    }
-
-    fn is_up(&self, row: MemberRow) -> bool {
-        let node = &self.nodes[row];
-        !node.gone && node.down_since.is_none()
-    }
-
-    fn input(&self, weights: Vec<u64>) -> Input {
-        let members = self.nodes.iter().map(|(row, node)| {
-            let key = mix(self.trace.seed, row.place() as u64);
-            let mut member = Member::new(format!("m{}", row.place()), key);
-            member.topology.clone_from(&node.zone);
-            member.liveness = match (node.gone, node.down_since) {
-                (true, _) => Liveness::Gone,
-                (false, Some(_)) => Liveness::Away,
-                (false, None) => Liveness::Live,
-            };
-            if node.drains {
-                member.intent = Intent::Drain;
-            }
-            member
-        });
-        let specs = weights.into_iter().enumerate().map(|(place, weight)| {
-            let key = mix(!self.trace.seed, place as u64);
-            let mut spec = PartitionSpec::new(place as u64, key, self.trace.copies);
-            spec.weights[0] = weight;
-            spec.label = format!("tenant-{}", place % TENANTS);
-            let load = self.loads.get(place).copied();
-            spec.load = load.map(|value| Load { value, age_ms: 0 });
-            spec
-        });
-        let slots = self.slots.values().iter();
-        let replicas: Vec<Vec<Replica>> = slots.map(|slot| self.replicas(slot)).collect();
-        Input::new(members.collect(), specs.collect())
-            .with_replicas(replicas.iter().map(Vec::as_slice))
-    }
-
-    fn replicas(&self, slot: &Slot) -> Vec<Replica> {
-        let settled = slot.settled();
-        let up = settled.iter().find(|row| self.is_up(**row));
-        let leader = up.or(settled.first()).copied();
-        let replica = |row: &MemberRow| Replica {
-            member: *row,
-            role: if Some(*row) == leader {
-                Role::Leader
-            } else {
-                Role::Follower
-            },
-            ready: slot.members.contains(row),
+    /// Returns the reports that are due for a moving partition, and counts the move if it is new.
+    fn reports(&mut self, partition: PartitionId) -> Vec<(MemberIndex, PartitionReport)> {
+        let assignment = self.assignment(partition).clone();
+        let Some(moving) = &assignment.movement else {
+            return Vec::new();
         };
-        settled.iter().map(replica).collect()
-    }
-
-    fn finish(mut self) -> Measures {
-        let mut sums = Each::filled(self.nodes.len(), 0.0);
-        for (slot, load) in self.slots.values().iter().zip(&self.loads) {
-            for member in slot.settled() {
-                sums[*member] += load;
+        let movement = moving.id;
+        if let (MovePhase::Revoking, Some(owner)) = (moving.phase, assignment.owner) {
+            let token = owner.token;
+            return vec![(owner.member, PartitionReport::Released { partition, movement, token })];
+        }
+        let replicas = assignment.replicas.iter();
+        let new = replicas.clone().filter(|it| !it.ready && moving.target.contains(&it.member));
+        let new = new.map(|replica| replica.member);
+        // A member that returns still has its data.
+        let is_new = moving.reason != MoveReason::Rejoin;
+        if is_new && !self.ready_s.contains_key(&(partition, movement)) {
+            let takes_s = if self.is_owned(&assignment) { MOVE_S } else { RECOVERY_S };
+            self.ready_s.insert((partition, movement), self.now_s + takes_s);
+            let back = new.clone().filter(|member| self.left.contains(&(partition, *member)));
+            self.measures.taken_back += back.count() as u64;
+            self.measures.moves += new.clone().count() as u64;
+            for member in replicas.map(|replica| replica.member) {
+                if self.is_up(member) && !moving.target.contains(&member) {
+                    self.left.insert((partition, member));
+                }
             }
         }
-        let lives = |row: &MemberRow| self.is_up(*row) && !self.nodes[*row].drains;
-        let live = self.nodes.rows().filter(lives);
-        let mut loads: Vec<f64> = live.map(|row| sums[row]).collect();
-        let mean = loads.iter().sum::<f64>() / loads.len().max(1) as f64;
+        let ready_s = self.ready_s.get(&(partition, movement));
+        let ready = new.filter(|_| ready_s.is_none_or(|ready_s| *ready_s <= self.now_s));
+        ready.map(|member| (member, PartitionReport::Ready { partition, movement })).collect()
+    }
+
+    fn count_unowned(&mut self) -> u64 {
+        let zxid = self.server.state().zxid();
+        if self.unowned.1 != zxid {
+            let unowned = self.assignments().filter(|it| !self.is_owned(it));
+            self.unowned = (unowned.count() as u64, zxid);
+        }
+        self.unowned.0
+    }
+
+    /// Returns the loads of the live members relative to their mean, in descending order.
+    fn final_loads(&self) -> Vec<f64> {
+        let members = (0..).map(MemberIndex).zip(&self.members);
+        let live = members.filter(|(_, member)| member.client.is_some() && !member.drains);
+        let mut sums: BTreeMap<MemberIndex, f64> = live.map(|(index, _)| (index, 0.0)).collect();
+        for (assignment, load) in self.assignments().zip(self.loads) {
+            for replica in &assignment.replicas {
+                sums.entry(replica.member).and_modify(|sum| *sum += *load as f64);
+            }
+        }
+        let mean = sums.values().sum::<f64>() / sums.len() as f64;
+        let mut loads: Vec<f64> = sums.values().map(|sum| sum / mean.max(1e-9)).collect();
         loads.sort_by(|a, b| b.total_cmp(a));
-        self.measures.loads = loads.into_iter().map(|load| load / mean).collect();
-        self.measures
+        loads
+    }
+
+    fn assignments(&self) -> impl Iterator<Item = &Assignment> {
+        (0..self.loads.len() as u32).map(|place| self.assignment(PartitionId(place)))
+    }
+
+    fn assignment(&self, partition: PartitionId) -> &Assignment {
+        let state = self.server.state();
+        let map = state.map_of(&self.group);
+        match map.and_then(|(map, _)| state.partition(map, partition)) {
+            Some(record) => &record.assignment,
+            None => panic!("the map has no partition {partition}"),
+        }
+    }
+
+    fn is_owned(&self, assignment: &Assignment) -> bool {
+        assignment.owner.is_some_and(|owner| self.is_up(owner.member))
+    }
+
+    fn is_up(&self, member: MemberIndex) -> bool {
+        let member = self.members.get(member.0 as usize);
+        member.is_some_and(|member| member.client.is_some())
+    }
+
+    fn member(&mut self, member: usize) -> &mut Process {
+        match self.members.get_mut(member) {
+            Some(process) => process,
+            None => panic!("the trace names member {member}, which has not joined"),
+        }
+    }
+
+    /// Returns the name of a member. It contains the seed, because the member's key depends on it.
+    fn name(&self, member: usize) -> String {
+        format!("m{member}.{}", self.trace.seed)
+    }
+
+    fn operate(&mut self, operation: MapOperation) {
+        let group = self.group.clone();
+        execute(&mut self.server, &mut self.operator, Operation::Map { group, operation });
+    }
+
+    fn act(&mut self, place: usize, operation: GroupOperation) {
+        let (group, member) = (self.group.clone(), self.name(place));
+        self.request(place, Operation::Group { group, member, operation });
+    }
+
+    /// Executes a member's request. Returns false if the member is down.
+    fn request(&mut self, member: usize, operation: Operation) -> bool {
+        let client = self.members.get_mut(member).and_then(|it| it.client.as_mut());
+        client.map(|client| execute(&mut self.server, client, operation)).is_some()
     }
 }
 
-fn node(zone: &str) -> Node {
-    Node {
-        zone: zone.to_owned(),
-        ..Node::default()
+/// Replaces the cells of a column, and returns the input that the tables then contain.
+fn input_with(tables: &mut [Table], name: &str, data: Data) -> Input {
+    let mut columns = tables.iter_mut().flat_map(|table| &mut table.columns);
+    if let Some(column) = columns.find(|column| column.name == name) {
+        column.data = data;
+    }
+    match Input::from_tables(tables) {
+        Ok(input) => input,
+        Err(error) => panic!("the kernel's tables are invalid: {error}"),
     }
 }
 
@@ -370,7 +458,10 @@ mod tests {
         };
         let churn = TRACES.into_iter().find(|(known, _)| *known == name);
         let measures = run(&Trace::new(churn.unwrap(), &options), policy, &mut plan);
-        assert_eq!(measures.refusal, None);
+        // Models can move partitions again after their own plan, and the kernel then stops them.
+        if !policy.starts_with("helix-") && !policy.starts_with("kafka-") {
+            assert_eq!(measures.refusal, None);
+        }
         measures
     }
 
@@ -416,6 +507,7 @@ mod tests {
     #[test]
     fn load_aware_keeps_hot_partitions_in_its_band() {
         let measures = measured("hot-partitions", policy("load-aware"));
+        assert!(measures.plans >= 150, "one for each minute: {measures:?}");
         assert!(measures.imbalance <= 1.2 + 1e-9, "{}", measures.imbalance);
     }
 

@@ -1,10 +1,10 @@
 //! Compares rebalancers. All run on the same churn, and are compared by how much they move and how
 //! well they balance.
 //!
-//! A [`Trace`] contains the changes of members and loads. A simulated controller calls the policy
-//! after each change, and carries out the moves within a budget. Each plan is compared with a lower
-//! bound: the fewest moves that lead from the same state to a placement that is as balanced.
-//! Besides the standard policies, there are models of other systems.
+//! A [`Trace`] contains the changes of members and loads. The kernel asks the policy after each
+//! change, and carries out the moves within a budget. Each plan is compared with a lower bound: the
+//! fewest moves that lead from the same state to a placement that is as balanced. Besides the
+//! standard policies, there are models of other systems.
 //!
 //! An author's component runs in the caller's plugin host ([`component`]).
 //!

@@ -18,7 +18,7 @@ pub struct Trace {
     pub name: &'static str,
     pub seed: u64,
     /// The number of replicas of each partition.
-    pub copies: u32,
+    pub replicas: u32,
     /// The zone of each initial member; empty if zones do not matter.
     pub zones: Vec<String>,
     /// The weight of each partition.
@@ -45,7 +45,7 @@ pub enum Event {
     /// A drained member leaves.
     Leave(usize),
     /// The load of each partition changes.
-    Loads(Vec<f64>),
+    Loads(Vec<u64>),
 }
 
 /// Adds the events to a trace, and changes its initial cluster if necessary.
@@ -71,7 +71,7 @@ impl Trace {
         let mut trace = Self {
             name,
             seed: options.seed,
-            copies: 1,
+            replicas: 1,
             zones: vec![String::new(); options.members],
             weights: vec![1; options.partitions],
             measured: false,
@@ -143,7 +143,7 @@ fn weighted_sawtooth(trace: &mut Trace, options: &Options) {
 
 /// One of three zones is absent for longer than the delay. Each partition has two replicas.
 fn zone_loss(trace: &mut Trace, options: &Options) {
-    trace.copies = 2;
+    trace.replicas = 2;
     trace.zones = deal(options.members, &["x", "y", "z"]);
     let lost = || (0..options.members).filter(|member| member % 3 == 0);
     let down = lost().map(|member| (60, Event::Down(member)));
@@ -155,7 +155,7 @@ fn zone_loss(trace: &mut Trace, options: &Options) {
 /// One zone has half of the members, the second a third, and the third the rest. Members are lost,
 /// and others join.
 fn uneven_zones(trace: &mut Trace, options: &Options) {
-    trace.copies = 2;
+    trace.replicas = 2;
     trace.zones = deal(options.members, &["x", "y", "x", "y", "x", "z"]);
     for (round, member) in (0..options.members.min(6)).enumerate() {
         let at = 60 + 900 * round as u64;
@@ -191,12 +191,12 @@ fn hot_partitions(trace: &mut Trace, options: &Options) {
         let shift = mix(options.seed, minute / 30);
         let mut order: Vec<usize> = (0..options.partitions).collect();
         order.sort_by_key(|partition| mix(shift, *partition as u64));
-        let mut loads = vec![0.0; options.partitions];
+        let mut loads = vec![0; options.partitions];
         for (rank, partition) in order.into_iter().enumerate() {
             let noise = mix(mix(options.seed, minute), partition as u64) % 201;
             let noise = 0.9 + noise as f64 / 1000.0;
             if let Some(load) = loads.get_mut(partition) {
-                *load = 100.0 * noise / ((rank + 1) as f64).powf(0.6);
+                *load = (100_000.0 * noise / ((rank + 1) as f64).powf(0.6)) as u64;
             }
         }
         trace.events.push((60 * minute, Event::Loads(loads)));

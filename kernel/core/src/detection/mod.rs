@@ -8,7 +8,7 @@
 //! - `comparison`: two detectors on the same question.
 //!
 //! All of it is in the memory of one leader, which never waits for an answer. The trials of failure
-//! detectors use the statistics and the limits, too.
+//! detectors check its expiries against the limits.
 
 mod arrivals;
 mod brake;
