@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use folkmoot_client::Digest;
 use folkmoot_core::policy::PolicyWorld;
 use folkmoot_host::{Components, Sandbox};
-use folkmoot_proto::limits::Limits;
+use folkmoot_proto::limits::{Limits, MAP_PARTITIONS_MAX};
 use folkmoot_trials::rebalancing::{
     HEADINGS, Measures, Options, POLICIES, Policy, TRACES, Trace, component, draw, run,
 };
@@ -17,12 +17,15 @@ use serde::Serialize;
 use super::args::Simulate;
 use crate::commands::plugin::{self, policy};
 use crate::failure::{Code, Failure};
-use crate::ui::Output;
+use crate::ui::{Output, note};
 
 pub(crate) fn simulate(arguments: &Simulate, out: Output) -> Result<(), Failure> {
+    if arguments.partitions > MAP_PARTITIONS_MAX {
+        note(format!("a map has at most {MAP_PARTITIONS_MAX} partitions: simulating that many"));
+    }
     let options = Options {
         members: arguments.members,
-        partitions: arguments.partitions,
+        partitions: arguments.partitions.min(MAP_PARTITIONS_MAX),
         seed: arguments.seed,
     };
     let traces = chosen(&arguments.churn, &TRACES, "trace")?;
