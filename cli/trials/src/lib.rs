@@ -4,6 +4,7 @@
 
 pub mod detection;
 pub mod rebalancing;
+pub mod svg;
 
 use folkmoot_proto::client::Operation;
 use folkmoot_test_kernel::{Client, Server};

@@ -1,9 +1,6 @@
 //! Draws a partition map as SVG.
 
-use core::fmt::Write;
-
-use folkmoot_io::escape;
-use folkmoot_trials::rebalancing::COLOURS;
+use folkmoot_trials::svg::{BOLD, COLOURS, END, LARGE, Svg};
 
 use super::picture::{Cell, Moving, Picture, Row};
 
@@ -27,65 +24,35 @@ const HIGHLIGHT: &str = COLOURS[1];
 const GONE: &str = "#999";
 
 pub(super) fn draw(picture: &Picture) -> String {
-    let mut svg = String::new();
-    // Writing to a string cannot fail.
-    let _ = draw_into(&mut svg, picture);
-    svg
-}
-
-fn draw_into(svg: &mut String, picture: &Picture) -> core::fmt::Result {
     let tops = tops(picture);
     let top = |row: usize| tops.get(row).copied().unwrap_or_default();
     let below = tops.last().map_or(70.0, |last| last + ROW) + 30.0;
     let listed = picture.moves.len().min(MOVES + 1) as f64;
-    let height = below + 30.0 + LINE * listed;
-    writeln!(
-        svg,
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" \
-         font-family=\"sans-serif\" font-size=\"12\">\n\
-         <rect width=\"{WIDTH}\" height=\"{height}\" fill=\"white\"/>\n\
-         <text x=\"20\" y=\"24\" font-size=\"15\">{}</text>",
-        escape::xml(&picture.title)
-    )?;
+    let mut svg = Svg::new((WIDTH, below + 30.0 + LINE * listed));
+    svg.text((20.0, 24.0), &picture.title, &[LARGE]);
     for (index, note) in picture.notes.iter().enumerate() {
-        let y = 42.0 + LINE * index as f64;
-        let note = escape::xml(note);
-        writeln!(
-            svg,
-            "<text x=\"20\" y=\"{y}\" fill=\"{HIGHLIGHT}\">{note}</text>"
-        )?;
+        svg.text((20.0, 42.0 + LINE * index as f64), note, &[("fill", HIGHLIGHT)]);
     }
     let mut zone = None;
     for (index, row) in picture.rows.iter().enumerate() {
-        if zone != Some(&row.zone) {
-            zone = Some(&row.zone);
-            let (y, zone) = (top(index) + 14.0, escape::xml(&row.zone));
-            writeln!(
-                svg,
-                "<text x=\"20\" y=\"{y}\" font-weight=\"bold\">{zone}</text>"
-            )?;
+        if zone.replace(&row.zone) != Some(&row.zone) {
+            svg.text((20.0, top(index) + 14.0), &row.zone, &[BOLD]);
         }
-        draw_row(svg, row, top(index))?;
+        draw_row(&mut svg, row, top(index));
     }
     for (from, to, column) in picture.moves.iter().filter_map(|it| it.arrow) {
         let (x, width) = column_span(column, picture.columns.len());
-        arrow(svg, x + width / 2.0, top(from) + 9.0, top(to) + 9.0)?;
+        arrow(&mut svg, x + width / 2.0, top(from) + 9.0, top(to) + 9.0);
     }
-    axis(svg, picture, below - 16.0)?;
-    legend(svg, picture, below + 12.0)?;
+    axis(&mut svg, picture, below - 16.0);
+    legend(&mut svg, picture, below + 12.0);
     let moves = picture.moves.iter().take(MOVES).map(Moving::line);
     let more = picture.moves.len().saturating_sub(MOVES);
     let more = (more > 0).then(|| format!("and {more} more"));
     for (index, line) in moves.chain(more).enumerate() {
-        let y = below + 34.0 + LINE * index as f64;
-        writeln!(
-            svg,
-            "<text x=\"{LEFT}\" y=\"{y}\">{}</text>",
-            escape::xml(&line)
-        )?;
+        svg.text((LEFT, below + 34.0 + LINE * index as f64), &line, &[]);
     }
-    svg.push_str("</svg>\n");
-    Ok(())
+    svg.finish()
 }
 
 /// Returns the upper end of each row. A gap separates the zones.
@@ -110,42 +77,33 @@ fn column_span(column: usize, columns: usize) -> (f64, f64) {
     (LEFT + width * column as f64, width)
 }
 
-fn draw_row(svg: &mut String, row: &Row, top: f64) -> core::fmt::Result {
+fn draw_row(svg: &mut Svg, row: &Row, top: f64) {
     let colour = match row.state.as_str() {
         "alive" => "black",
         "gone" | "unknown" => GONE,
         _ => HIGHLIGHT,
     };
     let base = top + 14.0;
-    writeln!(
-        svg,
-        "<text x=\"110\" y=\"{base}\" fill=\"{colour}\">{}</text>\
-         <text x=\"290\" y=\"{base}\" fill=\"{colour}\">{}</text>\
-         <text x=\"{}\" y=\"{base}\">{}</text>\
-         <rect x=\"{LEFT}\" y=\"{top}\" width=\"{}\" height=\"{}\" fill=\"#f4f4f4\"/>",
-        escape::xml(&row.member),
-        escape::xml(&row.state),
-        RIGHT + 10.0,
-        match row.ready {
-            0 => row.owns.to_string(),
-            ready => format!("{} + {ready}", row.owns),
-        },
-        RIGHT - LEFT,
-        ROW - 3.0
-    )?;
+    svg.text((110.0, base), &row.member, &[("fill", colour)]);
+    svg.text((290.0, base), &row.state, &[("fill", colour)]);
+    let held = match row.ready {
+        0 => row.owns.to_string(),
+        ready => format!("{} + {ready}", row.owns),
+    };
+    svg.text((RIGHT + 10.0, base), &held, &[]);
+    svg.rectangle((LEFT, top), (RIGHT - LEFT, ROW - 3.0), "#f4f4f4");
     for (column, cell) in row.cells.iter().enumerate() {
         let (x, width) = column_span(column, row.cells.len());
-        draw_cell(svg, *cell, x, top, width)?;
+        draw_cell(svg, *cell, x, top, width);
     }
-    Ok(())
 }
 
-fn draw_cell(svg: &mut String, cell: Cell, x: f64, top: f64, width: f64) -> core::fmt::Result {
+fn draw_cell(svg: &mut Svg, cell: Cell, x: f64, top: f64, width: f64) {
     let full = ROW - 3.0;
     // Leave a gap between cells that are wide enough.
     let width = if width > 4.0 { width - 1.0 } else { width };
     let (fill, height) = match cell {
-        Cell::Nothing => return Ok(()),
+        Cell::Nothing => return,
         Cell::Owns => (OWNS, full),
         Cell::Releasing => (RELEASING, full),
         Cell::Ready => (READY, full / 2.0),
@@ -153,41 +111,26 @@ fn draw_cell(svg: &mut String, cell: Cell, x: f64, top: f64, width: f64) -> core
         Cell::Gone => (GONE, full / 4.0),
         Cell::Eighths(owned) => (OWNS, full * f64::from(owned) / 8.0),
     };
-    let y = top + full - height;
-    writeln!(
-        svg,
-        "<rect x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" fill=\"{fill}\"/>"
-    )
+    svg.rectangle((x, top + full - height), (width, height), fill);
 }
 
-fn arrow(svg: &mut String, x: f64, from: f64, to: f64) -> core::fmt::Result {
-    let back = if to > from { -6.0 } else { 6.0 };
-    writeln!(
-        svg,
-        "<path d=\"M{x:.1} {from:.1}V{to:.1}M{:.1} {:.1}L{x:.1} {to:.1}L{:.1} {:.1}\" \
-         fill=\"none\" stroke=\"{HIGHLIGHT}\" stroke-width=\"1.5\"/>",
-        x - 3.0,
-        to + back,
-        x + 3.0,
-        to + back
-    )
+fn arrow(svg: &mut Svg, x: f64, from: f64, to: f64) {
+    let back = if to > from { to - 6.0 } else { to + 6.0 };
+    svg.line([(x, from), (x, to)], HIGHLIGHT, 1.5);
+    svg.line([(x - 3.0, back), (x, to), (x + 3.0, back)], HIGHLIGHT, 1.5);
 }
 
-fn axis(svg: &mut String, picture: &Picture, y: f64) -> core::fmt::Result {
+fn axis(svg: &mut Svg, picture: &Picture, y: f64) {
     let (Some((first, _)), Some((_, last))) = (picture.columns.first(), picture.columns.last())
     else {
-        return Ok(());
+        return;
     };
-    writeln!(
-        svg,
-        "<text x=\"{LEFT}\" y=\"{y}\">partition {first}</text>\
-         <text x=\"{RIGHT}\" y=\"{y}\" text-anchor=\"end\">{last}</text>\
-         <text x=\"{}\" y=\"{y}\">owns + ready</text>",
-        RIGHT + 10.0
-    )
+    svg.text((LEFT, y), &format!("partition {first}"), &[]);
+    svg.text((RIGHT, y), &last.to_string(), &[END]);
+    svg.text((RIGHT + 10.0, y), "owns + ready", &[]);
 }
 
-fn legend(svg: &mut String, picture: &Picture, y: f64) -> core::fmt::Result {
+fn legend(svg: &mut Svg, picture: &Picture, y: f64) {
     let owns = match picture.is_exact() {
         true => "owns",
         false => "owns that share of the column",
@@ -202,14 +145,7 @@ fn legend(svg: &mut String, picture: &Picture, y: f64) -> core::fmt::Result {
     ];
     let mut x = LEFT;
     for (fill, text, height) in known {
-        let top = y - height;
-        writeln!(
-            svg,
-            "<rect x=\"{x}\" y=\"{top}\" width=\"12\" height=\"{height}\" fill=\"{fill}\"/>\
-             <text x=\"{}\" y=\"{y}\">{text}</text>",
-            x + 17.0
-        )?;
+        svg.key((x, y), text, fill, height);
         x += 40.0 + 7.0 * text.len() as f64;
     }
-    Ok(())
 }

@@ -2,6 +2,7 @@
 
 use crate::detection::report::Outcome;
 use crate::detection::suspicion::{Curve, Point};
+use crate::svg::{COLOURS, MIDDLE, Panel, Svg};
 
 /// The size of a panel and its margins, in pixels.
 const WIDTH: f64 = 300.0;
@@ -10,8 +11,7 @@ const LEFT: f64 = 44.0;
 const TOP: f64 = 30.0;
 const GAP: f64 = 62.0;
 const COLUMNS: usize = 3;
-/// The colours of `fixed-timeout` and `phi-accrual`.
-const COLOURS: [&str; 2] = ["#c05a1c", "#1c5fc0"];
+const DETECTORS: [(&str, &str); 2] = [("fixed-timeout", COLOURS[1]), ("phi-accrual", COLOURS[0])];
 /// The range of the logarithmic axis, in mistakes per hour. Curves without mistakes end at its left
 /// edge.
 const MISTAKES: (f64, f64) = (0.003, 30.0);
@@ -22,54 +22,65 @@ const DETECTION_MAX: f64 = 2.0;
 /// detector.
 #[must_use]
 pub fn curves(outcomes: &[Outcome]) -> String {
-    let mut svg = Svg::new(outcomes.len());
-    for (index, outcome) in outcomes.iter().enumerate() {
-        let panel = svg.panel(index, &outcome.trace);
-        panel.axes(&mut svg, "mistakes per hour", "detection, in timeouts");
-        for exponent in -2..=1 {
-            let mistakes = 10_f64.powi(exponent);
-            panel.x_tick(&mut svg, across(mistakes), &format!("{mistakes}"));
+    panels(outcomes, "dots: as configured", |svg, panel, outcome| {
+        for mistakes in [0.01, 0.1, 1.0, 10.0] {
+            panel.mark_across(svg, across(mistakes), &mistakes.to_string());
         }
-        panel.x_tick(&mut svg, 0.0, "none");
+        panel.mark_across(svg, 0.0, "none");
         for timeouts in [0.0, 0.5, 1.0, 1.5, 2.0] {
-            panel.y_tick(&mut svg, timeouts / DETECTION_MAX, &format!("{timeouts}"));
+            panel.mark_up(svg, timeouts / DETECTION_MAX, &timeouts.to_string());
         }
-        let detectors = [&outcome.fixed.suspicion, &outcome.phi.suspicion];
-        for (curve, colour) in detectors.into_iter().zip(COLOURS) {
-            panel.line(&mut svg, &path(curve, outcome.timeout_ms), colour);
-            let (x, y) = place(&curve.configured, outcome.timeout_ms);
-            panel.dot(&mut svg, (x, y), colour);
+        panel.frame(svg, &outcome.trace, "mistakes per hour", "detection, in timeouts");
+        let curves = [&outcome.fixed.suspicion, &outcome.phi.suspicion];
+        for (curve, (_, colour)) in curves.into_iter().zip(DETECTORS) {
+            let path = path(curve, outcome.timeout_ms).into_iter();
+            svg.line(path.map(|point| panel.place(point)), colour, 1.8);
+            svg.dot(panel.place(place(&curve.configured, outcome.timeout_ms)), colour);
         }
-    }
-    svg.end("dots: as configured")
+    })
 }
 
 /// Draws the mistaken expiries, with a panel for each trace and a bar for each detector.
 #[must_use]
 pub fn expiries(outcomes: &[Outcome]) -> String {
-    let mut svg = Svg::new(outcomes.len());
-    let mistaken = |outcome: &Outcome| {
-        outcome
-            .fixed
-            .expiry
-            .mistaken
-            .max(outcome.phi.expiry.mistaken)
-    };
-    let most = outcomes.iter().map(mistaken).max().unwrap_or(0).max(1) as f64;
-    for (index, outcome) in outcomes.iter().enumerate() {
-        let panel = svg.panel(index, &outcome.trace);
-        panel.axes(&mut svg, "", "mistaken expiries");
+    let both = |outcome: &Outcome| [outcome.fixed.expiry, outcome.phi.expiry];
+    let mistaken = outcomes.iter().flat_map(both).map(|expiry| expiry.mistaken);
+    let most = mistaken.fold(1, u64::max) as f64;
+    let note = "p99: from a crash to the expiry, in timeouts";
+    panels(outcomes, note, |svg, panel, outcome| {
         for part in [0.0, 0.5, 1.0] {
-            panel.y_tick(&mut svg, part * 0.9, &format!("{:.0}", part * most));
+            panel.mark_up(svg, part * 0.9, &format!("{:.0}", part * most));
         }
-        let detectors = [&outcome.fixed.expiry, &outcome.phi.expiry];
-        for ((bar, expiry), colour) in detectors.into_iter().enumerate().zip(COLOURS) {
+        panel.frame(svg, &outcome.trace, "", "mistaken expiries");
+        let bars = both(outcome).into_iter().zip(DETECTORS).zip([0.28, 0.72]);
+        for ((expiry, (_, colour)), across) in bars {
+            let up = expiry.mistaken as f64 / most * 0.9;
+            let (x, y) = panel.place((across, up));
+            svg.rectangle((x - 45.0, y), (90.0, up * HEIGHT), colour);
             let label = format!("{}, p99 {:.2}", expiry.mistaken, expiry.p99_timeouts);
-            let height = expiry.mistaken as f64 / most * 0.9;
-            panel.bar(&mut svg, bar, height, colour, &label);
+            svg.text((x, y - 5.0), &label, &[MIDDLE]);
         }
+    })
+}
+
+/// Draws a panel for each trace, and below them the legend and a note.
+fn panels(outcomes: &[Outcome], note: &str, draw: impl Fn(&mut Svg, Panel, &Outcome)) -> String {
+    let corner = |column: usize, row: usize| {
+        (LEFT + column as f64 * (WIDTH + GAP), TOP + row as f64 * (HEIGHT + GAP))
+    };
+    // The legend needs the width of two panels.
+    let columns = outcomes.len().clamp(2, COLUMNS);
+    let (right, bottom) = corner(columns, outcomes.len().div_ceil(COLUMNS));
+    let mut svg = Svg::new((right, bottom + 24.0));
+    for (index, outcome) in outcomes.iter().enumerate() {
+        let (corner, size) = (corner(index % COLUMNS, index / COLUMNS), (WIDTH, HEIGHT));
+        draw(&mut svg, Panel { corner, size }, outcome);
     }
-    svg.end("p99: from a crash to the expiry, in timeouts")
+    for ((name, colour), x) in DETECTORS.into_iter().zip([LEFT, LEFT + 130.0]) {
+        svg.key((x, bottom + 14.0), name, colour, 3.0);
+    }
+    svg.text((LEFT + 270.0, bottom + 14.0), note, &[]);
+    svg.finish()
 }
 
 fn path(curve: &Curve, timeout_ms: f64) -> Vec<(f64, f64)> {
@@ -99,128 +110,5 @@ fn across(mistakes_an_hour: f64) -> f64 {
         part.clamp(0.0, 1.0)
     } else {
         0.0
-    }
-}
-
-struct Svg {
-    text: String,
-    width: f64,
-    height: f64,
-}
-
-/// The lower left corner of a panel.
-#[derive(Clone, Copy)]
-struct Panel {
-    x: f64,
-    y: f64,
-}
-
-impl Svg {
-    fn new(panels: usize) -> Self {
-        let columns = COLUMNS.min(panels.max(1)) as f64;
-        let rows = panels.div_ceil(COLUMNS) as f64;
-        Self {
-            text: String::new(),
-            width: LEFT + columns * (WIDTH + GAP),
-            height: TOP + rows * (HEIGHT + GAP) + 24.0,
-        }
-    }
-
-    fn panel(&mut self, index: usize, title: &str) -> Panel {
-        let panel = Panel {
-            x: LEFT + (index % COLUMNS) as f64 * (WIDTH + GAP),
-            y: TOP + HEIGHT + (index / COLUMNS) as f64 * (HEIGHT + GAP),
-        };
-        self.words(panel.x, panel.y - HEIGHT - 8.0, "start", title, "bold");
-        panel
-    }
-
-    fn words(&mut self, x: f64, y: f64, anchor: &str, words: &str, weight: &str) {
-        let words = folkmoot_io::escape::xml(words);
-        self.text += &format!(
-            "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\" font-weight=\"{weight}\">{words}</text>\n"
-        );
-    }
-
-    /// Adds the legend and a note, and returns the diagram.
-    fn end(mut self, note: &str) -> String {
-        let y = self.height - 14.0;
-        let names = ["fixed-timeout", "phi-accrual"];
-        for (index, (name, colour)) in names.into_iter().zip(COLOURS).enumerate() {
-            let x = LEFT + 130.0 * index as f64;
-            self.text +=
-                &format!("<path d=\"M{x} {y}h22\" stroke=\"{colour}\" stroke-width=\"3\"/>\n");
-            self.words(x + 28.0, y + 4.0, "start", name, "normal");
-        }
-        self.words(LEFT + 270.0, y + 4.0, "start", note, "normal");
-        let (width, height) = (self.width, self.height);
-        format!(
-            "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" \
-             viewBox=\"0 0 {width} {height}\" font-family=\"sans-serif\" font-size=\"11\">\n\
-             <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n{}</svg>\n",
-            self.text
-        )
-    }
-}
-
-impl Panel {
-    fn axes(self, svg: &mut Svg, across: &str, up: &str) {
-        let (x, y) = (self.x, self.y);
-        svg.text += &format!(
-            "<path d=\"M{x} {}V{y}H{}\" fill=\"none\" stroke=\"#444\"/>\n",
-            y - HEIGHT,
-            x + WIDTH
-        );
-        svg.words(x + WIDTH, y + 30.0, "end", across, "normal");
-        svg.words(x + WIDTH, y - HEIGHT - 8.0, "end", up, "normal");
-    }
-
-    fn x_tick(self, svg: &mut Svg, part: f64, label: &str) {
-        let x = self.x + part * WIDTH;
-        svg.text += &format!(
-            "<path d=\"M{x:.1} {}V{}\" stroke=\"#ddd\"/>\n",
-            self.y,
-            self.y - HEIGHT
-        );
-        svg.words(x, self.y + 15.0, "middle", label, "normal");
-    }
-
-    fn y_tick(self, svg: &mut Svg, part: f64, label: &str) {
-        let y = self.y - part * HEIGHT;
-        svg.text += &format!(
-            "<path d=\"M{} {y:.1}H{}\" stroke=\"#ddd\"/>\n",
-            self.x,
-            self.x + WIDTH
-        );
-        svg.words(self.x - 6.0, y + 4.0, "end", label, "normal");
-    }
-
-    fn line(self, svg: &mut Svg, path: &[(f64, f64)], colour: &str) {
-        let points: Vec<String> = path
-            .iter()
-            .map(|(x, y)| format!("{:.1},{:.1}", self.x + x * WIDTH, self.y - y * HEIGHT))
-            .collect();
-        svg.text += &format!(
-            "<polyline points=\"{}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"1.8\"/>\n",
-            points.join(" ")
-        );
-    }
-
-    fn dot(self, svg: &mut Svg, (x, y): (f64, f64), colour: &str) {
-        svg.text += &format!(
-            "<circle cx=\"{:.1}\" cy=\"{:.1}\" r=\"4\" fill=\"{colour}\"/>\n",
-            self.x + x * WIDTH,
-            self.y - y * HEIGHT
-        );
-    }
-
-    fn bar(self, svg: &mut Svg, index: usize, part: f64, colour: &str, label: &str) {
-        let x = self.x + 40.0 + 130.0 * index as f64;
-        let y = self.y - part * HEIGHT;
-        svg.text += &format!(
-            "<rect x=\"{x:.1}\" y=\"{y:.1}\" width=\"90\" height=\"{:.1}\" fill=\"{colour}\"/>\n",
-            part * HEIGHT
-        );
-        svg.words(x + 45.0, y - 5.0, "middle", label, "normal");
     }
 }

@@ -22,6 +22,6 @@ mod trace;
 pub use component::component;
 pub use controller::{Planner, run};
 pub use models::{POLICIES, Policy};
-pub use plot::{COLOURS, draw};
+pub use plot::draw;
 pub use report::{HEADINGS, Measures};
 pub use trace::{Churn, Options, TRACES, Trace};
