@@ -38,13 +38,13 @@ fn missing_replicas_are_placed_and_others_stay() {
 
 #[test]
 fn an_absent_member_keeps_replicas_but_yields_leadership() {
-    let cluster = TestCluster::vacant(3, 9).copies(2).check(&LeastLoaded);
-    let led = cluster.leaders()["b"];
+    let cluster = TestCluster::vacant(3, 9).replicas(2).check(&LeastLoaded);
+    let led = cluster.owners()["b"];
     let cluster = cluster.away("b").check(&LeastLoaded);
-    assert_eq!((cluster.moves(), cluster.leader_moves()), (0, led));
-    assert_eq!(cluster.leaders()["b"], 0);
+    assert_eq!((cluster.moves(), cluster.owner_moves()), (0, led));
+    assert_eq!(cluster.owners()["b"], 0);
     let alone = TestCluster::new(3, 9).away("b").check(&LeastLoaded);
-    assert_eq!((alone.moves(), alone.leaders()["b"]), (0, 3));
+    assert_eq!((alone.moves(), alone.owners()["b"]), (0, 3));
 }
 
 #[test]
@@ -84,7 +84,9 @@ fn a_cordoned_member_keeps_its_replicas_and_gets_no_new_ones() {
 
 #[test]
 fn replicas_are_in_different_zones_if_there_are_enough() {
-    let cluster = TestCluster::vacant(6, 30).copies(3).zones(&["x", "y", "z"]);
+    let cluster = TestCluster::vacant(6, 30)
+        .replicas(3)
+        .zones(&["x", "y", "z"]);
     let cluster = cluster.check(&LeastLoaded);
     assert_eq!(cluster.moves(), 90);
     let cluster = cluster.lose("c").lose("f").check(&LeastLoaded);
@@ -95,7 +97,7 @@ fn replicas_are_in_different_zones_if_there_are_enough() {
 
 #[test]
 fn a_pinned_partition_is_led_by_its_member_or_waits() {
-    let cluster = TestCluster::new(3, 9).copies(2).pin(0, "b");
+    let cluster = TestCluster::new(3, 9).replicas(2).pin(0, "b");
     let cluster = cluster.check(&LeastLoaded);
     assert_eq!(cluster.members_of(0)[0], "b");
     let cluster = cluster.lose("b").check(&LeastLoaded);
@@ -105,11 +107,13 @@ fn a_pinned_partition_is_led_by_its_member_or_waits() {
 
 #[test]
 fn a_pinned_member_replaces_a_replica_in_its_zone() {
-    let cluster = TestCluster::vacant(2, 1).copies(2).zones(&["east", "west"]);
+    let cluster = TestCluster::vacant(2, 1)
+        .replicas(2)
+        .zones(&["east", "west"]);
     let cluster = cluster.check(&LeastLoaded).join("c", "east").pin(0, "c");
     assert_eq!(cluster.check(&LeastLoaded).members_of(0), ["c", "b"]);
     // The only replica is in the zone of the pinned member.
-    let cluster = TestCluster::new(1, 1).copies(2).zones(&["east"]);
+    let cluster = TestCluster::new(1, 1).replicas(2).zones(&["east"]);
     let cluster = cluster.join("b", "west").join("c", "east").pin(0, "c");
     assert_eq!(cluster.check(&LeastLoaded).members_of(0), ["c", "b"]);
 }
@@ -161,7 +165,7 @@ fn a_move_in_progress_counts_as_completed() {
 #[test]
 fn violations_are_found() {
     let cluster = TestCluster::new(4, 8)
-        .copies(2)
+        .replicas(2)
         .zones(&["x", "y"])
         .cordon("d")
         .allow(1, &["a", "b"])
@@ -198,7 +202,10 @@ fn violations_are_found() {
         let found = found(partition, members);
         assert!(found.contains(expected), "{found:?}, not {expected:?}");
     }
-    let two_zones = TestCluster::new(4, 1).copies(2).zones(&["x", "y"]).input();
+    let two_zones = TestCluster::new(4, 1)
+        .replicas(2)
+        .zones(&["x", "y"])
+        .input();
     let mut plan = Plan::new();
     plan.assign(PartitionRow(0), &[MemberRow(0), MemberRow(2)], 0, "broken");
     let found = violations(&two_zones, &plan).join("; ");

@@ -45,7 +45,12 @@ impl Svg {
     }
 
     pub fn dot(&mut self, (x, y): Pixels, colour: &str) {
-        self.element("circle", &[("cx", x), ("cy", y), ("r", 4.0)], &[("fill", colour)], "");
+        self.element(
+            "circle",
+            &[("cx", x), ("cy", y), ("r", 4.0)],
+            &[("fill", colour)],
+            "",
+        );
     }
 
     pub fn line(&mut self, points: impl IntoIterator<Item = Pixels>, colour: &str, width: f64) {

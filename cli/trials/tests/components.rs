@@ -63,7 +63,7 @@ fn a_policy_that_never_settles_is_reported() {
             let mut plan = Plan::new();
             let members = input.members().len();
             for partition in input.partitions() {
-                let next = partition.leader().map_or(0, |row| row.place() + 1);
+                let next = partition.owner().map_or(0, |row| row.place() + 1);
                 plan.assign(
                     partition.row,
                     &[MemberRow::at(next % members)],

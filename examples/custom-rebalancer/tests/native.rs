@@ -34,7 +34,7 @@ fn members_are_filled_up_one_after_the_other() {
 
 #[test]
 fn replicas_of_a_partition_are_in_different_zones() {
-    let cluster = TestCluster::vacant(4, 6).copies(2).zones(&["x", "y"]);
+    let cluster = TestCluster::vacant(4, 6).replicas(2).zones(&["x", "y"]);
     let cluster = cluster.check(&policy(""));
     assert_eq!(
         cluster.counts(),

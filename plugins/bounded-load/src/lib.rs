@@ -68,7 +68,7 @@ impl Rebalancer for BoundedLoad {
             // The second pass ignores the bound: a partition may have no other eligible member.
             ring.place(&mut draft, key, partition, true);
             ring.place(&mut draft, key, partition, false);
-            draft.settle_leader(partition);
+            draft.settle_owner(partition);
         }
         Ok(draft.into_plan("next on the hash ring"))
     }

@@ -106,7 +106,7 @@ impl<'a> Balancer<'a> {
         let input = draft.input();
         let mut heat = Each::filled(input.members().len(), 0.0);
         for partition in input.partitions() {
-            if let Some(leader) = draft.leader_of(partition.row) {
+            if let Some(leader) = draft.owner_of(partition.row) {
                 heat[leader] += loads.heat(partition.row, leader);
             }
         }
@@ -146,7 +146,7 @@ impl<'a> Balancer<'a> {
         let mut counts: BTreeSet<_> = members.map(|row| count(&self.draft, row)).collect();
         for partition in vacant {
             while self.draft.lacks(partition) {
-                let leader = self.draft.leader_of(partition);
+                let leader = self.draft.owner_of(partition);
                 let can = |row: &MemberRow| self.draft.can_place(partition, *row);
                 let member = match leader {
                     None => self.order.iter().map(|(_, row)| *row).find(can),
@@ -157,7 +157,7 @@ impl<'a> Balancer<'a> {
                 counts.remove(&count(&self.draft, member));
                 self.draft.place(partition, member);
                 counts.insert(count(&self.draft, member));
-                self.led(partition, leader, self.draft.leader_of(partition));
+                self.led(partition, leader, self.draft.owner_of(partition));
             }
         }
     }
@@ -223,7 +223,7 @@ impl<'a> Balancer<'a> {
             larger > gap * WORTH && larger < gap * (1.0 - WORTH)
         });
         let able = candidates.filter(|row| {
-            self.draft.can_lead(*row, taker) || self.draft.can_move(*row, giver, taker)
+            self.draft.can_own(*row, taker) || self.draft.can_move(*row, giver, taker)
         });
         let best = able.min_by(|a, b| off(a).total_cmp(&off(b)).then(a.cmp(b)));
         best.map(|row| (row, taker))
@@ -275,7 +275,7 @@ impl<'a> Balancer<'a> {
         candidates.iter().rev().find_map(|partition| {
             let replicas = self.draft.members_of(*partition).iter().copied();
             let standing = replicas.filter(|row| {
-                *row != giver && self.draft.can_lead(*partition, *row) && fits(*partition, row)
+                *row != giver && self.draft.can_own(*partition, *row) && fits(*partition, row)
             });
             let coldest = standing.min_by(|a, b| self.heat[*a].total_cmp(&self.heat[*b]));
             let taker = coldest.or_else(|| {
@@ -300,7 +300,7 @@ impl<'a> Balancer<'a> {
         let place = led[taker].partition_point(|row| load(row) < load(&partition));
         led[taker].insert(place, partition);
         if self.draft.members_of(partition).contains(&taker) {
-            self.draft.lead(partition, taker);
+            self.draft.make_owner(partition, taker);
         } else {
             self.draft.shift(partition, giver, taker);
         }
@@ -335,7 +335,7 @@ impl<'a> Balancer<'a> {
             .partitions()
             .filter(|it| !it.frozen && it.pin.is_none());
         for partition in free {
-            if let Some(leader) = self.draft.leader_of(partition.row) {
+            if let Some(leader) = self.draft.owner_of(partition.row) {
                 led[leader].push(partition.row);
             }
         }

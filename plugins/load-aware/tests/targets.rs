@@ -31,7 +31,7 @@ fn hottest(cluster: &TestCluster, loads: &[f64]) -> f64 {
     let input = cluster.input();
     let mut sums = vec![0.0; input.members().len()];
     for partition in input.partitions() {
-        sums[partition.leader().unwrap().0 as usize] += loads[partition.row.0 as usize];
+        sums[partition.owner().unwrap().0 as usize] += loads[partition.row.0 as usize];
     }
     let mean = sums.iter().sum::<f64>() / sums.len() as f64;
     sums.iter().copied().fold(0.0, f64::max) / mean
@@ -94,7 +94,7 @@ fn partitions_with_unknown_loads_do_not_move() {
 #[test]
 fn a_ready_replica_takes_over_without_a_move() {
     let mut cluster = TestCluster::new(2, 12)
-        .copies(2)
+        .replicas(2)
         .check(&LoadAware::default());
     for partition in 0..12 {
         let load = if partition % 2 == 0 { 9.0 } else { 1.0 };
@@ -102,7 +102,7 @@ fn a_ready_replica_takes_over_without_a_move() {
     }
     let cluster = cluster.check(&LoadAware::default());
     assert_eq!(cluster.moves(), 0);
-    assert!(cluster.leader_moves() > 0);
+    assert!(cluster.owner_moves() > 0);
 }
 
 #[test]

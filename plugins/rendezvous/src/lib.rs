@@ -33,7 +33,7 @@ impl Rebalancer for Rendezvous {
             if draft.lacks(partition.row) {
                 ranking.score(&partition, &mut scores);
                 place(&mut draft, partition.row, &scores);
-                draft.settle_leader(partition.row);
+                draft.settle_owner(partition.row);
             }
         }
         Ok(draft.into_plan("highest hash"))

@@ -45,20 +45,20 @@ fn quotas(draft: &Draft) -> Each<MemberRow, i64> {
 fn choose_new(draft: &mut Draft, quotas: &Each<MemberRow, i64>) {
     for partition in draft.input().partitions() {
         let row = partition.row;
-        if draft.leader_of(row) == partition.leader() {
+        if draft.owner_of(row) == partition.owner() {
             continue;
         }
         let lack = |member: &MemberRow| quotas[*member] - i64::from(draft.held(*member).leads);
         let others = draft.members_of(row).iter().copied();
         let best = others
-            .filter(|member| draft.can_lead(row, *member))
+            .filter(|member| draft.can_own(row, *member))
             .max_by_key(|member| (lack(member), core::cmp::Reverse(*member)));
         // The current leader's count already includes this partition.
         if let Some(best) = best
-            && let Some(leader) = draft.leader_of(row)
+            && let Some(leader) = draft.owner_of(row)
             && lack(&best) > lack(&leader) + 1
         {
-            draft.lead(row, best);
+            draft.make_owner(row, best);
         }
     }
 }
@@ -84,7 +84,7 @@ impl<'d, 'a> Leaders<'d, 'a> {
             .partitions()
             .filter(|it| it.copies > 1 && it.pin.is_none() && !it.frozen);
         for partition in free {
-            if let Some(leader) = draft.leader_of(partition.row) {
+            if let Some(leader) = draft.owner_of(partition.row) {
                 led[leader].push(partition.row);
             }
         }
@@ -160,7 +160,7 @@ impl<'d, 'a> Leaders<'d, 'a> {
     ) {
         let mut to = end;
         while let Some((from, partition)) = came[to] {
-            self.draft.lead(partition, to);
+            self.draft.make_owner(partition, to);
             self.led[from].retain(|row| *row != partition);
             self.led[to].push(partition);
             self.others[from] = Vec::new();

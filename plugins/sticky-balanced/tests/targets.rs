@@ -65,24 +65,24 @@ fn measured_load_moves_nothing() {
 #[test]
 fn replicas_and_leaders_are_even() {
     let cluster = TestCluster::vacant(9, 100)
-        .copies(3)
+        .replicas(3)
         .zones(&["x", "y", "z"]);
     let cluster = cluster.check(&policy());
     assert!(spread(cluster.counts().values()) <= 1);
-    assert!(spread(cluster.leaders().values()) <= 1);
+    assert!(spread(cluster.owners().values()) <= 1);
     let cluster = cluster.lose("a").check(&policy());
     assert!(
         cluster.moves() <= 34,
         "the zone's other two members take everything"
     );
     let leaders: Vec<usize> = cluster
-        .leaders()
+        .owners()
         .into_values()
         .filter(|it| *it > 0)
         .collect();
     assert!(spread(&leaders) <= 1, "{leaders:?}");
     let again = cluster.check(&policy());
-    assert_eq!((again.moves(), again.leader_moves()), (0, 0));
+    assert_eq!((again.moves(), again.owner_moves()), (0, 0));
 }
 
 /// If the only member that lacks partitions cannot take any from the member with too many, a third

@@ -33,7 +33,7 @@ const NOBODY: MemberRow = MemberRow(NONE);
 #[derive(Clone, Debug)]
 pub struct Draft<'a> {
     input: &'a Input,
-    /// The members of each partition; the first one leads.
+    /// The members of each partition; the first one is the owner.
     targets: Lists<PartitionRow, MemberRow>,
     held: Each<MemberRow, Held>,
     /// The number of zones for partitions that all members are allowed to hold.
@@ -45,7 +45,7 @@ pub struct Draft<'a> {
 pub struct Held {
     /// The number of replicas.
     pub count: u32,
-    /// The number of replicas that lead.
+    /// The number of partitions that it owns.
     pub leads: u32,
     /// The total weight of the replicas.
     pub weights: Weights,
@@ -98,7 +98,7 @@ impl<'a> Draft<'a> {
                 self.add(partition, member);
             }
         }
-        self.settle_leader(partition);
+        self.settle_owner(partition);
     }
 
     fn empty(input: &'a Input) -> Self {
@@ -120,17 +120,17 @@ impl<'a> Draft<'a> {
         self.input
     }
 
-    /// Returns the members of the partition; the first one leads.
+    /// Returns the members of the partition; the first one is the owner.
     #[must_use]
     #[inline]
     pub fn members_of(&self, partition: PartitionRow) -> &[MemberRow] {
         self.targets.of(partition)
     }
 
-    /// Returns the leader of the partition.
+    /// Returns the owner of the partition.
     #[must_use]
     #[inline]
-    pub fn leader_of(&self, partition: PartitionRow) -> Option<MemberRow> {
+    pub fn owner_of(&self, partition: PartitionRow) -> Option<MemberRow> {
         self.targets.of(partition).first().copied()
     }
 
@@ -181,7 +181,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Adds a replica to a member. [`Draft::can_place`] must be true. The first replica of a
-    /// partition leads.
+    /// partition is its owner.
     pub fn place(&mut self, partition: PartitionRow, member: MemberRow) {
         debug_assert!(
             self.can_place(partition, member),
@@ -190,8 +190,8 @@ impl<'a> Draft<'a> {
         self.add(partition, member);
     }
 
-    /// Moves a replica to another member. [`Draft::can_move`] must be true. A replica that leads
-    /// continues to lead.
+    /// Moves a replica to another member. [`Draft::can_move`] must be true. The owner's replica
+    /// stays the owner's.
     pub fn shift(&mut self, partition: PartitionRow, from: MemberRow, to: MemberRow) {
         let mut members = self.targets.of(partition).iter();
         let Some(place) = members.position(|it| *it == from) else {
@@ -209,14 +209,14 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Removes a replica. If it led, the next one leads.
+    /// Removes a replica. If it was the owner's, the next member owns the partition.
     pub fn remove(&mut self, partition: PartitionRow, member: MemberRow) {
         let mut members = self.targets.of(partition).iter();
         let Some(place) = members.position(|it| *it == member) else {
             return;
         };
         self.targets.remove(partition, place);
-        let next = self.leader_of(partition).filter(|_| place == 0);
+        let next = self.owner_of(partition).filter(|_| place == 0);
         let held = &mut self.held[member];
         held.count -= 1;
         held.leads -= u32::from(place == 0);
@@ -229,10 +229,10 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Returns whether the member has a replica of the partition that can become the leader.
+    /// Returns whether the member has a replica of the partition that can become the owner.
     #[must_use]
     #[inline]
-    pub fn can_lead(&self, partition: PartitionRow, member: MemberRow) -> bool {
+    pub fn can_own(&self, partition: PartitionRow, member: MemberRow) -> bool {
         let spec = self.input.spec(partition);
         let kept = self.input.members()[member].liveness == Liveness::Live;
         kept && !spec.frozen
@@ -240,8 +240,8 @@ impl<'a> Draft<'a> {
             && self.targets.of(partition).contains(&member)
     }
 
-    /// Makes the member's replica the leader.
-    pub fn lead(&mut self, partition: PartitionRow, member: MemberRow) {
+    /// Makes the member the owner. It must have a replica.
+    pub fn make_owner(&mut self, partition: PartitionRow, member: MemberRow) {
         let members = self.targets.of_mut(partition);
         let Some(place) = members.iter().position(|it| *it == member) else {
             return;
@@ -337,7 +337,7 @@ impl<'a> Draft<'a> {
         let lost = |member: MemberRow| self.input.members()[member].liveness != Liveness::Live;
         let drains = |member: MemberRow| self.input.members()[member].intent == Intent::Drain;
         let mut members = partition.replicas.iter().map(|replica| replica.member);
-        if partition.leader().is_none_or(lost) {
+        if partition.owner().is_none_or(lost) {
             (PRIORITY_LEADERLESS, "it has no leader")
         } else if (partition.replicas.len() as u64) < u64::from(partition.copies)
             || members.clone().any(lost)
@@ -367,7 +367,7 @@ impl<'a> Draft<'a> {
             let room = drains && self.room(partition.row, partition, replica.member) > 0;
             if room && self.fits(partition.row, replica.member, NOBODY) {
                 self.add(partition.row, replica.member);
-                self.settle_leader(partition.row);
+                self.settle_owner(partition.row);
             }
         }
     }
@@ -479,7 +479,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns whether the partition has no replica at its pinned member, the only one that may
-    /// lead it.
+    /// own it.
     #[inline]
     fn waits_for_pin(&self, partition: PartitionRow, spec: &PartitionSpec) -> bool {
         let has = |pin| self.targets.of(partition).contains(&pin);
@@ -497,7 +497,7 @@ impl<'a> Draft<'a> {
             *sum += weight;
         }
         if spec.pin == Some(member) {
-            self.lead(partition, member);
+            self.make_owner(partition, member);
         }
     }
 
@@ -513,9 +513,9 @@ impl<'a> Draft<'a> {
         keep
     }
 
-    /// Chooses the leader: the pinned member if there is one, else the first replica. If that
-    /// member is absent, a ready replica at an available member leads instead.
-    pub fn settle_leader(&mut self, partition: PartitionRow) {
+    /// Chooses the owner: the pinned member if there is one, else the first replica. If that
+    /// member is absent, a ready replica at an available member becomes the owner.
+    pub fn settle_owner(&mut self, partition: PartitionRow) {
         let spec = self.input.spec(partition);
         let live = |row: MemberRow| self.input.members()[row].liveness == Liveness::Live;
         let ready = |row: MemberRow| {
@@ -528,13 +528,13 @@ impl<'a> Draft<'a> {
         let stands_in = || members.iter().copied().find(|member| ready(*member));
         let leader = pinned.or(first.filter(|row| live(*row))).or_else(stands_in);
         if let Some(leader) = leader.filter(|leader| Some(*leader) != first) {
-            self.lead(partition, leader);
+            self.make_owner(partition, leader);
         }
     }
 }
 
 /// Returns the members of each partition as if all moves in progress were completed. The pinned
-/// member comes first, then the leader.
+/// member comes first, then the owner.
 fn currents(input: &Input) -> Lists<PartitionRow, MemberRow> {
     let mut currents = Lists::with_room(input.partitions().map(|it| it.replicas.len()));
     for partition in input.partitions() {
@@ -542,7 +542,7 @@ fn currents(input: &Input) -> Lists<PartitionRow, MemberRow> {
             currents.push(partition.row, replica.member);
         }
         let members = currents.of_mut(partition.row);
-        let leader = partition.leader();
+        let leader = partition.owner();
         if let Some(place) = members.iter().position(|member| Some(*member) == leader) {
             members.swap(0, place);
         }
@@ -576,7 +576,7 @@ fn has_room(capacity: &Weights, held: &Weights, more: &Weights) -> bool {
 
 fn is_as_it_is(partition: &Partition, target: &[MemberRow]) -> bool {
     partition.replicas.len() == target.len()
-        && partition.leader() == target.first().copied()
+        && partition.owner() == target.first().copied()
         && partition
             .replicas
             .iter()

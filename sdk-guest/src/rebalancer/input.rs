@@ -30,7 +30,7 @@ pub enum Liveness {
     /// It is available.
     Live,
     /// It is absent, but can still return in time. It keeps its replicas and gets no new ones;
-    /// another ready replica takes over as leader.
+    /// another ready replica takes over as owner.
     Away,
 }
 
@@ -58,7 +58,7 @@ pub struct Member {
     pub since_ms: u64,
     /// The weight that it can hold; [`u64::MAX`] for no limit.
     pub capacity: Weights,
-    /// Its location, as `zone` or `zone/rack`. A member without one is a zone of its own.
+    /// Its zone, as `zone` or `zone/rack`. A member without one is a zone of its own.
     pub topology: String,
     /// The operator's request for the member.
     pub intent: Intent,
@@ -102,10 +102,16 @@ impl Member {
 /// The role of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It is the owner, which serves the partition.
+    /// It is the owner, which serves the partition. [`Role::Owner`] is the same.
     Leader,
-    /// It follows the leader.
+    /// It follows the owner.
     Follower,
+}
+
+impl Role {
+    /// The role of the owner's replica.
+    #[allow(non_upper_case_globals, reason = "the constant stands for a variant")]
+    pub const Owner: Self = Self::Leader;
 }
 
 /// A replica of a partition.
@@ -115,7 +121,7 @@ pub struct Replica {
     pub member: MemberRow,
     /// The role of the replica.
     pub role: Role,
-    /// Whether it is up to date and can become the leader.
+    /// Whether it is up to date and can become the owner.
     pub ready: bool,
 }
 
@@ -135,7 +141,8 @@ pub struct PartitionSpec {
     pub id: u64,
     /// A stable hash of the group and the id.
     pub key: u64,
-    /// The number of replicas that it should have, including the leader.
+    /// The number of replicas that it should have, including the owner's: `replicas` in the
+    /// configuration of the map.
     pub copies: u32,
     /// The weight of each replica.
     pub weights: Weights,
@@ -145,9 +152,9 @@ pub struct PartitionSpec {
     pub move_cost: u64,
     /// The time for which it has had no work, in milliseconds; 0 if it is not reported.
     pub idle_ms: u64,
-    /// The only member that is allowed to lead it.
+    /// The only member that is allowed to own it.
     pub pin: Option<MemberRow>,
-    /// The member that should lead it if all else is equal.
+    /// The member that should own it if all else is equal.
     pub affinity: Option<MemberRow>,
     /// Whether it must stay where it is.
     pub frozen: bool,
@@ -158,11 +165,11 @@ pub struct PartitionSpec {
 impl PartitionSpec {
     /// Creates a partition of weight 1 with the given number of replicas.
     #[must_use]
-    pub fn new(id: u64, key: u64, copies: u32) -> Self {
+    pub fn new(id: u64, key: u64, replicas: u32) -> Self {
         Self {
             id,
             key,
-            copies,
+            copies: replicas,
             weights: [1, 0, 0, 0],
             load: None,
             move_cost: 1,
@@ -182,21 +189,21 @@ pub struct Partition<'a> {
     pub row: PartitionRow,
     /// The properties of the partition.
     pub spec: &'a PartitionSpec,
-    /// Its current replicas, or the target of a move in progress. At most one leads.
+    /// Its current replicas, or the target of a move in progress. At most one is the owner's.
     pub replicas: &'a [Replica],
     /// The members that are allowed to hold it, in ascending order; empty if all are.
     pub allowed: &'a [MemberRow],
 }
 
 impl Partition<'_> {
-    /// Returns the member that leads it.
+    /// Returns the member that owns it.
     #[must_use]
-    pub fn leader(&self) -> Option<MemberRow> {
-        let leader = self
+    pub fn owner(&self) -> Option<MemberRow> {
+        let owner = self
             .replicas
             .iter()
-            .find(|replica| replica.role == Role::Leader);
-        leader.map(|replica| replica.member)
+            .find(|replica| replica.role == Role::Owner);
+        owner.map(|replica| replica.member)
     }
 
     /// Returns whether the member is allowed to hold it.

@@ -31,7 +31,7 @@ pub struct Plan {
 pub struct Assignment<'a> {
     /// The partition.
     pub partition: PartitionRow,
-    /// The members; the first one leads.
+    /// The members; the first one is the owner.
     pub members: &'a [MemberRow],
     /// The priority. Higher ones are carried out first.
     pub priority: u32,
@@ -68,7 +68,7 @@ impl Plan {
         Self::default()
     }
 
-    /// Assigns a partition to members, the first of which leads. Assignments with a higher priority
+    /// Assigns a partition to members, the first of which owns it. Assignments with a higher priority
     /// are carried out first.
     pub fn assign(
         &mut self,

@@ -23,7 +23,7 @@ pub struct TestCluster {
     /// The reason and the conditions of the next request.
     pub request: Request,
     moves: usize,
-    leader_moves: usize,
+    owner_moves: usize,
     plan: Plan,
 }
 
@@ -35,7 +35,7 @@ impl TestCluster {
         let mut cluster = Self::vacant(members, partitions);
         for (place, replicas) in cluster.replicas.iter_mut().enumerate() {
             if let Some(member) = place.checked_rem(members) {
-                replicas.push(replica(MemberRow::at(member), Role::Leader));
+                replicas.push(replica(MemberRow::at(member), Role::Owner));
             }
         }
         cluster
@@ -60,16 +60,16 @@ impl TestCluster {
             allowed: vec![Vec::new(); partitions],
             request: Request::default(),
             moves: 0,
-            leader_moves: 0,
+            owner_moves: 0,
             plan: Plan::new(),
         }
     }
 
     /// Sets the number of replicas that each partition should have.
     #[must_use]
-    pub fn copies(mut self, copies: u32) -> Self {
+    pub fn replicas(mut self, replicas: u32) -> Self {
         for spec in &mut self.partitions {
-            spec.copies = copies;
+            spec.copies = replicas;
         }
         self
     }
@@ -85,9 +85,9 @@ impl TestCluster {
 
     /// Adds a member.
     #[must_use]
-    pub fn join(mut self, name: &str, topology: &str) -> Self {
+    pub fn join(mut self, name: &str, zone: &str) -> Self {
         let mut member = Member::new(name, hash(name));
-        topology.clone_into(&mut member.topology);
+        zone.clone_into(&mut member.topology);
         self.members.push(member);
         self
     }
@@ -163,7 +163,7 @@ impl TestCluster {
         self
     }
 
-    /// Pins a partition: only this member is allowed to lead it.
+    /// Pins a partition: only this member is allowed to own it.
     #[must_use]
     pub fn pin(mut self, partition: usize, name: &str) -> Self {
         self.spec(partition).pin = Some(self.row(name));
@@ -240,10 +240,10 @@ impl TestCluster {
         self.moves
     }
 
-    /// Returns how many partitions got another leader in the last plan.
+    /// Returns how many partitions got another owner in the last plan.
     #[must_use]
-    pub fn leader_moves(&self) -> usize {
-        self.leader_moves
+    pub fn owner_moves(&self) -> usize {
+        self.owner_moves
     }
 
     /// Returns the last plan.
@@ -258,13 +258,13 @@ impl TestCluster {
         self.tally(|_| true)
     }
 
-    /// Returns the number of partitions that each member leads, by name.
+    /// Returns the number of partitions that each member owns, by name.
     #[must_use]
-    pub fn leaders(&self) -> BTreeMap<&str, usize> {
-        self.tally(|replica| replica.role == Role::Leader)
+    pub fn owners(&self) -> BTreeMap<&str, usize> {
+        self.tally(|replica| replica.role == Role::Owner)
     }
 
-    /// Returns the names of the members that hold the partition; the first one leads.
+    /// Returns the names of the members that hold the partition; the first one is the owner.
     #[must_use]
     pub fn members_of(&self, partition: usize) -> Vec<&str> {
         let replicas = self.replicas.get(partition).map(Vec::as_slice);
@@ -273,20 +273,20 @@ impl TestCluster {
     }
 
     fn carry_out(&mut self, plan: Plan) {
-        (self.moves, self.leader_moves) = (0, 0);
+        (self.moves, self.owner_moves) = (0, 0);
         for assignment in plan.assignments() {
             let Some(replicas) = self.replicas.get_mut(assignment.partition.place()) else {
                 continue;
             };
             let had = |member| replicas.iter().any(|replica| replica.member == member);
             self.moves += assignment.members.iter().filter(|it| !had(**it)).count();
-            let leader = replicas.first().map(|replica| replica.member);
-            self.leader_moves += usize::from(leader != assignment.members.first().copied());
+            let owner = replicas.first().map(|replica| replica.member);
+            self.owner_moves += usize::from(owner != assignment.members.first().copied());
             let members = assignment.members.iter().enumerate();
             *replicas = members
                 .map(|(place, member)| {
-                    let leads = place == 0;
-                    replica(*member, if leads { Role::Leader } else { Role::Follower })
+                    let owns = place == 0;
+                    replica(*member, if owns { Role::Owner } else { Role::Follower })
                 })
                 .collect();
         }

@@ -44,6 +44,7 @@ mod cluster;
 mod mount;
 pub mod native;
 mod plan;
+mod renamed;
 mod server;
 pub mod tables;
 mod view;

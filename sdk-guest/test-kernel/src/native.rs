@@ -128,7 +128,7 @@ impl PluginRuntime for Native {
         mut view: TxnView,
     ) -> (TxnView, CallResult) {
         let instance = match self.warm.take() {
-            Some((of, instance)) if of == key => instance,
+            Some((warm, instance)) if warm == key => instance,
             _ => match configured(self.recipes.instance(key.digest), config) {
                 Ok(instance) => instance,
                 Err(rejection) => return (view, Ok(Err(rejection))),

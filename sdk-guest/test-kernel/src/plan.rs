@@ -79,7 +79,7 @@ pub fn check_invariants(input: &Input, plan: &Plan) -> Result<(), String> {
             .iter()
             .map(|it| index(it.member))
             .collect();
-        let owner = partition.leader().filter(|row| is_live(input, *row));
+        let owner = partition.owner().filter(|row| is_live(input, *row));
         let spec = spec_of(&partition);
         let members: Vec<MemberIndex> = assignment.members.iter().copied().map(index).collect();
         let facts = PartitionFacts {
@@ -108,7 +108,10 @@ impl<'a> Placed<'a> {
         Self {
             input,
             replicas: 0,
-            specs: input.partitions().map(|of| spec_of(&of)).collect(),
+            specs: input
+                .partitions()
+                .map(|partition| spec_of(&partition))
+                .collect(),
         }
     }
 }
@@ -127,9 +130,14 @@ impl Placement for Placed<'_> {
     }
 
     fn held_by(&self, member: MemberIndex) -> Vec<PartitionId> {
-        let holds = |of: &Partition<'_>| of.replicas.iter().any(|it| index(it.member) == member);
+        let holds = |partition: &Partition<'_>| {
+            partition
+                .replicas
+                .iter()
+                .any(|it| index(it.member) == member)
+        };
         let held = self.input.partitions().filter(holds);
-        held.map(|of| PartitionId(of.row.0)).collect()
+        held.map(|partition| PartitionId(partition.row.0)).collect()
     }
 }
 
@@ -183,11 +191,13 @@ fn stays_on_draining_member(input: &Input, partition: &Partition<'_>) -> bool {
         let member = &input.members()[row];
         member.liveness == Liveness::Live && member.intent == Intent::Drain
     };
-    let is_unlimited =
-        |member: &Member| member.max.is_none() && member.capacity.iter().all(|of| *of == u64::MAX);
+    let is_unlimited = |member: &Member| {
+        member.max.is_none() && member.capacity.iter().all(|limit| *limit == u64::MAX)
+    };
     let is_simple = partition.copies == 1 && partition.pin.is_none() && !partition.frozen;
     let mut members = input.members().iter();
     is_simple
         && partition.replicas.iter().any(|it| drains(it.member))
-        && members.any(|(row, of)| of.takes() && is_unlimited(of) && partition.allows(row))
+        && members
+            .any(|(row, member)| member.takes() && is_unlimited(member) && partition.allows(row))
 }

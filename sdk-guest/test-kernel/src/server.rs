@@ -335,7 +335,11 @@ impl Server {
             operation,
         };
         match self.exchange(client.stream, ClientFrame::Request(request)) {
-            Some(ServerFrame::Reply { id: answered, reply, .. }) if answered == id => reply,
+            Some(ServerFrame::Reply {
+                id: answered,
+                reply,
+                ..
+            }) if answered == id => reply,
             other => panic!("expected the reply to {id}, not {other:?}"),
         }
     }

@@ -5,7 +5,7 @@ use folkmoot_sdk::table::{self, Data};
 
 /// Converts a table of the kernel to one of the SDK.
 #[must_use]
-pub fn to_sdk(of: Table) -> table::Table {
+pub fn to_sdk(source: Table) -> table::Table {
     let column = |column: Column| table::Column {
         name: column.name,
         data: match column.data {
@@ -17,15 +17,15 @@ pub fn to_sdk(of: Table) -> table::Table {
         },
     };
     table::Table {
-        name: of.name,
-        rows: of.rows,
-        columns: of.columns.into_iter().map(column).collect(),
+        name: source.name,
+        rows: source.rows,
+        columns: source.columns.into_iter().map(column).collect(),
     }
 }
 
 /// Converts a table of the SDK to one of the kernel.
 #[must_use]
-pub fn from_sdk(of: table::Table) -> Table {
+pub fn from_sdk(source: table::Table) -> Table {
     let column = |column: table::Column| Column {
         name: column.name,
         data: match column.data {
@@ -37,8 +37,8 @@ pub fn from_sdk(of: table::Table) -> Table {
         },
     };
     Table {
-        name: of.name,
-        rows: of.rows,
-        columns: of.columns.into_iter().map(column).collect(),
+        name: source.name,
+        rows: source.rows,
+        columns: source.columns.into_iter().map(column).collect(),
     }
 }

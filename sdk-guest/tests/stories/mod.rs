@@ -90,13 +90,13 @@ pub(crate) fn run<R: Rebalancer>(story: &Story, policy: &R) {
         cluster = cluster.check(policy);
         assert_eq!(cluster.moves(), 0, "after {event:?} it does not settle");
         cluster = cluster.check(policy);
-        let again = (cluster.moves(), cluster.leader_moves());
+        let again = (cluster.moves(), cluster.owner_moves());
         assert_eq!(again, (0, 0), "after {event:?} it does not settle");
     }
 }
 
 fn begin(story: &Story) -> TestCluster {
-    let mut cluster = TestCluster::vacant(story.members, story.partitions).copies(story.copies);
+    let mut cluster = TestCluster::vacant(story.members, story.partitions).replicas(story.copies);
     let zones = ["x", "y", "z"];
     if story.zones > 0 {
         cluster = cluster.zones(&zones[..story.zones]);

@@ -21,7 +21,9 @@ use crate::ui::{Output, note};
 
 pub(crate) fn simulate(arguments: &Simulate, out: Output) -> Result<(), Failure> {
     if arguments.partitions > MAP_PARTITIONS_MAX {
-        note(format!("a map has at most {MAP_PARTITIONS_MAX} partitions: simulating that many"));
+        note(format!(
+            "a map has at most {MAP_PARTITIONS_MAX} partitions: simulating that many"
+        ));
     }
     let options = Options {
         members: arguments.members,

@@ -31,7 +31,11 @@ pub(super) fn draw(picture: &Picture) -> String {
     let mut svg = Svg::new((WIDTH, below + 30.0 + LINE * listed));
     svg.text((20.0, 24.0), &picture.title, &[LARGE]);
     for (index, note) in picture.notes.iter().enumerate() {
-        svg.text((20.0, 42.0 + LINE * index as f64), note, &[("fill", HIGHLIGHT)]);
+        svg.text(
+            (20.0, 42.0 + LINE * index as f64),
+            note,
+            &[("fill", HIGHLIGHT)],
+        );
     }
     let mut zone = None;
     for (index, row) in picture.rows.iter().enumerate() {

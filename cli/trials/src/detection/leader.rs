@@ -203,7 +203,10 @@ impl<'a> Leader<'a> {
         if state.counters().sessions == self.open.len() as u64 {
             return;
         }
-        for (_, open) in self.open.extract_if(.., |id, _| state.session(*id).is_none()) {
+        for (_, open) in self
+            .open
+            .extract_if(.., |id, _| state.session(*id).is_none())
+        {
             self.ids.remove(&open.session);
             self.vacant.push(open.member);
             self.expiries.push(Expiry {
@@ -231,12 +234,23 @@ mod tests {
         };
         let touch = |(arrived_ms, server)| Touch {
             arrived_ms,
-            known_ms: if stall.has(arrived_ms) { stall.to_ms } else { arrived_ms },
+            known_ms: if stall.has(arrived_ms) {
+                stall.to_ms
+            } else {
+                arrived_ms
+            },
             server,
         };
         // The first heartbeat opens the session. The leader is stopped while a server receives
         // further ones. After that, another server receives one.
-        let touches = [(0, 1), (2_000, 1), (4_000, 1), (6_000, 1), (8_000, 1), (9_900, 0)];
+        let touches = [
+            (0, 1),
+            (2_000, 1),
+            (4_000, 1),
+            (6_000, 1),
+            (8_000, 1),
+            (9_900, 0),
+        ];
         let trace = Trace {
             length_ms: 15_000,
             sessions: vec![Session {

@@ -33,7 +33,10 @@ pub struct Quality {
 
 /// Evaluates a policy on a trace. `range` is the range of thresholds for its suspicion.
 pub fn judge<D: FailureDetector + Sync>(trace: &Trace, policy: &D, range: (f64, f64)) -> Quality {
-    let (suspicion, expiry) = both(|| suspicion(trace, policy, range), || expiries(trace, policy));
+    let (suspicion, expiry) = both(
+        || suspicion(trace, policy, range),
+        || expiries(trace, policy),
+    );
     Quality { suspicion, expiry }
 }
 
@@ -64,6 +67,10 @@ pub fn expiries<D: FailureDetector>(trace: &Trace, policy: &D) -> Expiries {
 fn both<A: Send, B>(one: impl FnOnce() -> A + Send, other: impl FnOnce() -> B) -> (A, B) {
     std::thread::scope(|scope| {
         let (one, other) = (scope.spawn(one), other());
-        (one.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), other)
+        (
+            one.join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+            other,
+        )
     })
 }

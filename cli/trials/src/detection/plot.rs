@@ -30,12 +30,20 @@ pub fn curves(outcomes: &[Outcome]) -> String {
         for timeouts in [0.0, 0.5, 1.0, 1.5, 2.0] {
             panel.mark_up(svg, timeouts / DETECTION_MAX, &timeouts.to_string());
         }
-        panel.frame(svg, &outcome.trace, "mistakes per hour", "detection, in timeouts");
+        panel.frame(
+            svg,
+            &outcome.trace,
+            "mistakes per hour",
+            "detection, in timeouts",
+        );
         let curves = [&outcome.fixed.suspicion, &outcome.phi.suspicion];
         for (curve, (_, colour)) in curves.into_iter().zip(DETECTORS) {
             let path = path(curve, outcome.timeout_ms).into_iter();
             svg.line(path.map(|point| panel.place(point)), colour, 1.8);
-            svg.dot(panel.place(place(&curve.configured, outcome.timeout_ms)), colour);
+            svg.dot(
+                panel.place(place(&curve.configured, outcome.timeout_ms)),
+                colour,
+            );
         }
     })
 }
@@ -66,7 +74,10 @@ pub fn expiries(outcomes: &[Outcome]) -> String {
 /// Draws a panel for each trace, and below them the legend and a note.
 fn panels(outcomes: &[Outcome], note: &str, draw: impl Fn(&mut Svg, Panel, &Outcome)) -> String {
     let corner = |column: usize, row: usize| {
-        (LEFT + column as f64 * (WIDTH + GAP), TOP + row as f64 * (HEIGHT + GAP))
+        (
+            LEFT + column as f64 * (WIDTH + GAP),
+            TOP + row as f64 * (HEIGHT + GAP),
+        )
     };
     // The legend needs the width of two panels.
     let columns = outcomes.len().clamp(2, COLUMNS);

@@ -71,7 +71,10 @@ impl Detectors {
     #[must_use]
     pub fn run(&self, trace: &Trace) -> Outcome {
         let timeouts = trace.sessions.iter().map(|session| session.timeout_ms);
-        let (fixed, phi) = both(|| judge(trace, &self.fixed, FIXED_RANGE), || judge(trace, &self.phi, PHI_RANGE));
+        let (fixed, phi) = both(
+            || judge(trace, &self.fixed, FIXED_RANGE),
+            || judge(trace, &self.phi, PHI_RANGE),
+        );
         Outcome {
             trace: trace.name.clone(),
             session_hours: trace.session_hours(),

@@ -287,7 +287,11 @@ impl Events {
             to_ms: *to as u64,
         };
         Leaders {
-            elections: self.elections.iter().map(|(from, to, _)| span(&(*from, *to))).collect(),
+            elections: self
+                .elections
+                .iter()
+                .map(|(from, to, _)| span(&(*from, *to)))
+                .collect(),
             stalls: self.stalls.iter().map(span).collect(),
             lags: self
                 .lags

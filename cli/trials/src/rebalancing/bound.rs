@@ -40,7 +40,9 @@ pub(super) struct Judged {
 pub(super) fn target(input: &Input, plan: &Plan) -> Target {
     let present = |partition: Partition| {
         let members = partition.replicas.iter().map(|replica| replica.member);
-        members.filter(|row| input.members()[*row].liveness != Liveness::Gone).collect()
+        members
+            .filter(|row| input.members()[*row].liveness != Liveness::Gone)
+            .collect()
     };
     let mut target: Target = Each::of(input.partitions().map(present).collect());
     for assignment in plan.assignments() {
@@ -300,7 +302,9 @@ mod tests {
     /// Counting alone would not notice that zones force a move.
     #[test]
     fn the_flow_includes_moves_that_zones_force() {
-        let cluster = TestCluster::vacant(6, 30).copies(2).zones(&["x", "y", "z"]);
+        let cluster = TestCluster::vacant(6, 30)
+            .replicas(2)
+            .zones(&["x", "y", "z"]);
         assert_eq!(judged(&cluster, "sticky-balanced"), (60.0, 60.0));
     }
 }

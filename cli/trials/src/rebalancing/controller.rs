@@ -233,14 +233,19 @@ impl<'a, 'p> Cluster<'a, 'p> {
             if let Some(owner) = self.assignment(partition).owner {
                 let token = owner.token;
                 let owned = loads.entry(owner.member.0 as usize).or_default();
-                owned.push(PartitionLoad { partition, token, load });
+                owned.push(PartitionLoad {
+                    partition,
+                    token,
+                    load,
+                });
             }
         }
         for (member, loads) in loads {
             let client = self.members.get(member).and_then(|it| it.client.as_ref());
             for (client, loads) in client.iter().cycle().zip(loads.chunks(MAP_NAMED_MAX)) {
                 let (group, loads) = (self.group.clone(), loads.to_vec());
-                self.server.notify(client, ClientFrame::Loads { group, loads });
+                self.server
+                    .notify(client, ClientFrame::Loads { group, loads });
             }
         }
         // The kernel may have asked after the first change. It asks again because of the approval.
@@ -332,17 +337,33 @@ impl<'a, 'p> Cluster<'a, 'p> {
         let movement = moving.id;
         if let (MovePhase::Revoking, Some(owner)) = (moving.phase, assignment.owner) {
             let token = owner.token;
-            return vec![(owner.member, PartitionReport::Released { partition, movement, token })];
+            return vec![(
+                owner.member,
+                PartitionReport::Released {
+                    partition,
+                    movement,
+                    token,
+                },
+            )];
         }
         let replicas = assignment.replicas.iter();
-        let new = replicas.clone().filter(|it| !it.ready && moving.target.contains(&it.member));
+        let new = replicas
+            .clone()
+            .filter(|it| !it.ready && moving.target.contains(&it.member));
         let new = new.map(|replica| replica.member);
         // A member that returns still has its data.
         let is_new = moving.reason != MoveReason::Rejoin;
         if is_new && !self.ready_s.contains_key(&(partition, movement)) {
-            let takes_s = if self.is_owned(&assignment) { MOVE_S } else { RECOVERY_S };
-            self.ready_s.insert((partition, movement), self.now_s + takes_s);
-            let back = new.clone().filter(|member| self.left.contains(&(partition, *member)));
+            let takes_s = if self.is_owned(&assignment) {
+                MOVE_S
+            } else {
+                RECOVERY_S
+            };
+            self.ready_s
+                .insert((partition, movement), self.now_s + takes_s);
+            let back = new
+                .clone()
+                .filter(|member| self.left.contains(&(partition, *member)));
             self.measures.taken_back += back.count() as u64;
             self.measures.moves += new.clone().count() as u64;
             for member in replicas.map(|replica| replica.member) {
@@ -353,7 +374,17 @@ impl<'a, 'p> Cluster<'a, 'p> {
         }
         let ready_s = self.ready_s.get(&(partition, movement));
         let ready = new.filter(|_| ready_s.is_none_or(|ready_s| *ready_s <= self.now_s));
-        ready.map(|member| (member, PartitionReport::Ready { partition, movement })).collect()
+        ready
+            .map(|member| {
+                (
+                    member,
+                    PartitionReport::Ready {
+                        partition,
+                        movement,
+                    },
+                )
+            })
+            .collect()
     }
 
     fn count_unowned(&mut self) -> u64 {
@@ -372,7 +403,8 @@ impl<'a, 'p> Cluster<'a, 'p> {
         let mut sums: BTreeMap<MemberIndex, f64> = live.map(|(index, _)| (index, 0.0)).collect();
         for (assignment, load) in self.assignments().zip(self.loads) {
             for replica in &assignment.replicas {
-                sums.entry(replica.member).and_modify(|sum| *sum += *load as f64);
+                sums.entry(replica.member)
+                    .and_modify(|sum| *sum += *load as f64);
             }
         }
         let mean = sums.values().sum::<f64>() / sums.len() as f64;
@@ -395,7 +427,9 @@ impl<'a, 'p> Cluster<'a, 'p> {
     }
 
     fn is_owned(&self, assignment: &Assignment) -> bool {
-        assignment.owner.is_some_and(|owner| self.is_up(owner.member))
+        assignment
+            .owner
+            .is_some_and(|owner| self.is_up(owner.member))
     }
 
     fn is_up(&self, member: MemberIndex) -> bool {
@@ -417,18 +451,34 @@ impl<'a, 'p> Cluster<'a, 'p> {
 
     fn operate(&mut self, operation: MapOperation) {
         let group = self.group.clone();
-        execute(&mut self.server, &mut self.operator, Operation::Map { group, operation });
+        execute(
+            &mut self.server,
+            &mut self.operator,
+            Operation::Map { group, operation },
+        );
     }
 
     fn act(&mut self, place: usize, operation: GroupOperation) {
         let (group, member) = (self.group.clone(), self.name(place));
-        self.request(place, Operation::Group { group, member, operation });
+        self.request(
+            place,
+            Operation::Group {
+                group,
+                member,
+                operation,
+            },
+        );
     }
 
     /// Executes a member's request. Returns false if the member is down.
     fn request(&mut self, member: usize, operation: Operation) -> bool {
-        let client = self.members.get_mut(member).and_then(|it| it.client.as_mut());
-        client.map(|client| execute(&mut self.server, client, operation)).is_some()
+        let client = self
+            .members
+            .get_mut(member)
+            .and_then(|it| it.client.as_mut());
+        client
+            .map(|client| execute(&mut self.server, client, operation))
+            .is_some()
     }
 }
 

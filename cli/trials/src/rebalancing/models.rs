@@ -58,7 +58,7 @@ fn crushed(input: &Input) -> Plan {
         }
     }
     for partition in input.partitions() {
-        draft.settle_leader(partition.row);
+        draft.settle_owner(partition.row);
     }
     draft.into_plan("dealt")
 }
@@ -95,7 +95,7 @@ fn waged(input: &Input) -> Plan {
             let Some(best) = best else { break };
             draft.place(partition.row, best);
         }
-        draft.settle_leader(partition.row);
+        draft.settle_owner(partition.row);
     }
     draft.into_plan("scored")
 }

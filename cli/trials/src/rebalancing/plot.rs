@@ -23,7 +23,12 @@ pub fn draw(rows: &[Measures]) -> String {
     MOVES.frame(&mut svg, trace, "minutes", "moves so far");
     let loads = |row: &Measures| (1..).map(f64::from).zip(row.loads.clone()).collect();
     lines(&mut svg, LOADS, 1.0, rows.iter().map(loads).collect());
-    LOADS.frame(&mut svg, "load at the end", "members, the most loaded first", "1 = share");
+    LOADS.frame(
+        &mut svg,
+        "load at the end",
+        "members, the most loaded first",
+        "1 = share",
+    );
     for (index, row) in rows.iter().enumerate() {
         let y = 70.0 + 20.0 * index as f64;
         svg.key((850.0, y), &row.policy, colour(index), 4.0);
@@ -49,7 +54,11 @@ fn lines(svg: &mut Svg, panel: Panel, first: f64, lines: Vec<Points>) {
     }
     for (index, line) in lines.iter().enumerate().rev() {
         let place = |(x, y): &(f64, f64)| panel.place(((x - first) / width, y / height));
-        svg.line(line.iter().map(place), colour(index), 1.5 + 0.8 * index as f64);
+        svg.line(
+            line.iter().map(place),
+            colour(index),
+            1.5 + 0.8 * index as f64,
+        );
     }
 }
 

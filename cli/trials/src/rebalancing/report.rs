@@ -57,7 +57,8 @@ pub struct Measures {
 impl Measures {
     /// Records the number of moves at this time. Of a period without moves, only the ends are kept.
     pub(super) fn sample(&mut self, at_s: u64) {
-        if matches!(self.samples[..], [.., (_, one), (_, other)] if one == other && one == self.moves) {
+        if matches!(self.samples[..], [.., (_, one), (_, other)] if one == other && one == self.moves)
+        {
             self.samples.pop();
         }
         self.samples.push((at_s, self.moves));

@@ -213,7 +213,7 @@ fn read_partitions(table: &Table, members: u32) -> Result<Vec<PartitionSpec>, Ta
 
 fn read_replicas(table: &Table, members: u32) -> Result<Vec<Replica>, TableError> {
     let rows = table.rows_of("member", members, false)?;
-    let roles = coded(table, "role", [Role::Leader, Role::Follower])?;
+    let roles = coded(table, "role", [Role::Owner, Role::Follower])?;
     let ready = coded_or(table, "ready", [false, true], true)?;
     let replicas = rows.iter().zip(roles).zip(ready);
     let replicas = replicas.map(|((row, role), ready)| Replica {

@@ -51,7 +51,7 @@ impl Stage for Plans {
         if action == "partitions" {
             let partitions = number(&mut words)?.ok_or("the number of partitions is missing")?;
             let replicas = number(&mut words)?.unwrap_or(1);
-            self.cluster = TestCluster::vacant(0, partitions as usize).copies(replicas);
+            self.cluster = TestCluster::vacant(0, partitions as usize).replicas(replicas);
             return Ok(());
         }
         let name = words.next().ok_or("the name of a member is missing")?;
@@ -100,7 +100,7 @@ fn settled(
     let moves = cluster.moves();
     // New replicas can become owners in the first of these plans, because they are ready then.
     let cluster = cluster.try_check(policy)?;
-    match moves + cluster.moves() + cluster.leader_moves() {
+    match moves + cluster.moves() + cluster.owner_moves() {
         0 => Ok(cluster),
         moves => Err(format!(
             "the policy does not settle: it plans {moves} moves after its plan was carried out"
@@ -244,7 +244,7 @@ mod tests {
             Ok(plan)
         };
         let cluster = || {
-            let cluster = TestCluster::new(2, 1).copies(2);
+            let cluster = TestCluster::new(2, 1).replicas(2);
             cluster.try_check(|input| {
                 let members: Vec<_> = input.members().rows().collect();
                 let mut plan = Plan::new();
