@@ -1,27 +1,11 @@
 //! Crashes a log at every operation of random histories (rules R22 to R25).
 
+use fastrand::Rng;
 use folkmoot_core::log::LogRecord;
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Zxid};
 
 use crate::disk::Fate;
 use crate::world::{World, meta};
-
-/// A small generator of pseudo-random numbers.
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self
-            .0
-            .wrapping_mul(0x5851_f42d_4c95_7f2d)
-            .wrapping_add(0x1405_7b7e_f767_814f);
-        (self.0 >> 33) % bound
-    }
-
-    fn bits(&mut self) -> u64 {
-        self.below(1 << 31) << 33 ^ self.below(1 << 31) << 11 ^ self.below(1 << 31)
-    }
-}
 
 /// Counts what the histories covered.
 #[derive(Debug, Default)]
@@ -37,14 +21,14 @@ pub(crate) struct Seen {
 
 /// Runs a history of `steps` steps, and simulates a crash after every event.
 pub(crate) fn crash_everywhere(seed: u64, steps: usize, seen: &mut Seen) {
-    let mut dice = Dice(seed);
+    let mut dice = Rng::with_seed(seed);
     let mut world = World::create();
     for _ in 0..steps {
         advance(&mut world, &mut dice, seen);
-        for _ in 0..dice.below(4) {
+        for _ in 0..dice.u64(..4) {
             world.submit();
             crash_here(&world, &mut dice, seen);
-            if !world.complete_one(dice.below(2) == 0) {
+            if !world.complete_one(dice.u64(..2) == 0) {
                 break;
             }
             crash_here(&world, &mut dice, seen);
@@ -60,17 +44,17 @@ pub(crate) fn crash_everywhere(seed: u64, steps: usize, seen: &mut Seen) {
     seen.recycled += world.disk.recycled;
 }
 
-fn advance(world: &mut World, dice: &mut Dice, seen: &mut Seen) {
+fn advance(world: &mut World, dice: &mut Rng, seen: &mut Seen) {
     let held = world.held().clone();
-    match dice.below(10) {
-        0 if dice.below(4) == 0 => world.append(vec![LogRecord::Admitted]),
-        0 if dice.below(3) == 0 => world.append(vec![LogRecord::PeerIncarnation {
-            server: ServerId(1 + dice.below(4)),
-            incarnation: Incarnation(dice.bits()),
+    match dice.u64(..10) {
+        0 if dice.u64(..4) == 0 => world.append(vec![LogRecord::Admitted]),
+        0 if dice.u64(..3) == 0 => world.append(vec![LogRecord::PeerIncarnation {
+            server: ServerId(1 + dice.u64(..4)),
+            incarnation: Incarnation(dice.u64(..)),
         }]),
         0 => {
-            let term = Term(held.term.0 + 1 + dice.below(2));
-            let vote = [None, Some(ServerId(1)), Some(ServerId(2))][dice.below(3) as usize];
+            let term = Term(held.term.0 + 1 + dice.u64(..2));
+            let vote = [None, Some(ServerId(1)), Some(ServerId(2))][dice.u64(..3) as usize];
             world.append(vec![LogRecord::HardState { term, vote }]);
         }
         1 if held.entries.len() > 1 => {
@@ -79,14 +63,14 @@ fn advance(world: &mut World, dice: &mut Dice, seen: &mut Seen) {
                 .as_ref()
                 .map_or(held.base.0, |meta| meta.index);
             let floor = floor.max(held.base.0);
-            let depth = dice.below(6).min(held.last().0 - floor.0);
+            let depth = dice.u64(..6).min(held.last().0 - floor.0);
             let last = LogIndex(held.last().0 - depth);
             world.append(vec![LogRecord::Truncate { last }]);
-            world.append_entries(&[dice.below(3000) as usize]);
+            world.append_entries(&[dice.u64(..3000) as usize]);
             seen.truncations += 1;
         }
         2 | 3 if world.prepared.is_none() => checkpoint(world, dice, seen),
-        4 if world.prepared.is_none() && dice.below(2) == 0 => {
+        4 if world.prepared.is_none() && dice.u64(..2) == 0 => {
             let index = LogIndex(held.last().0 + 5);
             let meta = meta(index, held.term, Zxid(index.0 * 4));
             world.prepared = Some(meta.clone());
@@ -94,8 +78,8 @@ fn advance(world: &mut World, dice: &mut Dice, seen: &mut Seen) {
             seen.snapshots += 1;
         }
         _ => {
-            let sizes: Vec<_> = (0..=dice.below(3))
-                .map(|_| dice.below(6000) as usize)
+            let sizes: Vec<_> = (0..=dice.u64(..3))
+                .map(|_| dice.u64(..6000) as usize)
                 .collect();
             world.append_entries(&sizes);
         }
@@ -103,7 +87,7 @@ fn advance(world: &mut World, dice: &mut Dice, seen: &mut Seen) {
 }
 
 /// Takes a checkpoint of an entry that is durable and never truncated, like an applied entry.
-fn checkpoint(world: &mut World, dice: &mut Dice, seen: &mut Seen) {
+fn checkpoint(world: &mut World, dice: &mut Rng, seen: &mut Seen) {
     let lowest = world.history[world.promised..].iter().map(|held| {
         let same = held
             .entries
@@ -121,7 +105,7 @@ fn checkpoint(world: &mut World, dice: &mut Dice, seen: &mut Seen) {
         .current
         .as_ref()
         .map_or(LogIndex::ZERO, |meta| meta.index);
-    let back = dice.below(4) as usize;
+    let back = dice.u64(..4) as usize;
     if stays > back {
         let index = world.durable().entries[stays - 1 - back].index;
         if index > current {
@@ -133,18 +117,18 @@ fn checkpoint(world: &mut World, dice: &mut Dice, seen: &mut Seen) {
 
 /// Simulates many kinds of crashes at this point, and some of them again at every operation of the
 /// restart.
-fn crash_here(world: &World, dice: &mut Dice, seen: &mut Seen) {
+fn crash_here(world: &World, dice: &mut Rng, seen: &mut Seen) {
     let created = world.log.is_started();
     let mut fates = vec![Fate::Power(0), Fate::Power(u64::MAX), Fate::Process];
     if !world.disk.open().is_empty() {
-        let bit = dice.below(24);
+        let bit = dice.u64(..24);
         fates.extend([
             Fate::Power(1 << bit),
             Fate::Power(!(1 << bit)),
             Fate::Power((1 << bit) - 1),
             Fate::Power(!((1 << bit) - 1)),
-            Fate::Power(dice.bits()),
-            Fate::Power(dice.bits() | 0xff),
+            Fate::Power(dice.u64(..)),
+            Fate::Power(dice.u64(..) | 0xff),
         ]);
     }
     for fate in fates {
@@ -158,19 +142,19 @@ fn crash_here(world: &World, dice: &mut Dice, seen: &mut Seen) {
         let found = restarted.history.len();
         seen.kept_more += usize::from(found > world.promised + 1);
         seen.lost_something += usize::from(found < world.history.len());
-        if dice.below(4) == 0 {
+        if dice.u64(..4) == 0 {
             crash_while_starting(restarted, dice);
         }
     }
 }
 
-fn crash_while_starting(mut world: World, dice: &mut Dice) {
+fn crash_while_starting(mut world: World, dice: &mut Rng) {
     loop {
         world.submit();
         for fate in [
             Fate::Power(0),
             Fate::Power(u64::MAX),
-            Fate::Power(dice.bits()),
+            Fate::Power(dice.u64(..)),
             Fate::Process,
         ] {
             world.restart(world.disk.crashed(fate));
@@ -185,7 +169,7 @@ fn crash_while_starting(mut world: World, dice: &mut Dice) {
     world.start();
     world.append_entries(&[200, 9000]);
     world.submit();
-    world.restart(world.disk.crashed(Fate::Power(dice.bits())));
+    world.restart(world.disk.crashed(Fate::Power(dice.u64(..))));
     world.settle();
     let mut again = world.restart(world.disk.crashed(Fate::Power(0)));
     again.start();
