@@ -48,6 +48,10 @@ const GUESTS: &[(&str, &str, &str)] = &[
 ];
 const LIB: &str = "--lib";
 
+/// The variable that tells tests that all guests are current. Asking cargo takes seconds, and nextest
+/// runs each test in a process of its own.
+pub const GUESTS_BUILT: &str = "FOLKMOOT_GUESTS_BUILT";
+
 /// Returns whether a guest is a standard plugin, which the program `folkmoot` contains.
 #[must_use]
 pub fn is_standard(guest: &str) -> bool {
@@ -64,7 +68,9 @@ pub fn standard_guests() -> impl Iterator<Item = &'static str> {
 /// `target/guests/NAME.wasm`. Returns that directory.
 pub fn build_guests(wanted: impl Fn(&str) -> bool) -> Result<PathBuf> {
     let directory = target_directory().join("guests");
-    build_guests_in(root(), &target_directory(), &directory, wanted)?;
+    if std::env::var_os(GUESTS_BUILT).is_none() {
+        build_guests_in(root(), &target_directory(), &directory, wanted)?;
+    }
     Ok(directory)
 }
 

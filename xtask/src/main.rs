@@ -1,6 +1,7 @@
 //! The commands for developing this project, run as `cargo xtask COMMAND`.
 
 mod release;
+mod test;
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
@@ -17,7 +18,8 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
 
   demo [--workers N]     Run three servers on loopback, workers that compete for a lock, and faults
   demo partitions        Show only partitions, in detail, while workers fail and policies change
-  test [ARGUMENTS]       Build everything and run all tests, with arguments for `cargo test`
+  test [ARGUMENTS]       Build everything and run all tests, with nextest if it is installed.
+                         An argument selects the tests whose names contain it
   dev [ARGUMENTS]        Run `folkmoot dev` with the standard plugins
   sim --seed N           Run the simulator with one seed, and print its trace hash
   sim run --seeds 0..50  Run the simulator with other arguments, such as these
@@ -59,13 +61,7 @@ fn execute(arguments: &[String]) -> Result<()> {
             run(&mut build(&["folkmoot", "demo"]))?;
             program("demo")
         }
-        "test" => {
-            build_guests(|_| true)?;
-            // Build the programs that tests start, with the same features as the tests.
-            run(&mut cargo(&["build", "--workspace", "--all-targets"]))?;
-            // Run all tests even if some fail.
-            cargo(&["test", "--workspace", "--no-fail-fast"])
-        }
+        "test" => test::prepare(arguments)?,
         "dev" => {
             let guests = build_guests(is_standard)?;
             run(&mut build(&["folkmoot"]))?;

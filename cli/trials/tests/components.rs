@@ -1,7 +1,5 @@
 //! Rebalancers that are called with tables, as components are.
 
-#![cfg(test)]
-
 use folkmoot_core::policy::{PolicyAnswer, PolicyFailure, Table};
 use folkmoot_sdk::rebalancer::{Input, MemberRow, Plan, Row};
 use folkmoot_test_kernel::tables::{from_sdk, to_sdk};

@@ -1,7 +1,5 @@
 //! Tests of the kernel's guarantees with any policy, and of the benefit of the standard policies.
 
-#![allow(clippy::unwrap_used, reason = "a test can panic")]
-
 use folkmoot_fixed_timeout::FixedTimeout;
 use folkmoot_phi_accrual::PhiAccrual;
 use folkmoot_sdk::detector::prelude::*;

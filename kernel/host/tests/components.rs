@@ -1,26 +1,19 @@
 //! Components are compiled in a child process and stored on disk, and compiled again if the files
 //! are damaged.
 
-#![allow(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    reason = "a test's helpers may fail as its tests may"
-)]
-
-mod support;
-
+use crate::support;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::{component, sandbox};
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender};
 use folkmoot_host::compile::CompileError;
 use folkmoot_host::{Compiler, Completion, Components, ExamineError, PluginService, Retries};
 use folkmoot_proto::Digest;
-use support::{component, sandbox};
 
 fn child() -> Compiler {
     Compiler::Child {

@@ -1,20 +1,13 @@
 //! Data that cannot be a plugin is refused with the reason, before any of its code runs.
 
-#![allow(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    reason = "a test's helpers may fail as its tests may"
-)]
-
-mod support;
-
+use crate::support;
 use std::time::Instant;
 
+use crate::support::{component, sandbox};
 use folkmoot_host::compile::CompileError;
 use folkmoot_host::examine::gate;
 use folkmoot_host::{CallLimits, Compiler, Components, ExamineError, Manifest, World};
 use folkmoot_proto::Digest;
-use support::{component, sandbox};
 use wasm_encoder::{
     Component, ComponentExportKind, ComponentExportSection, ComponentImportSection,
     ComponentInstanceSection, ComponentTypeRef, ComponentTypeSection, ComponentValType,

@@ -1,21 +1,13 @@
 //! The life of a component, from its upload to its calls, with a real execution machine whose view
 //! of the transaction is in the Wasm store.
 
-#![allow(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    reason = "a test's helpers may fail as its tests may"
-)]
-
-mod support;
-
+use crate::support::component;
+use crate::support::host::server;
 use folkmoot_core::state::View as _;
 use folkmoot_proto::client::{Guard, NodeKind, Operation, TreeOperation};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply, TreeOutcome};
 use folkmoot_proto::{Digest, Zxid};
 use serde_json::{Value, json};
-use support::component;
-use support::host::server;
 
 #[track_caller]
 fn guard_of(grant: &Reply) -> Guard {

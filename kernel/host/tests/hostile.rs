@@ -1,14 +1,8 @@
 //! Guests that misbehave cause the right fault, leave nothing behind, and do not affect the next
 //! call.
 
-#![allow(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    reason = "a test's helpers may fail as its tests may"
-)]
-
-mod support;
-
+use crate::support::component;
+use crate::support::host::{mount, mount_with_clock, server};
 use folkmoot_core::plugin::{FaultKind, GuestOutcome};
 use folkmoot_host::CallLimits;
 use folkmoot_proto::Digest;
@@ -16,8 +10,6 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_sdk::ids::SessionId;
 use folkmoot_test_kernel::{Answer, Mount};
 use serde_json::{Value, json};
-use support::component;
-use support::host::{mount, mount_with_clock, server};
 
 /// Lets the guest write a node and then misbehave. Expects a fault of `kind` whose message contains
 /// `words`, checks that the node does not exist, and that the next call works.

@@ -2,16 +2,10 @@
 //! plans are refused with the reason, the kernel assigns missing owners itself, and the invariants
 //! of the map always hold.
 
-#![allow(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    reason = "a test's helpers may fail as its tests may"
-)]
-
-mod support;
-
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::support::component;
+use crate::support::host::server;
 use folkmoot_core::state::View as _;
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::group::{GroupOperation, MemberSpec};
@@ -22,8 +16,6 @@ use folkmoot_proto::partition::{
 use folkmoot_proto::reply::{Outcome, Reply};
 use folkmoot_proto::{Digest, MapId};
 use folkmoot_test_kernel::{Client, Server};
-use support::component;
-use support::host::server;
 
 const GROUP: &str = "shards";
 const PARTITIONS: u32 = 8;

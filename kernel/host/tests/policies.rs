@@ -1,20 +1,12 @@
 //! Policies that misbehave cause the right fault and do not affect the next call.
 
-#![allow(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    reason = "a test's helpers may fail as its tests may"
-)]
-
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::support::{component, sandbox};
 use folkmoot_core::policy::{Cells, PolicyAnswer, PolicyCall, PolicyFailure, PolicyWorld, Table};
 use folkmoot_host::{Components, Policies, PolicyLimits};
 use folkmoot_proto::Digest;
-use support::{component, sandbox};
 
 /// A policy that is called, with its runtime.
 struct Asked {

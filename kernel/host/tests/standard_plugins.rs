@@ -1,13 +1,5 @@
 //! The standard plugins pass the same scenarios in WebAssembly as natively.
 
-#![allow(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    reason = "a test's helpers may fail as its tests may"
-)]
-
-mod support;
-
 #[path = "../../../plugins/barrier/tests/scenarios/mod.rs"]
 mod barrier;
 #[path = "../../../plugins/counter/tests/scenarios/mod.rs"]
@@ -25,7 +17,7 @@ mod rate_limit;
 #[path = "../../../plugins/semaphore/tests/scenarios/mod.rs"]
 mod semaphore;
 
-use support::host::mount;
+use crate::support::host::mount;
 
 #[test]
 fn the_lock_passes_its_scenarios_in_wasm() {

@@ -4,7 +4,7 @@
 //! This is a crate of its own because both the kernel and the client have rules to switch off.
 //!
 //! Without the feature `mutants`, no switch can be on, and [`is_on`] costs nothing. With it, at
-//! most one switch is on in a process.
+//! most one switch is on in a thread, so that other tests can run meanwhile.
 
 macro_rules! mutations {
     ($($(#[doc = $doc:literal])+ $name:ident = $rule:literal,)+) => {
@@ -284,31 +284,42 @@ mutations! {
 
 #[cfg(feature = "mutants")]
 mod switch {
-    use core::sync::atomic::{AtomicU32, Ordering};
+    use std::cell::Cell;
+    use std::panic::{AssertUnwindSafe, catch_unwind};
 
     use super::Mutation;
 
-    /// The active mutation plus 1, or 0 if there is none.
-    static ON: AtomicU32 = AtomicU32::new(0);
+    thread_local! {
+        static ON: Cell<Option<Mutation>> = const { Cell::new(None) };
+    }
 
-    /// Switches a mutation on for the whole process, in place of the active one.
+    /// Switches a mutation on for this thread, in place of the active one.
     pub fn switch_on(mutation: Mutation) {
-        ON.store(mutation as u32 + 1, Ordering::Relaxed);
+        ON.set(Some(mutation));
     }
 
     /// Switches the active mutation off.
     pub fn switch_off() {
-        ON.store(0, Ordering::Relaxed);
+        ON.set(None);
     }
 
     #[must_use]
+    #[inline]
     pub fn is_on(mutation: Mutation) -> bool {
-        ON.load(Ordering::Relaxed) == mutation as u32 + 1
+        ON.get() == Some(mutation)
+    }
+
+    /// Returns whether a check panics with the mutation, and passes without it.
+    pub fn finds(mutation: Mutation, check: impl Fn()) -> bool {
+        switch_on(mutation);
+        let fails = catch_unwind(AssertUnwindSafe(&check)).is_err();
+        switch_off();
+        fails && catch_unwind(AssertUnwindSafe(&check)).is_ok()
     }
 }
 
 #[cfg(feature = "mutants")]
-pub use switch::{is_on, switch_off, switch_on};
+pub use switch::{finds, is_on, switch_off, switch_on};
 
 /// Always returns false in this build.
 #[cfg(not(feature = "mutants"))]

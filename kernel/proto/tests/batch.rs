@@ -1,8 +1,7 @@
 //! Tests of the compact encoding of batches: round trips, malformed bytes, size, and golden files.
 
-mod samples;
-mod strategies;
-
+use crate::samples;
+use crate::strategies;
 use folkmoot_proto::batch::{Batch, Completion, Origin, Txn};
 use folkmoot_proto::codec::{Compact, DecodeError};
 use folkmoot_proto::effect::{Effect, MountEvent, WaitEndCause};

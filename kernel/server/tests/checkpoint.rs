@@ -1,15 +1,11 @@
 //! Restarts from a checkpoint, and catching up with a snapshot (rules R25, R26).
 
-#![cfg(test)]
-
-mod support;
-
 use std::time::Duration;
 
+use crate::support::client::{Client, eventually, within};
+use crate::support::cluster::Cluster;
 use folkmoot_proto::client::ServerStatus;
 use folkmoot_server::CheckpointPolicy;
-use support::client::{Client, eventually, within};
-use support::cluster::Cluster;
 
 /// Takes a checkpoint whenever the conditions are checked.
 const OFTEN: CheckpointPolicy = CheckpointPolicy {

@@ -1,11 +1,7 @@
 //! The servers of a cluster, from the point of view of their clients.
 
-#![cfg(test)]
-
-mod support;
-
-use support::client::{eventually, within};
-use support::cluster::Cluster;
+use crate::support::client::{eventually, within};
+use crate::support::cluster::Cluster;
 
 #[tokio::test]
 async fn one_server_puts_and_gets() {

@@ -1,19 +1,15 @@
 //! Servers with full disks. Each server has a small file system in memory; mounting it requires
 //! root, or a user namespace.
 
-#![cfg(test)]
-
-mod support;
-
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::Path;
 use std::process::Command;
 
+use crate::support::client::{Session, eventually, within};
+use crate::support::cluster::Cluster;
 use folkmoot_proto::client::{NodeKind, TreeOperation};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
-use support::client::{Session, eventually, within};
-use support::cluster::Cluster;
 use tempfile::TempDir;
 
 /// Space for a few log segments, and for the values that a test writes.
@@ -126,7 +122,7 @@ async fn write_again(session: &mut Session, path: &str) {
 /// accepts writes by itself as soon as there is space.
 #[tokio::test]
 async fn a_full_disk_refuses_writes_until_there_is_space() {
-    if ran_as_root("a_full_disk_refuses_writes_until_there_is_space") {
+    if ran_as_root("full_disk::a_full_disk_refuses_writes_until_there_is_space") {
         return;
     }
     let (mut cluster, disks) = cluster(1);
@@ -167,7 +163,7 @@ async fn a_full_disk_refuses_writes_until_there_is_space() {
 /// none.
 #[tokio::test]
 async fn writes_continue_while_a_majority_has_room() {
-    if ran_as_root("writes_continue_while_a_majority_has_room") {
+    if ran_as_root("full_disk::writes_continue_while_a_majority_has_room") {
         return;
     }
     let (cluster, disks) = cluster(3);

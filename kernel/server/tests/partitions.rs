@@ -1,20 +1,16 @@
 //! Partition maps with policies that are components, on real servers.
 
-#![cfg(test)]
-
-mod support;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 
+use crate::support::client::within;
+use crate::support::cluster::Cluster;
 use folkmoot_client::{
     Client, ClientConfig, Digest, Grant, Group, Layout, MapChanges, MapConfig, MapView, Member,
     MemberSpec, NodeKind, PartitionHandler, PartitionId, PartitionMap, PartitionOwner,
     PolicyConfig, Session,
 };
-use support::client::within;
-use support::cluster::Cluster;
 
 const GROUP: &str = "shards";
 const PARTITIONS: u32 = 24;

@@ -1,21 +1,17 @@
 //! Requests, connections and configurations that a server refuses, with a reason, while it
 //! continues to serve others.
 
-#![cfg(test)]
-
-mod support;
-
 use std::time::Duration;
 
+use crate::support::certificates::{Authority, Issued};
+use crate::support::client::{Frames, endpoint, endpoint_with, eventually, within};
+use crate::support::cluster::Cluster;
 use folkmoot_proto::client::{ClientFrame, ControlRequest, Query, Read};
 use folkmoot_proto::handshake::{Protocol, SERVER_NAME, Version, server_name};
 use folkmoot_proto::{ClusterId, ReadId, RequestId, ServerId, frame};
 use folkmoot_server::StartError;
 use folkmoot_server::tls::CertificateError;
 use quinn::ConnectionError;
-use support::certificates::{Authority, Issued};
-use support::client::{Frames, endpoint, endpoint_with, eventually, within};
-use support::cluster::Cluster;
 
 /// Waits until the server closes the connection, and returns its reason.
 async fn close_reason(connection: &quinn::Connection) -> String {

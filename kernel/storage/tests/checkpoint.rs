@@ -1,7 +1,5 @@
 //! The checkpoint store on real files.
 
-#![allow(clippy::unwrap_used, reason = "a test can panic")]
-
 use std::collections::BTreeMap;
 use std::path::Path;
 

@@ -1,7 +1,5 @@
 //! The log thread on real files.
 
-#![allow(clippy::unwrap_used, reason = "a test can panic")]
-
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};

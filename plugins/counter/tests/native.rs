@@ -1,7 +1,6 @@
 //! The counter's scenarios, run natively.
 
-mod scenarios;
-
+use crate::scenarios;
 use folkmoot_counter::Counter;
 use folkmoot_test_kernel::Mount;
 

@@ -1,7 +1,5 @@
 //! The counter is upgraded to a version with another layout of its nodes, and goes back.
 
-#![allow(clippy::expect_used, reason = "a scenario is a test")]
-
 #[allow(unreachable_pub, reason = "it is public in its own crate")]
 #[path = "../../../tests/hostile/examples/next_counter.rs"]
 mod next_counter;

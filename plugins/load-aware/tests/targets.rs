@@ -1,11 +1,5 @@
 //! The properties of load-aware balancing.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a test panics where it fails"
-)]
-
 use folkmoot_load_aware::LoadAware;
 use folkmoot_sdk::rebalancer::{Rebalancer, mix};
 use folkmoot_test_kernel::TestCluster;

@@ -92,12 +92,10 @@ fn main() -> Result<()> {
         Err(error) => Some(format!("`{}` did not start: {error}", ISOLATED[0])),
     };
     if let Some(missing) = missing {
-        println!(
-            "skipped: this needs network namespaces, and the packages `iproute2` and `nftables` \
-             ({})",
+        anyhow::bail!(
+            "this needs network namespaces, and the packages `iproute2` and `nftables`: {}",
             missing.trim()
         );
-        return Ok(());
     }
     for seed in seed..seed + arguments.runs {
         // Each run has new namespaces, so that nothing remains of the previous one.

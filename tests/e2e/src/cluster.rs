@@ -2,9 +2,12 @@
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
+use std::ops::Range;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::Mutex;
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -462,23 +465,34 @@ fn loopback(servers: usize) -> Vec<Address> {
 /// process.
 #[must_use]
 pub fn free_ports(count: usize) -> Vec<u16> {
-    const FIRST: u16 = 10_000;
-    const PORTS: u16 = 20_000;
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Test programs that run at the same time start at different ports.
-    let place = std::process::id().wrapping_mul(64) % u32::from(PORTS);
-    let free: Vec<_> = (0..PORTS)
-        .map(|_| {
-            let step = u32::from(NEXT.fetch_add(1, Ordering::Relaxed));
-            let port = (place + step) % u32::from(PORTS);
-            FIRST + u16::try_from(port).expect("a remainder of 16 bits")
-        })
-        .filter(|port| {
-            let address = (Ipv4Addr::LOCALHOST, *port);
-            UdpSocket::bind(address).is_ok() && TcpListener::bind(address).is_ok()
-        })
-        .take(count)
-        .collect();
-    assert_eq!(free.len(), count, "too few free ports");
-    free
+    static RESERVED: Mutex<Range<u16>> = Mutex::new(0..0);
+    let mut reserved = RESERVED.lock().expect("no earlier panic");
+    let next = || loop {
+        let Some(port) = reserved.next() else {
+            *reserved = reserve_ports();
+            continue;
+        };
+        let address = (Ipv4Addr::LOCALHOST, port);
+        if UdpSocket::bind(address).is_ok() && TcpListener::bind(address).is_ok() {
+            return port;
+        }
+    };
+    std::iter::repeat_with(next).take(count).collect()
+}
+
+/// Reserves a block of ports until this process ends, so that no test in another process takes the
+/// port of a stopped server. The name of an abstract socket is the lock.
+fn reserve_ports() -> Range<u16> {
+    const BLOCK: u16 = 32;
+    let is_reserved = |first: &u16| {
+        let name = SocketAddr::from_abstract_name(format!("folkmoot-test-ports-{first}"));
+        let lock = name.and_then(|name| UnixListener::bind_addr(&name));
+        lock.map(std::mem::forget).is_ok()
+    };
+    // Clients of an earlier test can outlive it for a moment, so each process begins elsewhere.
+    let blocks = (10_000..30_000).step_by(BLOCK.into());
+    let skipped = std::process::id() as usize % blocks.len();
+    let mut blocks = blocks.clone().skip(skipped).chain(blocks);
+    let first = blocks.find(is_reserved).expect("a free block of ports");
+    first..first + BLOCK
 }

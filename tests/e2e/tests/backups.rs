@@ -1,7 +1,5 @@
 //! Backups of a running cluster, and clusters that are restored from them.
 
-#![cfg(test)]
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

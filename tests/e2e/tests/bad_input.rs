@@ -1,7 +1,5 @@
 //! Refused requests return an exit code, an error code and a helpful message, and change nothing.
 
-#![cfg(test)]
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,5 @@
 //! Calls that wait in the cluster, and the configuration of mounts.
 
-#![cfg(test)]
-
 use folkmoot_e2e::{Cluster, Signal, guest};
 
 const ACQUIRE: [&str; 4] = ["call", "/locks", "acquire", r#"{"name": "one"}"#];

@@ -1,7 +1,5 @@
 //! Servers that are killed and paused, and the effects on clients.
 
-#![cfg(test)]
-
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,7 +1,5 @@
 //! A standard failure detector of a group, with processes that stop sending heartbeats.
 
-#![cfg(test)]
-
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, wait_until};
 
 /// Joins a member whose session does not expire during this test.

@@ -1,7 +1,5 @@
 //! `folkmoot dev`: a cluster of one server that the command finds without options.
 
-#![cfg(test)]
-
 use std::path::Path;
 
 use folkmoot_e2e::{Cli, Process, Ran, Signal, free_ports, guest};

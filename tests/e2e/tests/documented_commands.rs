@@ -11,8 +11,6 @@
 //! `folkmoot plugin dev` continues to run, and the next command waits until it has replaced the
 //! plugin.
 
-#![cfg(test)]
-
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
@@ -437,7 +435,8 @@ fn prepare(home: &Path) {
 }
 
 /// Returns all documents of the repository, with their paths in it.
-fn documents(root: &Path) -> Vec<(String, String)> {
+fn documents() -> Vec<(String, String)> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut directories = vec![PathBuf::new()];
     let mut found = Vec::new();
     while let Some(directory) = directories.pop() {
@@ -457,10 +456,43 @@ fn documents(root: &Path) -> Vec<(String, String)> {
     found
 }
 
+/// The documents for plugin authors, whose commands take the most time.
+const EXTEND: &str = "docs/extend/";
+
 #[test]
-fn documented_commands_work() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let mut used = vec![false; NOT_RUN.len()];
+fn the_commands_for_plugin_authors_work() {
+    check(|name| name.starts_with(EXTEND));
+}
+
+#[test]
+fn all_other_commands_work() {
+    check(|name| !name.starts_with(EXTEND));
+}
+
+#[test]
+fn each_exception_applies_to_a_command() {
+    let mut unused: Vec<_> = NOT_RUN.iter().collect();
+    for (name, text) in documents() {
+        for command in commands(&text) {
+            unused.retain(|mark| Some(*mark) != exception(&name, &command));
+        }
+    }
+    assert!(unused.is_empty(), "no document has the commands {unused:?}");
+}
+
+/// Returns the first entry of [`NOT_RUN`] for a command in the document `name`.
+fn exception(
+    name: &str,
+    command: &Command,
+) -> Option<&'static (&'static str, &'static str, &'static str)> {
+    let mut marks = NOT_RUN.iter();
+    marks.find(|(document, beginning, _)| {
+        name.starts_with(document) && command.text.starts_with(beginning)
+    })
+}
+
+/// Runs the commands of the documents whose names are `wanted`.
+fn check(wanted: fn(&str) -> bool) {
     let mut problems = Vec::new();
     let folder = tempfile::tempdir().unwrap();
     let (home, prepared) = (folder.path().join("home"), folder.path().join("prepared"));
@@ -471,19 +503,10 @@ fn documented_commands_work() {
     fs::create_dir(home.join("target")).unwrap();
     symlink(guests, home.join("target/guests")).unwrap();
     fs::rename(&home, &prepared).unwrap();
-    for (name, text) in documents(&root) {
+    for (name, text) in documents() {
         let mut commands = commands(&text);
-        commands.retain(|command| {
-            let is_marked = |(document, beginning, _): &(&str, &str, &str)| {
-                name.starts_with(document) && command.text.starts_with(beginning)
-            };
-            let mark = NOT_RUN.iter().position(is_marked);
-            if let Some(mark) = mark {
-                used[mark] = true;
-            }
-            mark.is_none()
-        });
-        if !commands.is_empty() {
+        commands.retain(|command| exception(&name, command).is_none());
+        if wanted(&name) && !commands.is_empty() {
             // Installing the plugins again would take much longer than a copy.
             let mut copy = std::process::Command::new("cp");
             let copied = copy.arg("-a").args([&prepared, &home]).status();
@@ -491,9 +514,6 @@ fn documented_commands_work() {
             problems.extend(run(&name, &commands, &home));
             fs::remove_dir_all(&home).unwrap();
         }
-    }
-    for (mark, _) in NOT_RUN.iter().zip(used).filter(|(_, used)| !used) {
-        problems.push(format!("no document has the command {mark:?}"));
     }
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }

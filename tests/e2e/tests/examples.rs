@@ -1,7 +1,5 @@
 //! Runs the examples.
 
-#![cfg(test)]
-
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, wait_until};
 
 fn example(cli: &Cli, name: &str, arguments: &[&str]) -> Process {

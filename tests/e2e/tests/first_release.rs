@@ -1,8 +1,6 @@
 //! The data, the files, the components and the command lines of the first release, a0d3d01.
 //! `tests/released/a0d3d01/write.sh` shows what the cluster in the archive contains.
 
-#![cfg(test)]
-
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;

@@ -1,7 +1,5 @@
 //! Holders learn when their grants end, and operators see and revoke grants.
 
-#![cfg(test)]
-
 use std::time::Duration;
 
 use folkmoot_client::{

@@ -1,7 +1,5 @@
 //! Members of a group, each of them a process, and their states as seen by other clients.
 
-#![cfg(test)]
-
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, wait_until};
 use serde_json::Value;
 

@@ -1,7 +1,5 @@
 //! Nothing around the kernel stops a server: its log, signals, files, and the rights to them.
 
-#![cfg(test)]
-
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::time::Duration;

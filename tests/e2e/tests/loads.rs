@@ -1,8 +1,6 @@
 //! Measured load: the policy `load-aware` moves partitions according to the reports of their
 //! owners.
 
-#![cfg(test)]
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 

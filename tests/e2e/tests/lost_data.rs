@@ -1,7 +1,5 @@
 //! Servers that have lost data acknowledge nothing, and the operator learns where the data is.
 
-#![cfg(test)]
-
 use std::fs;
 use std::process::Command;
 

@@ -1,7 +1,5 @@
 //! A server whose memory is changed from outside, as by a faulty module (rule R27).
 
-#![cfg(test)]
-
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 

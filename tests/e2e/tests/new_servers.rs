@@ -1,7 +1,5 @@
 //! New servers get files with which they can work, or are refused before anything changes.
 
-#![cfg(test)]
-
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 

@@ -1,7 +1,5 @@
 //! Partition maps through the command line: assignment, failures, and operator commands.
 
-#![cfg(test)]
-
 use std::collections::BTreeMap;
 
 use folkmoot_client::{Client, ContextChoice, Group, MemberSpec, Refusal, WriteError};

@@ -3,8 +3,6 @@
 //! This builds the SDK from the crates in the binary, as an author does. The tutorials and later
 //! runs use that build again.
 
-#![cfg(test)]
-
 use std::fs;
 
 use folkmoot_e2e::projects::{BUILD, attempt, author, share_sdk};

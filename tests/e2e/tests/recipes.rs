@@ -1,7 +1,5 @@
 //! The client library's queues, latches, barriers and rate limits, with the standard plugins.
 
-#![cfg(test)]
-
 use std::time::Duration;
 
 use folkmoot_client::{

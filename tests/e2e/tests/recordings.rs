@@ -1,7 +1,5 @@
 //! Recording the calls of a mount, and replaying them without the cluster.
 
-#![cfg(test)]
-
 use folkmoot_e2e::{Cluster, Signal, guest};
 
 #[test]

@@ -1,7 +1,5 @@
 //! Backups in an object store on loopback, behind a network with faults.
 
-#![cfg(test)]
-
 use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,7 +1,5 @@
 //! Servers that are added, replaced and removed while the cluster runs (rules R45, R46).
 
-#![cfg(test)]
-
 use std::fs;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};

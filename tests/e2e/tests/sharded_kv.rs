@@ -1,7 +1,5 @@
 //! The example `sharded-kv`: shards of a store move while a client increments counters.
 
-#![cfg(test)]
-
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, wait_until};
 use serde_json::Value;
 

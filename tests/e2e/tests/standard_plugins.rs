@@ -1,7 +1,5 @@
 //! The program contains the standard plugins, and installs them when a command needs them.
 
-#![cfg(test)]
-
 use std::fs;
 
 use folkmoot_client::{Client, ContextChoice, Counter};

@@ -1,7 +1,5 @@
 //! The text of users stays text, and their files and values are read as they save and type them.
 
-#![cfg(test)]
-
 use std::fs;
 use std::path::Path;
 

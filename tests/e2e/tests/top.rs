@@ -1,7 +1,5 @@
 //! Live plugins: what they use, and the comparison with a candidate.
 
-#![cfg(test)]
-
 use folkmoot_e2e::{Cluster, Process, wait_until};
 
 const TOP: [&str; 2] = ["plugin", "top"];

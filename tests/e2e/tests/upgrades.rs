@@ -1,7 +1,5 @@
 //! Upgrades of a mount, and the way back.
 
-#![cfg(test)]
-
 use folkmoot_e2e::{Cluster, guest};
 use serde_json::json;
 

@@ -1,7 +1,5 @@
 //! Servers with different protocol versions, as during an upgrade.
 
-#![cfg(test)]
-
 use std::fs;
 
 use folkmoot_e2e::{Cluster, wait_until};

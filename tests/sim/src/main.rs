@@ -72,6 +72,9 @@ enum Command {
         /// Search for this mutation only, in this process.
         #[arg(long, value_parser = mutants::parse)]
         mutation: Option<folkmoot_core::mutation::Mutation>,
+        /// Do not write the page.
+        #[arg(long)]
+        check: bool,
         /// Search for these mutations only, and do not write the page.
         names: Vec<String>,
     },
@@ -125,6 +128,8 @@ fn main() -> ExitCode {
             #[cfg(feature = "mutants")]
             if let Some(mutation) = mutation {
                 folkmoot_core::mutation::switch_on(mutation);
+                // The switch applies to this thread only.
+                return run(seeds, 1, keep_going, &world.options(false));
             }
             run(seeds, threads, keep_going, &world.options(false))
         }
@@ -139,9 +144,13 @@ fn main() -> ExitCode {
         } => one(seed, &world.options(verbose)),
         Command::Meta { seeds, world } => meta(seeds, &world.options(false)),
         #[cfg(feature = "mutants")]
-        Command::Mutants { mutation, names } => match mutation {
+        Command::Mutants {
+            mutation,
+            check,
+            names,
+        } => match mutation {
             Some(mutation) => mutants::one(mutation),
-            None => mutants::all(&names),
+            None => mutants::all(&names, !check && names.is_empty()),
         },
     }
 }

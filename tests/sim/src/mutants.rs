@@ -34,7 +34,7 @@ struct Found {
 }
 
 /// Searches for every mutation, and writes the page if all are found.
-pub(crate) fn all(only: &[String]) -> ExitCode {
+pub(crate) fn all(only: &[String], writes_page: bool) -> ExitCode {
     for scenario in scenarios::ALL {
         if let Err(facts) = (scenario.run)() {
             eprintln!(
@@ -59,7 +59,7 @@ pub(crate) fn all(only: &[String]) -> ExitCode {
         return ExitCode::FAILURE;
     }
     println!("{} mutations, all found", rows.len());
-    if only.is_empty() {
+    if writes_page {
         let path =
             PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/mutants.md");
         if let Err(error) = std::fs::write(&path, page(&rows)) {
@@ -96,7 +96,10 @@ fn look_for(mutations: &[Mutation]) -> Vec<(Mutation, Option<Found>)> {
 }
 
 pub(crate) fn parse(name: &str) -> Result<Mutation, String> {
-    let found = Mutation::ALL.iter().find(|of| of.name() == name).copied();
+    let found = Mutation::ALL
+        .iter()
+        .find(|mutation| mutation.name() == name)
+        .copied();
     found.ok_or_else(|| "docs/internals/mutants.md lists the names of the mutations".to_owned())
 }
 

@@ -59,22 +59,24 @@ pub fn run_seeds(
     let next = AtomicU64::new(seeds.start);
     let keep_going = AtomicBool::new(true);
     let done = Mutex::new(done);
-    std::thread::scope(|scope| {
-        for _ in 0..threads {
-            scope.spawn(|| {
-                while keep_going.load(Ordering::Relaxed) {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= seeds.end {
-                        return;
-                    }
-                    let report = run_seed(seed, options);
-                    let mut done = done.lock().unwrap_or_else(PoisonError::into_inner);
-                    if !done(report) {
-                        keep_going.store(false, Ordering::Relaxed);
-                    }
-                }
-            });
+    let work = || {
+        while keep_going.load(Ordering::Relaxed) {
+            let seed = next.fetch_add(1, Ordering::Relaxed);
+            if seed >= seeds.end {
+                return;
+            }
+            let report = run_seed(seed, options);
+            let mut done = done.lock().unwrap_or_else(PoisonError::into_inner);
+            if !done(report) {
+                keep_going.store(false, Ordering::Relaxed);
+            }
         }
+    };
+    std::thread::scope(|scope| {
+        for _ in 1..threads {
+            scope.spawn(work);
+        }
+        work();
     });
 }
 

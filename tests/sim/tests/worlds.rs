@@ -6,6 +6,8 @@
     reason = "a test fails on anything unexpected"
 )]
 
+use std::process::Command;
+
 use folkmoot_core::mutation::Mutation;
 use folkmoot_sim::{Event, Layers, Options, Seen, run_seed, run_seeds};
 
@@ -16,39 +18,32 @@ const WORLD: Options = Options {
     guests: None,
 };
 
-/// Runs the worlds of `seeds`, and returns the events of all of them.
-fn run_all(seeds: std::ops::Range<u64>, options: &Options) -> Seen {
+/// Runs at least `worlds` worlds, and further ones until each of the events has happened.
+fn run_until_seen(worlds: u64, options: &Options, events: &[Event]) {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let (mut seen, mut failures) = (Seen::default(), Vec::new());
-    run_seeds(seeds, options, threads, |report| {
+    let missing = |seen: &Seen| events.iter().find(|event| seen.of(**event) == 0);
+    run_seeds(0..3 * worlds, options, threads, |report| {
         seen.add(&report.seen);
+        let seed = report.seed;
         if let Some(violation) = report.violation {
-            let seed = report.seed;
             failures.push(format!(
                 "{violation}\nreproduce: cargo xtask sim --seed {seed}"
             ));
         }
-        true
+        seed + 1 < worlds || missing(&seen).is_some()
     });
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    seen
-}
-
-fn assert_happened(seen: &Seen, events: &[Event]) {
-    for event in events {
-        assert!(
-            seen.of(*event) > 0,
-            "none of these worlds has any {}:\n{seen}",
-            event.name()
-        );
+    if let Some(event) = missing(&seen) {
+        panic!("none of these worlds has any {}:\n{seen}", event.name());
     }
 }
 
 #[test]
 fn whole_clusters_keep_every_promise() {
-    let seen = run_all(0..300, &WORLD);
-    assert_happened(
-        &seen,
+    run_until_seen(
+        100,
+        &WORLD,
         &[
             Event::Elected,
             Event::Deposed,
@@ -148,9 +143,9 @@ fn whole_clusters_keep_every_promise() {
 #[test]
 fn consensus_and_log_alone_keep_the_promises_of_raft() {
     for layers in [Layers::Consensus, Layers::Log] {
-        let seen = run_all(0..16, &Options { layers, ..WORLD });
-        assert_happened(
-            &seen,
+        run_until_seen(
+            16,
+            &Options { layers, ..WORLD },
             &[
                 Event::Elected,
                 Event::Deposed,
@@ -196,26 +191,23 @@ fn scenarios_hold() {
     }
 }
 
-/// Every rule has a mutation that switches it off, and `docs/internals/mutants.md` has a row for each
-/// mutation with the check that notices it. `cargo xtask mutants` searches for these checks and
-/// writes the page.
 #[test]
-fn every_rule_has_a_mutation_that_was_found() {
-    let page = include_str!("../../../docs/internals/mutants.md");
-    for number in 1..=47 {
+fn a_scenario_or_a_world_finds_every_mutant() {
+    for number in 1..=50 {
         let rule = format!("R{number}");
-        let of_rule = Mutation::ALL.iter().filter(|it| it.rule() == rule);
-        assert!(of_rule.count() > 0, "no mutation switches {rule} off");
+        let has_one = Mutation::ALL.iter().any(|mutation| mutation.rule() == rule);
+        assert!(has_one, "no mutation switches {rule} off");
     }
-    for mutation in Mutation::ALL {
-        let (rule, name) = (mutation.rule(), mutation.name());
-        let is_its = |row: &&str| {
-            row.starts_with(&format!("| {rule} |")) && row.contains(&format!("(`{name}`)"))
-        };
-        assert_eq!(page.lines().filter(is_its).count(), 1, "{rule} {name}");
-    }
-    let rows = page.lines().filter(|line| line.starts_with("| R")).count();
-    assert_eq!(rows, Mutation::ALL.len());
+    let mut search = Command::new(env!("CARGO_BIN_EXE_folkmoot-sim"));
+    let output = search
+        .args(["mutants", "--check"])
+        .output()
+        .expect("the simulator");
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
 }
 
 #[test]

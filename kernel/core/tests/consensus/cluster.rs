@@ -16,8 +16,8 @@ use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::servers::{ChangeRefused, ServerChange, Servers};
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Tick, Zxid};
 
-use crate::disk::Disk;
-use crate::fixtures::{bootstrap, config, meta, server};
+use crate::consensus::disk::Disk;
+use crate::consensus::fixtures::{bootstrap, config, meta, server};
 
 pub(crate) struct Cluster {
     pub(crate) voters: u64,

@@ -11,7 +11,7 @@ use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Zxid};
 
-use crate::fixtures::bootstrap;
+use crate::consensus::fixtures::bootstrap;
 
 /// The records of the log: those that survive a crash, and those that wait for a sync.
 #[derive(Clone, Default)]

@@ -3,9 +3,9 @@
 use folkmoot_core::consensus::{Consensus, Role};
 use folkmoot_proto::peer::ConsensusMessage;
 
-use crate::cluster::Cluster;
-use crate::fixtures::*;
-use crate::script::run;
+use crate::consensus::cluster::Cluster;
+use crate::consensus::fixtures::*;
+use crate::consensus::script::run;
 
 fn sent_at(machine: &mut Consensus, ms: u64) -> Vec<(u64, ConsensusMessage)> {
     machine.handle_timeout(at(ms));

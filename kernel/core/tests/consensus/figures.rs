@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use folkmoot_core::log::LogRecord;
 
-use crate::cluster::Cluster;
-use crate::disk::Disk;
-use crate::fixtures::{entries, server, term};
-use crate::script::run;
+use crate::consensus::cluster::Cluster;
+use crate::consensus::disk::Disk;
+use crate::consensus::fixtures::{entries, server, term};
+use crate::consensus::script::run;
 
 const LEADER: &[u64] = &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
 
@@ -83,7 +83,7 @@ fn figure_7f_led_terms_that_nobody_saw() {
 
 /// Figure 8: an entry of term 2 on a majority of the servers is not committed by counting replicas,
 /// because a server with an entry of term 3 can still become leader.
-#[cfg_attr(not(feature = "mutants"), test)]
+#[test]
 pub(crate) fn figure_8_an_earlier_terms_entry_on_a_majority_is_not_committed() {
     let mut cluster = figure_8_c();
     run(
@@ -132,7 +132,7 @@ fn figure_8_an_entry_of_the_own_term_commits_those_before_it() {
     );
     let terms = [0, 1, 2, 4];
     for (at, in_term) in (1..).zip(terms) {
-        let entry = &cluster.committed[&crate::fixtures::index(at)];
+        let entry = &cluster.committed[&crate::consensus::fixtures::index(at)];
         assert_eq!(entry.term, term(in_term), "entry {at}");
     }
     assert!(cluster.elected.keys().all(|in_term| *in_term > term(3)));

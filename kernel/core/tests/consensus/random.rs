@@ -1,6 +1,6 @@
 //! Checks Raft's safety properties under random schedules, and progress after them.
 
-use crate::schedule::Schedule;
+use crate::consensus::schedule::Schedule;
 
 /// Returns the number of schedules. Set `CONSENSUS_SEEDS` for a longer search.
 fn seeds(default: u64) -> u64 {

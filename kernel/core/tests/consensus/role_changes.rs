@@ -2,9 +2,9 @@
 
 use folkmoot_core::consensus::Consensus;
 
-use crate::cluster::Cluster;
-use crate::fixtures::*;
-use crate::script::run;
+use crate::consensus::cluster::Cluster;
+use crate::consensus::fixtures::*;
+use crate::consensus::script::run;
 
 const TIMEOUT: &str = "no message of a leader has arrived within the election timeout";
 

@@ -4,10 +4,10 @@ use folkmoot_core::consensus::Consensus;
 use folkmoot_proto::Incarnation;
 use folkmoot_proto::peer::ConsensusMessage;
 
-use crate::cluster::Cluster;
-use crate::disk::Disk;
-use crate::fixtures::*;
-use crate::script::run;
+use crate::consensus::cluster::Cluster;
+use crate::consensus::disk::Disk;
+use crate::consensus::fixtures::*;
+use crate::consensus::script::run;
 
 /// Starts the servers up to `started` of five, and states that the others have never started.
 fn begun_by(started: u64) -> Cluster {

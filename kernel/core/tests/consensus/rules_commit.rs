@@ -3,9 +3,9 @@
 use folkmoot_core::consensus::{Action, Consensus, ConsensusEvent};
 use folkmoot_proto::peer::ConsensusMessage;
 
-use crate::cluster::Cluster;
-use crate::fixtures::*;
-use crate::script::run;
+use crate::consensus::cluster::Cluster;
+use crate::consensus::fixtures::*;
+use crate::consensus::script::run;
 
 /// Runs a script after server 1 was elected, and has proposed entry 3.
 fn proposed(servers: u64, script: &str) -> Cluster {

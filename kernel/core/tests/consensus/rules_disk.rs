@@ -8,7 +8,7 @@ use folkmoot_core::log::LogRecord;
 use folkmoot_proto::peer::{AppendConflict, ConsensusMessage};
 use folkmoot_proto::{Incarnation, LogIndex, Zxid};
 
-use crate::fixtures::*;
+use crate::consensus::fixtures::*;
 
 fn uncounted_ok(in_term: u64, matched: u64) -> ConsensusMessage {
     ConsensusMessage::AppendReply {

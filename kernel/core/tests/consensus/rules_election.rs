@@ -5,7 +5,7 @@ use folkmoot_core::log::LogRecord;
 use folkmoot_proto::peer::ConsensusMessage;
 use folkmoot_proto::{LogIndex, Zxid};
 
-use crate::fixtures::*;
+use crate::consensus::fixtures::*;
 
 fn timeout_now(in_term: u64) -> ConsensusMessage {
     ConsensusMessage::TimeoutNow {
@@ -244,7 +244,7 @@ fn a_single_voter_leads_immediately() {
 }
 
 /// R19: a leader without a quorum for one election timeout steps down and sends nothing.
-#[cfg_attr(not(feature = "mutants"), test)]
+#[test]
 pub(crate) fn r19_a_leader_without_a_quorum_steps_down() {
     let mut machine = settled_leader(3, &[3]);
     machine.handle_timeout(at(1050));
@@ -265,7 +265,7 @@ pub(crate) fn r19_a_leader_without_a_quorum_steps_down() {
 
 /// R8: after a pause of the process, waiting replies do not count as recent contact, and the server
 /// does not act as a leader, whatever input comes first.
-#[cfg_attr(not(feature = "mutants"), test)]
+#[test]
 pub(crate) fn r8_contact_counts_from_the_time_of_sending() {
     let mut machine = settled_leader(3, &[3]);
     machine.handle_timeout(at(1050));
@@ -468,7 +468,7 @@ fn r19_a_new_leader_does_not_hand_over_immediately() {
 
 /// R3: a batch that does not follow the last appended entry is refused, and so are all batches
 /// after it.
-#[cfg_attr(not(feature = "mutants"), test)]
+#[test]
 pub(crate) fn r3_a_batch_is_chained() {
     let mut machine = settled_leader(3, &[3]);
     assert_eq!(machine.propose(at(1000), batch(4, 2, 4)), Ok(index(4)));

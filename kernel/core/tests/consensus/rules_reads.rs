@@ -5,7 +5,7 @@ use folkmoot_core::consensus::{
 };
 use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
 
-use crate::fixtures::*;
+use crate::consensus::fixtures::*;
 
 fn request(in_term: u64, context: ReadContext) -> ConsensusMessage {
     ConsensusMessage::ReadRequest {

@@ -7,7 +7,7 @@ use folkmoot_core::log::LogRecord;
 use folkmoot_proto::LogIndex;
 use folkmoot_proto::peer::{AppendConflict, ConsensusMessage};
 
-use crate::fixtures::*;
+use crate::consensus::fixtures::*;
 
 fn snapshot_needed(to: u64, in_term: u64) -> Action {
     Action::SnapshotNeeded {
@@ -65,7 +65,7 @@ fn entries_of_earlier_terms_are_committed_by_one_of_the_own_term() {
 
 /// R19: if no append follows that could carry the new commit index, a heartbeat does. It names no
 /// entry that the follower has not acknowledged (rule R18).
-#[cfg_attr(not(feature = "mutants"), test)]
+#[test]
 pub(crate) fn r19_a_new_commit_index_is_sent_immediately() {
     let (mut machine, write) = leader(3, &[3]);
     machine.handle_durable(at(1000), write);

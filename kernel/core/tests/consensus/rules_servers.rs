@@ -6,9 +6,9 @@ use folkmoot_proto::entry::EntryKind;
 use folkmoot_proto::peer::ConsensusMessage;
 use folkmoot_proto::servers::{ChangeRefused, ServerChange, ServerRole, Servers};
 
-use crate::cluster::Cluster;
-use crate::fixtures::*;
-use crate::script::run;
+use crate::consensus::cluster::Cluster;
+use crate::consensus::fixtures::*;
+use crate::consensus::script::run;
 
 fn of(voters: u64, script: &str) -> Cluster {
     let mut cluster = Cluster::new(voters, 1, |_| {});

@@ -3,7 +3,7 @@
 use folkmoot_core::consensus::{Action, Consensus, ConsensusEvent};
 use folkmoot_proto::peer::ConsensusMessage;
 
-use crate::fixtures::*;
+use crate::consensus::fixtures::*;
 
 const TERM: u64 = 4;
 

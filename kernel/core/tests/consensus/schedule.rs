@@ -7,9 +7,9 @@ use folkmoot_proto::servers::{ServerChange, ServerRecord};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg64Mcg;
 
-use crate::cluster::{Cargo, Cluster};
-use crate::fixtures::server;
-use crate::script::added;
+use crate::consensus::cluster::{Cargo, Cluster};
+use crate::consensus::fixtures::server;
+use crate::consensus::script::added;
 
 const STEPS: u64 = 600;
 

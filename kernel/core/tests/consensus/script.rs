@@ -34,8 +34,8 @@ use folkmoot_core::consensus::{ConsensusStatus, Role};
 use folkmoot_proto::ServerId;
 use folkmoot_proto::servers::ServerChange;
 
-use crate::cluster::Cluster;
-use crate::fixtures::{index, server, term};
+use crate::consensus::cluster::Cluster;
+use crate::consensus::fixtures::{index, server, term};
 
 /// Runs a script. Panics with the first line that fails.
 pub(crate) fn run(cluster: &mut Cluster, script: &str) {
@@ -164,7 +164,7 @@ fn deliver(
     newest: bool,
 ) -> Result<(), String> {
     let mut flights = cluster.flights.iter();
-    let is_it = |flight: &crate::cluster::Flight| (flight.from, flight.to) == (from, to);
+    let is_it = |flight: &crate::consensus::cluster::Flight| (flight.from, flight.to) == (from, to);
     let place = match newest {
         true => cluster.flights.iter().rposition(is_it),
         false => flights.position(is_it),
@@ -206,7 +206,8 @@ fn check(cluster: &Cluster, command: &str, rest: &[&str]) -> Result<(), String> 
             must(applied == index(number(at)), format!("{applied}"))
         }
         ("all", [at]) => {
-            let is_there = |node: &crate::cluster::Node| node.applied == index(number(at));
+            let is_there =
+                |node: &crate::consensus::cluster::Node| node.applied == index(number(at));
             must(
                 cluster.nodes.values().all(is_there),
                 "not all servers have applied it".into(),

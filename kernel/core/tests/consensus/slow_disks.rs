@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use folkmoot_proto::{ServerId, Tick};
 
-use crate::cluster::Cluster;
+use crate::consensus::cluster::Cluster;
 
 const STEP_MS: u64 = 5;
 /// The interval between two proposals, so that a slow disk always has something to write.

@@ -1,8 +1,8 @@
 //! Scripts for whole clusters.
 
-use crate::cluster::Cluster;
-use crate::fixtures::{index, server};
-use crate::script::run;
+use crate::consensus::cluster::Cluster;
+use crate::consensus::fixtures::{index, server};
+use crate::consensus::script::run;
 
 fn three(script: &str) -> Cluster {
     let mut cluster = Cluster::new(3, 1, |_| {});
@@ -480,7 +480,7 @@ fn r20_reads_work_everywhere_and_are_lost_with_the_leader() {
 }
 
 /// R20: a transfer elects a new leader while the old one still considers itself the leader.
-#[cfg_attr(not(feature = "mutants"), test)]
+#[test]
 pub(crate) fn r20_a_deposed_leader_answers_no_reads() {
     three(
         "elect 1
@@ -503,7 +503,7 @@ pub(crate) fn r20_a_deposed_leader_answers_no_reads() {
 }
 
 /// R20: three servers of five elect a new leader, while the old one keeps a follower in its term.
-#[cfg_attr(not(feature = "mutants"), test)]
+#[test]
 pub(crate) fn r20_one_follower_of_five_confirms_no_leader() {
     let mut cluster = Cluster::new(5, 1, |_| {});
     run(

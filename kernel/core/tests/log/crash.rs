@@ -4,8 +4,8 @@ use fastrand::Rng;
 use folkmoot_core::log::LogRecord;
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Zxid};
 
-use crate::disk::Fate;
-use crate::world::{World, meta};
+use crate::log::disk::Fate;
+use crate::log::world::{World, meta};
 
 /// Counts what the histories covered.
 #[derive(Debug, Default)]

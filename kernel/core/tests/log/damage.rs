@@ -4,8 +4,8 @@ use folkmoot_core::consensus::PersistId;
 use folkmoot_core::log::{LogFile, LogRecord, RecoverError, Recovered, SegmentNumber};
 use folkmoot_proto::{LogIndex, ServerId, Term, Zxid};
 
-use crate::disk::{Fate, ModelDisk};
-use crate::world::{World, found, meta};
+use crate::log::disk::{Fate, ModelDisk};
+use crate::log::world::{World, found, meta};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {

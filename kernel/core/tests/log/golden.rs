@@ -6,7 +6,7 @@ use folkmoot_core::log::{LogFile, LogReader as _, LogRecord, SegmentNumber};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Zxid};
 
-use crate::world::{World, meta};
+use crate::log::world::{World, meta};
 
 const GOLDEN: &str = include_str!("golden/segment-v1.txt");
 

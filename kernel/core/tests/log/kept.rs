@@ -3,8 +3,8 @@
 use folkmoot_core::log::{LogReadError, SegmentNumber};
 use folkmoot_proto::LogIndex;
 
-use crate::disk::{Fate, ModelDisk};
-use crate::world::World;
+use crate::log::disk::{Fate, ModelDisk};
+use crate::log::world::World;
 
 fn has(world: &World, disk: &ModelDisk, index: LogIndex) -> Result<bool, LogReadError> {
     let read = world.log.read(disk, index, index, 0)?;

@@ -3,8 +3,8 @@
 use folkmoot_core::log::LogRecord;
 use folkmoot_proto::entry::{Entry, EntryKind};
 
-use crate::disk::Fate;
-use crate::world::World;
+use crate::log::disk::Fate;
+use crate::log::world::World;
 
 #[test]
 fn r45_truncated_servers_are_not_recovered() {

@@ -11,7 +11,7 @@ use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::{ClusterId, Incarnation, LogIndex, LogTime, ServerId, Term, Zxid};
 
-use crate::disk::ModelDisk;
+use crate::log::disk::ModelDisk;
 
 /// A header and nine blocks, so that the histories fill several segments.
 pub(crate) const SEGMENT_BYTES: u64 = 10 * 4096;

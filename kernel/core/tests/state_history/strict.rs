@@ -12,7 +12,7 @@ use folkmoot_proto::{
     Term, Ticket, Zxid,
 };
 
-use crate::leader::{Leader, new_state};
+use crate::state_history::leader::{Leader, new_state};
 
 fn create(path: &str, owner: Option<SessionId>, parent_cversion: u64) -> Effect {
     Effect::CreateNode {

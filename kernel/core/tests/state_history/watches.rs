@@ -11,7 +11,7 @@ use folkmoot_proto::{WatchId, Zxid, frame, split_last};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::leader::{Leader, Step, path_of};
+use crate::state_history::leader::{Leader, Step, path_of};
 
 /// A watch as seen by its client.
 struct Client {

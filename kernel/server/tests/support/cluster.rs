@@ -1,8 +1,7 @@
 //! A cluster of servers in this process, each with its own loopback ports.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::JoinHandle;
 
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
@@ -37,21 +36,8 @@ struct Running {
     thread: JoinHandle<Result<(), RunError>>,
 }
 
-/// Returns an unused loopback address, and never the same one twice in this process. Its port is
-/// below the range from which the system assigns ports to clients. Otherwise, another test could
-/// use it before the server starts.
 fn free_address() -> SocketAddr {
-    const FIRST: u32 = 30_000;
-    const PORTS: u32 = 2_700;
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let place = std::process::id().wrapping_mul(64);
-    let free = (0..PORTS).find_map(|_| {
-        let step = place.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
-        let port = u16::try_from(FIRST + step % PORTS).expect("a port");
-        let address = SocketAddr::from(([127, 0, 0, 1], port));
-        UdpSocket::bind(address).is_ok().then_some(address)
-    });
-    free.expect("a free port")
+    SocketAddr::from(([127, 0, 0, 1], folkmoot_e2e::free_ports(1)[0]))
 }
 
 impl Cluster {

@@ -7,8 +7,8 @@ use folkmoot_e2e::{PATIENCE, wait_until};
 use socket2::{Domain, Socket, Type};
 use zookeeper_client::SessionState;
 
-use crate::wire::*;
-use crate::{PERSISTENT, connect, start, with_gateways};
+use crate::zookeeper::wire::*;
+use crate::zookeeper::{PERSISTENT, connect, start, with_gateways};
 
 /// Opens a session from a second IP address. Returns `None` if the server refuses it.
 fn session_of_other_machine(gateway: &str) -> Option<Connection> {

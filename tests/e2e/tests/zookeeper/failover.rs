@@ -3,8 +3,8 @@
 use std::sync::mpsc;
 use std::thread;
 
-use crate::start;
-use crate::wire::*;
+use crate::zookeeper::start;
+use crate::zookeeper::wire::*;
 
 /// The number of writes that each client keeps in flight.
 const WINDOW: i32 = 32;

@@ -7,8 +7,8 @@ use std::net::TcpStream;
 use folkmoot_client::{Client, ContextChoice, NodeKind, Queue, Session};
 use folkmoot_e2e::{Cluster, PATIENCE};
 
-use crate::start;
-use crate::wire::{Connection, EXISTS, GET_DATA, NEW, body, dial};
+use crate::zookeeper::start;
+use crate::zookeeper::wire::{Connection, EXISTS, GET_DATA, NEW, body, dial};
 
 const MIB: usize = 1 << 20;
 /// The memory that the server can take after its start. Each client asks for more than this.

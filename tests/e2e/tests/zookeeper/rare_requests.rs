@@ -1,8 +1,8 @@
 //! Requests that clients rarely send. The expected answers are those of ZooKeeper 3.8.0, unless a
 //! comment names a difference.
 
-use crate::start;
-use crate::wire::*;
+use crate::zookeeper::start;
+use crate::zookeeper::wire::*;
 
 #[test]
 fn each_write_takes_one_zxid_and_gets_zookeepers_answer() {

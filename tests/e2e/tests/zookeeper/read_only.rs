@@ -2,8 +2,8 @@
 
 use folkmoot_e2e::wait_until;
 
-use crate::start;
-use crate::wire::*;
+use crate::zookeeper::start;
+use crate::zookeeper::wire::*;
 
 #[test]
 fn a_client_that_asks_for_it_reads_without_a_majority() {

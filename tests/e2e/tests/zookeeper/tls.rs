@@ -8,8 +8,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ClientConnection, HandshakeKind, RootCertStore, StreamOwned};
 
-use crate::start;
-use crate::wire::*;
+use crate::zookeeper::start;
+use crate::zookeeper::wire::*;
 
 #[test]
 fn a_certificate_admits_and_identifies_a_client() {

@@ -1,7 +1,7 @@
 //! Watches: which events a client may receive, and which ones it receives after a reconnection.
 
-use crate::start;
-use crate::wire::*;
+use crate::zookeeper::start;
+use crate::zookeeper::wire::*;
 
 // The kinds of events.
 const CREATED: i32 = 1;

@@ -10,7 +10,6 @@ macro_rules! assert_matches {
 
 mod clients;
 mod cluster;
-#[cfg(feature = "mutants")]
 mod mutants;
 mod plugins;
 

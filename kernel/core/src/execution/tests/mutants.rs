@@ -1,14 +1,11 @@
-//! Switches off each rule in turn, and checks that its test fails. A switch applies to the whole
-//! process, so this runs alone: `cargo test -p folkmoot-core --features mutants --lib mutants`.
-
-use std::panic::catch_unwind;
+//! Switches off each rule in turn, and checks that its test fails.
 
 use super::partitions::{moves, plans, updates};
 use super::{
     bounds, r01_r09_log as log, r10_r13_waits as waits, r14_r16_sessions as sessions,
     r16_expiry_under_load as load, r28_streams, r43_detectors::verdicts,
 };
-use crate::mutation::{Mutation, switch_off, switch_on};
+use crate::mutation::{Mutation, finds};
 
 const TESTS: &[(Mutation, fn())] = &[
     (
@@ -176,18 +173,7 @@ const TESTS: &[(Mutation, fn())] = &[
 
 #[test]
 fn every_mutation_fails_its_test() {
-    std::panic::set_hook(Box::new(|_| {}));
-    let passes = |(mutation, test): &&(Mutation, fn())| {
-        switch_on(*mutation);
-        let outcome = catch_unwind(test);
-        switch_off();
-        outcome.is_ok()
-    };
-    let survivors: Vec<_> = TESTS
-        .iter()
-        .filter(passes)
-        .map(|(mutation, _)| mutation.name())
-        .collect();
-    drop(std::panic::take_hook());
-    assert!(survivors.is_empty(), "not detected: {survivors:?}");
+    for (mutation, test) in TESTS {
+        assert!(finds(*mutation, test), "{mutation:?} was not found");
+    }
 }

@@ -1,21 +1,12 @@
 //! Tests of the consensus machine: rules as inputs and expected actions, scripts on a small cluster
 //! in memory, and random schedules that check Raft's safety properties at every step.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    reason = "a test can panic on an unexpected result"
-)]
-#![allow(
-    dead_code,
-    reason = "some tests are called only by the other test target"
-)]
 mod cluster;
 mod disk;
 mod failover;
 mod figures;
 mod fixtures;
+mod mutants;
 mod random;
 mod role_changes;
 mod rules_admission;

@@ -3,8 +3,6 @@
 //! The tests need `bash`, `env` of GNU coreutils, and `flock`, `script` and `setsid` of util-linux.
 //! Every job ends by itself after some minutes, in case a test fails.
 
-#![cfg(test)]
-
 mod environment;
 mod processes;
 mod signals;

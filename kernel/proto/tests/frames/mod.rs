@@ -1,12 +1,9 @@
 //! Golden files with the frames of each supported version of the protocols.
 
-#![cfg(test)]
-
 mod clients;
 mod peers;
-#[path = "../samples/mod.rs"]
-mod samples;
 
+use crate::samples;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 

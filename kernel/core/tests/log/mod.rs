@@ -1,16 +1,11 @@
 //! The log on a disk that crashes, tears writes and damages data.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a failing test reports the line"
-)]
-
 mod crash;
 mod damage;
 mod disk;
 mod golden;
 mod kept;
+mod mutants;
 mod servers;
 mod world;
 

@@ -1,7 +1,5 @@
 //! Clients of ZooKeeper, connected to the servers' gateways.
 
-#![cfg(test)]
-
 mod bad_input;
 mod failover;
 mod memory;

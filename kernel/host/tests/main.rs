@@ -1,0 +1,13 @@
+//! All integration tests of the crate, in one program that is linked once.
+
+#![cfg(test)]
+
+mod components;
+mod examine;
+mod execution;
+mod hostile;
+mod hostile_plans;
+mod nested;
+mod policies;
+mod standard_plugins;
+mod support;

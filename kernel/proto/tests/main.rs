@@ -1,0 +1,8 @@
+//! All integration tests of the crate, in one program that is linked once.
+
+#![cfg(test)]
+
+mod batch;
+mod frames;
+mod samples;
+mod strategies;

@@ -1,0 +1,10 @@
+//! All integration tests of the crate, in one program that is linked once.
+
+#![cfg(test)]
+
+mod checkpoint;
+mod cluster;
+mod full_disk;
+mod partitions;
+mod refused;
+mod support;

@@ -1,0 +1,34 @@
+//! All integration tests of the crate, in one program that is linked once.
+
+#![cfg(test)]
+
+mod backups;
+mod bad_input;
+mod calls;
+mod cluster;
+mod detection;
+mod dev;
+mod documented_commands;
+mod examples;
+mod first_release;
+mod grants;
+mod groups;
+mod hosts;
+mod jobs;
+mod loads;
+mod lost_data;
+mod memory_errors;
+mod new_servers;
+mod partitions;
+mod projects;
+mod recipes;
+mod recordings;
+mod s3;
+mod servers;
+mod sharded_kv;
+mod standard_plugins;
+mod text;
+mod top;
+mod upgrades;
+mod versions;
+mod zookeeper;
