@@ -5,22 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{assert_none, files};
 
 /// The modules of `kernel/core`. Each imports only those before it.
-const CORE: &[&str] = &[
-    "mutation",
-    "log",
-    "plugin",
-    "policy",
-    "state",
-    "checkpoint",
-    "consensus",
-    "transaction",
-    "turn",
-    "partitions",
-    "detection",
-    "inspection",
-    "execution",
-    "driver",
-];
+const CORE: &str = "mutation state log checkpoint consensus policy transaction plugin turn \
+    partitions detection inspection execution driver";
 
 const FILES_OF_A_TYPE_MAX: usize = 8;
 
@@ -42,7 +28,7 @@ fn code<'a>(path: &str, text: &'a str) -> impl Iterator<Item = &'a str> {
 
 #[test]
 fn the_modules_of_the_core_import_in_one_direction() {
-    let place = |name: &str| CORE.iter().position(|module| *module == name);
+    let place = |name: &str| CORE.split(' ').position(|module| module == name);
     let mut problems = Vec::new();
     for (path, text) in files("kernel/core/src/", ".rs") {
         let own = place(first_name(&path["kernel/core/src/".len()..]));
@@ -88,9 +74,10 @@ fn each_test_file_is_part_of_its_program() {
         else {
             continue;
         };
-        for (path, _) in files(directory, ".rs") {
+        for (path, content) in files(directory, ".rs") {
             let module = first_name(&path[directory.len()..]);
-            if path != program && !text.contains(&format!("mod {module};")) {
+            // Other crates can include a module without tests by its path.
+            if content.contains("#[test]") && !text.contains(&format!("mod {module};")) {
                 missing.push(format!("{program} lacks `mod {module};`"));
             }
         }
