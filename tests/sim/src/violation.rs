@@ -25,3 +25,11 @@ impl fmt::Display for Violation {
 }
 
 pub(crate) type Checked = Result<(), Violation>;
+
+/// Creates the violation of an invariant, with facts that are formatted as by `format!`.
+macro_rules! violation {
+    ($invariant:expr, $($facts:tt)+) => {
+        $crate::violation::Violation::new($invariant, format!($($facts)+))
+    };
+}
+pub(crate) use violation;

@@ -29,7 +29,7 @@ use crate::seen::{Event, Seen};
 use crate::server::{CLUSTER, Server, SnapshotParcel, ToExecution, ToLog};
 use crate::time::{Moment, Queue};
 use crate::trace::Trace;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, Violation, violation};
 use crate::visitor::{Roads, Visitor};
 use crate::wires::{Blocked, ClientId, Up, Wires};
 use crate::{Layers, Options};
@@ -176,10 +176,7 @@ impl World {
             self.ctx.now = at;
             happened += 1;
             if happened > HAPPENINGS_MAX {
-                return Err(Violation::new(
-                    "livelock",
-                    format!("{happened} events by {at}"),
-                ));
+                return Err(violation!("livelock", "{happened} events by {at}"));
             }
             self.happen(happening)?;
             self.check_clients()?;

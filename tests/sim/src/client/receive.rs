@@ -18,7 +18,7 @@ use crate::ctx::Ctx;
 use crate::history::Act;
 use crate::runtime::Known;
 use crate::seen::Event;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, Violation, violation};
 use crate::wires::{Down, Up};
 
 impl Client {
@@ -97,10 +97,7 @@ impl Client {
         let tick = self.clock.tick(ctx.now);
         let taken = session.core.handle_frame(tick, server, frame);
         taken.map_err(|error| {
-            Violation::new(
-                "protocol",
-                format!("session {:?} at {server}: {error}", session.id),
-            )
+            violation!("protocol", "session {:?} at {server}: {error}", session.id)
         })?;
         self.carry_out(ctx, place)
     }

@@ -5,7 +5,7 @@ use folkmoot_proto::batch::Batch;
 use folkmoot_proto::entry::Entry;
 
 use crate::oracle::Oracle;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, violation};
 
 /// The longest step of the log clock from one batch to the next, in milliseconds. A leader adds
 /// only the time that its own clock has measured, and no fault of a world lasts longer.
@@ -13,12 +13,7 @@ const LOG_CLOCK_STEP_MS_MAX: u64 = 60_000;
 
 /// Checks `batch`, the payload of `entry`, against the oracle's state.
 pub(crate) fn check(oracle: &Oracle, entry: &Entry, batch: &Batch) -> Checked {
-    let wrong = |facts: String| {
-        Err(Violation::new(
-            "chain",
-            format!("entry {}: {facts}", entry.index),
-        ))
-    };
+    let wrong = |facts: String| Err(violation!("chain", "entry {}: {facts}", entry.index));
     if batch.term != entry.term {
         return wrong(format!(
             "executed in term {}, but appended in term {}",

@@ -10,7 +10,7 @@ use folkmoot_proto::{LogIndex, ServerId, Term};
 
 use super::logs::{Logs, Print, ServerLog};
 use super::servers::ServerHistory;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, Violation, violation};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CommittedLog {
@@ -47,12 +47,10 @@ impl CommittedLog {
         if applied <= self.last() {
             return Ok(());
         }
-        Err(Violation::new(
+        Err(violation!(
             "state_machine_safety",
-            format!(
-                "server {server} starts at entry {applied}, but only {} are committed",
-                self.last()
-            ),
+            "server {server} starts at entry {applied}, but only {} are committed",
+            self.last()
         ))
     }
 
@@ -65,12 +63,10 @@ impl CommittedLog {
     ) -> Result<First, Violation> {
         let before = self.handed_out.entry(server).or_default();
         if entry.index != before.next() {
-            return Err(Violation::new(
+            return Err(violation!(
                 "commit_monotone",
-                format!(
-                    "server {server} applies entry {} after entry {before}",
-                    entry.index
-                ),
+                "server {server} applies entry {} after entry {before}",
+                entry.index
             ));
         }
         *before = entry.index;
@@ -81,12 +77,10 @@ impl CommittedLog {
                 Ok(First::Yes)
             }
             Some((first, _)) if *first == print => Ok(First::No),
-            Some((first, _)) => Err(Violation::new(
+            Some((first, _)) => Err(violation!(
                 "state_machine_safety",
-                format!(
-                    "server {server} applies {print:?} at entry {}, but another one applied {first:?}",
-                    entry.index
-                ),
+                "server {server} applies {print:?} at entry {}, but another one applied {first:?}",
+                entry.index
             )),
         }
     }
@@ -99,12 +93,10 @@ impl CommittedLog {
             // An election of an earlier term can be won late. It promises nothing about entries of
             // later terms.
             if committed_in < term && log.at(index) != Some(committed) {
-                return Err(Violation::new(
+                return Err(violation!(
                     "leader_completeness",
-                    format!(
-                        "server {server} leads term {term} with {:?} at entry {index}, but {committed:?} was committed",
-                        log.at(index)
-                    ),
+                    "server {server} leads term {term} with {:?} at entry {index}, but {committed:?} was committed",
+                    log.at(index)
                 ));
             }
         }
@@ -121,11 +113,9 @@ impl CommittedLog {
         if servers.can_commit(&holders) {
             return Ok(());
         }
-        Err(Violation::new(
+        Err(violation!(
             "durable_majority",
-            format!(
-                "entry {index} is committed, but only {holders:?} have it on disk: {servers:?}"
-            ),
+            "entry {index} is committed, but only {holders:?} have it on disk: {servers:?}"
         ))
     }
 }

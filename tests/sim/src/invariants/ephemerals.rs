@@ -5,7 +5,7 @@ use folkmoot_proto::batch::Txn;
 use folkmoot_proto::effect::Effect;
 
 use crate::oracle::Oracle;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, violation};
 
 /// Checks `txn`, which has just been applied.
 pub(crate) fn check(oracle: &Oracle, zxid: Zxid, txn: &Txn) -> Checked {
@@ -14,9 +14,9 @@ pub(crate) fn check(oracle: &Oracle, zxid: Zxid, txn: &Txn) -> Checked {
             continue;
         };
         if let Some(path) = oracle.tree.owned_by(*session) {
-            return Err(Violation::new(
+            return Err(violation!(
                 "ephemerals",
-                format!("zxid {zxid} closes session {session}, but its node {path} remains"),
+                "zxid {zxid} closes session {session}, but its node {path} remains"
             ));
         }
     }

@@ -6,7 +6,7 @@ use folkmoot_proto::reply::Reply;
 use folkmoot_proto::{RequestId, SessionId, Ticket, Zxid};
 
 use crate::oracle::Oracle;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, violation};
 
 /// Checks `txn`, which is about to be applied.
 pub(crate) fn logged(oracle: &Oracle, zxid: Zxid, txn: &Txn) -> Checked {
@@ -14,12 +14,11 @@ pub(crate) fn logged(oracle: &Oracle, zxid: Zxid, txn: &Txn) -> Checked {
         return Ok(());
     };
     let wrong = |what: String| {
-        Err(Violation::new(
+        Err(violation!(
             "exactly_once",
-            format!(
-                "zxid {zxid} answers request {} of session {}, but {what}",
-                origin.request, origin.session
-            ),
+            "zxid {zxid} answers request {} of session {}, but {what}",
+            origin.request,
+            origin.session
         ))
     };
     let Some(session) = oracle.sessions.get(&origin.session) else {
@@ -47,11 +46,9 @@ pub(crate) fn replied(
         .and_then(|life| life.replies.get(&request));
     match logged {
         Some((logged_at, logged)) if (*logged_at, logged) == (zxid, reply) => Ok(()),
-        logged => Err(Violation::new(
+        logged => Err(violation!(
             "exactly_once",
-            format!(
-                "request {request} of session {session} was answered {reply:?} at zxid {zxid}, but the log has {logged:?}"
-            ),
+            "request {request} of session {session} was answered {reply:?} at zxid {zxid}, but the log has {logged:?}"
         )),
     }
 }
@@ -70,11 +67,9 @@ pub(crate) fn completed(
     if same {
         return Ok(());
     }
-    Err(Violation::new(
+    Err(violation!(
         "exactly_once",
-        format!(
-            "wait {ticket} of request {request} of session {session} was completed with {reply:?} at zxid {zxid}, but the log has {wait:?}"
-        ),
+        "wait {ticket} of request {request} of session {session} was completed with {reply:?} at zxid {zxid}, but the log has {wait:?}"
     ))
 }
 

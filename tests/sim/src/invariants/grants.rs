@@ -9,7 +9,7 @@ use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::{SessionId, Zxid};
 
 use crate::runtime::Known;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, violation};
 
 /// Something of which clients can have a limited number of shares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,9 +50,10 @@ pub(crate) fn check<'a>(claims: impl Iterator<Item = Claim<'a>>) -> Checked {
         if *used > claim.resource.shares() {
             let of = |other: &&Claim<'a>| other.resource == claim.resource;
             let all: Vec<_> = claims.iter().filter(of).collect();
-            return Err(Violation::new(
+            return Err(violation!(
                 "one_holder",
-                format!("{all:?} are more than there is of {:?}", claim.resource),
+                "{all:?} are more than there is of {:?}",
+                claim.resource
             ));
         }
     }

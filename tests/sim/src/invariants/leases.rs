@@ -6,7 +6,7 @@ use folkmoot_proto::batch::Txn;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::{SessionId, Zxid};
 
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, violation};
 
 /// Checks a committed `txn`. `has_lease` returns whether the client of a session relies on it.
 pub(crate) fn check(zxid: Zxid, txn: &Txn, has_lease: impl Fn(SessionId) -> bool) -> Checked {
@@ -17,9 +17,9 @@ pub(crate) fn check(zxid: Zxid, txn: &Txn, has_lease: impl Fn(SessionId) -> bool
         } = effect
             && has_lease(*session)
         {
-            return Err(Violation::new(
+            return Err(violation!(
                 "leases",
-                format!("zxid {zxid} expires session {session}, but its client has a lease"),
+                "zxid {zxid} expires session {session}, but its client has a lease"
             ));
         }
     }

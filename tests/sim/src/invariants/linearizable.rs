@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{Act, Operation};
 use crate::time::Moment;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, violation};
 
 /// Checks the history of one register. The value before the first write is 0.
 pub(crate) fn check(register: usize, history: &[Operation]) -> Checked {
@@ -22,12 +22,10 @@ pub(crate) fn check(register: usize, history: &[Operation]) -> Checked {
     if search.finds_order() {
         return Ok(());
     }
-    Err(Violation::new(
+    Err(violation!(
         "linearizable",
-        format!(
-            "register {register}: its {} operations have no linearizable order",
-            operations.len()
-        ),
+        "register {register}: its {} operations have no linearizable order",
+        operations.len()
     ))
 }
 

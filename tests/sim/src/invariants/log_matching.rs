@@ -8,7 +8,7 @@ use folkmoot_proto::entry::Entry;
 use folkmoot_proto::{LogIndex, ServerId, Term};
 
 use super::logs::{Print, ServerLog};
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, violation};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogMatching {
@@ -38,12 +38,12 @@ impl LogMatching {
         if first.payload == now.payload && same_before {
             return Ok(());
         }
-        Err(Violation::new(
+        Err(violation!(
             "log_matching",
-            format!(
-                "entry {} of term {} differs between servers {} and {server}: {first:?}, {now:?}",
-                entry.index, entry.term, first.server
-            ),
+            "entry {} of term {} differs between servers {} and {server}: {first:?}, {now:?}",
+            entry.index,
+            entry.term,
+            first.server
         ))
     }
 }

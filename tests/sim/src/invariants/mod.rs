@@ -51,7 +51,7 @@ use crate::client::worker::Worker;
 use crate::oracle::{Oracle, Place};
 use crate::seen::Event;
 use crate::server::engine::Applied;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, Violation, violation};
 use committed_log::CommittedLog;
 pub(crate) use committed_log::First;
 use logs::Print;
@@ -170,9 +170,9 @@ impl Checks {
     /// Checks that a server counts by the last servers in its log (rule R45).
     pub(crate) fn counts_by(&self, server: ServerId, members: &Servers) -> Checked {
         match self.members_of(server) {
-            Some(logged) if logged != members => Err(Violation::new(
+            Some(logged) if logged != members => Err(violation!(
                 "servers_of_log",
-                format!("server {server} counts by {members:?}, but its log has {logged:?}"),
+                "server {server} counts by {members:?}, but its log has {logged:?}"
             )),
             _ => Ok(()),
         }
@@ -254,10 +254,7 @@ impl Checks {
     /// Checks a newly committed batch, and applies it to the oracle.
     fn learn(&mut self, entry: &Entry) -> Checked {
         let batch = Batch::decode(&entry.payload).map_err(|error| {
-            Violation::new(
-                "chain",
-                format!("entry {} cannot be decoded: {error}", entry.index),
-            )
+            violation!("chain", "entry {} cannot be decoded: {error}", entry.index)
         })?;
         chain::check(&self.oracle, entry, &batch)?;
         self.oracle.begin_batch(&batch);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use folkmoot_proto::{ServerId, Term};
 
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, violation};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OneLeader {
@@ -16,9 +16,9 @@ impl OneLeader {
     pub(crate) fn elected(&mut self, server: ServerId, term: Term) -> Checked {
         match self.leaders.insert(term, server) {
             None => Ok(()),
-            Some(before) => Err(Violation::new(
+            Some(before) => Err(violation!(
                 "one_leader",
-                format!("term {term} elected server {before}, and then server {server}"),
+                "term {term} elected server {before}, and then server {server}"
             )),
         }
     }

@@ -9,7 +9,7 @@ use folkmoot_proto::effect::Effect;
 
 use crate::oracle::Oracle;
 use crate::runtime::Known;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, violation};
 
 /// The node below a counting recipe's mount that holds the total.
 pub(crate) const TOTAL: &str = "total";
@@ -42,11 +42,9 @@ pub(crate) fn check(oracle: &Oracle, zxid: Zxid, txn: &Txn, request: &Request) -
     if after == Some(before + amount) {
         return Ok(());
     }
-    Err(Violation::new(
+    Err(violation!(
         "plugins",
-        format!(
-            "zxid {zxid}: {mount} had a total of {before}, {amount} was added, and now it has {after:?}"
-        ),
+        "zxid {zxid}: {mount} had a total of {before}, {amount} was added, and now it has {after:?}"
     ))
 }
 

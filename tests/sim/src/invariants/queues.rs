@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::calls::call_of;
 use crate::oracle::Oracle;
 use crate::runtime::Known;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, violation};
 
 /// Checks `txn`, which is about to be applied. `request` is the one that it answers, if any.
 pub(crate) fn check(oracle: &Oracle, zxid: Zxid, txn: &Txn, request: Option<&Request>) -> Checked {
@@ -63,9 +63,9 @@ pub(crate) fn check(oracle: &Oracle, zxid: Zxid, txn: &Txn, request: Option<&Req
     if holds {
         return Ok(());
     }
-    Err(Violation::new(
+    Err(violation!(
         "queues",
-        format!("zxid {zxid}: {call:?} changes the number of these items: {changes:?}"),
+        "zxid {zxid}: {call:?} changes the number of these items: {changes:?}"
     ))
 }
 

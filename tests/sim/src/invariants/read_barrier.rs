@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use folkmoot_proto::LogIndex;
 use folkmoot_proto::peer::ReadContext;
 
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, violation};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReadBarrier {
@@ -41,15 +41,13 @@ impl ReadBarrier {
         let asked = self.asked.remove(&key(context));
         match asked.map(|asked| asked.committed) {
             Some(committed) if index >= committed => Ok(()),
-            Some(committed) => Err(Violation::new(
+            Some(committed) => Err(violation!(
                 "read_barrier",
-                format!(
-                    "{context:?} is confirmed at entry {index}, but entry {committed} was committed before"
-                ),
+                "{context:?} is confirmed at entry {index}, but entry {committed} was committed before"
             )),
-            None => Err(Violation::new(
+            None => Err(violation!(
                 "read_barrier",
-                format!("{context:?} is confirmed twice, or was never requested"),
+                "{context:?} is confirmed twice, or was never requested"
             )),
         }
     }

@@ -7,7 +7,7 @@ use folkmoot_proto::client::{Query, ReadOutcome, ReadRefusal, Stat};
 
 use crate::oracle::Oracle;
 use crate::oracle::tree::NodeAt;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, violation};
 
 /// Checks a read that was answered at `zxid`, which must not be before `floor`.
 pub(crate) fn check(
@@ -17,9 +17,9 @@ pub(crate) fn check(
     result: &Result<ReadOutcome, ReadRefusal>,
 ) -> Checked {
     let wrong = |what: String| {
-        Err(Violation::new(
+        Err(violation!(
             "reads",
-            format!("{query:?} is answered {result:?} at zxid {zxid}, but {what}"),
+            "{query:?} is answered {result:?} at zxid {zxid}, but {what}"
         ))
     };
     if zxid < floor {

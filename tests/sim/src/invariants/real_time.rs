@@ -3,7 +3,7 @@
 
 use folkmoot_proto::Zxid;
 
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, violation};
 
 /// The newest transaction that any client has seen.
 #[derive(Clone, Debug, Default)]
@@ -23,11 +23,9 @@ impl RealTime {
         if zxid > floor {
             return Ok(());
         }
-        Err(Violation::new(
+        Err(violation!(
             "real_time",
-            format!(
-                "a write got zxid {zxid}, but clients had seen zxid {floor} before it was sent"
-            ),
+            "a write got zxid {zxid}, but clients had seen zxid {floor} before it was sent"
         ))
     }
 

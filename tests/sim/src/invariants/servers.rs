@@ -8,7 +8,7 @@ use folkmoot_proto::{LogIndex, ServerId, Term};
 
 use super::logs::ServerLog;
 use super::quorums::is_quorum;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, Violation, violation};
 
 #[derive(Clone, Debug)]
 pub(crate) struct ServerHistory {
@@ -74,9 +74,9 @@ impl ServerHistory {
         let mut new = members.servers.iter().filter(is_new);
         match new.find(|member| member.role.is_voter()) {
             None => Ok(()),
-            Some(member) => Err(Violation::new(
+            Some(member) => Err(violation!(
                 "new_directory",
-                format!("a new data directory votes at once: {member:?}"),
+                "a new data directory votes at once: {member:?}"
             )),
         }
     }
@@ -129,9 +129,9 @@ impl ServerHistory {
         let mut servers = members.servers.iter().map(|member| member.id);
         match servers.find(|server| supports(*server) < level) {
             None => Ok(()),
-            Some(server) => Err(Violation::new(
+            Some(server) => Err(violation!(
                 "feature_level",
-                format!("server {server} never supported the features of {members:?}"),
+                "server {server} never supported the features of {members:?}"
             )),
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use folkmoot_proto::{LogIndex, ServerId, Zxid};
 
 use crate::server::engine::Applied;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, violation};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StateHash {
@@ -19,12 +19,15 @@ impl StateHash {
         if (first.0, first.1) == (now.0, now.1) {
             return Ok(());
         }
-        Err(Violation::new(
+        Err(violation!(
             "state_hash",
-            format!(
-                "at entry {}, server {server} has zxid {} and hash {:x}, but server {} had zxid {} and hash {:x}",
-                applied.index, now.0, now.1, first.2, first.0, first.1
-            ),
+            "at entry {}, server {server} has zxid {} and hash {:x}, but server {} had zxid {} and hash {:x}",
+            applied.index,
+            now.0,
+            now.1,
+            first.2,
+            first.0,
+            first.1
         ))
     }
 }

@@ -12,7 +12,7 @@ use folkmoot_proto::reply::{Outcome, Refusal, Reply, TreeOutcome};
 use super::maps;
 use crate::client::worker::GROUP;
 use crate::oracle::Oracle;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, violation};
 
 /// Checks `txn`, which answers `request` and is about to be applied.
 pub(crate) fn check(oracle: &Oracle, zxid: Zxid, txn: &Txn, request: &Request) -> Checked {
@@ -63,9 +63,9 @@ fn current(oracle: &Oracle, path: &str) -> Option<Zxid> {
 }
 
 fn wrong(zxid: Zxid, request: &Request, reply: &Reply, what: &str) -> Checked {
-    Err(Violation::new(
+    Err(violation!(
         "truthful",
-        format!("zxid {zxid}: {request:?} is answered {reply:?}, but {what}"),
+        "zxid {zxid}: {request:?} is answered {reply:?}, but {what}"
     ))
 }
 

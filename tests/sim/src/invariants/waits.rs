@@ -7,7 +7,7 @@ use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::{MountId, Ticket, Zxid};
 
 use crate::oracle::Oracle;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, violation};
 
 /// Checks `txn`, which is about to be applied.
 pub(crate) fn logged(oracle: &Oracle, zxid: Zxid, txn: &Txn) -> Checked {
@@ -26,12 +26,10 @@ pub(crate) fn logged(oracle: &Oracle, zxid: Zxid, txn: &Txn) -> Checked {
             .get(ticket)
             .is_some_and(|wait| wait.ended.is_none());
         if !open || !ended.contains(ticket) {
-            return Err(Violation::new(
+            return Err(violation!(
                 "waits",
-                format!(
-                    "zxid {zxid} completes wait {ticket}, which is {:?}",
-                    oracle.waits.get(ticket)
-                ),
+                "zxid {zxid} completes wait {ticket}, which is {:?}",
+                oracle.waits.get(ticket)
             ));
         }
     }
@@ -50,11 +48,9 @@ pub(crate) fn logged(oracle: &Oracle, zxid: Zxid, txn: &Txn) -> Checked {
             (_, Ok(outcome)) => matches!(outcome, Outcome::Invoked(_)),
         };
         if !fits {
-            return Err(Violation::new(
+            return Err(violation!(
                 "waits",
-                format!(
-                    "zxid {zxid} ends a wait of {mount:?} with an unsuitable outcome: {ended:?}"
-                ),
+                "zxid {zxid} ends a wait of {mount:?} with an unsuitable outcome: {ended:?}"
             ));
         }
     }
@@ -69,9 +65,9 @@ pub(crate) fn logged(oracle: &Oracle, zxid: Zxid, txn: &Txn) -> Checked {
             })
             });
         if !completed.contains(ticket) && !gone {
-            return Err(Violation::new(
+            return Err(violation!(
                 "waits",
-                format!("zxid {zxid} ends wait {ticket} without an outcome"),
+                "zxid {zxid} ends wait {ticket} without an outcome"
             ));
         }
     }
@@ -91,9 +87,9 @@ pub(crate) fn closed(oracle: &Oracle, zxid: Zxid, txn: &Txn) -> Checked {
             wait.session == *session && wait.ended.is_none() && !ended
         });
         if let Some((ticket, _)) = left {
-            return Err(Violation::new(
+            return Err(violation!(
                 "waits",
-                format!("zxid {zxid} closes session {session}, but its wait {ticket} remains"),
+                "zxid {zxid} closes session {session}, but its wait {ticket} remains"
             ));
         }
     }

@@ -7,7 +7,7 @@
 use folkmoot_proto::Zxid;
 
 use crate::oracle::Oracle;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, Violation, violation};
 
 /// A one-shot watch of the value of a node that is never deleted.
 #[derive(Clone, Copy, Debug)]
@@ -28,9 +28,9 @@ impl Armed {
 /// Checks a reply that reflects `zxid`.
 pub(crate) fn replied(oracle: &Oracle, watch: Option<Armed>, zxid: Zxid) -> Checked {
     match watch {
-        Some(watch) if watch.is_changed_at(oracle, zxid) => Err(Violation::new(
+        Some(watch) if watch.is_changed_at(oracle, zxid) => Err(violation!(
             "watch_order",
-            format!("a reply with zxid {zxid} arrives before the event of {watch:?}"),
+            "a reply with zxid {zxid} arrives before the event of {watch:?}"
         )),
         _ => Ok(()),
     }

@@ -8,7 +8,7 @@ use folkmoot_proto::{WatchId, Zxid};
 use crate::client::watcher::Watcher;
 use crate::oracle::Oracle;
 use crate::oracle::tree::is_kernels;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, violation};
 
 fn wrong(id: WatchId, watcher: &Watcher, what: String) -> Checked {
     let Watcher {
@@ -17,9 +17,9 @@ fn wrong(id: WatchId, watcher: &Watcher, what: String) -> Checked {
         position,
         ..
     } = watcher;
-    Err(Violation::new(
+    Err(violation!(
         "watches",
-        format!("watch {id} of {path} ({scope:?}), at {position:?}: {what}"),
+        "watch {id} of {path} ({scope:?}), at {position:?}: {what}"
     ))
 }
 

@@ -16,7 +16,7 @@ use folkmoot_proto::{
     ConnEpoch, LogTime, MountId, RequestId, SecretHash, SessionId, Term, Ticket, Zxid,
 };
 
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, Violation, violation};
 use tree::{NodeAt, Tree, is_kernels};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,12 +112,10 @@ impl Oracle {
         }
         for completion in &txn.completions {
             let Some(wait) = self.waits.get_mut(&completion.ticket) else {
-                return Err(Violation::new(
+                return Err(violation!(
                     "waits",
-                    format!(
-                        "zxid {} completes a wait that never began: {completion:?}",
-                        place.zxid
-                    ),
+                    "zxid {} completes a wait that never began: {completion:?}",
+                    place.zxid
                 ));
             };
             wait.ended = Some((place.zxid, place.term, completion.reply.clone()));
@@ -311,8 +309,9 @@ fn changed(path: &str, kind: ChangeKind, data: &[u8], version: u64) -> Changed {
 }
 
 fn strict(place: Place, effect: &Effect, what: &str) -> Violation {
-    Violation::new(
+    violation!(
         "strict_effects",
-        format!("zxid {}: {effect:?}, but {what}", place.zxid),
+        "zxid {}: {effect:?}, but {what}",
+        place.zxid
     )
 }

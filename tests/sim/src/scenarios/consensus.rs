@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use folkmoot_core::consensus::{
-    Action, Consensus, ConsensusConfig, ConsensusEvent, PersistId, ProposedBatch, RecoveredLog,
-    bootstrap_entry,
+    Action, Consensus, ConsensusConfig, ConsensusEvent, PersistId, ProposedBatch, RecoverError,
+    RecoveredLog, bootstrap_entry,
 };
-use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Tick, Zxid};
 
+use super::followers::{entry, heartbeat};
 use crate::world::bootstrap;
 
 pub(super) const START: Tick = Tick(1_000_000);
@@ -28,16 +28,28 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    pub(super) fn new(consensus: Consensus) -> Self {
+    /// Starts a server of a new cluster with this number of voters.
+    pub(super) fn start(voters: u64, log: RecoveredLog) -> Result<Self, String> {
+        let config = ConsensusConfig::new(ServerId(1), Incarnation(1), 1);
+        Self::new(Consensus::start(config, log, bootstrap(voters), 7, START))
+    }
+
+    /// Starts a server again, with this log.
+    pub(super) fn recover(log: RecoveredLog) -> Result<Self, String> {
+        let config = ConsensusConfig::new(ServerId(1), Incarnation(1), 2);
+        Self::new(Consensus::recover(config, log, 7, START))
+    }
+
+    pub(super) fn new(started: Result<Consensus, RecoverError>) -> Result<Self, String> {
         let mut machine = Self {
-            consensus,
+            consensus: started.map_err(|error| error.to_string())?,
             now: START,
             done: Vec::new(),
             round: 0,
             unwritten: None,
         };
         machine.settle();
-        machine
+        Ok(machine)
     }
 
     /// Handles all actions. Writes are durable immediately, or with a slow disk after `write`.
@@ -155,27 +167,58 @@ impl Machine {
         self.receive(2, request);
     }
 
+    /// Requests a read barrier. Returns the action that would confirm it at `index`.
+    fn read(&mut self, index: LogIndex) -> Action {
+        let context = first_read(1);
+        self.consensus.read_barrier(self.now, context);
+        self.settle();
+        Action::ToExecution(ConsensusEvent::ReadReady { context, index })
+    }
+
+    /// Does the same for a voter that forwards its read barrier.
+    pub(super) fn read_from(&mut self, from: u64, index: LogIndex) -> Action {
+        let (term, context) = (self.term(), first_read(from));
+        let request = ConsensusMessage::ReadRequest {
+            term,
+            context,
+            is_voting: Some(true),
+        };
+        self.receive(from, request);
+        Action::Send {
+            to: ServerId(from),
+            message: ConsensusMessage::ReadReply {
+                term,
+                context,
+                index: Some(index),
+            },
+        }
+    }
+
     fn has_voted(&self) -> bool {
-        let votes = |action: &Action| {
+        self.has_sent(|message| {
             matches!(
-                action,
-                Action::Send {
-                    message: ConsensusMessage::VoteReply {
-                        pre: false,
-                        granted: true,
-                        ..
-                    },
+                message,
+                ConsensusMessage::VoteReply {
+                    pre: false,
+                    granted: true,
                     ..
                 }
             )
-        };
-        self.done.iter().any(votes)
+        })
     }
 
     fn was_deposed(&self) -> bool {
         self.done
             .iter()
             .any(|action| matches!(action, Action::ToExecution(ConsensusEvent::Deposed { .. })))
+    }
+}
+
+const fn first_read(server: u64) -> ReadContext {
+    ReadContext {
+        server: ServerId(server),
+        run: 1,
+        sequence: 1,
     }
 }
 
@@ -196,32 +239,22 @@ fn leader_of_five() -> Result<Machine, String> {
 
 /// Returns a server of a new cluster with this number of voters.
 fn new_server(voters: u64) -> Result<Machine, String> {
-    let config = ConsensusConfig::new(ServerId(1), Incarnation(1), 1);
     let log = RecoveredLog {
         admitted: true,
         ..RecoveredLog::empty()
     };
-    let consensus = Consensus::start(config, log, bootstrap(voters), 7, START);
-    Ok(Machine::new(consensus.map_err(|error| error.to_string())?))
+    Machine::start(voters, log)
 }
 
 /// Returns a server that starts in term 2 with entry 1 and an entry of term 2. If it is `damaged`,
 /// its log may lack acknowledged entries.
 pub(super) fn restarted(damaged: bool) -> Result<Machine, String> {
-    let config = ConsensusConfig::new(ServerId(1), Incarnation(1), 2);
-    let consensus = Consensus::recover(config, recovered(damaged), 7, START);
-    Ok(Machine::new(consensus.map_err(|error| error.to_string())?))
+    Machine::recover(recovered(damaged))
 }
 
 /// Returns the log of such a server.
 pub(super) fn recovered(damaged: bool) -> RecoveredLog {
-    let second = Entry {
-        index: LogIndex(2),
-        term: Term(2),
-        last_zxid: Zxid::ZERO,
-        kind: EntryKind::NoOp,
-        payload: Bytes::new(),
-    };
+    let second = entry(2, 2);
     let first = bootstrap_entry(bootstrap(3));
     RecoveredLog {
         is_new: false,
@@ -344,17 +377,7 @@ pub(super) fn an_earlier_terms_entry_is_not_counted() -> Result<(), String> {
 pub(super) fn a_read_waits_for_a_round() -> Result<(), String> {
     let mut leader = leader()?;
     leader.acknowledge(LogIndex(2));
-    let context = ReadContext {
-        server: ServerId(1),
-        run: 1,
-        sequence: 1,
-    };
-    let ready = Action::ToExecution(ConsensusEvent::ReadReady {
-        context,
-        index: LogIndex(2),
-    });
-    leader.consensus.read_barrier(leader.now, context);
-    leader.settle();
+    let ready = leader.read(LogIndex(2));
     if leader.done.contains(&ready) {
         return Err("the barrier is confirmed without a round".to_owned());
     }
@@ -371,17 +394,7 @@ pub(super) fn a_read_waits_for_the_next_round() -> Result<(), String> {
     let mut leader = leader()?;
     leader.acknowledge(LogIndex(2));
     leader.pass(60);
-    let context = ReadContext {
-        server: ServerId(1),
-        run: 1,
-        sequence: 1,
-    };
-    let ready = Action::ToExecution(ConsensusEvent::ReadReady {
-        context,
-        index: LogIndex(2),
-    });
-    leader.consensus.read_barrier(leader.now, context);
-    leader.settle();
+    let ready = leader.read(LogIndex(2));
     leader.acknowledge(LogIndex(2));
     if leader.done.contains(&ready) {
         return Err("the barrier is confirmed by a round that began before it".to_owned());
@@ -397,28 +410,10 @@ pub(super) fn a_read_waits_for_the_next_round() -> Result<(), String> {
 /// servers may have elected another one (rule R20).
 pub(super) fn a_forwarded_read_needs_a_quorum() -> Result<(), String> {
     let mut leader = leader_of_five()?;
-    let (term, index) = (leader.term(), LogIndex(2));
+    let index = LogIndex(2);
     leader.acknowledge_from(2, index);
     leader.acknowledge_from(3, index);
-    let context = ReadContext {
-        server: ServerId(2),
-        run: 1,
-        sequence: 1,
-    };
-    let request = ConsensusMessage::ReadRequest {
-        term,
-        context,
-        is_voting: Some(true),
-    };
-    let ready = Action::Send {
-        to: ServerId(2),
-        message: ConsensusMessage::ReadReply {
-            term,
-            context,
-            index: Some(index),
-        },
-    };
-    leader.receive(2, request);
+    let ready = leader.read_from(2, index);
     leader.acknowledge_from(2, index);
     if leader.done.contains(&ready) {
         return Err("the barrier is confirmed by two servers of five".to_owned());
@@ -438,15 +433,7 @@ pub(super) fn a_damaged_server_has_no_vote() -> Result<(), String> {
     if damaged.has_voted() {
         return Err("the damaged server voted".to_owned());
     }
-    damaged.receive(
-        2,
-        ConsensusMessage::Heartbeat {
-            term: Term(3),
-            commit: LogIndex::ZERO,
-            round: 1,
-            durable: None,
-        },
-    );
+    damaged.receive(2, heartbeat(3, 0, 1));
     let replies: Vec<bool> = damaged
         .done
         .iter()
@@ -482,12 +469,7 @@ fn append_next(leader: &mut Machine) -> Result<LogIndex, String> {
 }
 
 fn has_announced(leader: &Machine, index: LogIndex) -> bool {
-    leader.done.iter().any(|action| {
-        let Action::Send { message, .. } = action else {
-            return false;
-        };
-        matches!(message, ConsensusMessage::Heartbeat { durable, .. } if *durable == Some(index))
-    })
+    leader.has_sent(|message| matches!(message, ConsensusMessage::Heartbeat { durable, .. } if *durable == Some(index)))
 }
 
 /// A follower commits what the leader announces. So the entry must be on the leader's disk, and the
@@ -516,27 +498,8 @@ pub(super) fn only_durable_entries_are_announced_to_a_quorum() -> Result<(), Str
 pub(super) fn a_read_includes_announced_entries() -> Result<(), String> {
     let mut leader = leader()?;
     let index = append_next(&mut leader)?;
-    let context = ReadContext {
-        server: ServerId(3),
-        run: 1,
-        sequence: 1,
-    };
-    let term = leader.term();
-    let request = ConsensusMessage::ReadRequest {
-        term,
-        context,
-        is_voting: Some(true),
-    };
-    leader.receive(3, request);
+    let reply = leader.read_from(3, index);
     leader.acknowledge(index);
-    let reply = Action::Send {
-        to: ServerId(3),
-        message: ConsensusMessage::ReadReply {
-            term,
-            context,
-            index: Some(index),
-        },
-    };
     match leader.done.contains(&reply) {
         true => Ok(()),
         false => Err(format!("the read lacks entry {index}: {:?}", leader.done)),

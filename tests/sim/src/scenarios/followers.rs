@@ -1,17 +1,17 @@
 //! Scenarios of a follower: what it acknowledges, applies and answers, and when it may vote.
 
 use bytes::Bytes;
-use folkmoot_core::consensus::{Action, Consensus, ConsensusConfig, ConsensusEvent, RecoveredLog};
+use folkmoot_core::consensus::{Action, ConsensusEvent, RecoveredLog};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
 use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::{Incarnation, LogIndex, LogTime, ServerId, Term, Zxid};
 
-use super::consensus::{Machine, START, recovered, restarted};
+use super::consensus::{Machine, recovered, restarted};
 use crate::server::CLUSTER;
 use crate::world::bootstrap;
 
-fn entry(index: u64, term: u64) -> Entry {
+pub(super) fn entry(index: u64, term: u64) -> Entry {
     Entry {
         index: LogIndex(index),
         term: Term(term),
@@ -38,7 +38,7 @@ pub(super) fn append(
     }
 }
 
-const fn heartbeat(term: u64, commit: u64, round: u64) -> ConsensusMessage {
+pub(super) const fn heartbeat(term: u64, commit: u64, round: u64) -> ConsensusMessage {
     ConsensusMessage::Heartbeat {
         term: Term(term),
         commit: LogIndex(commit),
@@ -89,17 +89,12 @@ pub(super) fn a_snapshot_ends_the_durability_of_writes() -> Result<(), String> {
     follower.receive(3, append(5, (4, 5), 0, vec![entry(5, 5)]));
     follower.consensus.handle_durable(now, before);
     follower.settle();
-    let acknowledges = |action: &Action| {
-        let Action::Send { message, .. } = action else {
-            return false;
-        };
-        matches!(message, ConsensusMessage::AppendReply { result: Ok(index), .. } if index.0 == 5)
-    };
-    if follower.done.iter().any(acknowledges) {
+    let acknowledges = |message: &ConsensusMessage| matches!(message, ConsensusMessage::AppendReply { result: Ok(index), .. } if index.0 == 5);
+    if follower.has_sent(acknowledges) {
         return Err("entry 5 is acknowledged before it is written".to_owned());
     }
     follower.write();
-    match follower.done.iter().any(acknowledges) {
+    match follower.has_sent(acknowledges) {
         true => Ok(()),
         false => Err("entry 5 is written, but not acknowledged".to_owned()),
     }
@@ -187,9 +182,11 @@ pub(super) fn a_reply_to_a_deposed_leader_confirms_no_round() -> Result<(), Stri
 /// A new server votes only after a majority of the *others* has confirmed it, which is both of two.
 /// A single one could later confirm another incarnation of the data directory (rule R21).
 pub(super) fn a_new_server_is_admitted_by_a_majority_of_the_others() -> Result<(), String> {
-    let config = ConsensusConfig::new(ServerId(1), Incarnation(1), 1);
-    let consensus = Consensus::start(config, RecoveredLog::empty(), bootstrap(3), 7, START);
-    let mut new = Machine::new(consensus.map_err(|error| error.to_string())?);
+    is_admitted_by_two(Machine::start(3, RecoveredLog::empty())?)
+}
+
+/// Checks that a new server may vote once servers 2 and 3 have confirmed it, and no earlier.
+fn is_admitted_by_two(mut new: Machine) -> Result<(), String> {
     for (peer, may_vote) in [(2, false), (3, true)] {
         let known = Incarnation(1);
         new.receive(peer, ConsensusMessage::IdentityReply { known });
@@ -210,9 +207,7 @@ pub(super) fn a_follower_without_a_vote_waits_for_the_commit_index() -> Result<(
             admitted: is_admitted,
             ..recovered(false)
         };
-        let config = ConsensusConfig::new(ServerId(1), Incarnation(1), 2);
-        let consensus = Consensus::recover(config, log, 7, START);
-        let mut follower = Machine::new(consensus.map_err(|error| error.to_string())?);
+        let mut follower = Machine::recover(log)?;
         follower.receive(2, append(2, (2, 2), 0, vec![entry(3, 2)]));
         follower.receive(2, announcement(3));
         let commit = follower.commit();
@@ -277,19 +272,7 @@ pub(super) fn a_read_without_a_vote_confirms_no_leader() -> Result<(), String> {
 /// Servers that have never started keep no record. So two of the four others must confirm a new
 /// server themselves, or three could confirm another incarnation (rule R21).
 pub(super) fn absent_servers_do_not_replace_all_records() -> Result<(), String> {
-    let config = ConsensusConfig::new(ServerId(1), Incarnation(1), 1);
-    let consensus = Consensus::start(config, RecoveredLog::empty(), bootstrap(5), 7, START);
-    let mut new = Machine::new(consensus.map_err(|error| error.to_string())?);
+    let mut new = Machine::start(5, RecoveredLog::empty())?;
     new.consensus.count_never_started(&[4, 5].map(ServerId));
-    for (peer, may_vote) in [(2, false), (3, true)] {
-        let known = Incarnation(1);
-        new.receive(peer, ConsensusMessage::IdentityReply { known });
-        if new.consensus.status().may_vote != may_vote {
-            return Err(format!(
-                "after the answer of server {peer}, it may vote: {}",
-                !may_vote
-            ));
-        }
-    }
-    Ok(())
+    is_admitted_by_two(new)
 }

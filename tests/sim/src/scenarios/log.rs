@@ -1,6 +1,5 @@
 //! Scenarios of a server's log on a disk.
 
-use bytes::Bytes;
 use folkmoot_core::consensus::{PersistId, bootstrap_entry};
 use folkmoot_core::log::{
     DiskError, DiskOpKind, Log, LogConfig, LogFile, LogOrigin, LogReader, LogRecord, RecoverError,
@@ -8,8 +7,9 @@ use folkmoot_core::log::{
 };
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::record::StateMeta;
-use folkmoot_proto::{Incarnation, LogIndex, LogTime, ServerId, Term, Zxid};
+use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term};
 
+use super::followers::{entry, snapshot};
 use crate::disk::SimDisk;
 use crate::server::CLUSTER;
 use crate::world::bootstrap;
@@ -81,13 +81,7 @@ fn records(term: Term, index: LogIndex) -> Vec<LogRecord> {
         };
         return vec![hard_state, LogRecord::Entry(bootstrap_entry(bootstrap(3)))];
     }
-    vec![LogRecord::Entry(Entry {
-        index,
-        term,
-        last_zxid: Zxid::ZERO,
-        kind: EntryKind::NoOp,
-        payload: Bytes::new(),
-    })]
+    vec![LogRecord::Entry(entry(index.0, term.0))]
 }
 
 /// Damage before the durable mark is lost data, which costs the server its vote. Damage to the last
@@ -145,11 +139,8 @@ pub(super) fn truncated_servers_are_not_recovered() -> Result<(), String> {
     let recovered = written.recover(None).map_err(|error| error.to_string())?;
     let mut log = recovered.log;
     let servers = LogRecord::Entry(Entry {
-        index: LogIndex(3),
-        term: Term(1),
-        last_zxid: Zxid::ZERO,
         kind: EntryKind::Servers,
-        payload: Bytes::new(),
+        ..entry(3, 1)
     });
     let truncation = LogRecord::Truncate { last: LogIndex(2) };
     written.settle(&mut log)?;
@@ -208,15 +199,9 @@ pub(super) fn a_segment_continues_its_own_log() -> Result<(), String> {
 pub(super) fn a_checkpoint_ahead_of_its_log_is_refused() -> Result<(), String> {
     let written = Written::new(5)?;
     let at = |index| StateMeta {
-        cluster: CLUSTER,
         index,
         term: Term(1),
-        zxid: Zxid::ZERO,
-        log_time: LogTime::ZERO,
-        state_hash: 0,
-        feature_level: 1,
-        bootstrap: bootstrap(3),
-        members: Bytes::new(),
+        ..snapshot()
     };
     if let Err(error) = written.recover(Some(&at(LogIndex(5)))) {
         return Err(format!(

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use folkmoot_core::consensus::{Consensus, ConsensusConfig, ProposedBatch, RecoveredLog, Role};
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::entry::{Entry, EntryKind};
-use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
+use folkmoot_proto::peer::ConsensusMessage;
 use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::servers::{
     FIRST_FEATURE_LEVEL, ServerChange, ServerRecord, ServerRole, Servers,
@@ -42,9 +42,7 @@ fn started(members: &Servers) -> Result<Machine, String> {
     log.members = vec![entry(members)];
     log.recent.extend(log.members.clone());
     log.last_index = LogIndex(3);
-    let config = ConsensusConfig::new(ServerId(1), OWN, 2);
-    let consensus = Consensus::recover(config, log, 7, START);
-    Ok(Machine::new(consensus.map_err(|error| error.to_string())?))
+    Machine::recover(log)
 }
 
 const fn pre_vote(term: Term) -> ConsensusMessage {
@@ -110,16 +108,7 @@ fn joint_leader() -> Result<Machine, String> {
 pub(super) fn a_read_needs_both_majorities() -> Result<(), String> {
     for from in [2, 4] {
         let mut leader = joint_leader()?;
-        let request = ConsensusMessage::ReadRequest {
-            term: leader.consensus.status().term,
-            context: ReadContext {
-                server: ServerId(from),
-                run: 1,
-                sequence: 1,
-            },
-            is_voting: Some(true),
-        };
-        leader.receive(from, request);
+        leader.read_from(from, LogIndex(4));
         if leader.has_sent(|message| matches!(message, ConsensusMessage::ReadReply { .. })) {
             return Err(format!("server {from} alone confirms the leader"));
         }
@@ -193,9 +182,7 @@ pub(super) fn changes_wait_for_each_other() -> Result<(), String> {
         applied: LogIndex(2),
         ..recovered(false)
     };
-    let config = ConsensusConfig::new(ServerId(1), OWN, 2);
-    let consensus = Consensus::recover(config, log, 7, START);
-    let mut leader = Machine::new(consensus.map_err(|error| error.to_string())?).win()?;
+    let mut leader = Machine::recover(log)?.win()?;
     let change = add_next(&leader);
     if leader.consensus.change_members(leader.now, &change).is_ok() {
         return Err("a change begins before an entry of the term is committed".to_owned());
@@ -217,7 +204,7 @@ pub(super) fn features_wait_for_all_servers() -> Result<(), String> {
         ..ConsensusConfig::new(ServerId(1), OWN, 2)
     };
     let consensus = Consensus::recover(config, recovered(false), 7, START);
-    let mut leader = Machine::new(consensus.map_err(|error| error.to_string())?).win()?;
+    let mut leader = Machine::new(consensus)?.win()?;
     let levels = [(2, FIRST_FEATURE_LEVEL + 1), (3, FIRST_FEATURE_LEVEL)];
     for (peer, level) in levels {
         leader
@@ -239,9 +226,7 @@ pub(super) fn a_server_votes_once_its_entry_is_committed() -> Result<(), String>
         admitted: false,
         ..recovered(false)
     };
-    let config = ConsensusConfig::new(ServerId(1), OWN, 2);
-    let consensus = Consensus::recover(config, log, 7, START);
-    let mut joining = Machine::new(consensus.map_err(|error| error.to_string())?);
+    let mut joining = Machine::recover(log)?;
     let members = first_members()?.named(ServerId(1), OWN);
     joining.receive(2, append(2, (2, 2), 2, vec![entry(&members)]));
     match joining.consensus.status().may_vote {

@@ -16,7 +16,7 @@ use super::{Server, SnapshotParcel, Thread, ToExecution, ToLog};
 use crate::ctx::{Ctx, Happening};
 use crate::faults::Fault;
 use crate::seen::Event;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, Violation, violation};
 use crate::wires::Down;
 
 impl Server {
@@ -150,18 +150,13 @@ impl Server {
                 self.later(ctx, 60_000, ToExecution::Compiled { digest });
             }
             ExecutionAction::Stop { reason } => {
-                return Err(Violation::new(
-                    "stopped",
-                    format!("server {} stops: {reason}", self.id),
-                ));
+                return Err(violation!("stopped", "server {} stops: {reason}", self.id));
             }
             ExecutionAction::HashAlarm { peer, index } => {
-                return Err(Violation::new(
+                return Err(violation!(
                     "state_hash",
-                    format!(
-                        "servers {} and {peer} have different states at entry {index}",
-                        self.id
-                    ),
+                    "servers {} and {peer} have different states at entry {index}",
+                    self.id
                 ));
             }
             ExecutionAction::ForgetComponent { .. } | ExecutionAction::GuestLog { .. } => {}
@@ -260,9 +255,7 @@ impl Server {
             process.checkpoint = None;
             process.checkpointed = meta.index;
             let replaced = engine.replace_state(self.clock.now(ctx.now), &self.store);
-            replaced.map_err(|reason| {
-                Violation::new("recovery", format!("server {}: {reason}", self.id))
-            })?;
+            replaced.map_err(|reason| violation!("recovery", "server {}: {reason}", self.id))?;
         }
         self.give_log(ctx, ToLog::Compact(meta));
         Ok(())

@@ -15,7 +15,7 @@ use crate::Layers;
 use crate::ctx::Ctx;
 use crate::invariants::logs::Print;
 use crate::seen::Event;
-use crate::violation::{Checked, Violation};
+use crate::violation::{Checked, Violation, violation};
 
 /// The log of a process.
 #[derive(Debug)]
@@ -208,10 +208,7 @@ impl Server {
     }
 
     fn cannot_start(&self, error: &dyn std::error::Error) -> Violation {
-        Violation::new(
-            "recovery",
-            format!("server {} cannot start: {error}", self.id),
-        )
+        violation!("recovery", "server {} cannot start: {error}", self.id)
     }
 
     fn note_recovered(
@@ -282,6 +279,6 @@ impl Server {
             turn_inputs: self.personality.execution_inputs,
         };
         Engine::load(&options, &self.store)
-            .map_err(|reason| Violation::new("recovery", format!("server {}: {reason}", self.id)))
+            .map_err(|reason| violation!("recovery", "server {}: {reason}", self.id))
     }
 }

@@ -174,9 +174,9 @@ impl World {
         self.wiped = true;
         match server.start(ctx)? {
             true => Ok(()),
-            false => Err(Violation::new(
+            false => Err(violation!(
                 "recovery",
-                format!("server {id} does not start with an empty data directory"),
+                "server {id} does not start with an empty data directory"
             )),
         }
     }
