@@ -14,7 +14,6 @@ use folkmoot_core::log::{
     LogRecord, RecoverError, Recovered, SnapshotStep,
 };
 use folkmoot_proto::LogIndex;
-use folkmoot_proto::entry::Entry;
 
 use crate::disk::{FileDisk, WORKER_ENDED, sync_directory};
 use crate::growth::LogGrowth;
@@ -255,17 +254,6 @@ impl LogService {
             reads,
         };
         Ok((service, state))
-    }
-
-    /// Reads recovered entries before the log runs: `from..=to`, or the first of them.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the disk fails, or if the entries are damaged.
-    pub fn read_recovered(&self, from: LogIndex, to: LogIndex) -> Result<Vec<Entry>, LogStopped> {
-        /// Maximum bytes of entries in memory.
-        const BYTES_MAX: usize = 16 * 1024 * 1024;
-        Ok(self.log.read(&self.disk, from, to, BYTES_MAX)?)
     }
 
     /// Returns the duration of the log's writes, updated while the log runs.

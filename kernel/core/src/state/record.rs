@@ -5,11 +5,7 @@
 
 use folkmoot_proto::bootstrap::BootstrapError;
 use folkmoot_proto::codec::{Compact, DecodeError, Input, put_byte_string, put_number};
-use folkmoot_proto::effect::MountEvent;
-use folkmoot_proto::partition::{MapLedger, MapRecord, PartitionRecord};
 use folkmoot_proto::reply::Reply;
-use folkmoot_proto::session::Opener;
-use folkmoot_proto::zookeeper::Attributes;
 use folkmoot_proto::{WallTime, Zxid};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -76,30 +72,22 @@ pub(super) fn encode_value(value: &Value, out: &mut Vec<u8>) {
 /// Decodes the value of a record of any table except nodes.
 pub(super) fn decode_value(key: &Key, bytes: &[u8]) -> Result<Value, RestoreError> {
     let value = match key {
-        Key::Session(_) => Session::from_compact(bytes).map(|it| Value::Session(Box::new(it))),
+        Key::Session(_) => boxed(bytes).map(Value::Session),
         Key::Reply(..) => StoredReply::from_compact(bytes).map(Value::Reply),
-        Key::Completion(..) => {
-            StoredCompletion::from_compact(bytes).map(|it| Value::Completion(Box::new(it)))
-        }
-        Key::Wait(_) => Wait::from_compact(bytes).map(|it| Value::Wait(Box::new(it))),
+        Key::Completion(..) => boxed(bytes).map(Value::Completion),
+        Key::Wait(_) => boxed(bytes).map(Value::Wait),
         Key::Timer(..) => Timer::from_compact(bytes).map(Value::Timer),
-        Key::Mount(_) => Mount::from_compact(bytes).map(|it| Value::Mount(Box::new(it))),
+        Key::Mount(_) => boxed(bytes).map(Value::Mount),
         Key::EventQueue(_) => EventQueue::from_compact(bytes).map(Value::EventQueue),
-        Key::Event(..) => MountEvent::from_compact(bytes).map(|it| Value::Event(Box::new(it))),
-        Key::Upload(_) => Upload::from_compact(bytes).map(|it| Value::Upload(Box::new(it))),
-        Key::Component(_) => {
-            Component::from_compact(bytes).map(|it| Value::Component(Box::new(it)))
-        }
+        Key::Event(..) => boxed(bytes).map(Value::Event),
+        Key::Upload(_) => boxed(bytes).map(Value::Upload),
+        Key::Component(_) => boxed(bytes).map(Value::Component),
         Key::Chunk(..) => Ok(Value::Chunk(bytes::Bytes::copy_from_slice(bytes))),
-        Key::Map(_) => MapRecord::from_compact(bytes).map(|it| Value::Map(Box::new(it))),
-        Key::Ledger(_) => MapLedger::from_compact(bytes).map(|it| Value::Ledger(Box::new(it))),
-        Key::Partition(..) => {
-            PartitionRecord::from_compact(bytes).map(|it| Value::Partition(Box::new(it)))
-        }
-        Key::Attributes(_) => {
-            Attributes::from_compact(bytes).map(|it| Value::Attributes(Box::new(it)))
-        }
-        Key::Opener(_) => Opener::from_compact(bytes).map(|it| Value::Opener(Box::new(it))),
+        Key::Map(_) => boxed(bytes).map(Value::Map),
+        Key::Ledger(_) => boxed(bytes).map(Value::Ledger),
+        Key::Partition(..) => boxed(bytes).map(Value::Partition),
+        Key::Attributes(_) => boxed(bytes).map(Value::Attributes),
+        Key::Opener(_) => boxed(bytes).map(Value::Opener),
         Key::Follow(..) if bytes.is_empty() => Ok(Value::Present),
         _ => Err(DecodeError::Trailing { bytes: bytes.len() }),
     };
@@ -107,6 +95,10 @@ pub(super) fn decode_value(key: &Key, bytes: &[u8]) -> Result<Value, RestoreErro
         key: key.clone(),
         error,
     })
+}
+
+fn boxed<T: Compact>(bytes: &[u8]) -> Result<Box<T>, DecodeError> {
+    T::from_compact(bytes).map(Box::new)
 }
 
 /// Returns the hash of one record, or 0 for an index. The state hash is the wrapping sum of these

@@ -3,11 +3,11 @@ use folkmoot_proto::limits::MEMBER_RECORD_BYTES_MAX;
 use folkmoot_proto::zookeeper::Attributes;
 use folkmoot_proto::{NodePath, SessionId, split_last};
 
-use super::{ApplyError, NodeProblem, Stamp};
+use super::{ApplyError, NodeProblem, Stamp, sessions};
 use crate::mutation::{self, Mutation};
 use crate::state::kernel_nodes;
 use crate::state::key::{Key, PathKey};
-use crate::state::store::{Store, write};
+use crate::state::store::Store;
 use crate::state::value::{Directory, NodeFixed, Session, Value};
 
 fn refused(path: &str, problem: NodeProblem) -> ApplyError {
@@ -55,19 +55,13 @@ pub(super) fn create<S: Store>(
         sequence: sequence.unwrap_or(parent.sequence),
     };
     if let Some(owner) = owner {
-        let Some(session) = store.session(owner) else {
-            return Err(ApplyError::NoSession { session: owner });
-        };
+        let session = sessions::expect(store, owner)?;
         let session = Session {
             ephemerals: session.ephemerals + 1,
             ephemeral_bytes: session.ephemeral_bytes + ephemeral_bytes(path),
             ..session.clone()
         };
-        write(
-            store,
-            Key::Session(owner),
-            Some(Value::Session(Box::new(session))),
-        );
+        sessions::write_session(store, session);
         let key = Key::EphemeralOf(owner, PathKey::new(path));
         store.put(key, Some(Value::Present));
     }
@@ -133,19 +127,13 @@ pub(super) fn delete<S: Store>(
         sequence: parent.sequence,
     };
     if let Some(owner) = owner {
-        let Some(session) = store.session(owner) else {
-            return Err(ApplyError::NoSession { session: owner });
-        };
+        let session = sessions::expect(store, owner)?;
         let session = Session {
             ephemerals: session.ephemerals - 1,
             ephemeral_bytes: session.ephemeral_bytes - ephemeral_bytes(path),
             ..session.clone()
         };
-        write(
-            store,
-            Key::Session(owner),
-            Some(Value::Session(Box::new(session))),
-        );
+        sessions::write_session(store, session);
         store.put(Key::EphemeralOf(owner, PathKey::new(path)), None);
     }
     if store.attributes(path).is_some() {

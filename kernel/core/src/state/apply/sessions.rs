@@ -38,11 +38,7 @@ pub(super) fn open<S: Store>(
         ephemeral_bytes: 0,
         waits: 0,
     };
-    write(
-        store,
-        Key::Session(id),
-        Some(Value::Session(Box::new(session))),
-    );
+    write_session(store, session);
     Ok(())
 }
 
@@ -269,6 +265,12 @@ pub(super) fn expect<S: Store>(store: &S, session: SessionId) -> Result<&Session
     store
         .session(session)
         .ok_or(ApplyError::NoSession { session })
+}
+
+/// Writes the record of a session, and its index.
+pub(super) fn write_session<S: Store>(store: &mut S, session: Session) {
+    let key = Key::Session(session.id);
+    write(store, key, Some(Value::Session(Box::new(session))));
 }
 
 /// Replaces the record of an open session. Its index does not change.
