@@ -29,7 +29,7 @@ const PATIENCE_MS: u64 = 300_000;
 /// A group with a partition map, its workers, and the assignments at the last check.
 struct Shards {
     /// The server, a cluster of one.
-    member: Server,
+    server: Server,
     admin: Client,
     workers: BTreeMap<String, Client>,
     seen: BTreeMap<PartitionId, Assignment>,
@@ -43,18 +43,22 @@ impl Shards {
     /// configured to do `what`.
     fn planned_by(what: &str) -> Self {
         let mut shards = Self::without_map();
-        let config = shards.config("hostile-policy", what);
-        let layout = Layout::Ranges(PARTITIONS);
-        let created = shards.ask(MapOperation::Create { config, layout });
-        assert_eq!(created, Ok(Outcome::MapChanged));
+        shards.create_map("hostile-policy", what);
         shards
+    }
+
+    fn create_map(&mut self, policy: &str, configuration: &str) {
+        let config = self.config(policy, configuration);
+        let layout = Layout::Ranges(PARTITIONS);
+        let created = self.ask(MapOperation::Create { config, layout });
+        assert_eq!(created, Ok(Outcome::MapChanged));
     }
 
     fn without_map() -> Self {
         let mut server = server();
         let admin = server.open();
         let mut shards = Self {
-            member: server,
+            server,
             admin,
             workers: BTreeMap::new(),
             seen: BTreeMap::new(),
@@ -68,7 +72,7 @@ impl Shards {
     }
 
     fn join(&mut self, name: &str) {
-        let mut worker = self.member.open();
+        let mut worker = self.server.open();
         let join = Operation::Group {
             group: GROUP.to_owned(),
             member: name.to_owned(),
@@ -77,7 +81,7 @@ impl Shards {
                 predecessor: None,
             },
         };
-        let joined = self.member.request(&mut worker, Vec::new(), join);
+        let joined = self.server.request(&mut worker, Vec::new(), join);
         assert_eq!(joined, Ok(Outcome::GroupChanged));
         self.workers.insert(name.to_owned(), worker);
     }
@@ -86,7 +90,7 @@ impl Shards {
     fn close(&mut self, name: &str) {
         let mut worker = self.workers.remove(name).expect("a worker");
         let close = Operation::CloseSession;
-        let closed = self.member.request(&mut worker, Vec::new(), close);
+        let closed = self.server.request(&mut worker, Vec::new(), close);
         assert_eq!(closed, Ok(Outcome::SessionClosed));
         self.look();
     }
@@ -94,7 +98,7 @@ impl Shards {
     /// Installs a policy, and returns a configuration that uses it.
     fn config(&mut self, policy: &str, configuration: &str) -> MapConfig {
         let bytes = component(policy);
-        let installed = self.member.install(&mut self.admin, &bytes);
+        let installed = self.server.install(&mut self.admin, &bytes);
         assert_eq!(installed, Ok(Outcome::Installed));
         MapConfig {
             readiness: false,
@@ -113,13 +117,13 @@ impl Shards {
             group: GROUP.to_owned(),
             operation,
         };
-        let reply = self.member.request(&mut self.admin, Vec::new(), operation);
+        let reply = self.server.request(&mut self.admin, Vec::new(), operation);
         self.look();
         reply
     }
 
     fn map(&self) -> (MapId, &MapRecord) {
-        let map = self.member.state().map_of(GROUP);
+        let map = self.server.state().map_of(GROUP);
         map.expect("a map")
     }
 
@@ -129,7 +133,7 @@ impl Shards {
 
     /// Returns the live owners by name.
     fn owners(&self) -> BTreeMap<PartitionId, &str> {
-        let state = self.member.state();
+        let state = self.server.state();
         let (map, record) = self.map();
         let owner = |partition| {
             let owner = state.partition(map, partition)?.assignment.owner?;
@@ -159,7 +163,7 @@ impl Shards {
     }
 
     fn pass(&mut self) {
-        self.member.advance_millis(STEP_MS);
+        self.server.advance_millis(STEP_MS);
         self.passed_ms += STEP_MS;
         self.look();
         self.release_revoked();
@@ -168,15 +172,15 @@ impl Shards {
     /// Releases the partitions that are revoked.
     fn release_revoked(&mut self) {
         let (map, record) = self.map();
-        let state = self.member.state();
+        let state = self.server.state();
         let mut reports: BTreeMap<String, Vec<PartitionReport>> = BTreeMap::new();
         for partition in state.moving(map) {
-            let of = &state
+            let assignment = &state
                 .partition(map, partition)
                 .expect("it moves")
                 .assignment;
-            let movement = of.movement.as_ref().expect("it moves");
-            if let Some(owner) = of.owner
+            let movement = assignment.movement.as_ref().expect("it moves");
+            if let Some(owner) = assignment.owner
                 && movement.phase == MovePhase::Revoking
             {
                 let name = name_of(record, owner.member).to_owned();
@@ -199,7 +203,7 @@ impl Shards {
                     reports,
                 },
             };
-            let reported = self.member.request(worker, Vec::new(), report);
+            let reported = self.server.request(worker, Vec::new(), report);
             assert!(
                 matches!(reported, Ok(Outcome::Reported { .. })),
                 "{reported:?}"
@@ -210,7 +214,7 @@ impl Shards {
 
     /// Checks that the invariants of the map hold.
     fn look(&mut self) {
-        let state = self.member.state();
+        let state = self.server.state();
         let Some((map, record)) = state.map_of(GROUP) else {
             return;
         };
@@ -284,12 +288,12 @@ fn is_given_up(what: &str, words: &str) {
     shards.until("given up", |shards| shards.breaker().is_some());
     let breaker = shards.breaker().expect("it is open");
     assert!(breaker.contains(words), "{what}: {breaker}");
-    assert_eq!(shards.member.policy_calls(), 3, "{what}");
+    assert_eq!(shards.server.policy_calls(), 3, "{what}");
     all_are_owned(&mut shards);
     // The policy is not called after a change either.
     shards.close("a");
     all_are_owned(&mut shards);
-    assert_eq!(shards.member.policy_calls(), 3, "{what}");
+    assert_eq!(shards.server.policy_calls(), 3, "{what}");
     shards.replace_policy();
 }
 
@@ -345,10 +349,7 @@ fn plans_that_break_an_invariant_are_refused_whole() {
 fn a_plan_for_a_closed_member_is_refused() {
     let mut shards = Shards::without_map();
     shards.close("b");
-    let config = shards.config("hostile-policy", "gone");
-    let layout = Layout::Ranges(PARTITIONS);
-    let created = shards.ask(MapOperation::Create { config, layout });
-    assert_eq!(created, Ok(Outcome::MapChanged));
+    shards.create_map("hostile-policy", "gone");
     shards.until("given up", |shards| shards.breaker().is_some());
     let breaker = shards.breaker().expect("it is open");
     assert!(
@@ -364,14 +365,14 @@ fn all_partitions_can_be_on_one_member() {
     for what in ["everything-on-one", "surplus"] {
         let mut shards = Shards::planned_by(what);
         all_are_owned(&mut shards);
-        let (asked, owners) = (shards.member.policy_calls(), shards.owners());
+        let (asked, owners) = (shards.server.policy_calls(), shards.owners());
         let owners: BTreeSet<&str> = owners.into_values().collect();
         assert_eq!(owners, ["a"].into(), "{what}");
         for _ in 0..50 {
             shards.pass();
         }
         assert!(
-            shards.member.policy_calls() <= asked + 1,
+            shards.server.policy_calls() <= asked + 1,
             "it is called at most once more"
         );
         assert_eq!((shards.breaker(), shards.balanced), (None, 0));
@@ -391,9 +392,9 @@ fn policies_that_never_settle_are_disabled() {
             "{what}: {breaker}"
         );
         assert!(
-            shards.member.policy_calls() <= 3,
+            shards.server.policy_calls() <= 3,
             "{what}: {}",
-            shards.member.policy_calls()
+            shards.server.policy_calls()
         );
         all_are_owned(&mut shards);
         assert_eq!(shards.balanced, 0, "{what}");
@@ -411,10 +412,7 @@ fn policies_that_never_settle_are_disabled() {
 #[test]
 fn a_custom_policy_works_like_a_standard_one() {
     let mut shards = Shards::without_map();
-    let config = shards.config("custom-rebalancer", r#"{"at_most": 5}"#);
-    let layout = Layout::Ranges(PARTITIONS);
-    let created = shards.ask(MapOperation::Create { config, layout });
-    assert_eq!(created, Ok(Outcome::MapChanged));
+    shards.create_map("custom-rebalancer", r#"{"at_most": 5}"#);
     all_are_owned(&mut shards);
     let owners: Vec<&str> = shards.owners().into_values().collect();
     let count = |name: &str| owners.iter().filter(|owner| **owner == name).count();

@@ -79,6 +79,8 @@ fn meta(index: u64) -> StateMeta {
     }
 }
 
+type Opened = Result<(LogService, RecoveredLog), LogOpenError>;
+
 struct DataDir(tempfile::TempDir);
 
 impl DataDir {
@@ -95,14 +97,18 @@ impl DataDir {
         FjallStore::open(&self.0.path().join("checkpoint")).unwrap()
     }
 
-    fn open(&self, config: LogConfig) -> Result<(LogService, RecoveredLog), LogOpenError> {
-        LogService::open(
-            &self.log(),
-            config,
-            Some(LogOrigin::Bootstrap),
-            false,
-            &mut self.store(),
-        )
+    fn open(&self, config: LogConfig) -> Opened {
+        let origin = Some(LogOrigin::Bootstrap);
+        LogService::open(&self.log(), config, origin, false, &mut self.store())
+    }
+
+    /// Opens the log beside this store, or creates it if there is none.
+    fn create(&self, origin: LogOrigin, store: &mut FjallStore) -> Opened {
+        LogService::open(&self.log(), config(), Some(origin), false, store)
+    }
+
+    fn start(&self) -> Running {
+        Running::new(self.open(config()).unwrap().0)
     }
 
     fn segments(&self) -> Vec<PathBuf> {
@@ -250,8 +256,7 @@ fn appends_read_back_and_restart() {
 #[test]
 fn stops_after_writing_queued_records() {
     let data = DataDir::new();
-    let (log, _) = data.open(config()).unwrap();
-    let log = Running::new(log);
+    let log = data.start();
     log.append(1, vec![entry(1, bootstrap(3))]);
     for index in 2..=200 {
         log.append(index, vec![entry(index, payload(index))]);
@@ -266,14 +271,7 @@ fn stops_after_writing_queued_records() {
 fn segments_are_recycled_after_a_checkpoint() {
     let data = DataDir::new();
     let mut store = data.store();
-    let (log, _) = LogService::open(
-        &data.log(),
-        config(),
-        Some(LogOrigin::Bootstrap),
-        false,
-        &mut store,
-    )
-    .unwrap();
+    let (log, _) = data.create(LogOrigin::Bootstrap, &mut store).unwrap();
     let log = Running::new(log);
     append_entries(&log, 1, 400);
     let before = data.segments();
@@ -303,14 +301,7 @@ fn prepared_snapshot_is_installed_at_start_if_the_log_names_it() {
     for counts in [false, true] {
         let data = DataDir::new();
         let mut store = data.store();
-        let (log, _) = LogService::open(
-            &data.log(),
-            config(),
-            Some(LogOrigin::Bootstrap),
-            false,
-            &mut store,
-        )
-        .unwrap();
+        let (log, _) = data.create(LogOrigin::Bootstrap, &mut store).unwrap();
         let log = Running::new(log);
         append_entries(&log, 1, 20);
         store.begin_full(meta(100)).unwrap().finish().unwrap();
@@ -333,8 +324,7 @@ fn prepared_snapshot_is_installed_at_start_if_the_log_names_it() {
 #[test]
 fn checkpoint_ahead_of_the_log_is_refused() {
     let data = DataDir::new();
-    let (log, _) = data.open(config()).unwrap();
-    let log = Running::new(log);
+    let log = data.start();
     append_entries(&log, 1, 20);
     log.stop().unwrap();
     data.store().write_delta(meta(21), &[]).unwrap();
@@ -351,8 +341,7 @@ fn checkpoint_ahead_of_the_log_is_refused() {
 #[test]
 fn log_of_another_owner_is_refused_and_unchanged() {
     let data = DataDir::new();
-    let (log, _) = data.open(config()).unwrap();
-    let log = Running::new(log);
+    let log = data.start();
     append_entries(&log, 1, 20);
     log.stop().unwrap();
     let before = data.content();
@@ -381,17 +370,11 @@ fn log_of_another_owner_is_refused_and_unchanged() {
 fn missing_log_of_a_used_data_directory_is_refused() {
     let data = DataDir::new();
     let refused = LogService::open(&data.log(), config(), None, false, &mut data.store());
-    assert!(matches!(
-        refused.map(|_| ()),
-        Err(LogOpenError::Missing { .. })
-    ));
+    assert!(matches!(refused, Err(LogOpenError::Missing { .. })));
     // A checkpoint proves that the data directory was in use, even if the caller passes an origin.
     data.store().write_delta(meta(5), &[]).unwrap();
     let refused = data.open(config());
-    assert!(matches!(
-        refused.map(|_| ()),
-        Err(LogOpenError::Missing { .. })
-    ));
+    assert!(matches!(refused, Err(LogOpenError::Missing { .. })));
 }
 
 /// Rule R21: a wiped server does not vote, so a cluster without another voter would never work.
@@ -400,25 +383,14 @@ fn wiped_log_of_the_only_server_is_refused() {
     let data = DataDir::new();
     let origin = Some(LogOrigin::Wiped);
     let refused = LogService::open(&data.log(), config(), origin, true, &mut data.store());
-    assert!(matches!(
-        refused.map(|_| ()),
-        Err(LogOpenError::Missing { .. })
-    ));
+    assert!(matches!(refused, Err(LogOpenError::Missing { .. })));
 }
 
 /// Rule R21: the log of a wiped server is reported as wiped at every start.
 #[test]
 fn wiped_log_stays_wiped() {
     let data = DataDir::new();
-    let open = || {
-        LogService::open(
-            &data.log(),
-            config(),
-            Some(LogOrigin::Wiped),
-            false,
-            &mut data.store(),
-        )
-    };
+    let open = || data.create(LogOrigin::Wiped, &mut data.store());
     assert!(open().unwrap().1.wiped);
     let (log, state) = open().unwrap();
     assert!(state.wiped);
@@ -435,8 +407,7 @@ fn lost_data_is_reported_until_repaired() {
     // Entry 1, in the first block after the header, contains the number of servers.
     for (servers, damaged) in [(1, 10), (1, 1), (3, 10), (3, 1)] {
         let data = DataDir::new();
-        let (log, _) = data.open(config()).unwrap();
-        let log = Running::new(log);
+        let log = data.start();
         log.append(1, vec![entry(1, bootstrap(servers as u64))]);
         // Each entry in its own write, so that readable ones follow the damage.
         for index in 2..=20 {
@@ -489,8 +460,7 @@ fn damage(segment: &Path, at: usize) {
 #[test]
 fn a_write_does_not_wait_for_earlier_reads() {
     let data = DataDir::new();
-    let (log, _) = data.open(config()).unwrap();
-    let log = Running::new(log);
+    let log = data.start();
     log.append(1, vec![entry(1, bootstrap(3))]);
     append_entries(&log, 2, 20);
     log.stop().unwrap();

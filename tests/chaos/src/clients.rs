@@ -116,10 +116,7 @@ impl Clients {
             let dice = Dice::new(seed, &format!("client {number}"));
             std::thread::spawn(move || {
                 enter(host)?;
-                let runtime = tokio::runtime::Builder::new_current_thread()
-                    .enable_all()
-                    .build()?;
-                runtime.block_on(worker.run(config, dice))
+                crate::runtime()?.block_on(worker.run(config, dice))
             })
         });
         Self {

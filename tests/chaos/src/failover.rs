@@ -108,10 +108,7 @@ fn write(
     stop: &AtomicBool,
 ) -> Result<Duration> {
     enter(host)?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    runtime.block_on(async {
+    crate::runtime()?.block_on(async {
         let client = Client::connect(config).await?;
         let session = client.open_session().await?;
         let (path, mut longest) = (register(0), Duration::ZERO);

@@ -325,10 +325,7 @@ fn write_much(
     time: Duration,
     begin: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    runtime.block_on(async {
+    crate::runtime()?.block_on(async {
         let client = Client::connect(config).await?;
         let session = client.open_session().await?;
         begin()?;
@@ -349,10 +346,7 @@ fn write_much(
 
 /// Creates nodes until the cluster refuses one, and keeps them for a time.
 fn fill_memory(config: ClientConfig, time: Duration) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    runtime.block_on(async {
+    crate::runtime()?.block_on(async {
         let client = Client::connect(config).await?;
         let session = client.open_session().await?;
         for number in 0.. {

@@ -133,9 +133,7 @@ fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
     let mut servers = Servers::start(cluster, (network, names), &SERVERS, &CLIENTS)?;
     servers.cluster.cli().install_standard_plugins();
     let config = servers.config()?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = runtime()?;
     let created = runtime.block_on(create_nodes(&config))?;
     if let Some(times) = arguments.failover {
         println!(
@@ -264,4 +262,10 @@ async fn read_all(config: ClientConfig) -> Result<Last> {
     session.close().await?;
     client.close().await;
     Ok(last)
+}
+
+/// Creates a runtime for the clients of one thread.
+fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_all().build()
 }

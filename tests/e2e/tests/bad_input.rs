@@ -11,12 +11,59 @@ use wasm_encoder::{
     ComponentInstanceSection, ComponentTypeRef, ComponentTypeSection, InstanceType, Module,
 };
 
-/// A command line, its exit code, its error code, and a part of its error message.
-type Case<'a> = (&'a [&'a str], i32, &'a str, &'a str);
+use crate::support::words;
 
-fn refuse(cli: &Cli, cases: &[Case<'_>]) {
-    for (arguments, exit, name, says) in cases {
-        cli.run(arguments).failed(*exit, name, says);
+const BAD_PATHS_AND_VERSIONS: &str = "
+    create app | 1 bad-path | a path must begin with '/'
+    create /a//b | 1 bad-path | an empty component
+    set /a/../b x | 1 bad-path | '.' or '..'
+    get app | 1 bad-path | a path must begin with '/'
+    watch app | 1 bad-path | a path must begin with '/'
+    get /none | 1 no-node | no node at /none
+    stat /none | 1 no-node | no node at /none
+    ls /none | 1 no-node | no node at /none
+    set /none x | 1 no-node | no node at /none
+    delete /none | 1 no-node | no node at /none
+    create /none/child | 1 no-parent | the parent node /none does not exist: create it first
+    create /app | 1 node-exists | already exists at /app
+    delete /app/config | 1 not-empty | has children: delete them first
+    delete / | 1 undeletable | cannot be deleted
+    set /folkmoot/limits x | 1 reserved | only the kernel writes
+    set /app/config/port 82 --expect 0 | 1 bad-version | has version 1, not 0
+    delete /app/config/port --expect 7 | 1 bad-version | has version 1, not 7
+    set /app/config/port 82 --guard /app=1 | 1 guard-failed | the guard on /app does not hold: token 1
+    create /app/live/child | 1 ephemeral-parent | is ephemeral and cannot have children";
+
+const BAD_CALLS: &str = r#"
+    call /nowhere add | 1 unknown-mount | nothing is mounted at /nowhere
+    call /counter multiply | 1 unknown-operation | unknown operation "multiply"
+    call /counter add {"amount":"x"} | 1 bad-arguments | expected i64
+    call /counter add {"amount":1,"more":2} | 1 bad-arguments | unknown field `more`
+    call /counter add {"amount":1 | 1 bad-arguments | EOF while parsing
+    call /locks acquire {"name":"a//b"} | 1 bad-name | invalid name
+    call /locks release {"guard":"holders/a","token":1} | 1 not-holder | does not have this grant
+    lock locks -- true | 2 configuration | is not of the form MOUNT/NAME
+    lock /nowhere/a -- true | 1 unknown-mount | nothing is mounted at /nowhere
+    get /app --session-timeout 0.1 | 1 session-refused | the session timeout must be between 1000 and 300000 ms"#;
+
+const BAD_MOUNTS: &str = "
+    mount add /turnstile turnstile | 1 unknown-component | see `folkmoot plugin list`
+    mount add /counter/below lock | 1 mount-exists | conflicts with the mount at /counter
+    mount remove /app | 1 unknown-mount | nothing is mounted at /app";
+
+const BAD_OPTIONS: &str = r#"
+    get / --endpoints localhost | 2 configuration | "localhost" is not an address of the form HOST:PORT
+    get / --key ca.pem | 2 configuration | cannot read ca.pem"#;
+
+/// Runs each line of a table: a command line, its exit code and error code, and a part of its error
+/// message.
+fn refuse(cli: &Cli, table: &str) {
+    for case in table.trim().lines() {
+        let columns: Vec<_> = case.split(" | ").collect();
+        let [command, codes, says] = columns.try_into().unwrap();
+        let (exit, name) = codes.split_once(' ').unwrap();
+        let exit = exit.parse().unwrap();
+        cli.run(&words(command)).failed(exit, name, says);
     }
 }
 
@@ -59,7 +106,7 @@ fn refused_operations_change_nothing() {
     owner.line("the ephemeral node", |line| line.contains("/app/live"));
     let before = everything(&cli);
 
-    refuse_paths_and_versions(&cli);
+    refuse(&cli, BAD_PATHS_AND_VERSIONS);
     refuse_large_values_and_paths(&cli, &cluster.folder());
     refuse_calls(&cli);
     refuse_components(&cli, &cluster.folder());
@@ -88,83 +135,6 @@ fn refused_operations_change_nothing() {
     cli.run_ok(&[&lock[..], &["true"]].concat());
 }
 
-fn refuse_paths_and_versions(cli: &Cli) {
-    refuse(
-        cli,
-        &[
-            (
-                &["create", "app"],
-                1,
-                "bad-path",
-                "a path must begin with '/'",
-            ),
-            (&["create", "/a//b"], 1, "bad-path", "an empty component"),
-            (&["set", "/a/../b", "x"], 1, "bad-path", "'.' or '..'"),
-            (&["get", "app"], 1, "bad-path", "a path must begin with '/'"),
-            (
-                &["watch", "app"],
-                1,
-                "bad-path",
-                "a path must begin with '/'",
-            ),
-            (&["get", "/none"], 1, "no-node", "no node at /none"),
-            (&["stat", "/none"], 1, "no-node", "no node at /none"),
-            (&["ls", "/none"], 1, "no-node", "no node at /none"),
-            (&["set", "/none", "x"], 1, "no-node", "no node at /none"),
-            (&["delete", "/none"], 1, "no-node", "no node at /none"),
-            (
-                &["create", "/none/child"],
-                1,
-                "no-parent",
-                "the parent node /none does not exist: create it first",
-            ),
-            (
-                &["create", "/app"],
-                1,
-                "node-exists",
-                "already exists at /app",
-            ),
-            (
-                &["delete", "/app/config"],
-                1,
-                "not-empty",
-                "has children: delete them first",
-            ),
-            (&["delete", "/"], 1, "undeletable", "cannot be deleted"),
-            (
-                &["set", "/folkmoot/limits", "x"],
-                1,
-                "reserved",
-                "only the kernel writes",
-            ),
-            (
-                &["set", "/app/config/port", "82", "--expect", "0"],
-                1,
-                "bad-version",
-                "has version 1, not 0",
-            ),
-            (
-                &["delete", "/app/config/port", "--expect", "7"],
-                1,
-                "bad-version",
-                "has version 1, not 7",
-            ),
-            (
-                &["set", "/app/config/port", "82", "--guard", "/app=1"],
-                1,
-                "guard-failed",
-                "the guard on /app does not hold: token 1",
-            ),
-            (
-                &["create", "/app/live/child"],
-                1,
-                "ephemeral-parent",
-                "is ephemeral and cannot have children",
-            ),
-        ],
-    );
-}
-
 fn refuse_large_values_and_paths(cli: &Cli, folder: &Path) {
     for (bytes, says) in [
         (1024 * 1024 + 1, "1048577 bytes of a value, at most 1048576"),
@@ -177,80 +147,12 @@ fn refuse_large_values_and_paths(cli: &Cli, folder: &Path) {
             .failed(1, "too-large", says);
     }
     let deep = "/a".repeat(33);
-    refuse(cli, &[(&["create", &deep], 1, "bad-path", "32 components")]);
+    cli.run(&["create", &deep])
+        .failed(1, "bad-path", "32 components");
 }
 
 fn refuse_calls(cli: &Cli) {
-    refuse(
-        cli,
-        &[
-            (
-                &["call", "/nowhere", "add"],
-                1,
-                "unknown-mount",
-                "nothing is mounted at /nowhere",
-            ),
-            (
-                &["call", "/counter", "multiply"],
-                1,
-                "unknown-operation",
-                "unknown operation \"multiply\"",
-            ),
-            (
-                &["call", "/counter", "add", r#"{"amount": "x"}"#],
-                1,
-                "bad-arguments",
-                "expected i64",
-            ),
-            (
-                &["call", "/counter", "add", r#"{"amount": 1, "more": 2}"#],
-                1,
-                "bad-arguments",
-                "unknown field `more`",
-            ),
-            (
-                &["call", "/counter", "add", r#"{"amount": 1"#],
-                1,
-                "bad-arguments",
-                "EOF while parsing",
-            ),
-            (
-                &["call", "/locks", "acquire", r#"{"name": "a//b"}"#],
-                1,
-                "bad-name",
-                "invalid name",
-            ),
-            (
-                &[
-                    "call",
-                    "/locks",
-                    "release",
-                    r#"{"guard": "holders/a", "token": 1}"#,
-                ],
-                1,
-                "not-holder",
-                "does not have this grant",
-            ),
-            (
-                &["lock", "locks", "--", "true"],
-                2,
-                "configuration",
-                "is not of the form MOUNT/NAME",
-            ),
-            (
-                &["lock", "/nowhere/a", "--", "true"],
-                1,
-                "unknown-mount",
-                "nothing is mounted at /nowhere",
-            ),
-            (
-                &["get", "/app", "--session-timeout", "0.1"],
-                1,
-                "session-refused",
-                "the session timeout must be between 1000 and 300000 ms",
-            ),
-        ],
-    );
+    refuse(cli, BAD_CALLS);
     assert_eq!(cli.run(&["get", "/app", "--no-such-flag"]).code, Some(2));
 }
 
@@ -295,35 +197,9 @@ fn refuse_components(cli: &Cli, folder: &Path) {
             .failed(1, "component-refused", says);
     }
     let missing = folder.join("missing.wasm");
-    refuse(
-        cli,
-        &[
-            (
-                &["plugin", "install", &missing.to_string_lossy()],
-                2,
-                "configuration",
-                "missing.wasm: No such file",
-            ),
-            (
-                &["mount", "add", "/turnstile", "turnstile"],
-                1,
-                "unknown-component",
-                "see `folkmoot plugin list`",
-            ),
-            (
-                &["mount", "add", "/counter/below", "lock"],
-                1,
-                "mount-exists",
-                "conflicts with the mount at /counter",
-            ),
-            (
-                &["mount", "remove", "/app"],
-                1,
-                "unknown-mount",
-                "nothing is mounted at /app",
-            ),
-        ],
-    );
+    cli.run(&["plugin", "install", &missing.to_string_lossy()])
+        .failed(2, "configuration", "missing.wasm: No such file");
+    refuse(cli, BAD_MOUNTS);
 }
 
 /// Creates a component that imports an instance with one function.
@@ -400,23 +276,7 @@ fn clients_that_cannot_connect_report_why() {
     );
 
     let cli = cluster.cli();
-    refuse(
-        &cli,
-        &[
-            (
-                &["get", "/", "--endpoints", "localhost"],
-                2,
-                "configuration",
-                "\"localhost\" is not an address of the form HOST:PORT",
-            ),
-            (
-                &["get", "/", "--key", "ca.pem"],
-                2,
-                "configuration",
-                "cannot read ca.pem",
-            ),
-        ],
-    );
+    refuse(&cli, BAD_OPTIONS);
     let [nobody] = free_ports(1).try_into().unwrap();
     let nobody = format!("127.0.0.1:{nobody}");
     for command in [["get", "/"], ["cluster", "status"]] {
@@ -456,17 +316,17 @@ fn clients_that_cannot_connect_report_why() {
         "the server's certificate is not trusted",
     );
     // A server's certificate is not valid for a client, and the servers' port rejects clients.
-    let member = cluster.server_folder(1);
-    let as_member = cli
+    let folder = cluster.server_folder(1);
+    let as_server = cli
         .clone()
-        .with("FOLKMOOT_CERTIFICATE", member.join("server.pem"))
-        .with("FOLKMOOT_KEY", member.join("server.key"));
-    as_member.run(&["get", "/", "--timeout", "3"]).failed(
+        .with("FOLKMOOT_CERTIFICATE", folder.join("server.pem"))
+        .with("FOLKMOOT_KEY", folder.join("server.key"));
+    as_server.run(&["get", "/", "--timeout", "3"]).failed(
         3,
         "no-server-reachable",
         "the server rejected this client's certificate",
     );
-    let config = fs::read_to_string(member.join("server.toml")).unwrap();
+    let config = fs::read_to_string(folder.join("server.toml")).unwrap();
     let peer = config
         .lines()
         .find_map(|line| line.strip_prefix("listen = "))

@@ -2,6 +2,8 @@
 
 use folkmoot_e2e::{Cluster, Signal, guest};
 
+use crate::support::start_script;
+
 const ACQUIRE: [&str; 4] = ["call", "/locks", "acquire", r#"{"name": "one"}"#];
 
 #[test]
@@ -9,14 +11,7 @@ fn a_call_that_waits_is_noted_and_can_be_limited() {
     let cluster = Cluster::start(1);
     let cli = cluster.cli();
     cli.install_standard_plugins();
-    let holder = cli.start(&[
-        "lock",
-        "/locks/one",
-        "--",
-        "sh",
-        "-c",
-        "echo held; sleep 60",
-    ]);
+    let holder = start_script(&cli, "lock /locks/one", "echo held; sleep 60");
     holder.line("the lock", |line| line == "held");
 
     let limited = cli.run(&[&ACQUIRE[..], &["--wait", "0.2"]].concat());

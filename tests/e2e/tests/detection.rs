@@ -2,23 +2,11 @@
 
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, wait_until};
 
+use crate::support::idle_member;
+
 /// Joins a member whose session does not expire during this test.
 fn member(cli: &Cli, id: &str) -> Process {
-    let process = cli.start(&[
-        "member",
-        "join",
-        "workers",
-        "--id",
-        id,
-        "--session-timeout",
-        "30",
-        "--",
-        "sh",
-        "-c",
-        "echo joined; exec sleep 1000",
-    ]);
-    process.line("a member that has joined", |line| line == "joined");
-    process
+    idle_member(cli, &format!("workers --id {id} --session-timeout 30"))
 }
 
 fn wait_for_state(cli: &Cli, id: &str, expected: &str) {

@@ -9,6 +9,8 @@ use folkmoot_e2e::{Address, Cli, Process, Signal, guest, server, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::support::runtime;
+
 const ARCHIVE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/../released/a0d3d01/cluster.tar.gz"
@@ -168,10 +170,7 @@ fn a_server_with_a_present_certificate_joins() {
 fn the_former_lock_is_released_and_upgraded_with_its_waiters() {
     let released = Released::unpack();
     let (server, cli) = (released.start(), released.cli());
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    runtime.unwrap().block_on(async {
+    runtime().block_on(async {
         let context = folkmoot_client::ContextChoice {
             context: Some(released.path("cluster/context.toml")),
             ..Default::default()

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use folkmoot_client::{
-    Client, ContextChoice, Election, GrantError, GrantGuard, GrantRequest, Lock, Queue, Semaphore,
-    Session, SessionState,
+    Client, Election, GrantError, GrantGuard, GrantRequest, Lock, Queue, Semaphore, Session,
+    SessionState,
 };
 use folkmoot_e2e::{Cli, Cluster, PATIENCE, Process, Signal, wait_until};
 use serde_json::{Value, json};
+
+use crate::support::{client_config, runtime};
 
 /// A job that prints `runs`, and `stopped` after it has handled SIGTERM.
 const JOB: &str = "trap 'echo stopped | tee -a order; exit' TERM; echo runs; sleep 600 & wait";
@@ -31,14 +33,9 @@ fn with_sessions<T: Future<Output = ()>>(
     timeout: Duration,
     test: impl FnOnce(Session, Session) -> T,
 ) {
-    let choice = ContextChoice {
-        context: Some(cluster.folder().join("context.toml")),
-        ..ContextChoice::default()
-    };
-    let mut config = choice.resolve().unwrap();
+    let mut config = client_config(cluster);
     config.session_timeout = timeout;
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    runtime.enable_all().build().unwrap().block_on(async {
+    runtime().block_on(async {
         let client = Client::connect(config).await.unwrap();
         let one = client.open_session().await.unwrap();
         let two = client.open_session().await.unwrap();
@@ -60,7 +57,7 @@ fn contest(cli: &Cli, lock: &str, options: &[&str]) -> (Process, Process) {
 fn rows(shown: &Value, title: &str) -> Vec<Value> {
     let mut tables = shown["tables"].as_array().unwrap().iter();
     let table = tables.find(|table| table["title"] == title);
-    table.map_or_else(Vec::new, |of| of["rows"].as_array().unwrap().clone())
+    table.map_or_else(Vec::new, |found| found["rows"].as_array().unwrap().clone())
 }
 
 #[test]

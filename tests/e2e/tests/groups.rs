@@ -3,28 +3,14 @@
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, wait_until};
 use serde_json::Value;
 
+use crate::support::{idle_member, start_script};
+
 /// Joins a member that prints its environment and sleeps.
 fn worker(cli: &Cli, id: &str, zone: &str, timeout: &str) -> Process {
     let script = "echo \"$FOLKMOOT_GROUP $FOLKMOOT_MEMBER $FOLKMOOT_GUARD\"; exec sleep 1000";
-    let process = cli.start(&[
-        "member",
-        "join",
-        "workers",
-        "--id",
-        id,
-        "--address",
-        "10.0.0.1:80",
-        "--zone",
-        zone,
-        "--meta",
-        "role=db",
-        "--session-timeout",
-        timeout,
-        "--",
-        "sh",
-        "-c",
-        script,
-    ]);
+    let spec = format!("--id {id} --address 10.0.0.1:80 --zone {zone} --meta role=db");
+    let join = format!("member join workers {spec} --session-timeout {timeout}");
+    let process = start_script(cli, &join, script);
     let begins = format!("workers {id} /folkmoot/groups/workers/live/{id}=");
     process.line("the environment of the member", |line| {
         line.starts_with(&begins)
@@ -138,17 +124,7 @@ fn invalid_member_data_is_refused() {
 fn a_restart_is_announced_when_the_command_ends() {
     let cluster = Cluster::start(1);
     let cli = cluster.cli();
-    let mut join = vec!["member", "join", "workers", "--id", "w1"];
-    join.extend([
-        "--restart-delay",
-        "3600",
-        "--",
-        "sh",
-        "-c",
-        "echo joined; exec sleep 1000",
-    ]);
-    let mut worker = cli.start(&join);
-    worker.line("a member that has joined", |line| line == "joined");
+    let mut worker = idle_member(&cli, "workers --id w1 --restart-delay 3600");
     let member = || cli.ask(&["member", "list", "workers"])[0].clone();
     assert_eq!(member()["restart_delay_ms"], Value::Null, "{}", member());
     worker.signal(Signal::TERM);

@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use folkmoot_client::{
-    Client, ContextChoice, Grant, Group, MemberSpec, PartitionHandler, PartitionId, PartitionOwner,
+    Client, Grant, Group, MemberSpec, PartitionHandler, PartitionId, PartitionOwner,
 };
 use folkmoot_e2e::Cluster;
+
+use crate::support::{client_config, runtime, words};
 
 /// A handler without any work for its partitions.
 struct Nothing;
@@ -49,16 +51,9 @@ fn partitions_move_away_from_an_overloaded_member() {
     let cluster = Cluster::start(3);
     let cli = cluster.cli();
     cli.install("policies/load-aware");
-    let choice = ContextChoice {
-        context: Some(cluster.folder().join("context.toml")),
-        ..ContextChoice::default()
-    };
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
+    let runtime = runtime();
     let (client, members) = runtime.block_on(async {
-        let client = Client::connect(choice.resolve().unwrap()).await.unwrap();
+        let client = Client::connect(client_config(&cluster)).await.unwrap();
         let mut members = Vec::new();
         for id in ["w1", "w2"] {
             let session = client.open_session().await.unwrap();
@@ -69,7 +64,7 @@ fn partitions_move_away_from_an_overloaded_member() {
         (client, members)
     });
     let create = "partition create shards --ranges 4 --policy load-aware --approval-percent 100";
-    cli.run_ok(&create.split(' ').collect::<Vec<_>>());
+    cli.run_ok(&words(create));
     runtime.block_on(async {
         let all: BTreeSet<PartitionId> = (0..4).map(PartitionId).collect();
         until(&members, &all, 2).await;

@@ -27,6 +27,7 @@ mod s3;
 mod servers;
 mod sharded_kv;
 mod standard_plugins;
+mod support;
 mod text;
 mod top;
 mod upgrades;

@@ -2,31 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use folkmoot_client::{Client, ContextChoice, Group, MemberSpec, Refusal, WriteError};
+use folkmoot_client::{Client, Group, MemberSpec, Refusal, WriteError};
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, guest, wait_until};
 use serde_json::Value;
 
+use crate::support::{client_config, idle_member, runtime, words};
+
 /// Joins a member that does not use the partition API. Its partitions are taken by force.
 fn member(cli: &Cli, id: &str, zone: &str, timeout: &str) -> Process {
-    let process = cli.start(&[
-        "member",
-        "join",
-        "workers",
-        "--id",
-        id,
-        "--zone",
-        zone,
-        "--address",
-        "10.0.0.1:80",
-        "--session-timeout",
-        timeout,
-        "--",
-        "sh",
-        "-c",
-        "echo joined; exec sleep 1000",
-    ]);
-    process.line("a member that has joined", |line| line == "joined");
-    process
+    let options = format!("--zone {zone} --address 10.0.0.1:80 --session-timeout {timeout}");
+    idle_member(cli, &format!("workers --id {id} {options}"))
 }
 
 fn map(cli: &Cli) -> Value {
@@ -54,7 +39,7 @@ fn owners(map: &Value) -> BTreeMap<String, Vec<(u64, u64)>> {
 
 fn counts(cli: &Cli) -> Vec<(String, usize)> {
     let owners = owners(&map(cli)).into_iter();
-    owners.map(|(member, of)| (member, of.len())).collect()
+    owners.map(|(id, owned)| (id, owned.len())).collect()
 }
 
 fn wait_for_counts(cli: &Cli, expected: &[(&str, usize)]) {
@@ -71,8 +56,8 @@ fn wait_for_counts(cli: &Cli, expected: &[(&str, usize)]) {
 
 fn owner_of(cli: &Cli, partition: u64) -> String {
     let owners = owners(&map(cli));
-    let owns = |of: &Vec<(u64, u64)>| of.iter().any(|(id, _)| *id == partition);
-    let owner = owners.iter().find(|(_, of)| owns(of));
+    let owns = |owned: &Vec<(u64, u64)>| owned.iter().any(|(id, _)| *id == partition);
+    let owner = owners.iter().find(|(_, owned)| owns(owned));
     owner.map_or_else(String::new, |(member, _)| member.clone())
 }
 
@@ -84,19 +69,8 @@ fn wait_for_owner(cli: &Cli, partition: u64, member: &str) {
     );
 }
 
-const CREATE: [&str; 11] = [
-    "partition",
-    "create",
-    "workers",
-    "--ranges",
-    "12",
-    "--readiness",
-    "false",
-    "--offline-delay",
-    "0.5",
-    "--revoke-timeout",
-    "0",
-];
+const CREATE: &str =
+    "partition create workers --ranges 12 --readiness false --offline-delay 0.5 --revoke-timeout 0";
 
 #[test]
 fn partitions_move_when_members_join_drain_and_fail() {
@@ -108,7 +82,7 @@ fn partitions_move_when_members_join_drain_and_fail() {
         member(&cli, "w2", "b", "10"),
         member(&cli, "w3", "c", "10"),
     );
-    let created = cli.ask(&CREATE);
+    let created = cli.ask(&words(CREATE));
     assert_eq!(created["partitions"], 12);
     wait_for_counts(&cli, &[("w1", 4), ("w2", 4), ("w3", 4)]);
 
@@ -121,8 +95,8 @@ fn partitions_move_when_members_join_drain_and_fail() {
     let explained = cli.ask(&["partition", "explain", "workers", &partition.to_string()]);
     let members = explained["members"].as_array().unwrap();
     let has = |id: &str| {
-        let of = members.iter().find(|member| member["member"] == id);
-        of.map(|of| (of["has"].clone(), of["reasons_against"].clone()))
+        let row = members.iter().find(|member| member["member"] == id);
+        row.map(|row| (row["has"].clone(), row["reasons_against"].clone()))
     };
     let may = Value::Array(Vec::new());
     assert_eq!(has(&owned_by), Some(("owner".into(), may)));
@@ -160,8 +134,8 @@ fn partitions_move_when_members_join_drain_and_fail() {
     );
     wait_for_owner(&cli, 5, "w2");
     watcher.document("the move", |map| {
-        let of = map["partitions"].as_array()?.get(5)?;
-        (of["owner"]["member"] == "w2" && of["why"] == "request").then_some(())
+        let row = map["partitions"].as_array()?.get(5)?;
+        (row["owner"]["member"] == "w2" && row["why"] == "request").then_some(())
     });
 
     // The map can be removed only after its members are gone.
@@ -181,9 +155,9 @@ fn operators_freeze_pin_and_configure_partitions() {
     let cluster = Cluster::start(1);
     let cli = cluster.cli();
     let _members = [member(&cli, "w1", "a", "10"), member(&cli, "w2", "b", "10")];
-    cli.run_ok(&CREATE);
+    cli.run_ok(&words(CREATE));
     wait_for_counts(&cli, &[("w1", 6), ("w2", 6)]);
-    let of = |id: u64| map(&cli)["partitions"][id as usize].clone();
+    let row = |id: u64| map(&cli)["partitions"][id as usize].clone();
     let other = |id: u64| {
         if owner_of(&cli, id) == "w1" {
             "w2"
@@ -193,7 +167,7 @@ fn operators_freeze_pin_and_configure_partitions() {
     };
 
     cli.run_ok(&["partition", "freeze", "workers", "0-1"]);
-    assert_eq!(of(1)["frozen"], true);
+    assert_eq!(row(1)["frozen"], true);
     cli.run(&["partition", "move", "workers", "1", other(1)])
         .failed(1, "partition-busy", "frozen");
     cli.run_ok(&["partition", "unfreeze", "workers", "0-1"]);
@@ -203,7 +177,7 @@ fn operators_freeze_pin_and_configure_partitions() {
 
     let pinned = owner_of(&cli, 2);
     cli.run_ok(&["partition", "pin", "workers", "2", "--to", &pinned]);
-    assert_eq!(of(2)["pin"], pinned.as_str());
+    assert_eq!(row(2)["pin"], pinned.as_str());
     cli.run(&["partition", "move", "workers", "2", other(2)])
         .failed(1, "partition-busy", "pinned");
     // A pin must not contradict the allowed members.
@@ -228,23 +202,14 @@ fn operators_freeze_pin_and_configure_partitions() {
         cli.run_ok(&["partition", "set", "workers", "3", "--weight", weight]);
     }
     assert_eq!(
-        of(3)["weights"],
+        row(3)["weights"],
         serde_json::json!([0, 0, 0, 4_398_046_511_104_u64])
     );
-    let both = [
-        "partition",
-        "set",
-        "workers",
-        "3",
-        "--weight",
-        "2",
-        "--label",
-        "acme/eu",
-    ];
+    let both = words("partition set workers 3 --weight 2 --label acme/eu");
     cli.run_ok(&both);
-    assert_eq!(of(3)["weights"], serde_json::json!([2]));
+    assert_eq!(row(3)["weights"], serde_json::json!([2]));
     assert_eq!(
-        (&of(3)["label"], &of(2)["label"]),
+        (&row(3)["label"], &row(2)["label"]),
         (&"acme/eu".into(), &"".into())
     );
     for (weight, says) in [("4398046511105", "at most"), ("1,1,1,1,1", "1 to 4")] {
@@ -252,7 +217,7 @@ fn operators_freeze_pin_and_configure_partitions() {
             .failed(1, "bad-map", says);
     }
 
-    let token = of(4)["owner"]["token"].clone();
+    let token = row(4)["owner"]["token"].clone();
     cli.run_ok(&["partition", "split", "workers", "4"]);
     let partitions = map(&cli)["partitions"].as_array().unwrap().len();
     assert_eq!(partitions, 13);
@@ -266,13 +231,7 @@ fn operators_freeze_pin_and_configure_partitions() {
     );
 
     // Options that are not given keep their values.
-    cli.run_ok(&[
-        "partition",
-        "configure",
-        "workers",
-        "--min-residence",
-        "1.5",
-    ]);
+    cli.run_ok(&words("partition configure workers --min-residence 1.5"));
     let config = map(&cli)["config"].clone();
     assert_eq!(config["min_residence_ms"], 1500);
     assert_eq!(config["revoke_timeout_ms"], 0);
@@ -307,7 +266,7 @@ fn an_authors_component_is_judged_without_a_cluster() {
     let home = tempfile::tempdir().unwrap();
     let cli = Cli::at_home(home.path());
     let simulate = "partition simulate --members 6 --partitions 24 --churn zone-loss --policy";
-    let simulate: Vec<&str> = simulate.split(' ').collect();
+    let simulate = words(simulate);
     let with = |more: &[&str]| cli.run(&[simulate.as_slice(), more].concat());
 
     let sticky = guest("policies/sticky-balanced").display().to_string();
@@ -338,8 +297,7 @@ fn invalid_partition_commands_are_refused_with_a_code() {
     let cluster = Cluster::start(1);
     let cli = cluster.cli();
     let refused = |arguments: &str, (exit, code): (i32, &str), says: &str| {
-        let words: Vec<&str> = arguments.split(' ').collect();
-        cli.run(&[&["partition"], words.as_slice()].concat())
+        cli.run(&words(&format!("partition {arguments}")))
             .failed(exit, code, says);
     };
     let bad_map = (1, "bad-map");
@@ -410,23 +368,14 @@ fn invalid_partition_commands_are_refused_with_a_code() {
         "explain g x",
         "map g --count 1",
     ] {
-        let words: Vec<&str> = usage.split(' ').collect();
-        let ran = cli.run(&[&["partition"], words.as_slice()].concat());
+        let ran = cli.run(&words(&format!("partition {usage}")));
         assert_eq!(ran.code, Some(2), "{ran}");
     }
 
     // The partitions of an empty group have no owners.
-    cli.run_ok(&[
-        "partition",
-        "create",
-        "g",
-        "--ranges",
-        "4",
-        "--replicas",
-        "3",
-        "--readiness",
-        "false",
-    ]);
+    cli.run_ok(&words(
+        "partition create g --ranges 4 --replicas 3 --readiness false",
+    ));
     refused(
         "create g --ranges 4",
         (1, "map-exists"),
@@ -444,26 +393,14 @@ fn invalid_partition_commands_are_refused_with_a_code() {
         .failed(1, "unknown-member", "no member w1");
 
     // With fewer members than replicas, each partition has one replica on each member.
-    let join = [
-        "member",
-        "join",
-        "g",
-        "--id",
-        "w1",
-        "--",
-        "sh",
-        "-c",
-        "echo joined; exec sleep 1000",
-    ];
-    let worker = cli.start(&join);
-    worker.line("a member that has joined", |line| line == "joined");
+    let _worker = idle_member(&cli, "g --id w1");
     let replicas = || {
         let map = cli.ask(&["partition", "map", "g"]);
         let partitions = map["partitions"].as_array()?.iter();
-        let each = partitions.map(|of| {
+        let each = partitions.map(|row| {
             (
-                of["owner"]["member"] == "w1",
-                of["replicas"].as_array().map(Vec::len),
+                row["owner"]["member"] == "w1",
+                row["replicas"].as_array().map(Vec::len),
             )
         });
         Some(each.collect::<Vec<_>>())
@@ -490,16 +427,8 @@ fn invalid_partition_commands_are_refused_with_a_code() {
 #[test]
 fn ten_megabytes_of_metadata_are_refused() {
     let cluster = Cluster::start(1);
-    let choice = ContextChoice {
-        context: Some(cluster.folder().join("context.toml")),
-        ..ContextChoice::default()
-    };
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
-    runtime.block_on(async {
-        let client = Client::connect(choice.resolve().unwrap()).await.unwrap();
+    runtime().block_on(async {
+        let client = Client::connect(client_config(&cluster)).await.unwrap();
         let session = client.open_session().await.unwrap();
         let mut spec = MemberSpec::at("10.0.0.1:80");
         spec.meta.insert("k".to_owned(), "v".repeat(10_000_000));
@@ -525,7 +454,7 @@ fn a_candidate_is_compared_with_what_plans_a_map() {
     let cluster = Cluster::start(1);
     let cli = cluster.cli();
     let _members = [member(&cli, "w1", "a", "10"), member(&cli, "w2", "b", "10")];
-    cli.run_ok(&CREATE);
+    cli.run_ok(&words(CREATE));
     wait_for_counts(&cli, &[("w1", 6), ("w2", 6)]);
     let before = owners(&map(&cli));
 

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use folkmoot_client::{
-    Barrier, CallError, Client, ContextChoice, Latch, Multi, NodeKind, PutOptions, Queue,
-    RateLimit, Session,
+    Barrier, CallError, Client, Latch, Multi, NodeKind, PutOptions, Queue, RateLimit, Session,
 };
 use folkmoot_e2e::Cluster;
+
+use crate::support::{client_config, runtime};
 
 /// Runs a test with two sessions in a cluster with this plugin.
 fn with_plugin<T: Future<Output = ()>>(
@@ -17,16 +18,8 @@ fn with_plugin<T: Future<Output = ()>>(
     let cli = cluster.cli();
     cli.install(plugin);
     cli.run_ok(&["mount", "add", mount, plugin]);
-    let choice = ContextChoice {
-        context: Some(cluster.folder().join("context.toml")),
-        ..ContextChoice::default()
-    };
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
-    runtime.block_on(async {
-        let client = Client::connect(choice.resolve().unwrap()).await.unwrap();
+    runtime().block_on(async {
+        let client = Client::connect(client_config(&cluster)).await.unwrap();
         let one = client.open_session().await.unwrap();
         let two = client.open_session().await.unwrap();
         test(one, two).await;

@@ -3,6 +3,8 @@
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, wait_until};
 use serde_json::Value;
 
+use crate::support::words;
+
 fn worker(cli: &Cli, id: &str, zone: &str, timeout: &str) -> Process {
     let mut arguments = vec!["worker", "--id", id, "--zone", zone];
     arguments.extend(["--session-timeout", timeout]);
@@ -53,15 +55,9 @@ fn no_acknowledged_write_is_lost_and_no_read_is_wrong_while_shards_move() {
     let killed = worker(&cli, "w1", "a", "3");
     let _stays = worker(&cli, "w2", "b", "15");
     let mut drained = worker(&cli, "w3", "c", "15");
-    cli.run_ok(&[
-        "partition",
-        "create",
-        "shards",
-        "--ranges",
-        "12",
-        "--offline-delay",
-        "0.5",
-    ]);
+    cli.run_ok(&words(
+        "partition create shards --ranges 12 --offline-delay 0.5",
+    ));
     wait_for(&cli, "four partitions each", || {
         ["w1", "w2", "w3"]
             .iter()

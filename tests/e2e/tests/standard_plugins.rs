@@ -2,15 +2,13 @@
 
 use std::fs;
 
-use folkmoot_client::{Client, ContextChoice, Counter};
+use folkmoot_client::{Client, Counter};
 use folkmoot_e2e::{Cli, Cluster, PATIENCE, Process, Ran, Signal, free_ports, guest};
 use serde_json::{Value, json};
 
-const REMEDY: &str = "run `folkmoot plugin install --standard`";
+use crate::support::{client_config, words};
 
-fn words(command: &str) -> Vec<&str> {
-    command.split(' ').collect()
-}
+const REMEDY: &str = "run `folkmoot plugin install --standard`";
 
 /// Runs a command that must succeed, and returns its notes.
 fn notes(cli: &Cli, command: &str) -> String {
@@ -240,11 +238,7 @@ fn existing_plugins_mounts_and_nodes_do_not_change() {
 #[tokio::test]
 async fn the_error_of_a_program_names_the_command() {
     let cluster = Cluster::start(1);
-    let choice = ContextChoice {
-        context: Some(cluster.folder().join("context.toml")),
-        ..ContextChoice::default()
-    };
-    let client = Client::connect(choice.resolve().unwrap()).await.unwrap();
+    let client = Client::connect(client_config(&cluster)).await.unwrap();
     let session = client.open_session().await.unwrap();
     for (path, is_standard) in [("/counter", true), ("/tally", false)] {
         let error = Counter::new(&session, path).add(1).await.unwrap_err();

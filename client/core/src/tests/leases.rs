@@ -102,7 +102,7 @@ fn attaching_to_another_session_is_a_violation() {
         last_id: RequestId::ZERO,
         zxid: Zxid(8),
     };
-    let handled = script.core.handle_frame(script.now, script.server, other);
+    let handled = script.try_receive(other);
     assert!(
         matches!(handled, Err(Violation::OtherSession { .. })),
         "{handled:?}"

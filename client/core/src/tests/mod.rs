@@ -96,8 +96,11 @@ impl Script {
     }
 
     fn receive(&mut self, frame: ServerFrame) {
-        let handled = self.core.handle_frame(self.now, self.server, frame);
-        assert_eq!(handled, Ok(()));
+        assert_eq!(self.try_receive(frame), Ok(()));
+    }
+
+    fn try_receive(&mut self, frame: ServerFrame) -> Result<(), Violation> {
+        self.core.handle_frame(self.now, self.server, frame)
     }
 
     fn pass(&mut self, millis: u64) {
@@ -244,9 +247,7 @@ fn a_reply_out_of_order_is_a_violation() {
     script.submit();
     script.submit();
     script.sent();
-    let handled = script
-        .core
-        .handle_frame(script.now, script.server, reply(2, DONE));
+    let handled = script.try_receive(reply(2, DONE));
     let expected = RequestId(1);
     assert_eq!(
         handled,
@@ -261,9 +262,7 @@ fn a_reply_out_of_order_is_a_violation() {
 fn a_reply_to_an_unsent_request_is_a_violation() {
     let mut script = Script::open();
     script.submit();
-    let handled = script
-        .core
-        .handle_frame(script.now, script.server, reply(1, DONE));
+    let handled = script.try_receive(reply(1, DONE));
     assert!(
         matches!(handled, Err(Violation::ReplyOutOfOrder { .. })),
         "{handled:?}"

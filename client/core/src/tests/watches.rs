@@ -23,6 +23,11 @@ fn changes(path: &str) -> Vec<Change> {
     }]
 }
 
+fn progress(zxid: u64) -> ServerFrame {
+    let (watch, zxid) = (WatchId(1), Zxid(zxid));
+    ServerFrame::Progress { watch, zxid }
+}
+
 fn events(zxid: u64, path: &str, last: bool) -> ServerFrame {
     ServerFrame::Events {
         watch: WatchId(1),
@@ -37,10 +42,7 @@ fn an_incomplete_transaction_is_dropped_and_delivered_completely_later() {
     let mut script = Script::open();
     script.core.submit_watch(recursive(None, false));
     script.sent();
-    script.receive(ServerFrame::Progress {
-        watch: WatchId(1),
-        zxid: Zxid(8),
-    });
+    script.receive(progress(8));
     script.receive(events(9, "/a", true));
     script.receive(events(12, "/b", false));
     script.watch_events();
@@ -66,14 +68,8 @@ fn a_watch_without_events_resumes_from_its_progress() {
     let mut script = Script::open();
     script.core.submit_watch(recursive(None, false));
     script.sent();
-    script.receive(ServerFrame::Progress {
-        watch: WatchId(1),
-        zxid: Zxid(8),
-    });
-    script.receive(ServerFrame::Progress {
-        watch: WatchId(1),
-        zxid: Zxid(5000),
-    });
+    script.receive(progress(8));
+    script.receive(progress(5000));
     let expected = [
         WatchEvent::Began(Zxid(8)),
         WatchEvent::Progress(Zxid(8)),
@@ -90,9 +86,7 @@ fn a_repeated_event_is_a_violation() {
     script.core.submit_watch(recursive(Some(8), false));
     script.sent();
     script.receive(events(9, "/a", true));
-    let handled = script
-        .core
-        .handle_frame(script.now, script.server, events(9, "/a", true));
+    let handled = script.try_receive(events(9, "/a", true));
     assert!(
         matches!(handled, Err(Violation::EventOutOfOrder { .. })),
         "{handled:?}"
@@ -134,8 +128,8 @@ fn only_an_incomplete_snapshot_is_read_again() {
     );
 }
 
-#[test]
-fn every_server_is_tried_before_a_watch_ends_as_compacted() {
+/// Server 1, and then the others, answer a watch with `Compacted`. The client moves between them.
+fn compacted_everywhere(others: [u64; 2]) -> Script {
     let mut script = Script::open();
     script.core.submit_watch(recursive(Some(3), false));
     script.outputs();
@@ -143,7 +137,7 @@ fn every_server_is_tried_before_a_watch_ends_as_compacted() {
         watch: WatchId(1),
         reason: WatchEnd::Compacted { floor: Zxid(50) },
     };
-    for next in 2..=3 {
+    for next in others {
         script.sent();
         script.receive(ended());
         let outputs = script.outputs();
@@ -153,6 +147,12 @@ fn every_server_is_tried_before_a_watch_ends_as_compacted() {
     }
     script.sent();
     script.receive(ended());
+    script
+}
+
+#[test]
+fn every_server_is_tried_before_a_watch_ends_as_compacted() {
+    let mut script = compacted_everywhere([2, 3]);
     assert_eq!(
         script.watch_events(),
         [WatchEvent::Ended(WatchError::Compacted { floor: Zxid(50) })]
@@ -161,24 +161,8 @@ fn every_server_is_tried_before_a_watch_ends_as_compacted() {
 
 #[test]
 fn an_unreachable_server_does_not_keep_a_watch_from_ending_as_compacted() {
-    let mut script = Script::open();
-    script.core.submit_watch(recursive(Some(3), false));
-    script.outputs();
-    let ended = || ServerFrame::WatchEnded {
-        watch: WatchId(1),
-        reason: WatchEnd::Compacted { floor: Zxid(50) },
-    };
     // Server 3 is down.
-    for next in [2, 1] {
-        script.sent();
-        script.receive(ended());
-        let outputs = script.outputs();
-        assert!(matches!(&outputs[..], [Output::Move { .. }]), "{outputs:?}");
-        script.reconnect(next, 7, 0);
-        script.outputs();
-    }
-    script.sent();
-    script.receive(ended());
+    let mut script = compacted_everywhere([2, 1]);
     assert_eq!(
         script.outputs(),
         [Output::Watch(

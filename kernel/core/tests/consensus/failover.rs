@@ -9,7 +9,7 @@ use crate::consensus::script::run;
 
 fn sent_at(machine: &mut Consensus, ms: u64) -> Vec<(u64, ConsensusMessage)> {
     machine.handle_timeout(at(ms));
-    sent(&drain(machine))
+    drain_sent(machine)
 }
 
 /// The connection between the followers is still being opened when the leader ends.
@@ -75,8 +75,7 @@ fn a_repeated_vote_does_not_postpone_the_next_election() {
     let mut machine = follower(3, &[3]);
     let request = vote_request(4, false, (2, 3));
     machine.handle_message(at(0), server(2), request.clone());
-    let write = persist_id(&drain(&mut machine));
-    machine.handle_durable(at(0), write);
+    make_durable(&mut machine, at(0));
     for ms in (50..=1000).step_by(50) {
         machine.handle_message(at(ms), server(2), request.clone());
         assert!(sent_at(&mut machine, ms).contains(&(2, vote_reply(4, false, true))));

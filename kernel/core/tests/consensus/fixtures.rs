@@ -141,8 +141,7 @@ pub(crate) fn leader_of(voters: u64, in_term: u64, terms: &[u64]) -> (Consensus,
     for voter in 2..=voters / 2 + 1 {
         machine.handle_message(at(1000), server(voter), vote_reply(in_term + 1, true, true));
     }
-    let write = persist_id(&drain(&mut machine));
-    machine.handle_durable(at(1000), write);
+    make_durable(&mut machine, at(1000));
     for voter in 2..=voters / 2 + 1 {
         machine.handle_message(
             at(1000),
@@ -203,6 +202,41 @@ pub(crate) fn sent(actions: &[Action]) -> Vec<(u64, ConsensusMessage)> {
         _ => None,
     });
     sends.collect()
+}
+
+/// Takes all queued actions, and returns the sent messages with their receivers.
+pub(crate) fn drain_sent(machine: &mut Consensus) -> Vec<(u64, ConsensusMessage)> {
+    sent(&drain(machine))
+}
+
+/// Takes all queued actions, which send nothing or one append to server 2. Returns the index that
+/// the append follows, and its entries.
+#[track_caller]
+pub(crate) fn sent_append(machine: &mut Consensus) -> Option<(LogIndex, Vec<Entry>)> {
+    let mut sent = drain_sent(machine);
+    assert!(sent.len() <= 1, "{sent:?}");
+    match sent.pop()? {
+        (
+            2,
+            ConsensusMessage::Append {
+                prev_index,
+                entries,
+                ..
+            },
+        ) => Some((prev_index, entries)),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Takes all queued actions, and completes their writes.
+pub(crate) fn make_durable(machine: &mut Consensus, now: Tick) {
+    let write = persist_id(&drain(machine));
+    machine.handle_durable(now, write);
+}
+
+pub(crate) fn leader_changed(in_term: u64, leader: Option<ServerId>) -> Action {
+    let term = term(in_term);
+    Action::ToExecution(ConsensusEvent::LeaderChanged { term, leader })
 }
 
 /// Returns the indexes of the entries that were passed to execution.
@@ -305,6 +339,28 @@ pub(crate) fn heartbeat_reply(in_term: u64, round: u64, verified: u64) -> Consen
         verified: index(verified),
         is_voting: true,
         applied: None,
+    }
+}
+
+/// Returns the same reply from a server that does not count for a quorum.
+pub(crate) fn uncounted(mut reply: ConsensusMessage) -> ConsensusMessage {
+    if let ConsensusMessage::AppendReply { is_voting, .. }
+    | ConsensusMessage::HeartbeatReply { is_voting, .. } = &mut reply
+    {
+        *is_voting = false;
+    }
+    reply
+}
+
+pub(crate) fn read_request(
+    in_term: u64,
+    context: ReadContext,
+    is_voting: Option<bool>,
+) -> ConsensusMessage {
+    ConsensusMessage::ReadRequest {
+        term: term(in_term),
+        context,
+        is_voting,
     }
 }
 

@@ -62,7 +62,7 @@ fn r21_an_admitted_server_asks_until_all_have_answered() {
     let mut machine = Consensus::recover(config(1), log(3, 3, &[3]), 1, at(0)).unwrap();
     let asked = |machine: &mut Consensus, ms| -> Vec<u64> {
         machine.handle_timeout(at(ms));
-        let sent = sent(&drain(machine)).into_iter();
+        let sent = drain_sent(machine).into_iter();
         sent.filter(|(_, message)| matches!(message, ConsensusMessage::IdentityRequest { .. }))
             .map(|(to, _)| to)
             .collect()

@@ -106,8 +106,7 @@ fn r48_a_read_includes_what_a_follower_has_committed() {
 fn r48_a_confirmation_of_the_leader_waits_for_no_disk() {
     let mut machine = settled_leader(3, &[3]);
     machine.propose(at(1001), batch(4, 2, 3)).unwrap();
-    let write = persist_id(&drain(&mut machine));
-    machine.handle_durable(at(1002), write);
+    make_durable(&mut machine, at(1002));
     let (read, confirmation) = (context(1, 1), context(1, 2));
     machine.read_barrier(at(1003), read);
     machine.confirm_leadership(at(1003), confirmation);
@@ -133,11 +132,6 @@ fn announce(machine: &mut Consensus, in_term: u64, durable: u64) {
     machine.handle_message(at(0), server(2), heartbeat);
 }
 
-fn make_durable(machine: &mut Consensus) {
-    let write = persist_id(&drain(machine));
-    machine.handle_durable(at(0), write);
-}
-
 /// As for a leader, two disks do not commit an entry of an earlier term (Raft §5.4.2).
 #[test]
 fn r48_a_follower_commits_only_up_to_an_entry_of_the_term() {
@@ -146,7 +140,7 @@ fn r48_a_follower_commits_only_up_to_an_entry_of_the_term() {
     announce(&mut machine, 4, 3);
     assert_eq!(machine.status().commit_index, index(0));
     machine.handle_message(at(0), server(2), append(4, (2, 3), 0, &[entry(3, 4)]));
-    make_durable(&mut machine);
+    make_durable(&mut machine, at(0));
     assert_eq!(machine.status().commit_index, index(3));
 }
 
@@ -156,6 +150,6 @@ fn r48_an_announcement_ends_with_its_term() {
     let mut machine = follower(3, &[3]);
     announce(&mut machine, 4, 9);
     machine.handle_message(at(0), server(3), append(5, (2, 3), 0, &[entry(3, 5)]));
-    make_durable(&mut machine);
+    make_durable(&mut machine, at(0));
     assert_eq!(machine.status().commit_index, index(0));
 }

@@ -11,13 +11,7 @@ use folkmoot_proto::{Incarnation, LogIndex, Zxid};
 use crate::consensus::fixtures::*;
 
 fn uncounted_ok(in_term: u64, matched: u64) -> ConsensusMessage {
-    ConsensusMessage::AppendReply {
-        term: term(in_term),
-        round: 1,
-        result: Ok(index(matched)),
-        is_voting: false,
-        is_committed: Some(false),
-    }
+    uncounted(append_ok(in_term, 1, matched))
 }
 
 /// Returns the same acknowledgement, for entries that the follower has committed.
@@ -38,9 +32,9 @@ fn r17_an_acknowledgement_waits_for_the_disk() {
     let second = drain(&mut machine);
     assert_eq!((sent(&first), sent(&second)), (vec![], vec![]));
     machine.handle_durable(at(1), persist_id(&first));
-    assert_eq!(sent(&drain(&mut machine)), [(2, append_ok(3, 1, 3))]);
+    assert_eq!(drain_sent(&mut machine), [(2, append_ok(3, 1, 3))]);
     machine.handle_durable(at(2), persist_id(&second));
-    assert_eq!(sent(&drain(&mut machine)), [(2, append_ok(3, 1, 4))]);
+    assert_eq!(drain_sent(&mut machine), [(2, append_ok(3, 1, 4))]);
 }
 
 /// R17: the durability of a truncated entry does not apply to the one that replaces it.
@@ -56,7 +50,7 @@ fn r17_durability_does_not_pass_to_a_replacement() {
     assert_eq!(machine.status().durable_index, index(2));
     machine.handle_durable(at(3), of_new);
     assert_eq!(machine.status().durable_index, index(3));
-    let sent = sent(&drain(&mut machine));
+    let sent = drain_sent(&mut machine);
     assert_eq!(sent, [2, 3].map(|matched| (3, append_ok(5, 1, matched))));
 }
 
@@ -128,7 +122,7 @@ fn r07_slow_execution_delays_nothing_else() {
     }
     assert_eq!(handed, [1], "entry 1 alone is larger than the limit");
     machine.handle_message(at(5000), server(3), vote_request(4, true, (40, 3)));
-    assert_eq!(sent(&drain(&mut machine)), [(3, vote_reply(4, true, true))]);
+    assert_eq!(drain_sent(&mut machine), [(3, vote_reply(4, true, true))]);
     // Execution makes room entry by entry, and entries that are no longer in memory are read from
     // the log.
     let mut reads = 0;
@@ -192,8 +186,7 @@ fn r21_a_log_that_does_not_name_this_server_is_refused() {
 fn new_server() -> Consensus {
     let log = RecoveredLog::empty();
     let mut machine = Consensus::start(config(1), log, bootstrap(3), 1, at(0)).unwrap();
-    let write = persist_id(&drain(&mut machine));
-    machine.handle_durable(at(0), write);
+    make_durable(&mut machine, at(0));
     machine
 }
 
@@ -212,7 +205,7 @@ fn r21_a_new_server_votes_after_its_admission() {
     };
     machine.handle_timeout(at(0));
     let to_both = [(2, question.clone()), (3, question.clone())];
-    assert_eq!(sent(&drain(&mut machine)), to_both);
+    assert_eq!(drain_sent(&mut machine), to_both);
     machine.handle_message(at(1), server(2), introduced(1));
     machine.handle_message(at(1), server(2), introduced(1));
     assert_eq!(
@@ -221,20 +214,20 @@ fn r21_a_new_server_votes_after_its_admission() {
         "one of two others is not a majority"
     );
     machine.handle_timeout(at(50));
-    assert_eq!(sent(&drain(&mut machine)), [(3, question)]);
+    assert_eq!(drain_sent(&mut machine), [(3, question)]);
     machine.handle_message(at(60), server(3), introduced(1));
     let actions = drain(&mut machine);
     assert_eq!(records(&actions), [LogRecord::Admitted]);
     machine.handle_message(at(61), server(2), vote_request(1, true, (1, 0)));
     assert_eq!(
-        sent(&drain(&mut machine)),
+        drain_sent(&mut machine),
         [(2, vote_reply(0, true, false))],
         "the admission is not durable yet"
     );
     machine.handle_durable(at(62), persist_id(&actions));
     assert!(machine.status().may_vote);
     machine.handle_message(at(63), server(2), vote_request(1, true, (1, 0)));
-    assert_eq!(sent(&drain(&mut machine)), [(2, vote_reply(1, true, true))]);
+    assert_eq!(drain_sent(&mut machine), [(2, vote_reply(1, true, true))]);
 }
 
 /// R21: the first start need not wait for servers that have never started. One of the others must
@@ -283,7 +276,7 @@ fn r21_the_first_incarnation_of_a_peer_is_kept() {
     assert_eq!(sent(&actions), []);
     assert_eq!(ask(&mut machine, 6), []);
     machine.handle_durable(at(2), persist_id(&actions));
-    assert_eq!(sent(&drain(&mut machine)), [(2, introduced(5))]);
+    assert_eq!(drain_sent(&mut machine), [(2, introduced(5))]);
     assert_eq!(sent(&ask(&mut machine, 6)), [(2, introduced(5))]);
     let mut recovered = log(3, 3, &[3]);
     recovered
@@ -310,10 +303,7 @@ fn r23_a_damaged_log_without_entry_1_is_not_new() {
     machine.handle_message(at(2), server(2), vote_request(4, false, (9, 1)));
     let actions = drain(&mut machine);
     machine.handle_durable(at(3), persist_id(&actions));
-    assert_eq!(
-        sent(&drain(&mut machine)),
-        [(2, vote_reply(4, false, false))]
-    );
+    assert_eq!(drain_sent(&mut machine), [(2, vote_reply(4, false, false))]);
     let all = entries(3, &[4]);
     machine.handle_message(at(4), server(3), append(4, (0, 0), 2, &all));
     let actions = drain(&mut machine);
@@ -378,46 +368,24 @@ fn r21_a_wiped_server_receives_and_does_not_vote() {
     assert_eq!(drain(&mut machine), []);
     let mut machine = recover(1, wiped());
     machine.handle_message(at(0), server(2), append(4, (2, 4), 2, &[]));
-    let write = persist_id(&drain(&mut machine));
-    machine.handle_durable(at(1), write);
-    let answer = ConsensusMessage::AppendReply {
-        term: term(4),
-        round: 1,
-        result: Err(AppendConflict {
-            prev_index: index(2),
-            term: None,
-            first_index: index(1),
-        }),
-        is_voting: false,
-        is_committed: Some(false),
-    };
-    assert_eq!(sent(&drain(&mut machine)), [(2, answer)]);
+    make_durable(&mut machine, at(1));
+    let answer = uncounted(append_conflict(4, 2, None, 1));
+    assert_eq!(drain_sent(&mut machine), [(2, answer)]);
     machine.handle_message(at(2), server(2), append(4, (0, 0), 2, &entries(3, &[4])));
-    let write = persist_id(&drain(&mut machine));
-    machine.handle_durable(at(3), write);
+    make_durable(&mut machine, at(3));
     let actions = drain(&mut machine);
     assert_eq!(sent(&actions), [(2, with_commit(uncounted_ok(4, 2)))]);
     assert_eq!(committed(&actions), [1, 2]);
     assert_eq!(machine.status().voters.len(), 3);
     assert!(!machine.status().may_vote);
     machine.handle_timeout(at(2000));
-    let lost = Action::ToExecution(ConsensusEvent::LeaderChanged {
-        term: term(4),
-        leader: None,
-    });
+    let lost = leader_changed(4, None);
     assert_eq!(drain(&mut machine), [lost], "it does not campaign");
     machine.handle_message(at(9000), server(3), vote_request(9, true, (9, 8)));
-    assert_eq!(
-        sent(&drain(&mut machine)),
-        [(3, vote_reply(4, true, false))]
-    );
+    assert_eq!(drain_sent(&mut machine), [(3, vote_reply(4, true, false))]);
     machine.handle_message(at(9000), server(3), vote_request(9, false, (9, 8)));
-    let write = persist_id(&drain(&mut machine));
-    machine.handle_durable(at(9001), write);
-    assert_eq!(
-        sent(&drain(&mut machine)),
-        [(3, vote_reply(9, false, false))]
-    );
+    make_durable(&mut machine, at(9001));
+    assert_eq!(drain_sent(&mut machine), [(3, vote_reply(9, false, false))]);
 }
 
 /// R21: the repair of a wiped server's damaged log does not give it a vote.
@@ -429,8 +397,7 @@ fn r21_a_wiped_server_that_is_damaged_stays_wiped() {
     let mut machine = recover(1, recovered);
     assert_eq!(drain(&mut machine), []);
     machine.handle_message(at(0), server(2), append(5, (2, 3), 0, &[no_op(3, 5, 2)]));
-    let write = persist_id(&drain(&mut machine));
-    machine.handle_durable(at(1), write);
+    make_durable(&mut machine, at(1));
     let actions = drain(&mut machine);
     assert_eq!(sent(&actions), [(2, uncounted_ok(5, 3))]);
     machine.handle_durable(at(2), persist_id(&actions));
@@ -445,13 +412,7 @@ fn r23_a_leader_ignores_replies_that_do_not_count() {
     drain(&mut machine);
     machine.read_barrier(at(1000), context(1, 1));
     drain(&mut machine);
-    let beat = ConsensusMessage::HeartbeatReply {
-        term: term(4),
-        round: 2,
-        verified: index(3),
-        is_voting: false,
-        applied: None,
-    };
+    let beat = uncounted(heartbeat_reply(4, 2, 3));
     machine.handle_message(at(1001), server(2), beat);
     machine.handle_message(at(1001), server(2), uncounted_ok(4, 3));
     assert_eq!(machine.status().commit_index, LogIndex::ZERO);
@@ -468,19 +429,13 @@ fn r23_a_leader_ignores_replies_that_do_not_count() {
 #[test]
 fn r21_a_wiped_peer_receives_everything_again() {
     let mut machine = settled_leader(3, &[3]);
-    let beat = |round| ConsensusMessage::HeartbeatReply {
-        term: term(4),
-        round,
-        verified: LogIndex::ZERO,
-        is_voting: false,
-        applied: None,
-    };
+    let beat = |round| uncounted(heartbeat_reply(4, round, 0));
     machine.handle_timeout(at(1300));
     machine.handle_message(at(1300), server(3), append_ok(4, 2, 3));
     drain(&mut machine);
     machine.handle_message(at(1301), server(2), beat(2));
     assert_eq!(
-        sent(&drain(&mut machine)).len(),
+        drain_sent(&mut machine).len(),
         1,
         "a probe after the last acknowledged entry"
     );
@@ -496,20 +451,7 @@ fn r21_a_wiped_peer_receives_everything_again() {
         is_committed: Some(false),
     };
     machine.handle_message(at(1302), server(2), conflict);
-    let sent = sent(&drain(&mut machine));
-    let [
-        (
-            2,
-            ConsensusMessage::Append {
-                prev_index,
-                entries,
-                ..
-            },
-        ),
-    ] = sent.as_slice()
-    else {
-        panic!("{sent:?}");
-    };
+    let (prev_index, entries) = sent_append(&mut machine).expect("an append");
     assert_eq!((prev_index.0, entries.len()), (0, 3));
     assert_eq!(machine.status().commit_index, index(3));
 }
@@ -526,33 +468,27 @@ fn r23_a_damaged_server_counts_when_a_leader_elected_without_it_has_repaired_it(
     assert!(machine.poll_timeout() > Some(at(500)), "it campaigns");
     // The leader of term 4 is deposed, because its commits may depend on the lost acknowledgements.
     machine.handle_message(at(1), server(2), heartbeat(4, 2, 9));
-    let [(2, ConsensusMessage::HeartbeatReply { term: newer, .. })] =
-        sent(&drain(&mut machine))[..]
+    let [(2, ConsensusMessage::HeartbeatReply { term: newer, .. })] = drain_sent(&mut machine)[..]
     else {
         panic!("no reply");
     };
     assert_eq!(newer, term(5));
     machine.handle_message(at(2), server(3), vote_request(6, true, (9, 4)));
-    assert_eq!(
-        sent(&drain(&mut machine)),
-        [(3, vote_reply(5, true, false))]
-    );
+    assert_eq!(drain_sent(&mut machine), [(3, vote_reply(5, true, false))]);
     // The leader of term 6 sends the lost entries, at first only those of earlier terms.
     machine.handle_message(at(3), server(3), append(6, (2, 3), 0, &[entry(3, 4)]));
-    let write = persist_id(&drain(&mut machine));
-    machine.handle_durable(at(4), write);
+    make_durable(&mut machine, at(4));
     let actions = drain(&mut machine);
     assert_eq!(sent(&actions), [(3, uncounted_ok(6, 3))]);
     assert_eq!(records(&actions), []);
     machine.handle_message(at(5), server(3), append(6, (3, 4), 0, &[no_op(4, 6, 3)]));
-    let write = persist_id(&drain(&mut machine));
-    machine.handle_durable(at(6), write);
+    make_durable(&mut machine, at(6));
     let actions = drain(&mut machine);
     assert_eq!(sent(&actions), [(3, uncounted_ok(6, 4))]);
     assert_eq!(records(&actions), [LogRecord::Repaired { up_to: index(6) }]);
     assert!(!machine.status().may_vote);
     machine.handle_durable(at(7), persist_id(&actions));
-    assert_eq!(sent(&drain(&mut machine)), [(3, append_ok(6, 1, 4))]);
+    assert_eq!(drain_sent(&mut machine), [(3, append_ok(6, 1, 4))]);
     assert!(machine.status().may_vote);
 }
 
@@ -607,9 +543,9 @@ fn r17_a_snapshot_ends_the_durability_of_writes_before_it() {
     let write = persist_id(&drain(&mut machine));
     machine.handle_durable(at(4), before);
     let acknowledges = (3, append_ok(5, 1, 5));
-    assert!(!sent(&drain(&mut machine)).contains(&acknowledges));
+    assert!(!drain_sent(&mut machine).contains(&acknowledges));
     machine.handle_durable(at(5), write);
-    assert!(sent(&drain(&mut machine)).contains(&acknowledges));
+    assert!(drain_sent(&mut machine).contains(&acknowledges));
 }
 
 /// R25: a snapshot that the log already covers is rejected, because it would remove acknowledged

@@ -31,7 +31,7 @@ fn a_follower_requests_pre_votes_first() {
     machine.handle_timeout(due);
     let request = vote_request(4, true, (3, 3));
     assert_eq!(
-        sent(&drain(&mut machine)),
+        drain_sent(&mut machine),
         [(2, request.clone()), (3, request)]
     );
     assert_eq!(machine.status().role, Role::PreCandidate);
@@ -69,7 +69,7 @@ fn r17_a_candidacy_waits_for_its_vote_to_be_durable() {
     machine.handle_durable(at(1001), persist_id(&actions));
     let request = vote_request(4, false, (3, 3));
     assert_eq!(
-        sent(&drain(&mut machine)),
+        drain_sent(&mut machine),
         [(2, request.clone()), (3, request)]
     );
     assert_eq!(machine.status().role, Role::Candidate);
@@ -83,10 +83,7 @@ fn r17_a_vote_waits_for_the_disk() {
     let actions = drain(&mut machine);
     assert_eq!(sent(&actions), []);
     machine.handle_durable(at(1), persist_id(&actions));
-    assert_eq!(
-        sent(&drain(&mut machine)),
-        [(2, vote_reply(4, false, true))]
-    );
+    assert_eq!(drain_sent(&mut machine), [(2, vote_reply(4, false, true))]);
 }
 
 #[test]
@@ -95,15 +92,9 @@ fn one_vote_a_term_and_it_survives_a_restart() {
     voted.vote = Some(server(2));
     let mut machine = recover(1, voted);
     machine.handle_message(at(0), server(3), vote_request(4, false, (9, 3)));
-    assert_eq!(
-        sent(&drain(&mut machine)),
-        [(3, vote_reply(4, false, false))]
-    );
+    assert_eq!(drain_sent(&mut machine), [(3, vote_reply(4, false, false))]);
     machine.handle_message(at(0), server(2), vote_request(4, false, (3, 3)));
-    assert_eq!(
-        sent(&drain(&mut machine)),
-        [(2, vote_reply(4, false, true))]
-    );
+    assert_eq!(drain_sent(&mut machine), [(2, vote_reply(4, false, true))]);
 }
 
 /// Raft §5.4.1: a server rejects candidates whose log is shorter than its own or ends in an earlier
@@ -162,20 +153,17 @@ fn a_follower_with_a_leader_rejects_candidates() {
     for pre in [true, false] {
         let mut machine = following();
         machine.handle_message(at(499), server(3), vote_request(7, pre, (9, 6)));
-        assert_eq!(sent(&drain(&mut machine)), [(3, vote_reply(3, pre, false))]);
+        assert_eq!(drain_sent(&mut machine), [(3, vote_reply(3, pre, false))]);
         assert_eq!(machine.status().term, term(3));
     }
     let mut machine = following();
     machine.handle_message(at(500), server(3), vote_request(7, true, (9, 6)));
-    assert_eq!(sent(&drain(&mut machine)), [(3, vote_reply(7, true, true))]);
+    assert_eq!(drain_sent(&mut machine), [(3, vote_reply(7, true, true))]);
     let mut machine = following();
     machine.handle_message(at(1), server(3), transfer_vote_request(4, (3, 3)));
     let actions = drain(&mut machine);
     machine.handle_durable(at(2), persist_id(&actions));
-    assert_eq!(
-        sent(&drain(&mut machine)),
-        [(3, vote_reply(4, false, true))]
-    );
+    assert_eq!(drain_sent(&mut machine), [(3, vote_reply(4, false, true))]);
 }
 
 /// A leader with a quorum is not deposed by a server that returns with a higher term.
@@ -183,10 +171,7 @@ fn a_follower_with_a_leader_rejects_candidates() {
 fn a_leader_with_a_quorum_rejects_candidates() {
     let mut machine = settled_leader(3, &[3]);
     machine.handle_message(at(1100), server(3), vote_request(9, false, (9, 8)));
-    assert_eq!(
-        sent(&drain(&mut machine)),
-        [(3, vote_reply(4, false, false))]
-    );
+    assert_eq!(drain_sent(&mut machine), [(3, vote_reply(4, false, false))]);
     assert_eq!(machine.status().role, Role::Leader);
 }
 
@@ -196,8 +181,7 @@ fn an_elected_leader_appends_a_no_op_of_its_term() {
     machine.handle_timeout(at(1000));
     drain(&mut machine);
     machine.handle_message(at(1000), server(2), vote_reply(4, true, true));
-    let write = persist_id(&drain(&mut machine));
-    machine.handle_durable(at(1000), write);
+    make_durable(&mut machine, at(1000));
     drain(&mut machine);
     machine.handle_message(at(1000), server(3), vote_reply(4, false, true));
     let actions = drain(&mut machine);
@@ -206,10 +190,7 @@ fn an_elected_leader_appends_a_no_op_of_its_term() {
         term: term(4),
         first_index,
     });
-    let changed = Action::ToExecution(ConsensusEvent::LeaderChanged {
-        term: term(4),
-        leader: Some(server(1)),
-    });
+    let changed = leader_changed(4, Some(server(1)));
     assert_eq!(actions[..2], [elected, changed]);
     // R3: the no-op has no zxid of its own.
     let no_op = no_op(4, 4, 3);
@@ -232,8 +213,7 @@ fn a_single_voter_leads_immediately() {
     let mut machine = recover(1, log(1, 3, &[3]));
     assert_eq!(machine.poll_timeout(), Some(at(0)));
     machine.handle_timeout(at(0));
-    let write = persist_id(&drain(&mut machine));
-    machine.handle_durable(at(1), write);
+    make_durable(&mut machine, at(1));
     let write = persist_id(&drain(&mut machine));
     assert_eq!(machine.status().role, Role::Leader);
     machine.handle_durable(at(2), write);
@@ -278,7 +258,7 @@ pub(crate) fn r8_contact_counts_from_the_time_of_sending() {
     let mut machine = settled_leader(3, &[3]);
     let refused = machine.propose(at(11_000), batch(4, 2, 3));
     assert_eq!(refused, Err(ProposeRefused::NotLeading { term: term(4) }));
-    assert_eq!(sent(&drain(&mut machine)), []);
+    assert_eq!(drain_sent(&mut machine), []);
 }
 
 /// R19: a follower with a higher term reports it to a deposed leader, and names round 0. If it
@@ -288,14 +268,8 @@ fn r19_a_deposed_leader_receives_the_new_term() {
     let mut machine = follower(5, &[3]);
     for message in [append(3, (2, 3), 0, &[]), heartbeat(3, 0, 7)] {
         machine.handle_message(at(0), server(2), message);
-        let reply = ConsensusMessage::HeartbeatReply {
-            term: term(5),
-            round: 0,
-            verified: LogIndex::ZERO,
-            is_voting: false,
-            applied: None,
-        };
-        assert_eq!(sent(&drain(&mut machine)), [(2, reply)]);
+        let reply = uncounted(heartbeat_reply(5, 0, 0));
+        assert_eq!(drain_sent(&mut machine), [(2, reply)]);
     }
     let mut machine = settled_leader(3, &[3]);
     machine.handle_message(at(1001), server(3), heartbeat_reply(5, 0, 0));
@@ -310,10 +284,7 @@ fn a_follower_without_heartbeats_has_no_leader() {
     drain(&mut machine);
     machine.handle_timeout(at(1000));
     let actions = drain(&mut machine);
-    let lost = Action::ToExecution(ConsensusEvent::LeaderChanged {
-        term: term(3),
-        leader: None,
-    });
+    let lost = leader_changed(3, None);
     assert_eq!(actions[0], lost);
     assert_eq!(machine.status().role, Role::PreCandidate);
 }
@@ -335,11 +306,11 @@ fn following_a_leader_counts_as_a_vote() {
 fn leadership_is_handed_to_a_server_that_has_the_whole_log() {
     let mut machine = settled_leader(3, &[3]);
     machine.transfer_leadership(at(1000), Some(server(3)));
-    assert_eq!(sent(&drain(&mut machine)), []);
+    assert_eq!(drain_sent(&mut machine), []);
     let refused = machine.propose(at(1001), batch(4, 2, 3));
     assert_eq!(refused, Err(ProposeRefused::Full));
     machine.handle_message(at(1002), server(3), append_ok(4, 1, 3));
-    assert!(sent(&drain(&mut machine)).contains(&(3, timeout_now(4))));
+    assert!(drain_sent(&mut machine).contains(&(3, timeout_now(4))));
     // The other server is not elected within an election timeout, and the leader continues.
     machine.handle_timeout(at(1050));
     machine.handle_message(at(1400), server(2), heartbeat_reply(4, 2, 3));
@@ -366,7 +337,7 @@ fn a_follower_campaigns_at_its_leaders_request() {
     machine.handle_durable(at(2), persist_id(&actions));
     let request = transfer_vote_request(5, (2, 4));
     assert_eq!(
-        sent(&drain(&mut machine)),
+        drain_sent(&mut machine),
         [(2, request.clone()), (3, request)]
     );
 }
@@ -393,7 +364,7 @@ fn an_ended_leader_is_replaced_at_once() {
     // It grants a pre-vote, and requests them itself within a heartbeat interval.
     machine.handle_message(at(181), server(3), vote_request(5, true, (4, 4)));
     let granted = vote_reply(5, true, true);
-    assert_eq!(sent(&drain(&mut machine)), [(3, granted)]);
+    assert_eq!(drain_sent(&mut machine), [(3, granted)]);
     machine.handle_timeout(at(230));
     assert_eq!(machine.status().role, Role::PreCandidate);
 }
@@ -406,7 +377,7 @@ fn a_pre_vote_for_a_shorter_log_hastens_the_election() {
         machine.handle_timeout(at(ms + 50));
         let is_request =
             |(_, message): &(_, _)| matches!(message, ConsensusMessage::VoteRequest { .. });
-        sent(&drain(machine)).iter().any(is_request)
+        drain_sent(machine).iter().any(is_request)
     };
     let mut machine = follower(4, &[4]);
     machine.handle_message(at(100), server(2), heartbeat(4, 0, 1));
@@ -418,8 +389,7 @@ fn a_pre_vote_for_a_shorter_log_hastens_the_election() {
     // This server has voted for a candidate that may still win.
     let mut machine = follower(3, &[3]);
     machine.handle_message(at(600), server(2), vote_request(4, false, (2, 3)));
-    let write = persist_id(&drain(&mut machine));
-    machine.handle_durable(at(600), write);
+    make_durable(&mut machine, at(600));
     assert!(!asks_soon(&mut machine, 601));
 }
 
@@ -441,7 +411,7 @@ fn r19_a_stalled_leader_hands_over() {
     lead_through(&mut machine, 2..42, 3);
     drain(&mut machine);
     machine.report_stall(at(3051));
-    assert_eq!(sent(&drain(&mut machine)), [(2, timeout_now(4))]);
+    assert_eq!(drain_sent(&mut machine), [(2, timeout_now(4))]);
 
     let mut machine = settled_leader(3, &[3]);
     lead_through(&mut machine, 2..42, 3);
@@ -450,9 +420,9 @@ fn r19_a_stalled_leader_hands_over() {
         machine.handle_message(at(3052), server(peer), append_ok(4, 1, 4));
     }
     lead_through(&mut machine, 42..51, 4);
-    assert!(!sent(&drain(&mut machine)).contains(&(2, timeout_now(4))));
+    assert!(!drain_sent(&mut machine).contains(&(2, timeout_now(4))));
     machine.handle_timeout(at(3551));
-    assert!(sent(&drain(&mut machine)).contains(&(2, timeout_now(4))));
+    assert!(drain_sent(&mut machine).contains(&(2, timeout_now(4))));
 }
 
 /// R19: if all servers stall, leadership does not circulate: a new leader keeps it for some time.
@@ -463,7 +433,7 @@ fn r19_a_new_leader_does_not_hand_over_immediately() {
         lead_through(&mut machine, round..round + 1, 3);
         machine.report_stall(at(1001 + 50 * (round - 1)));
     }
-    assert!(!sent(&drain(&mut machine)).contains(&(2, timeout_now(4))));
+    assert!(!drain_sent(&mut machine).contains(&(2, timeout_now(4))));
 }
 
 /// R3: a batch that does not follow the last appended entry is refused, and so are all batches
@@ -489,7 +459,7 @@ pub(crate) fn r3_a_batch_is_chained() {
 fn r21_votes_of_other_servers_do_not_count() {
     let mut machine = follower(3, &[3]);
     machine.handle_message(at(0), server(9), vote_request(4, true, (2, 3)));
-    assert_eq!(sent(&drain(&mut machine)), [(9, vote_reply(4, true, true))]);
+    assert_eq!(drain_sent(&mut machine), [(9, vote_reply(4, true, true))]);
     machine.handle_timeout(at(1000));
     for stranger in [8, 9] {
         machine.handle_message(at(1000), server(stranger), vote_reply(4, true, true));

@@ -8,11 +8,7 @@ use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
 use crate::consensus::fixtures::*;
 
 fn request(in_term: u64, context: ReadContext) -> ConsensusMessage {
-    ConsensusMessage::ReadRequest {
-        term: term(in_term),
-        context,
-        is_voting: Some(true),
-    }
+    read_request(in_term, context, Some(true))
 }
 
 fn reply(in_term: u64, context: ReadContext, at: Option<u64>) -> ConsensusMessage {
@@ -38,7 +34,7 @@ fn r20_a_read_needs_a_round_begun_after_it() {
     let [first, second, third] = [context(1, 1), context(1, 2), context(1, 3)];
     machine.read_barrier(at(1010), first);
     let round = heartbeat(4, 3, 2);
-    assert_eq!(sent(&drain(&mut machine)).first(), Some(&(2, round)));
+    assert_eq!(drain_sent(&mut machine).first(), Some(&(2, round)));
     machine.read_barrier(at(1011), second);
     machine.read_barrier(at(1011), third);
     assert_eq!(drain(&mut machine), []);
@@ -88,11 +84,11 @@ fn r20_a_follower_asks_its_leader_and_asks_again() {
     drain(&mut machine);
     let asked = (2, request(3, context));
     machine.read_barrier(at(0), context);
-    assert_eq!(sent(&drain(&mut machine)), std::slice::from_ref(&asked));
+    assert_eq!(drain_sent(&mut machine), std::slice::from_ref(&asked));
     machine.handle_timeout(at(199));
-    assert_eq!(sent(&drain(&mut machine)), []);
+    assert_eq!(drain_sent(&mut machine), []);
     machine.handle_timeout(at(200));
-    assert_eq!(sent(&drain(&mut machine)), [asked]);
+    assert_eq!(drain_sent(&mut machine), [asked]);
     machine.handle_message(at(201), server(2), reply(3, context, Some(2)));
     assert_eq!(drain(&mut machine), [ready(context, 2)]);
     machine.handle_message(at(202), server(2), reply(3, context, Some(2)));
@@ -138,7 +134,7 @@ fn r20_reads_are_lost_with_the_leader() {
     assert!(actions.contains(&lost));
     machine.handle_durable(at(1001), persist_id(&actions));
     let answer = reply(4, super::fixtures::context(3, 9), None);
-    let messages = [sent(&actions), sent(&drain(&mut machine))].concat();
+    let messages = [sent(&actions), drain_sent(&mut machine)].concat();
     assert!(messages.contains(&(3, answer)), "{messages:?}");
 }
 
@@ -147,14 +143,9 @@ fn r20_reads_are_lost_with_the_leader() {
 fn r20_a_request_needs_no_round_if_its_sender_and_the_leader_are_a_quorum() {
     let context = context(3, 7);
     let is_answered = |mut machine: Consensus, from, in_term, is_voting| {
-        let term = term(in_term);
-        let request = ConsensusMessage::ReadRequest {
-            term,
-            context,
-            is_voting,
-        };
+        let request = read_request(in_term, context, is_voting);
         machine.handle_message(at(1000), server(from), request);
-        let mut sent = sent(&drain(&mut machine)).into_iter();
+        let mut sent = drain_sent(&mut machine).into_iter();
         sent.any(|(_, message)| matches!(message, ConsensusMessage::ReadReply { .. }))
     };
     let settled = || settled_leader(3, &[3]);
@@ -176,13 +167,10 @@ fn a_leader_serves_followers_and_others_refuse() {
     machine.handle_message(at(1000), server(3), request(3, context));
     drain(&mut machine);
     machine.handle_message(at(1001), server(2), heartbeat_reply(4, 2, 3));
-    assert_eq!(
-        sent(&drain(&mut machine)),
-        [(3, reply(4, context, Some(3)))]
-    );
+    assert_eq!(drain_sent(&mut machine), [(3, reply(4, context, Some(3)))]);
     let mut machine = follower(3, &[3]);
     machine.handle_message(at(0), server(3), request(3, context));
-    assert_eq!(sent(&drain(&mut machine)), [(3, reply(3, context, None))]);
+    assert_eq!(drain_sent(&mut machine), [(3, reply(3, context, None))]);
 }
 
 /// R20: a reply to an append of an earlier term does not confirm a round of the current one, even if
@@ -196,7 +184,7 @@ fn r20_an_answer_to_an_earlier_term_confirms_no_round() {
         *round = 2;
     }
     second.handle_message(at(0), server(1), late);
-    let answers = sent(&drain(&mut second));
+    let answers = drain_sent(&mut second);
     // Server 1 leads term 4, and reads in round 2.
     let mut machine = settled_leader(3, &[3]);
     machine.read_barrier(at(1000), context(1, 1));
@@ -285,12 +273,8 @@ fn r20_a_wiped_server_loses_its_reads_with_the_leader() {
     machine.handle_message(at(0), server(2), heartbeat(3, 0, 1));
     drain(&mut machine);
     machine.read_barrier(at(1), context(1, 1));
-    let confirms_nothing = ConsensusMessage::ReadRequest {
-        term: term(3),
-        context: context(1, 1),
-        is_voting: Some(false),
-    };
-    assert_eq!(sent(&drain(&mut machine)), [(2, confirms_nothing)]);
+    let confirms_nothing = read_request(3, context(1, 1), Some(false));
+    assert_eq!(drain_sent(&mut machine), [(2, confirms_nothing)]);
     let due = machine.poll_timeout().unwrap();
     assert!(due < at(1001), "{due:?}");
     machine.handle_timeout(at(1001));
@@ -299,9 +283,6 @@ fn r20_a_wiped_server_loses_its_reads_with_the_leader() {
         context: context(1, 1),
     });
     assert!(actions.contains(&lost), "{actions:?}");
-    let leaderless = Action::ToExecution(ConsensusEvent::LeaderChanged {
-        term: term(3),
-        leader: None,
-    });
+    let leaderless = leader_changed(3, None);
     assert!(actions.contains(&leaderless), "{actions:?}");
 }

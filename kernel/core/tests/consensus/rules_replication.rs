@@ -5,7 +5,7 @@ use folkmoot_core::consensus::{
 };
 use folkmoot_core::log::LogRecord;
 use folkmoot_proto::LogIndex;
-use folkmoot_proto::peer::{AppendConflict, ConsensusMessage};
+use folkmoot_proto::peer::ConsensusMessage;
 
 use crate::consensus::fixtures::*;
 
@@ -71,7 +71,7 @@ pub(crate) fn r19_a_new_commit_index_is_sent_immediately() {
     machine.handle_durable(at(1000), write);
     drain(&mut machine);
     machine.handle_message(at(1000), server(2), append_ok(4, 1, 3));
-    assert_eq!(sent(&drain(&mut machine)), [(2, heartbeat(4, 3, 1))]);
+    assert_eq!(drain_sent(&mut machine), [(2, heartbeat(4, 3, 1))]);
     machine.handle_message(at(1001), server(3), append_ok(4, 1, 2));
     machine.handle_message(at(1001), server(3), append_ok(4, 1, 3));
     drain(&mut machine);
@@ -80,7 +80,7 @@ pub(crate) fn r19_a_new_commit_index_is_sent_immediately() {
         ConsensusMessage::Append { commit, .. } => Some((to, commit.0)),
         _ => None,
     };
-    let commits: Vec<_> = sent(&drain(&mut machine))
+    let commits: Vec<_> = drain_sent(&mut machine)
         .into_iter()
         .filter_map(commit)
         .collect();
@@ -133,9 +133,8 @@ fn a_late_append_truncates_nothing() {
     let mut machine = follower(3, &[3]);
     let all = [entry(3, 3), entry(4, 3)];
     machine.handle_message(at(0), server(2), append(3, (2, 3), 0, &all));
-    let write = persist_id(&drain(&mut machine));
-    machine.handle_durable(at(1), write);
-    assert_eq!(sent(&drain(&mut machine)), [(2, append_ok(3, 1, 4))]);
+    make_durable(&mut machine, at(1));
+    assert_eq!(drain_sent(&mut machine), [(2, append_ok(3, 1, 4))]);
     machine.handle_message(at(2), server(2), append(3, (2, 3), 0, &all[..1]));
     let actions = drain(&mut machine);
     assert_eq!(records(&actions), []);
@@ -171,7 +170,7 @@ fn a_follower_says_where_its_log_differs() {
         let mut machine = follower(4, terms);
         machine.handle_message(at(0), server(2), append(4, prev, 0, &[]));
         let answer = append_conflict(4, prev.0, own, first);
-        assert_eq!(sent(&drain(&mut machine)), [(2, answer)]);
+        assert_eq!(drain_sent(&mut machine), [(2, answer)]);
     }
 }
 
@@ -183,21 +182,7 @@ fn a_conflict_is_repaired_a_term_at_a_time() {
     let next = |answer: ConsensusMessage| {
         let (mut machine, _) = leader(4, &[1, 1, 4, 4]);
         machine.handle_message(at(1000), server(2), answer);
-        let sent = sent(&drain(&mut machine));
-        match sent.as_slice() {
-            [
-                (
-                    2,
-                    ConsensusMessage::Append {
-                        prev_index,
-                        entries,
-                        ..
-                    },
-                ),
-            ] => Some((prev_index.0, entries.len())),
-            [] => None,
-            other => panic!("{other:?}"),
-        }
+        sent_append(&mut machine).map(|(prev_index, entries)| (prev_index.0, entries.len()))
     };
     assert_eq!(
         next(append_conflict(5, 5, None, 3)),
@@ -235,25 +220,12 @@ fn appends_are_pipelined_up_to_a_limit() {
     let mut to_2 = Vec::new();
     for zxid in 2..8 {
         machine.propose(at(1001), batch(4, zxid, zxid + 1)).unwrap();
-        let sent = sent(&drain(&mut machine));
+        let sent = drain_sent(&mut machine);
         to_2.push(sent.iter().filter(|(to, _)| *to == 2).count());
     }
     assert_eq!(to_2, [1, 1, 1, 0, 0, 0]);
     machine.handle_message(at(1002), server(2), append_ok(4, 1, 5));
-    let sent = sent(&drain(&mut machine));
-    let [
-        (
-            2,
-            ConsensusMessage::Append {
-                prev_index,
-                entries,
-                ..
-            },
-        ),
-    ] = sent.as_slice()
-    else {
-        panic!("{sent:?}");
-    };
+    let (prev_index, entries) = sent_append(&mut machine).expect("an append");
     assert_eq!((prev_index.0, entries.len()), (6, 3));
 }
 
@@ -261,8 +233,7 @@ fn elected(mut machine: Consensus) -> Consensus {
     machine.handle_timeout(at(1000));
     drain(&mut machine);
     machine.handle_message(at(1000), server(2), vote_reply(4, true, true));
-    let write = persist_id(&drain(&mut machine));
-    machine.handle_durable(at(1000), write);
+    make_durable(&mut machine, at(1000));
     machine.handle_message(at(1000), server(2), vote_reply(4, false, true));
     drain(&mut machine);
     machine
@@ -282,7 +253,7 @@ fn lost_appends_are_sent_again() {
         machine.handle_timeout(now);
         drain(&mut machine);
         machine.handle_message(now, server(2), heartbeat_reply(4, round, 3));
-        for (to, message) in sent(&drain(&mut machine)) {
+        for (to, message) in drain_sent(&mut machine) {
             if let ConsensusMessage::Append {
                 prev_index,
                 entries,
@@ -297,7 +268,7 @@ fn lost_appends_are_sent_again() {
     assert_eq!(again, [(4, 2, 3, 2)]);
     machine.handle_message(at(1260), server(2), append_ok(4, 6, 5));
     machine.propose(at(1261), batch(4, 4, 5)).unwrap();
-    assert!(sent(&drain(&mut machine)).iter().any(|(to, _)| *to == 2));
+    assert!(drain_sent(&mut machine).iter().any(|(to, _)| *to == 2));
 }
 
 /// If an acknowledgement is lost, the leader requests it without sending the entries again.
@@ -319,7 +290,7 @@ fn a_lost_acknowledgement_is_asked_for() {
         round: 3,
         entries: vec![],
     };
-    assert_eq!(sent(&drain(&mut machine)), [(2, question)]);
+    assert_eq!(drain_sent(&mut machine), [(2, question)]);
 }
 
 /// If a peer's acknowledgements are lost while its limit of bytes in flight is reached, and the log
@@ -338,8 +309,7 @@ fn a_lost_acknowledgement_of_compacted_entries_ends_in_a_snapshot() {
     drain(&mut machine);
     for zxid in 2..5 {
         machine.propose(at(1001), batch(4, zxid, zxid + 1)).unwrap();
-        let write = persist_id(&drain(&mut machine));
-        machine.handle_durable(at(1001), write);
+        make_durable(&mut machine, at(1001));
         machine.handle_message(at(1001), server(2), append_ok(4, 1, zxid + 2));
     }
     assert!(committed(&drain(&mut machine)).ends_with(&[6]));
@@ -422,24 +392,14 @@ fn old_entries_are_read_back_or_a_snapshot_is_needed() {
         })
     };
     assert_eq!(drain(&mut machine), [read(1, 2, 3)]);
-    machine.handle_log_read(
-        at(1001),
-        LogRead {
-            id: LogReadId(1),
-            entries: vec![entry(2, 2)],
-        },
-    );
-    let sent = sent(&drain(&mut machine));
+    let (id, entries) = (LogReadId(1), vec![entry(2, 2)]);
+    machine.handle_log_read(at(1001), LogRead { id, entries });
+    let sent = drain_sent(&mut machine);
     assert_eq!(sent, [(2, append(4, (1, 0), 0, &[entry(2, 2)]))]);
     machine.handle_message(at(1002), server(2), append_ok(4, 1, 2));
     assert_eq!(drain(&mut machine), [read(2, 3, 3)]);
-    machine.handle_log_read(
-        at(1003),
-        LogRead {
-            id: LogReadId(2),
-            entries: vec![],
-        },
-    );
+    let (id, entries) = (LogReadId(2), vec![]);
+    machine.handle_log_read(at(1003), LogRead { id, entries });
     assert_eq!(drain(&mut machine), [snapshot_needed(2, 4)]);
     // The log still has entry 2, but not the one that the peer needs next.
     machine.handle_message(at(1004), server(2), heartbeat_reply(4, 1, 2));
@@ -448,7 +408,7 @@ fn old_entries_are_read_back_or_a_snapshot_is_needed() {
     assert_eq!(drain(&mut machine), []);
     machine.handle_message(at(1005), server(2), heartbeat_reply(4, 1, 3));
     let rest = [entry(4, 3), entry(5, 3), no_op(6, 4, 5)];
-    let sent = self::sent(&drain(&mut machine));
+    let sent = drain_sent(&mut machine);
     assert_eq!(sent, [(2, append(4, (3, 2), 0, &rest))]);
 }
 
@@ -477,20 +437,8 @@ fn entries_are_read_back_once() {
     let entries = vec![entry(2, 2)];
     let id = LogReadId(1);
     machine.handle_log_read(at(1700), LogRead { id, entries });
-    let [
-        (
-            2,
-            ConsensusMessage::Append {
-                prev_index,
-                entries,
-                ..
-            },
-        ),
-    ] = &sent(&drain(&mut machine))[..]
-    else {
-        panic!("no append");
-    };
-    assert_eq!((*prev_index, &entries[..]), (index(1), &[entry(2, 2)][..]));
+    let read = (index(1), vec![entry(2, 2)]);
+    assert_eq!(sent_append(&mut machine), Some(read));
 }
 
 /// There is at most one log read for each peer, even if its result is no longer needed.
@@ -550,7 +498,7 @@ fn entries_that_a_peer_has_lost_are_sent_again() {
         machine.handle_timeout(now);
         machine.handle_message(now, server(2), heartbeat_reply(4, round, 0));
         machine.handle_message(now, server(3), heartbeat_reply(4, round, 0));
-        for (to, message) in sent(&drain(&mut machine)) {
+        for (to, message) in drain_sent(&mut machine) {
             if let (2, ConsensusMessage::Append { prev_index, .. }) = (to, message) {
                 firsts.push(prev_index.0);
                 let answer = append_conflict(4, prev_index.0, None, 3);
@@ -577,7 +525,7 @@ fn r17_an_acknowledgement_is_not_counted_when_the_peer_lost_the_entry() {
     machine.handle_message(at(1250), server(2), heartbeat_reply(4, 2, 0));
     drain(&mut machine);
     machine.handle_message(at(1251), server(2), append_conflict(4, 4, None, 4));
-    let again = sent(&drain(&mut machine));
+    let again = drain_sent(&mut machine);
     assert!(
         matches!(&again[..], [(2, ConsensusMessage::Append { entries, .. })] if entries.len() == 1),
         "{again:?}"
@@ -660,17 +608,7 @@ fn answers_of_earlier_terms_are_not_counted() {
     let (mut machine, write) = leader(3, &[3]);
     machine.handle_durable(at(1000), write);
     machine.handle_message(at(1000), server(2), append_ok(3, 1, 3));
-    let late = ConsensusMessage::AppendReply {
-        term: term(3),
-        round: 1,
-        result: Err(AppendConflict {
-            prev_index: index(2),
-            term: None,
-            first_index: index(1),
-        }),
-        is_voting: true,
-        is_committed: Some(false),
-    };
+    let late = append_conflict(3, 2, None, 1);
     machine.handle_message(at(1000), server(2), late);
     assert_eq!(machine.status().commit_index, LogIndex::ZERO);
 }

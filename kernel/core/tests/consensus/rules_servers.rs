@@ -2,7 +2,7 @@
 
 use folkmoot_core::consensus::{Consensus, Role};
 use folkmoot_proto::Incarnation;
-use folkmoot_proto::entry::EntryKind;
+use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::peer::ConsensusMessage;
 use folkmoot_proto::servers::{ChangeRefused, ServerChange, ServerRole, Servers};
 
@@ -10,7 +10,7 @@ use crate::consensus::cluster::Cluster;
 use crate::consensus::fixtures::*;
 use crate::consensus::script::run;
 
-fn of(voters: u64, script: &str) -> Cluster {
+fn scripted(voters: u64, script: &str) -> Cluster {
     let mut cluster = Cluster::new(voters, 1, |_| {});
     run(&mut cluster, script);
     cluster
@@ -25,6 +25,15 @@ fn add() -> ServerChange {
     }
 }
 
+/// Creates entry 3 of term 3, which lists these servers.
+fn listing(servers: &Servers) -> Entry {
+    Entry {
+        kind: EntryKind::Servers,
+        payload: servers.to_bytes().into(),
+        ..no_op(3, 3, 2)
+    }
+}
+
 fn roles(members: &Servers) -> Vec<(u64, ServerRole)> {
     let servers = members.servers.iter();
     servers.map(|member| (member.id.0, member.role)).collect()
@@ -34,7 +43,7 @@ fn roles(members: &Servers) -> Vec<(u64, ServerRole)> {
 /// voters. After a restart, it does not elect itself again.
 #[test]
 fn r45_a_single_server_grows() {
-    of(
+    scripted(
         1,
         "pass 100
          propose 1 a
@@ -68,7 +77,7 @@ fn r45_a_single_server_grows() {
 /// A new voter that has not answered yet counts for nothing.
 #[test]
 fn r45_a_silent_voter_does_not_count() {
-    of(
+    scripted(
         1,
         "pass 100
          add
@@ -91,7 +100,7 @@ fn r45_a_silent_voter_does_not_count() {
 /// A failed server is replaced in one step, by a server that begins with a snapshot.
 #[test]
 fn r45_a_server_is_replaced() {
-    let cluster = of(
+    let cluster = scripted(
         3,
         "elect 1
          propose 1 a
@@ -118,7 +127,7 @@ fn r45_a_server_is_replaced() {
 /// A leader that is removed hands over first.
 #[test]
 fn r45_a_leader_is_removed() {
-    let cluster = of(
+    let cluster = scripted(
         5,
         "elect 1
          remove 1
@@ -148,10 +157,8 @@ fn r45_changes_wait_for_each_other() {
 fn r45_a_truncated_change_is_undone() {
     let mut machine = follower(3, &[3]);
     let changed = machine.members().changed(&add(), |_| true).unwrap();
-    let mut members = no_op(3, 3, 2);
-    members.kind = EntryKind::Servers;
-    members.payload = changed.to_bytes().into();
-    machine.handle_message(at(0), server(2), append(3, (2, 3), 0, &[members]));
+    let listing = listing(&changed);
+    machine.handle_message(at(0), server(2), append(3, (2, 3), 0, &[listing]));
     assert_eq!(machine.members(), &changed);
     machine.handle_message(at(1), server(3), append(4, (2, 3), 0, &[no_op(3, 4, 2)]));
     assert_eq!(machine.members().servers.len(), 3);
@@ -160,7 +167,7 @@ fn r45_a_truncated_change_is_undone() {
 /// The new server receives the log, and an operator transfers the leadership: not to it.
 #[test]
 fn r45_a_learner_does_not_lead() {
-    of(
+    scripted(
         3,
         "elect 1
          add
@@ -180,7 +187,7 @@ fn r45_a_learner_does_not_lead() {
 
 #[test]
 fn r45_a_transfer_chooses_a_voter_although_a_learner_has_more_entries() {
-    let mut cluster = of(
+    let mut cluster = scripted(
         3,
         "elect 1
          add
@@ -203,7 +210,7 @@ fn r45_a_transfer_chooses_a_voter_although_a_learner_has_more_entries() {
 
 #[test]
 fn a_server_that_does_not_start_within_an_hour_is_removed() {
-    let mut cluster = of(1, "pass 100");
+    let mut cluster = scripted(1, "pass 100");
     cluster.change(&add()).unwrap();
     cluster.crash(server(2), 0);
     for (minutes, servers) in [(59, 2), (2, 1)] {
@@ -253,24 +260,20 @@ fn r46_a_server_votes_once_its_entry_is_committed() {
     let mut named = machine.members().clone();
     named.servers[0].incarnation = Some(Incarnation(1));
     named.servers[0].role = ServerRole::Learner;
-    let mut members = no_op(3, 3, 2);
-    members.kind = EntryKind::Servers;
-    members.payload = named.to_bytes().into();
-    machine.handle_message(at(0), server(2), append(3, (2, 3), 2, &[members]));
-    let write = persist_id(&drain(&mut machine));
-    machine.handle_durable(at(0), write);
+    let listing = listing(&named);
+    machine.handle_message(at(0), server(2), append(3, (2, 3), 2, &[listing]));
+    make_durable(&mut machine, at(0));
     drain(&mut machine);
     assert!(!machine.status().may_vote);
     machine.handle_message(at(1), server(2), heartbeat(3, 3, 2));
-    let write = persist_id(&drain(&mut machine));
-    machine.handle_durable(at(1), write);
+    make_durable(&mut machine, at(1));
     assert!(machine.status().may_vote);
 }
 
 /// R46: the first process of a server that was replaced returns with its old disk.
 #[test]
 fn r46_a_former_data_directory_elects_nobody() {
-    let mut cluster = of(
+    let mut cluster = scripted(
         3,
         "elect 1
          propose 1 a
@@ -306,7 +309,7 @@ fn r46_a_former_data_directory_elects_nobody() {
 /// R20, R46: a read request from a replaced data directory does not confirm the leader.
 #[test]
 fn r46_a_former_data_directory_confirms_no_read() {
-    let mut cluster = of(
+    let mut cluster = scripted(
         3,
         "elect 1
          propose 1 a
@@ -321,13 +324,9 @@ fn r46_a_former_data_directory_confirms_no_read() {
     let now = cluster.now;
     let leader = cluster.node(server(1)).machine.as_mut().unwrap();
     let mut is_answered = |life| {
-        let request = ConsensusMessage::ReadRequest {
-            term: term(1),
-            context: context(3, life),
-            is_voting: Some(true),
-        };
+        let request = read_request(1, context(3, life), Some(true));
         leader.handle_message_of(now, (server(3), Incarnation(life)), request);
-        let mut sent = sent(&drain(leader)).into_iter();
+        let mut sent = drain_sent(leader).into_iter();
         sent.any(|(_, message)| matches!(message, ConsensusMessage::ReadReply { .. }))
     };
     assert!(!is_answered(1), "the former directory");
@@ -341,11 +340,9 @@ fn r21_a_changed_cluster_confirms_nobody() {
     let mut changed = log(3, 3, &[3]);
     let first = recover(1, changed.clone());
     let named = first.members().clone().named(server(2), Incarnation(9));
-    let mut members = no_op(3, 3, 2);
-    members.kind = EntryKind::Servers;
-    members.payload = named.to_bytes().into();
-    changed.members = vec![members.clone()];
-    changed.recent.push(members);
+    let listing = listing(&named);
+    changed.members = vec![listing.clone()];
+    changed.recent.push(listing);
     changed.last_index = index(3);
     let mut machine = recover(1, changed);
     let incarnation = Incarnation(5);
@@ -358,7 +355,7 @@ fn r21_a_changed_cluster_confirms_nobody() {
 /// replaced, and after the first change there is nothing left to protect.
 #[test]
 fn r45_servers_do_not_change_beside_an_outdated_one() {
-    let mut cluster = of(3, "elect 1");
+    let mut cluster = scripted(3, "elect 1");
     let leader = cluster.node(server(1)).machine.as_mut().unwrap();
     leader.set_feature_level(server(3), None);
     let refused = ChangeRefused::Outdated { server: server(3) };
@@ -398,7 +395,7 @@ fn r5_the_feature_level_waits_for_all_servers() {
 /// entry, nobody could be elected.
 #[test]
 fn r45_a_leaving_server_does_not_get_the_last_entry() {
-    let cluster = of(
+    let cluster = scripted(
         3,
         "elect 1
          replace 2
@@ -429,7 +426,7 @@ fn removal(id: u64) -> ServerChange {
 /// R45: without server 1, the cluster would depend on server 3, which is down.
 #[test]
 fn r45_a_new_leader_counts_only_servers_that_have_answered() {
-    let mut cluster = of(
+    let mut cluster = scripted(
         3,
         "elect 1
          crash 3
@@ -465,7 +462,7 @@ fn r5_a_new_leader_keeps_the_feature_level_while_a_server_is_down() {
 /// The former server starts once with an empty directory, before its replacement does.
 #[test]
 fn r45_a_replaced_server_leaves_although_it_was_demoted() {
-    let cluster = of(
+    let cluster = scripted(
         3,
         "elect 1
          crash 3
@@ -504,16 +501,13 @@ fn r45_elections_reads_and_announcements_need_both_majorities() {
             joint = joint.changed(&change, |_| true).unwrap();
         }
         let joint = joint.promoted(&[server(4), server(5)]).unwrap();
-        let mut members = no_op(3, 3, 2);
-        members.kind = EntryKind::Servers;
-        members.payload = joint.to_bytes().into();
+        let listing = listing(&joint);
         let now = at(1000);
         let sync = |machine: &mut Consensus| {
-            let write = persist_id(&drain(machine));
-            machine.handle_durable(now, write);
-            sent(&drain(machine))
+            make_durable(machine, now);
+            drain_sent(machine)
         };
-        machine.handle_message(at(0), server(2), append(3, (2, 3), 0, &[members]));
+        machine.handle_message(at(0), server(2), append(3, (2, 3), 0, &[listing]));
         sync(&mut machine);
         machine.handle_timeout(at(1000));
         for (pre, role) in [(true, Role::PreCandidate), (false, Role::Candidate)] {
@@ -526,13 +520,9 @@ fn r45_elections_reads_and_announcements_need_both_majorities() {
             machine.handle_message(now, server(voter), append_ok(4, 1, 4));
         }
         assert_eq!(machine.status().commit_index, index(4));
-        let request = ConsensusMessage::ReadRequest {
-            term: term(4),
-            context: context(first, 1),
-            is_voting: Some(true),
-        };
+        let request = read_request(4, context(first, 1), Some(true));
         machine.handle_message(now, server(first), request);
-        for (_, message) in sent(&drain(&mut machine)) {
+        for (_, message) in drain_sent(&mut machine) {
             assert!(!matches!(message, ConsensusMessage::ReadReply { .. }));
         }
         machine.propose(now, batch(4, 2, 3)).unwrap();

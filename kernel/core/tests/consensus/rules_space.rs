@@ -48,15 +48,15 @@ fn allowed(actions: &[Action]) -> Vec<bool> {
 fn a_follower_without_room_says_so_with_each_heartbeat() {
     let mut machine = follower(TERM, &[3]);
     machine.handle_message(at(0), server(2), heartbeat(TERM, 0, 1));
-    assert!(!sent(&drain(&mut machine)).contains(&(2, no_room())));
+    assert!(!drain_sent(&mut machine).contains(&(2, no_room())));
     machine.report_room(at(1), false);
     for round in 2..4 {
         machine.handle_message(at(round), server(2), heartbeat(TERM, 0, round));
-        assert!(sent(&drain(&mut machine)).contains(&(2, no_room())));
+        assert!(drain_sent(&mut machine).contains(&(2, no_room())));
     }
     machine.report_room(at(4), true);
     machine.handle_message(at(4), server(2), heartbeat(TERM, 0, 4));
-    assert!(!sent(&drain(&mut machine)).contains(&(2, no_room())));
+    assert!(!drain_sent(&mut machine).contains(&(2, no_room())));
 }
 
 /// If one of three disks is full, writes continue. If two are full, writes could no longer become

@@ -239,22 +239,14 @@ impl Leader {
     fn create_sequential(&self, path: &str, data: Vec<u8>) -> Option<Effect> {
         let (parent, _) = split_last(path)?;
         let sequence = self.state.node(parent)?.sequence;
-        match self.create(path, data, None)? {
-            Effect::CreateNode {
-                path,
-                data,
-                owner,
-                parent_cversion,
-                ..
-            } => Some(Effect::CreateNode {
-                path,
-                data,
-                owner,
-                parent_cversion,
-                parent_sequence: Some(sequence + 1),
-            }),
-            _ => None,
+        let mut effect = self.create(path, data, None)?;
+        if let Effect::CreateNode {
+            parent_sequence, ..
+        } = &mut effect
+        {
+            *parent_sequence = Some(sequence + 1);
         }
+        Some(effect)
     }
 
     fn delete(&self, path: &str) -> Option<Effect> {

@@ -144,11 +144,7 @@ fn a_lock_is_freed_with_its_session(mut mount: Mount) {
 }
 
 fn a_closed_session_is_skipped(mut mount: Mount) {
-    let (one, two, three) = (
-        mount.open_session(),
-        mount.open_session(),
-        mount.open_session(),
-    );
+    let [one, two, three] = [0; 3].map(|_| mount.open_session());
     let token = acquire(&mut mount, one);
     wait(&mut mount, two);
     let ticket = wait(&mut mount, three);
@@ -175,11 +171,7 @@ fn a_wait_ends_at_its_deadline(mut mount: Mount) {
 }
 
 fn a_cancelled_wait_is_skipped(mut mount: Mount) {
-    let (one, two, three) = (
-        mount.open_session(),
-        mount.open_session(),
-        mount.open_session(),
-    );
+    let [one, two, three] = [0; 3].map(|_| mount.open_session());
     let token = acquire(&mut mount, one);
     let cancelled = wait(&mut mount, two);
     let ticket = wait(&mut mount, three);
@@ -195,11 +187,7 @@ fn a_cancelled_wait_is_skipped(mut mount: Mount) {
 }
 
 fn no_session_overtakes_while_an_event_is_pending(mut mount: Mount) {
-    let (one, two, three) = (
-        mount.open_session(),
-        mount.open_session(),
-        mount.open_session(),
-    );
+    let [one, two, three] = [0; 3].map(|_| mount.open_session());
     acquire(&mut mount, one);
     let second = wait(&mut mount, two);
     mount.hold_events();
@@ -214,11 +202,7 @@ fn no_session_overtakes_while_an_event_is_pending(mut mount: Mount) {
 }
 
 fn a_try_gets_a_lock_whose_waits_have_all_ended(mut mount: Mount) {
-    let (one, two, three) = (
-        mount.open_session(),
-        mount.open_session(),
-        mount.open_session(),
-    );
+    let [one, two, three] = [0; 3].map(|_| mount.open_session());
     let token = acquire(&mut mount, one);
     let ticket = wait(&mut mount, two);
     mount.hold_events();
@@ -231,11 +215,7 @@ fn a_try_gets_a_lock_whose_waits_have_all_ended(mut mount: Mount) {
 }
 
 fn a_try_does_not_overtake_a_waiting_session(mut mount: Mount) {
-    let (one, two, three) = (
-        mount.open_session(),
-        mount.open_session(),
-        mount.open_session(),
-    );
+    let [one, two, three] = [0; 3].map(|_| mount.open_session());
     acquire(&mut mount, one);
     let ticket = wait(&mut mount, two);
     mount.hold_events();
@@ -275,11 +255,7 @@ fn a_session_with_as_many_nodes_as_possible_gets_its_lock(mut mount: Mount) {
 }
 
 fn many_ended_waits_are_removed_in_steps(mut mount: Mount) {
-    let (one, two, last) = (
-        mount.open_session(),
-        mount.open_session(),
-        mount.open_session(),
-    );
+    let [one, two, last] = [0; 3].map(|_| mount.open_session());
     let token = acquire(&mut mount, one);
     let dead: Vec<_> = (0..250).map(|_| wait(&mut mount, two)).collect();
     let ticket = wait(&mut mount, last);
@@ -432,9 +408,7 @@ fn a_reader_does_not_overtake_a_writer(mut mount: Mount) {
 
 fn a_reentrant_lock_is_released_as_often_as_it_was_acquired(mut mount: Mount) {
     let (one, two) = (mount.open_session(), mount.open_session());
-    mount
-        .configure(br#"{"reentrant": true}"#)
-        .expect("a valid configuration");
+    configure(&mut mount, br#"{"reentrant": true}"#);
     let token = acquire(&mut mount, one);
     for _ in 0..2 {
         assert_eq!(acquire(&mut mount, one), token);
@@ -448,14 +422,8 @@ fn a_reentrant_lock_is_released_as_often_as_it_was_acquired(mut mount: Mount) {
 }
 
 fn a_lost_lock_is_delayed(mut mount: Mount) {
-    let (one, two, three) = (
-        mount.open_session(),
-        mount.open_session(),
-        mount.open_session(),
-    );
-    mount
-        .configure(br#"{"delay_ms": 1000}"#)
-        .expect("a valid configuration");
+    let [one, two, three] = [0; 3].map(|_| mount.open_session());
+    delayed(&mut mount);
     acquire(&mut mount, one);
     mount.close_session(one);
     assert_eq!(try_acquire(&mut mount, two).code, "held");
@@ -475,21 +443,17 @@ fn a_lost_lock_is_delayed(mut mount: Mount) {
 
 fn a_shorter_delay_takes_effect_for_sessions_that_wait(mut mount: Mount) {
     let (one, two) = (mount.open_session(), mount.open_session());
-    mount
-        .configure(br#"{"delay_ms": 60000}"#)
-        .expect("a valid configuration");
+    configure(&mut mount, br#"{"delay_ms": 60000}"#);
     acquire(&mut mount, one);
     mount.close_session(one);
     let ticket = wait(&mut mount, two);
-    mount.configure(b"").expect("a valid configuration");
+    configure(&mut mount, b"");
     granted(&mount, ticket);
 }
 
 fn a_released_lock_is_not_delayed(mut mount: Mount) {
     let (one, two) = (mount.open_session(), mount.open_session());
-    mount
-        .configure(br#"{"delay_ms": 1000}"#)
-        .expect("a valid configuration");
+    delayed(&mut mount);
     let token = acquire(&mut mount, one);
     release(&mut mount, one, token);
     let token = acquire(&mut mount, two);
@@ -498,9 +462,7 @@ fn a_released_lock_is_not_delayed(mut mount: Mount) {
 }
 
 fn delayed(mount: &mut Mount) {
-    mount
-        .configure(br#"{"delay_ms": 1000}"#)
-        .expect("a valid configuration");
+    configure(mount, br#"{"delay_ms": 1000}"#);
 }
 
 fn a_delay_ends_although_many_requests_have_timed_out(mut mount: Mount) {
@@ -612,4 +574,9 @@ fn granted(mount: &Mount, ticket: Ticket) -> u64 {
 
 fn token_of(grant: &Value) -> u64 {
     grant["token"].as_u64().expect("a grant has a token")
+}
+
+fn configure(mount: &mut Mount, configuration: &[u8]) {
+    let configured = mount.configure(configuration);
+    configured.expect("a valid configuration");
 }

@@ -53,10 +53,7 @@ fn items_are_delivered_in_order(mut mount: Mount) {
     put(&mut mount, session, json!([precise]));
     for item in [json!(1), json!("two"), precise] {
         let delivery = take(&mut mount, session);
-        assert_eq!(
-            (&delivery["item"], &delivery["attempt"]),
-            (&item, &json!(1))
-        );
+        assert_delivers(&delivery, item, 1);
         ack(&mut mount, session, &delivery);
     }
 }
@@ -73,11 +70,7 @@ fn a_higher_priority_is_delivered_first(mut mount: Mount) {
 }
 
 fn a_waiting_worker_gets_an_item_in_the_transaction_of_its_put(mut mount: Mount) {
-    let (one, two, producer) = (
-        mount.open_session(),
-        mount.open_session(),
-        mount.open_session(),
-    );
+    let [one, two, producer] = [0; 3].map(|_| mount.open_session());
     let (first, second) = (wait(&mut mount, one), wait(&mut mount, two));
     mount.hold_events();
     put(&mut mount, producer, json!(["a"]));
@@ -113,7 +106,7 @@ fn a_worker_takes_several_items(mut mount: Mount) {
     put(&mut mount, session, json!(["a", "b", "c", "d"]));
     let deliveries = mount.call(session, "take", json!({"name": "mail", "max": 3}));
     let deliveries = deliveries["deliveries"].as_array().expect("a list");
-    let items: Vec<_> = deliveries.iter().map(|of| &of["item"]).collect();
+    let items: Vec<_> = deliveries.iter().map(|taken| &taken["item"]).collect();
     assert_eq!(items, ["a", "b", "c"]);
     for delivery in deliveries {
         ack(&mut mount, session, delivery);
@@ -132,10 +125,7 @@ fn a_delayed_item_arrives_in_time(mut mount: Mount) {
     assert!(mount.waits(ticket));
     mount.advance_millis(3);
     let delivery = delivered(&mount, ticket);
-    assert_eq!(
-        (&delivery["item"], &delivery["attempt"]),
-        (&json!("soon"), &json!(1))
-    );
+    assert_delivers(&delivery, "soon", 1);
     assert_eq!(try_take(&mut mount, session), Vec::<Value>::new());
     mount.advance_millis(1_500);
     assert_eq!(take(&mut mount, session)["item"], "late");
@@ -150,10 +140,7 @@ fn an_item_is_delivered_again_after_its_timeout(mut mount: Mount) {
     let ticket = wait(&mut mount, two);
     mount.advance_millis(4);
     let delivery = delivered(&mount, ticket);
-    assert_eq!(
-        (&delivery["item"], &delivery["attempt"]),
-        (&json!("b"), &json!(2))
-    );
+    assert_delivers(&delivery, "b", 2);
     assert!(
         delivery["token"].as_u64() > other["token"].as_u64(),
         "tokens rise"
@@ -165,11 +152,7 @@ fn an_item_is_delivered_again_after_its_timeout(mut mount: Mount) {
 }
 
 fn an_item_is_delivered_again_after_its_session(mut mount: Mount) {
-    let (one, two, three) = (
-        mount.open_session(),
-        mount.open_session(),
-        mount.open_session(),
-    );
+    let [one, two, three] = [0; 3].map(|_| mount.open_session());
     put(&mut mount, one, json!(["a", "b", "c"]));
     take(&mut mount, one);
     let kept = take(&mut mount, two);
@@ -179,10 +162,7 @@ fn an_item_is_delivered_again_after_its_session(mut mount: Mount) {
     mount.advance_millis(1);
     assert_eq!(delivered(&mount, ticket)["item"], "a");
     let delivery = take(&mut mount, three);
-    assert_eq!(
-        (&delivery["item"], &delivery["attempt"]),
-        (&json!("c"), &json!(2))
-    );
+    assert_delivers(&delivery, "c", 2);
     ack(&mut mount, two, &kept);
     assert_eq!(try_take(&mut mount, three), Vec::<Value>::new());
 }
@@ -273,10 +253,7 @@ fn a_released_item_keeps_its_place(mut mount: Mount) {
     let delivery = take(&mut mount, session);
     mount.call(session, "release", receipt_of(&delivery));
     let again = take(&mut mount, session);
-    assert_eq!(
-        (&again["item"], &again["attempt"]),
-        (&json!("a"), &json!(2))
-    );
+    assert_delivers(&again, "a", 2);
     // A waiting worker gets it in the same transaction.
     take(&mut mount, session);
     let ticket = wait(&mut mount, session);
@@ -303,9 +280,7 @@ fn a_released_item_can_be_delayed(mut mount: Mount) {
 }
 
 fn an_item_that_always_fails_becomes_a_dead_letter(mut mount: Mount) {
-    mount
-        .configure(br#"{"deliveries_max": 3}"#)
-        .expect("a valid configuration");
+    configure(&mut mount, br#"{"deliveries_max": 3}"#);
     let session = mount.open_session();
     put(&mut mount, session, json!(["poison", "fine"]));
     for attempt in 1..=3 {
@@ -331,9 +306,7 @@ fn an_item_that_always_fails_becomes_a_dead_letter(mut mount: Mount) {
 }
 
 fn a_full_queue_rejects_items(mut mount: Mount) {
-    mount
-        .configure(br#"{"length_max": 3}"#)
-        .expect("a valid configuration");
+    configure(&mut mount, br#"{"length_max": 3}"#);
     let session = mount.open_session();
     put(&mut mount, session, json!([1, 2]));
     let arguments = |name| json!({"name": name, "items": [3, 4]});
@@ -614,6 +587,12 @@ fn only(reply: Value) -> Value {
     deliveries[0].clone()
 }
 
+#[track_caller]
+fn assert_delivers(delivery: &Value, item: impl Into<Value>, attempt: u64) {
+    assert_eq!(delivery["item"], item.into());
+    assert_eq!(delivery["attempt"], attempt);
+}
+
 fn receipt_of(delivery: &Value) -> Value {
     json!({"token": delivery["token"], "guard": delivery["guard"]})
 }
@@ -627,4 +606,9 @@ fn extend(mount: &mut Mount, session: SessionId, delivery: &Value, timeout_ms: u
     let mut arguments = receipt_of(delivery);
     arguments["timeout_ms"] = json!(timeout_ms);
     assert_eq!(mount.call(session, "extend", arguments), json!({}));
+}
+
+fn configure(mount: &mut Mount, configuration: &[u8]) {
+    let configured = mount.configure(configuration);
+    configured.expect("a valid configuration");
 }
