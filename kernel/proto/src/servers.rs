@@ -220,7 +220,7 @@ impl Servers {
     /// Returns the servers of a new cluster.
     #[must_use]
     pub fn of_bootstrap(bootstrap: &Bootstrap) -> Self {
-        let member = |server: &crate::bootstrap::BootstrapServer| ServerRecord {
+        let record = |server: &crate::bootstrap::BootstrapServer| ServerRecord {
             id: server.id,
             peer_address: server.peer_address.clone(),
             client_address: server.client_address.clone(),
@@ -228,7 +228,7 @@ impl Servers {
             incarnation: None,
             replaces: None,
         };
-        let mut servers: Vec<_> = bootstrap.servers.iter().map(member).collect();
+        let mut servers: Vec<_> = bootstrap.servers.iter().map(record).collect();
         servers.sort_unstable_by_key(|server| server.id);
         Self {
             last_id: servers.last().map_or(ServerId::ZERO, |server| server.id),
@@ -256,14 +256,14 @@ impl Servers {
     ///
     /// The bytes are not the encoding of servers with distinct ids, in ascending order.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, serde_json::Error> {
-        let members: Self = serde_json::from_slice(bytes)?;
-        let ids: Vec<_> = members.servers.iter().map(|server| server.id).collect();
+        let listed: Self = serde_json::from_slice(bytes)?;
+        let ids: Vec<_> = listed.servers.iter().map(|server| server.id).collect();
         let is_sorted = ids.is_sorted_by(|one, other| one < other);
         let last = ids.last().copied().unwrap_or_default();
-        if !is_sorted || last > members.last_id || ids.first() == Some(&ServerId::ZERO) {
+        if !is_sorted || last > listed.last_id || ids.first() == Some(&ServerId::ZERO) {
             return Err(serde::de::Error::custom("the ids of the servers are wrong"));
         }
-        Ok(members)
+        Ok(listed)
     }
 
     #[must_use]
@@ -306,8 +306,8 @@ impl Servers {
     /// Records the data directory of a server that has had no other one.
     #[must_use]
     pub fn named(mut self, server: ServerId, incarnation: Incarnation) -> Self {
-        if let Some(member) = self.get_mut(server) {
-            member.incarnation.get_or_insert(incarnation);
+        if let Some(record) = self.get_mut(server) {
+            record.incarnation.get_or_insert(incarnation);
         }
         self
     }
@@ -400,9 +400,9 @@ impl Servers {
             } => {
                 self.known(*server)?;
                 self.check_addresses(Some(*server), [peer_address, client_address])?;
-                if let Some(member) = changed.get_mut(*server) {
-                    member.peer_address.clone_from(peer_address);
-                    member.client_address.clone_from(client_address);
+                if let Some(record) = changed.get_mut(*server) {
+                    record.peer_address.clone_from(peer_address);
+                    record.client_address.clone_from(client_address);
                 }
             }
         }
@@ -450,8 +450,8 @@ impl Servers {
     }
 
     fn leave(&mut self, server: ServerId) {
-        if let Some(member) = self.get_mut(server) {
-            member.role = ServerRole::Leaving;
+        if let Some(record) = self.get_mut(server) {
+            record.role = ServerRole::Leaving;
         }
     }
 
@@ -461,10 +461,10 @@ impl Servers {
     #[must_use]
     pub fn started_anew(&self, server: ServerId, incarnation: Incarnation) -> Option<Self> {
         let mut changed = self.clone();
-        let member = changed.get_mut(server)?;
-        member.incarnation = Some(incarnation);
-        if member.role == ServerRole::Voter {
-            member.role = ServerRole::Demoted;
+        let record = changed.get_mut(server)?;
+        record.incarnation = Some(incarnation);
+        if record.role == ServerRole::Voter {
+            record.role = ServerRole::Demoted;
         }
         Some(changed)
     }
@@ -502,9 +502,9 @@ impl Servers {
     }
 
     fn join(&mut self, server: ServerId) {
-        if let Some(member) = self.get_mut(server) {
-            member.role = ServerRole::Joining;
-            member.replaces = None;
+        if let Some(record) = self.get_mut(server) {
+            record.role = ServerRole::Joining;
+            record.replaces = None;
         }
     }
 
@@ -531,7 +531,7 @@ impl Servers {
 mod tests {
     use super::*;
 
-    fn member(id: u64, role: ServerRole) -> ServerRecord {
+    fn record(id: u64, role: ServerRole) -> ServerRecord {
         ServerRecord {
             id: ServerId(id),
             peer_address: format!("m{id}:1"),
@@ -547,20 +547,20 @@ mod tests {
             feature_level: None,
             last_id: ServerId(count),
             servers: (1..=count)
-                .map(|id| member(id, ServerRole::Voter))
+                .map(|id| record(id, ServerRole::Voter))
                 .collect(),
         }
     }
 
-    fn add(members: &Servers, replaces: Option<u64>) -> Servers {
-        let id = members.last_id.0 + 1;
+    fn add(listed: &Servers, replaces: Option<u64>) -> Servers {
+        let id = listed.last_id.0 + 1;
         let change = ServerChange::Add {
             peer_address: format!("m{id}:1"),
             client_address: format!("m{id}:2"),
             votes: true,
             replaces: replaces.map(ServerId),
         };
-        members.changed(&change, |_| true).expect("a learner")
+        listed.changed(&change, |_| true).expect("a learner")
     }
 
     fn remove(server: u64) -> ServerChange {
@@ -576,10 +576,10 @@ mod tests {
 
     #[test]
     fn an_entry_decodes_to_its_servers() {
-        let members = add(&voters(3), Some(2));
-        assert_eq!(Servers::from_bytes(&members.to_bytes()).ok(), Some(members));
+        let listed = add(&voters(3), Some(2));
+        assert_eq!(Servers::from_bytes(&listed.to_bytes()).ok(), Some(listed));
         let mut twice = voters(2);
-        twice.servers.push(member(2, ServerRole::Learner));
+        twice.servers.push(record(2, ServerRole::Learner));
         assert!(Servers::from_bytes(&twice.to_bytes()).is_err());
     }
 
@@ -631,16 +631,16 @@ mod tests {
 
     #[test]
     fn a_replaced_server_leaves_although_it_is_a_learner() {
-        let mut members = add(&voters(3), Some(3));
-        members.servers[2].role = ServerRole::Learner;
+        let mut listed = add(&voters(3), Some(3));
+        listed.servers[2].role = ServerRole::Learner;
         for caught_up in [&[ServerId(4)][..], &[ServerId(3), ServerId(4)]] {
-            let joint = members.promoted(caught_up).expect("it has caught up");
+            let joint = listed.promoted(caught_up).expect("it has caught up");
             assert_eq!(ids(&joint.voters()), [1, 2, 4]);
             assert_eq!(joint.get(ServerId(3)), None);
         }
         // Another server has become the third voter meanwhile.
-        members.servers.push(member(5, ServerRole::Voter));
-        let without = members.promoted(&[ServerId(3), ServerId(4)]);
+        listed.servers.push(record(5, ServerRole::Voter));
+        let without = listed.promoted(&[ServerId(3), ServerId(4)]);
         let without = without.expect("server 3 leaves");
         assert_eq!(ids(&without.voters()), [1, 2, 5]);
         assert_eq!(without.get(ServerId(3)), None);
@@ -680,7 +680,7 @@ mod tests {
 
     #[test]
     fn the_number_of_servers_is_limited() {
-        let full = (3..SERVERS_MAX).fold(voters(3), |members, _| add(&members, None));
+        let full = (3..SERVERS_MAX).fold(voters(3), |listed, _| add(&listed, None));
         let refused = full.changed(&addition(None), |_| true);
         assert_eq!(refused, Err(ChangeRefused::TooMany));
     }
@@ -689,9 +689,9 @@ mod tests {
     fn only_a_voter_is_replaced() {
         let server = ServerId(4);
         for role in [ServerRole::Learner, ServerRole::Observer] {
-            let mut members = voters(4);
-            members.servers[3].role = role;
-            let refused = members.changed(&addition(Some(server)), |_| true);
+            let mut listed = voters(4);
+            listed.servers[3].role = role;
+            let refused = listed.changed(&addition(Some(server)), |_| true);
             assert_eq!(refused, Err(ChangeRefused::NotAVoter { server }));
         }
     }

@@ -141,7 +141,8 @@ impl Clients {
     pub(crate) fn wait_for_progress(&self) {
         let replies = || -> Vec<u64> {
             let each = self.shared.each.iter();
-            each.map(|of| of.replies.load(Ordering::Relaxed)).collect()
+            each.map(|one| one.replies.load(Ordering::Relaxed))
+                .collect()
         };
         let before = replies();
         let progress = || {
@@ -160,7 +161,7 @@ impl Clients {
     pub(crate) fn stop_writing(&self) {
         self.shared.enter(Phase::OnlyWatch);
         let each = &self.shared.each;
-        let idle = || each.iter().all(|of| of.is_idle.load(Ordering::SeqCst));
+        let idle = || each.iter().all(|one| one.is_idle.load(Ordering::SeqCst));
         wait_until("the last replies", || idle().then_some(()), String::new);
     }
 
@@ -168,8 +169,8 @@ impl Clients {
     pub(crate) fn wait_for_watches(&self, versions: &[(String, u64)]) {
         let missing = || -> Vec<String> {
             let each = self.shared.each.iter().enumerate();
-            let missing = each.flat_map(|(client, of)| {
-                let watched = lock(&of.watched);
+            let missing = each.flat_map(|(client, one)| {
+                let watched = lock(&one.watched);
                 let missing = versions.iter().filter_map(|(path, version)| {
                     let seen = watched.versions.get(path).copied().unwrap_or(0);
                     (seen != *version).then(|| {

@@ -58,7 +58,7 @@ fn longest_wait(servers: &mut Servers, clients: &[Host], failure: Failure) -> Re
     let replies: Vec<_> = clients.iter().map(|_| AtomicU64::new(0)).collect();
     let stop = AtomicBool::new(false);
     let wait_for_replies = || {
-        let counts = || replies.iter().map(|of| of.load(Ordering::Relaxed));
+        let counts = || replies.iter().map(|count| count.load(Ordering::Relaxed));
         let before: Vec<_> = counts().collect();
         let all = || {
             counts()

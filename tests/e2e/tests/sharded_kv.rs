@@ -31,12 +31,14 @@ fn partitions(cli: &Cli) -> Vec<Value> {
 
 /// Returns the partitions that a member owns and that are not moving.
 fn settled_with(cli: &Cli, member: &str) -> Vec<u64> {
-    let is = |of: &&Value| {
-        of["owner"]["member"] == member && of["owner"]["lives"] == true && of["movement"].is_null()
+    let is = |row: &&Value| {
+        row["owner"]["member"] == member
+            && row["owner"]["lives"] == true
+            && row["movement"].is_null()
     };
     let partitions = partitions(cli);
     let owned = partitions.iter().filter(is);
-    owned.filter_map(|of| of["partition"].as_u64()).collect()
+    owned.filter_map(|row| row["partition"].as_u64()).collect()
 }
 
 fn wait_for(cli: &Cli, what: &str, is: impl Fn() -> bool) {

@@ -106,7 +106,7 @@ impl World {
                 ambushes: Ambushes::new(seed),
                 seen: Seen::default(),
                 trace: Trace::new(options.verbose),
-                checks: Checks::new(members(&bootstrap), whole),
+                checks: Checks::new(first_servers(&bootstrap), whole),
                 history: History::new(REGISTERS + 1),
                 claims_changed: false,
                 secrets: BTreeMap::new(),
@@ -146,8 +146,8 @@ impl World {
     }
 
     pub(crate) fn run(&mut self) -> Checked {
-        for member in self.ctx.checks.servers.committed().servers.clone() {
-            self.start(member.id)?;
+        for record in self.ctx.checks.servers.committed().servers.clone() {
+            self.start(record.id)?;
         }
         if let Some(at) = self.operator.next_at(Moment::START) {
             self.ctx.queue.push(at, Happening::Fault(Fault::Operate));
@@ -511,27 +511,27 @@ impl World {
             let facts = format!("no ZooKeeper client gets the lock: {:#?}", self.visitors);
             return stuck(facts);
         }
-        let members = self.ctx.checks.servers.committed();
-        if members.is_joint() {
-            return stuck(format!(
-                "a change of the servers has not ended: {members:?}"
-            ));
+        let listed = self.ctx.checks.servers.committed();
+        if listed.is_joint() {
+            return stuck(format!("a change of the servers has not ended: {listed:?}"));
         }
-        let supported = |server: &&Server| members.get(server.id).is_some();
+        let supported = |server: &&Server| listed.get(server.id).is_some();
         let supported = self.servers.iter().filter(supported);
         let supported = supported.map(Server::feature_level).min();
-        if supported != Some(members.feature_level()) {
+        if supported != Some(listed.feature_level()) {
             return stuck(format!(
-                "all servers support feature level {supported:?}, but {members:?}"
+                "all servers support feature level {supported:?}, but {listed:?}"
             ));
         }
         for server in &self.servers {
-            let Some(member) = members.get(server.id) else {
+            let Some(record) = listed.get(server.id) else {
                 continue;
             };
-            let may_vote = server.consensus().is_some_and(|of| of.status().may_vote);
+            let may_vote = server
+                .consensus()
+                .is_some_and(|machine| machine.status().may_vote);
             if !may_vote {
-                return stuck(format!("server {} has no vote: {member:?}", server.id));
+                return stuck(format!("server {} has no vote: {record:?}", server.id));
             }
             let Some(engine) = server.engine() else {
                 return stuck(format!("server {} is down", server.id));
@@ -638,7 +638,7 @@ fn limits(seed: u64) -> Limits {
     }
 }
 
-fn members(bootstrap: &[u8]) -> Servers {
+fn first_servers(bootstrap: &[u8]) -> Servers {
     let bootstrap = Bootstrap::from_bytes(bootstrap);
     Servers::of_bootstrap(&bootstrap.expect("a world has a valid bootstrap entry"))
 }

@@ -15,7 +15,7 @@ pub(crate) struct History {
     runs: Vec<(LogIndex, Term)>,
     last: LogIndex,
     /// The entries with servers (rule R45).
-    members: Vec<Entry>,
+    listings: Vec<Entry>,
 }
 
 impl History {
@@ -29,20 +29,20 @@ impl History {
                     // A copy, so that the entry does not keep its whole segment in memory.
                     let payload = Bytes::copy_from_slice(&entry.payload);
                     let entry = entry.clone();
-                    self.members.push(Entry { payload, ..entry });
+                    self.listings.push(Entry { payload, ..entry });
                 }
                 self.last = entry.index;
             }
             StoredRecord::Consensus(LogRecord::Truncate { last }) => {
                 if !mutation::is_on(Mutation::RecoverTruncatedServers) {
-                    self.members.retain(|entry| entry.index <= *last);
+                    self.listings.retain(|entry| entry.index <= *last);
                 }
                 while self.runs.pop_if(|(first, _)| *first > *last).is_some() {}
                 self.last = *last;
             }
             StoredRecord::Consensus(LogRecord::SnapshotInstalled { meta }) => {
                 self.runs.clear();
-                self.members.clear();
+                self.listings.clear();
                 self.last = meta.index;
             }
             StoredRecord::Consensus(
@@ -61,8 +61,8 @@ impl History {
     }
 
     /// Returns the entries after `base` with servers.
-    pub(crate) fn members_after(&self, base: LogIndex) -> Vec<Entry> {
-        let after = self.members.iter().filter(|entry| entry.index > base);
+    pub(crate) fn listings_after(&self, base: LogIndex) -> Vec<Entry> {
+        let after = self.listings.iter().filter(|entry| entry.index > base);
         after.cloned().collect()
     }
 

@@ -80,7 +80,7 @@ impl Log {
         let (base, state_meta, snapshot) = scan.base(current, prepared)?;
         let base_index = base.as_ref().map_or(LogIndex::ZERO, |meta| meta.index);
         let terms = scan.history.after(base_index);
-        let members = scan.history.members_after(base_index);
+        let members = scan.history.listings_after(base_index);
         let mut log = scan.into_log(reader)?;
         log.compact(covered);
         let state = state(&log, reader, base, state_meta, terms)?;

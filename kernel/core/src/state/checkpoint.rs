@@ -44,7 +44,7 @@ impl State {
             state_hash: self.state_hash(),
             feature_level: self.feature_level,
             bootstrap: self.bootstrap_bytes().clone(),
-            members: self.members_bytes().clone(),
+            members: self.servers_bytes().clone(),
         }
     }
 
@@ -60,11 +60,11 @@ impl State {
             bytes.copy_from_slice(&value.to_be_bytes());
         }
         level.copy_from_slice(&self.feature_level.to_be_bytes());
-        let members = match self.members_bytes() {
+        let servers = match self.servers_bytes() {
             unchanged if unchanged.is_empty() => 0,
-            members => xxh3_64(members),
+            bytes => xxh3_64(bytes),
         };
-        xxh3_64_with_seed(&meta, self.records_hash().wrapping_add(members))
+        xxh3_64_with_seed(&meta, self.records_hash().wrapping_add(servers))
     }
 
     /// Returns the approximate size of the next delta in bytes.
@@ -130,7 +130,7 @@ impl State {
         let mut state = Self::empty(bootstrap, meta.bootstrap.clone());
         state.feature_level = meta.feature_level;
         if !meta.members.is_empty() {
-            state.set_members(&meta.members)?;
+            state.set_servers(&meta.members)?;
         }
         let mut last = Bytes::new();
         let mut former_queues = Vec::new();

@@ -31,9 +31,9 @@ pub struct State {
     bootstrap_bytes: Bytes,
     bootstrap_hash: u64,
     /// The servers as of the last applied entry (rule R45).
-    members: Servers,
+    servers: Servers,
     /// The payload of the entry with these servers; empty if they have never changed.
-    members_bytes: Bytes,
+    servers_bytes: Bytes,
     pub(super) feature_level: u32,
     position: Position,
     counters: Counters,
@@ -111,8 +111,8 @@ impl State {
         self.bootstrap = Bootstrap::from_bytes(&bootstrap)?;
         self.bootstrap_hash = xxh3_64(&bootstrap);
         self.bootstrap_bytes = bootstrap;
-        self.members = Servers::of_bootstrap(&self.bootstrap);
-        self.members_bytes = Bytes::new();
+        self.servers = Servers::of_bootstrap(&self.bootstrap);
+        self.servers_bytes = Bytes::new();
         self.position.zxid = zxid;
         if !mutation::is_on(Mutation::RestoredSecrets) {
             self.change_secrets();
@@ -140,20 +140,20 @@ impl State {
     /// Returns the servers of the cluster (rule R45).
     #[must_use]
     pub fn members(&self) -> &Servers {
-        &self.members
+        &self.servers
     }
 
     /// Returns the payload of the entry with these servers; empty if they have never changed.
-    pub(super) fn members_bytes(&self) -> &Bytes {
-        &self.members_bytes
+    pub(super) fn servers_bytes(&self) -> &Bytes {
+        &self.servers_bytes
     }
 
     /// Sets the servers from the payload of an entry.
-    pub(super) fn set_members(&mut self, payload: &Bytes) -> Result<(), serde_json::Error> {
-        self.members = Servers::from_bytes(payload)?;
+    pub(super) fn set_servers(&mut self, payload: &Bytes) -> Result<(), serde_json::Error> {
+        self.servers = Servers::from_bytes(payload)?;
         // A restored cluster keeps the level of its data.
-        self.feature_level = self.feature_level.max(self.members.feature_level());
-        self.members_bytes = Bytes::copy_from_slice(payload);
+        self.feature_level = self.feature_level.max(self.servers.feature_level());
+        self.servers_bytes = Bytes::copy_from_slice(payload);
         Ok(())
     }
 
@@ -198,8 +198,8 @@ impl State {
     pub(super) fn empty(bootstrap: Bootstrap, bootstrap_bytes: Bytes) -> Self {
         Self {
             views: Views::new(bootstrap.limits.views_max as usize),
-            members: Servers::of_bootstrap(&bootstrap),
-            members_bytes: Bytes::new(),
+            servers: Servers::of_bootstrap(&bootstrap),
+            servers_bytes: Bytes::new(),
             bootstrap,
             bootstrap_hash: xxh3_64(&bootstrap_bytes),
             bootstrap_bytes,

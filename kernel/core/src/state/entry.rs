@@ -56,7 +56,7 @@ impl State {
                 }
             }
             EntryKind::Servers => {
-                let set = self.set_members(&entry.payload);
+                let set = self.set_servers(&entry.payload);
                 set.map_err(|_| ApplyError::BadServers)?;
                 if self.feature_level > FEATURE_LEVEL {
                     return Err(ApplyError::FeatureLevel {

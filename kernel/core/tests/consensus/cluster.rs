@@ -192,18 +192,18 @@ impl Cluster {
     pub(crate) fn change(&mut self, change: &ServerChange) -> Result<Servers, ChangeRefused> {
         let leader = self.leader().unwrap_or(server(1));
         let changed = self.input(leader, |machine, now| machine.change_members(now, change));
-        let members = changed.ok_or(ChangeRefused::NotLeading { leader: None })??;
-        let is_new = !self.nodes.contains_key(&members.last_id);
+        let listed = changed.ok_or(ChangeRefused::NotLeading { leader: None })??;
+        let is_new = !self.nodes.contains_key(&listed.last_id);
         if is_new {
             let node = Node::on(Disk::wiped());
-            self.nodes.insert(members.last_id, node);
-            self.start(members.last_id);
+            self.nodes.insert(listed.last_id, node);
+            self.start(listed.last_id);
         }
-        Ok(members)
+        Ok(listed)
     }
 
     /// Returns the servers as the leader knows them.
-    pub(crate) fn members(&self) -> Servers {
+    pub(crate) fn servers(&self) -> Servers {
         let leader = self
             .leader()
             .and_then(|id| self.nodes[&id].machine.as_ref());
@@ -274,8 +274,8 @@ impl Cluster {
             others > voters.len() / 2
         };
         self.nodes.values().all(|node| {
-            let members = node.disk.members(self.voters);
-            remain(members.voters()) && remain(members.former_voters())
+            let listed = node.disk.servers(self.voters);
+            remain(listed.voters()) && remain(listed.former_voters())
         })
     }
 
@@ -349,9 +349,9 @@ impl Cluster {
     fn meta_at(&self, at: LogIndex) -> StateMeta {
         let last = &self.committed[&at];
         let mut entries = self.committed.range(..=at).rev();
-        let members = entries.find(|(_, entry)| entry.kind == EntryKind::Servers);
+        let listed = entries.find(|(_, entry)| entry.kind == EntryKind::Servers);
         StateMeta {
-            members: members.map_or(Bytes::new(), |(_, entry)| entry.payload.clone()),
+            members: listed.map_or(Bytes::new(), |(_, entry)| entry.payload.clone()),
             ..meta(self.voters, at.0, last.term.0, last.last_zxid.0)
         }
     }

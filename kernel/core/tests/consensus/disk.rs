@@ -104,7 +104,7 @@ impl Disk {
     }
 
     /// Returns the servers as of the end of the log.
-    pub(crate) fn members(&self, voters: u64) -> Servers {
+    pub(crate) fn servers(&self, voters: u64) -> Servers {
         let log = self.written();
         let mut entries = log.entries.iter().rev();
         let changed = entries.find(|entry| entry.kind == EntryKind::Servers);
@@ -143,8 +143,8 @@ impl Disk {
             .checkpoint
             .as_ref()
             .map_or(LogIndex::ZERO, |meta| meta.index);
-        let members = log.entries.iter();
-        let members = members.filter(|entry| entry.kind == EntryKind::Servers);
+        let listed = log.entries.iter();
+        let listed = listed.filter(|entry| entry.kind == EntryKind::Servers);
         RecoveredLog {
             is_new: self.synced.is_empty(),
             term: log.term,
@@ -160,7 +160,7 @@ impl Disk {
                 .entries
                 .last()
                 .map_or(base_zxid, |entry| entry.last_zxid),
-            members: members.cloned().collect(),
+            members: listed.cloned().collect(),
             damaged_up_to: self.damaged_up_to.filter(|_| !log.repaired),
             wiped: self.wiped,
             admitted: log.admitted,

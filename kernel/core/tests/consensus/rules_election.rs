@@ -2,8 +2,8 @@
 
 use folkmoot_core::consensus::{Action, Consensus, ConsensusEvent, ProposeRefused, Role};
 use folkmoot_core::log::LogRecord;
+use folkmoot_proto::Zxid;
 use folkmoot_proto::peer::ConsensusMessage;
-use folkmoot_proto::{LogIndex, Zxid};
 
 use crate::consensus::fixtures::*;
 

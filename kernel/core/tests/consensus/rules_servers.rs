@@ -34,9 +34,9 @@ fn listing(servers: &Servers) -> Entry {
     }
 }
 
-fn roles(members: &Servers) -> Vec<(u64, ServerRole)> {
-    let servers = members.servers.iter();
-    servers.map(|member| (member.id.0, member.role)).collect()
+fn roles(listed: &Servers) -> Vec<(u64, ServerRole)> {
+    let servers = listed.servers.iter();
+    servers.map(|server| (server.id.0, server.role)).collect()
 }
 
 /// A single server becomes three and then five, without a moment at which it has an even number of
@@ -135,7 +135,7 @@ fn r45_a_leader_is_removed() {
          voters 2 3 4 5
          follows 1",
     );
-    assert!(cluster.members().get(server(1)).is_none());
+    assert!(cluster.servers().get(server(1)).is_none());
 }
 
 /// A change waits for an entry of the leader's own term, and for the previous change.
@@ -215,7 +215,7 @@ fn a_server_that_does_not_start_within_an_hour_is_removed() {
     cluster.crash(server(2), 0);
     for (minutes, servers) in [(59, 2), (2, 1)] {
         cluster.pass(minutes * 60_000);
-        assert_eq!(cluster.members().servers.len(), servers);
+        assert_eq!(cluster.servers().servers.len(), servers);
     }
 }
 
@@ -380,7 +380,7 @@ fn r5_the_feature_level_waits_for_all_servers() {
             leader.set_feature_level(server(peer), level);
         }
         run(&mut cluster, script);
-        cluster.nodes[&server(1)].disk.members(3).feature_level()
+        cluster.nodes[&server(1)].disk.servers(3).feature_level()
     };
     assert_eq!(level_after([Some(3), Some(1)], "pass 2000"), 1);
     assert_eq!(level_after([Some(3), Some(1)], "crash 3\n pass 2000"), 1);
@@ -402,7 +402,7 @@ fn r45_a_leaving_server_does_not_get_the_last_entry() {
          pass 3000
          voters 1 3 4",
     );
-    let left = cluster.nodes[&server(2)].disk.members(3);
+    let left = cluster.nodes[&server(2)].disk.servers(3);
     assert!(left.is_joint(), "{left:?}");
 }
 
@@ -454,9 +454,9 @@ fn r5_a_new_leader_keeps_the_feature_level_while_a_server_is_down() {
         });
     }
     run(&mut cluster, "transfer 1 2\n pass 2000\n leads 2 2");
-    assert_eq!(cluster.members().feature_level(), 1);
+    assert_eq!(cluster.servers().feature_level(), 1);
     run(&mut cluster, "start 3\n pass 2000");
-    assert_eq!(cluster.members().feature_level(), 2);
+    assert_eq!(cluster.servers().feature_level(), 2);
 }
 
 /// The former server starts once with an empty directory, before its replacement does.
@@ -482,7 +482,7 @@ fn r45_a_replaced_server_leaves_although_it_was_demoted() {
          pass 5000
          voters 1 2 4",
     );
-    assert_eq!(cluster.members().get(server(3)), None);
+    assert_eq!(cluster.servers().get(server(3)), None);
 }
 
 /// R20, R45, R48: while servers 4 and 5 replace 2 and 3, server 2 or 4 is one majority with server 1.

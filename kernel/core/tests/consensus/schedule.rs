@@ -112,12 +112,12 @@ impl Schedule {
                     self.cluster.cut.insert((other, leader));
                 }
             }
-            11 => self.change_members(),
+            11 => self.change_servers(),
             _ => self.cluster.cut.clear(),
         }
     }
 
-    fn change_members(&mut self) {
+    fn change_servers(&mut self) {
         let id = self.anyone();
         let change = match self.roll(4) {
             _ if self.cluster.nodes.len() as u64 == SERVERS_MAX => return,
@@ -213,7 +213,7 @@ impl Schedule {
                 continue;
             };
             self.cluster.pass(1000);
-            let members = self.cluster.members();
+            let listed = self.cluster.servers();
             let is_complete = |server: &ServerRecord| {
                 let node = &self.cluster.nodes[&server.id];
                 let may_vote = node
@@ -222,7 +222,7 @@ impl Schedule {
                     .is_some_and(|machine| machine.status().may_vote);
                 node.applied >= index && may_vote
             };
-            if !members.is_joint() && members.servers.iter().all(is_complete) {
+            if !listed.is_joint() && listed.servers.iter().all(is_complete) {
                 return;
             }
         }

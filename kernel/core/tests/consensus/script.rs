@@ -137,7 +137,7 @@ fn act(cluster: &mut Cluster, command: &str, rest: &[&str]) -> Option<Result<(),
 
 /// Returns the change that adds the next server.
 pub(crate) fn added(cluster: &Cluster, votes: bool, replaces: Option<ServerId>) -> ServerChange {
-    let next = cluster.members().last_id.0 + 1;
+    let next = cluster.servers().last_id.0 + 1;
     ServerChange::Add {
         peer_address: format!("m{next}:1"),
         client_address: format!("m{next}:2"),
@@ -223,11 +223,11 @@ fn check(cluster: &Cluster, command: &str, rest: &[&str]) -> Result<(), String> 
         }
         ("voters", voters) => {
             let wanted: Vec<_> = voters.iter().map(|word| id(word)).collect();
-            let members = cluster.members();
-            let is_settled = !members.is_joint();
+            let listed = cluster.servers();
+            let is_settled = !listed.is_joint();
             must(
-                is_settled && members.voters() == wanted,
-                format!("{members:?}"),
+                is_settled && listed.voters() == wanted,
+                format!("{listed:?}"),
             )
         }
         ("votes", [m, may]) => {

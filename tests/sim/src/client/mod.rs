@@ -320,8 +320,8 @@ impl Client {
                 .iter()
                 .filter(move |hold| session.has_lease(tick) && !session.has_lost(tick, hold));
             let grants = holds.map(move |hold| Claim {
-                resource: Resource::Granted(hold.of.recipe, &hold.of.name),
-                shares: hold.of.shares,
+                resource: Resource::Granted(hold.wanted.recipe, &hold.wanted.name),
+                shares: hold.wanted.shares,
                 session: id,
                 token: hold.guard.token,
                 guard: &hold.guard.path,

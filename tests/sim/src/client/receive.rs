@@ -40,14 +40,14 @@ impl Client {
             Down::Lost => self.lose_link(ctx, connection),
             Down::StreamClosed(stream) => {
                 let mut sessions = self.sessions.iter();
-                if let Some(place) = sessions.position(|of| of.stream() == Some(stream)) {
+                if let Some(place) = sessions.position(|session| session.stream() == Some(stream)) {
                     self.leave(ctx, place);
                 }
             }
             Down::Control(reply) => self.control(ctx, connection, reply)?,
             Down::Frame(stream, frame) => {
                 let mut sessions = self.sessions.iter();
-                if let Some(place) = sessions.position(|of| of.stream() == Some(stream)) {
+                if let Some(place) = sessions.position(|session| session.stream() == Some(stream)) {
                     let taken = to_bytes(&frame).map_or(0, |bytes| bytes.len());
                     ctx.send_up(connection, Up::Drained(stream, taken));
                     self.frame(ctx, place, connection, frame)?;
@@ -63,14 +63,14 @@ impl Client {
             return Ok(());
         };
         let heartbeats = self.links.heartbeats(connection);
-        let Some(sent) = heartbeats.and_then(|of| of.acknowledged(sequence)) else {
+        let Some(sent) = heartbeats.and_then(|beats| beats.acknowledged(sequence)) else {
             return Ok(());
         };
         let tick = self.clock.tick(ctx.now);
         for (id, position) in sessions {
-            let is_attached = |of: &Session| {
-                let attachment = of.attachment.filter(|of| of.connection == connection);
-                of.id == Some(id) && attachment.is_some_and(|of| of.epoch.is_some())
+            let is_attached = |session: &Session| {
+                let attachment = session.attachment.filter(|at| at.connection == connection);
+                session.id == Some(id) && attachment.is_some_and(|at| at.epoch.is_some())
             };
             if let Some(place) = self.sessions.iter().position(is_attached) {
                 let core = &mut self.sessions[place].core;
@@ -170,14 +170,15 @@ impl Client {
     fn answered(&mut self, ctx: &mut Ctx, place: usize, answer: Answer) -> Checked {
         let Answer { id, zxid, reply } = answer;
         let session = &mut self.sessions[place];
-        let Some(of) = session.id else {
+        let Some(session_id) = session.id else {
             return Ok(());
         };
         let Some(asked) = session.asked.remove(&id) else {
-            let facts = format!("request {id} of session {of} has a second outcome: {reply:?}");
+            let facts =
+                format!("request {id} of session {session_id} has a second outcome: {reply:?}");
             return Err(Violation::new("exactly_once", facts));
         };
-        ctx.checks.outcome((of, id), zxid, &reply)?;
+        ctx.checks.outcome((session_id, id), zxid, &reply)?;
         self.learn(ctx, place, asked.purpose, (zxid, reply));
         Ok(())
     }
@@ -208,7 +209,7 @@ impl Client {
             // The session's waits may all wait for this participant, which then can never leave. Like
             // a program that fails, the client ends its session.
             (Purpose::Release(hold), Err(Refusal::TooLarge { .. }))
-                if hold.of.recipe == Known::Barrier && !self.sessions[place].closing =>
+                if hold.wanted.recipe == Known::Barrier && !self.sessions[place].closing =>
             {
                 self.sessions[place].ask(Operation::CloseSession, Vec::new(), Purpose::Plain);
                 ctx.claims_changed = true;
@@ -237,24 +238,28 @@ impl Client {
     }
 
     /// Records what was granted to a session.
-    fn granted(&mut self, ctx: &mut Ctx, place: usize, of: Wanted, grant: Vec<u8>) {
+    fn granted(&mut self, ctx: &mut Ctx, place: usize, wanted: Wanted, grant: Vec<u8>) {
         let session = &mut self.sessions[place];
-        let Some(guard) = guard_of(of.recipe, &grant) else {
+        let Some(guard) = guard_of(wanted.recipe, &grant) else {
             return;
         };
-        let hold = Hold { of, guard, grant };
+        let hold = Hold {
+            wanted,
+            guard,
+            grant,
+        };
         // A session that acquires an exclusive lock again gets the same grant.
         let is_old = session.closing || session.released.contains(&hold.key());
         if is_old || session.holds.contains(&hold) {
             return;
         }
-        ctx.seen.count(match hold.of.recipe {
+        ctx.seen.count(match hold.wanted.recipe {
             Known::Semaphore => Event::PermitsAcquired,
             Known::Election => Event::CandidateElected,
             Known::Barrier => Event::BarrierEntered,
             _ => Event::LockAcquired,
         });
-        if hold.of.recipe != Known::Barrier && self.dice.chance(600) {
+        if hold.wanted.recipe != Known::Barrier && self.dice.chance(600) {
             session.follow(self.clock.tick(ctx.now), &hold);
         }
         session.holds.push(hold);
@@ -277,10 +282,10 @@ impl Session {
                 self.last_seen = *zxid;
             }
             ServerFrame::Reply { id, zxid, reply } => {
-                let Some(of) = self.id else {
+                let Some(session) = self.id else {
                     return Ok(());
                 };
-                ctx.checks.replied((of, *id), *zxid, reply)?;
+                ctx.checks.replied((session, *id), *zxid, reply)?;
                 self.reflects(ctx, *zxid, |(request, _)| *id >= request)?;
                 self.answered = self.answered.max(*id);
                 if let Some(sent) = self.sent.remove(id) {
@@ -297,10 +302,11 @@ impl Session {
                 zxid,
                 reply,
             } => {
-                let Some(of) = self.id else {
+                let Some(session) = self.id else {
                     return Ok(());
                 };
-                ctx.checks.completed((of, *id, *ticket), *zxid, reply)?;
+                ctx.checks
+                    .completed((session, *id, *ticket), *zxid, reply)?;
                 self.reflects(ctx, *zxid, |_| false)?;
                 ctx.seen.count(Event::WaitCompleted);
                 if ctx.checks.survived(*ticket) {

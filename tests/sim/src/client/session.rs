@@ -74,7 +74,7 @@ pub(crate) struct Wanted {
 /// A grant of a recipe to a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Hold {
-    pub(crate) of: Wanted,
+    pub(crate) wanted: Wanted,
     pub(crate) guard: Guard,
     /// The reply of `acquire`, which `release` takes.
     pub(crate) grant: Vec<u8>,
@@ -88,9 +88,9 @@ impl Hold {
 
     /// Returns the request that releases it.
     pub(crate) fn release(&self) -> Operation {
-        let (_, release) = self.of.recipe.grants_by();
+        let (_, release) = self.wanted.recipe.grants_by();
         Operation::Invoke {
-            mount: self.of.recipe.mount().to_owned(),
+            mount: self.wanted.recipe.mount().to_owned(),
             operation: release.to_owned(),
             payload: self.grant.clone(),
         }

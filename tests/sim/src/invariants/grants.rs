@@ -48,8 +48,8 @@ pub(crate) fn check<'a>(claims: impl Iterator<Item = Claim<'a>>) -> Checked {
         let used = used.entry(claim.resource).or_default();
         *used += claim.shares;
         if *used > claim.resource.shares() {
-            let of = |other: &&Claim<'a>| other.resource == claim.resource;
-            let all: Vec<_> = claims.iter().filter(of).collect();
+            let competes = |other: &&Claim<'a>| other.resource == claim.resource;
+            let all: Vec<_> = claims.iter().filter(competes).collect();
             return Err(violation!(
                 "one_holder",
                 "{all:?} are more than there is of {:?}",

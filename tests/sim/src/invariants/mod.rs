@@ -86,10 +86,10 @@ pub(crate) struct Checks {
 }
 
 impl Checks {
-    pub(crate) fn new(members: Servers, decodes_batches: bool) -> Self {
-        let oracle = Oracle::new(&members);
+    pub(crate) fn new(listed: Servers, decodes_batches: bool) -> Self {
+        let oracle = Oracle::new(&listed);
         Self {
-            servers: servers::ServerHistory::new(members),
+            servers: servers::ServerHistory::new(listed),
             logs: logs::Logs::default(),
             one_leader: one_leader::OneLeader::default(),
             log_matching: log_matching::LogMatching::default(),
@@ -110,11 +110,11 @@ impl Checks {
         }
     }
 
-    /// Returns the checks of a new cluster of `members` that continues after `zxid` on the state
+    /// Returns the checks of a new cluster of `listed` that continues after `zxid` on the state
     /// that these checks have observed. The clients are those of the former cluster, which `former`
     /// has observed.
-    pub(crate) fn restored(self, members: Servers, zxid: Zxid, former: Self) -> Self {
-        let fresh = Self::new(members, self.decodes_batches);
+    pub(crate) fn restored(self, listed: Servers, zxid: Zxid, former: Self) -> Self {
+        let fresh = Self::new(listed, self.decodes_batches);
         let mut oracle = self.oracle;
         oracle.zxid = zxid;
         Self {
@@ -162,17 +162,17 @@ impl Checks {
     }
 
     /// Returns the servers as of the end of a server's log, or none if it is empty.
-    pub(crate) fn members_of(&self, server: ServerId) -> Option<&Servers> {
+    pub(crate) fn servers_of(&self, server: ServerId) -> Option<&Servers> {
         let log = self.logs.of(server)?;
         (log.last() > LogIndex::ZERO).then(|| self.servers.of_log(log))
     }
 
     /// Checks that a server counts by the last servers in its log (rule R45).
-    pub(crate) fn counts_by(&self, server: ServerId, members: &Servers) -> Checked {
-        match self.members_of(server) {
-            Some(logged) if logged != members => Err(violation!(
+    pub(crate) fn counts_by(&self, server: ServerId, listed: &Servers) -> Checked {
+        match self.servers_of(server) {
+            Some(logged) if logged != listed => Err(violation!(
                 "servers_of_log",
-                "server {server} counts by {members:?}, but its log has {logged:?}"
+                "server {server} counts by {listed:?}, but its log has {logged:?}"
             )),
             _ => Ok(()),
         }
@@ -200,8 +200,8 @@ impl Checks {
         if self.servers.was_quorum_since(asked.committed, &servers) {
             return Ok(());
         }
-        let members = self.members_of(leader);
-        let facts = format!("{context:?} is confirmed by {servers:?} of {members:?}");
+        let listed = self.servers_of(leader);
+        let facts = format!("{context:?} is confirmed by {servers:?} of {listed:?}");
         Err(Violation::new("read_quorum", facts))
     }
 
@@ -270,7 +270,7 @@ impl Checks {
         exactly_once::logged(&self.oracle, zxid, &txn)?;
         waits::logged(&self.oracle, zxid, &txn)?;
         let origin = txn.origin.as_ref();
-        let request = origin.and_then(|of| self.requests.get(&(of.session, of.request)));
+        let request = origin.and_then(|from| self.requests.get(&(from.session, from.request)));
         if let Some(request) = request {
             truthful::check(&self.oracle, zxid, &txn, request)?;
             plugins::check(&self.oracle, zxid, &txn, request)?;
@@ -370,8 +370,8 @@ impl Checks {
     /// Describes a partition, for reports.
     pub(crate) fn of_partition(&self, partition: PartitionId) -> String {
         let maps = &self.oracle.maps;
-        let (log_time, of) = (self.oracle.log_time, maps.now.get(&partition));
-        format!("{log_time:?}: {of:?} of {:?}, {:?}", maps.map, maps.ledger)
+        let (log_time, now) = (self.oracle.log_time, maps.now.get(&partition));
+        format!("{log_time:?}: {now:?} of {:?}, {:?}", maps.map, maps.ledger)
     }
 
     /// Records a request when a client first sends it.

@@ -37,21 +37,27 @@ pub(crate) fn check(oracle: &Oracle, zxid: Zxid, txn: &Txn, request: Option<&Req
         }
     }
     changes.retain(|_, change| *change != 0);
-    let accepted = txn.origin.as_ref().is_some_and(|of| of.reply.is_ok());
+    let accepted = txn
+        .origin
+        .as_ref()
+        .is_some_and(|origin| origin.reply.is_ok());
     let call = request.filter(|_| accepted);
     let call = call.and_then(|request| call_of(Known::Queue, request));
     let removes_only = |receipt: &Value| {
         let guard = receipt["guard"].as_str().unwrap_or_default();
         let path = format!("{}/{guard}", Known::Queue.mount());
         let delivery = oracle.tree.now(&path);
-        let is_current = delivery.is_some_and(|of| receipt["token"] == of.czxid.0);
-        let item = delivery.and_then(|of| item_at(&path, &of.data));
+        let is_current = delivery.is_some_and(|node| receipt["token"] == node.czxid.0);
+        let item = delivery.and_then(|node| item_at(&path, &node.data));
         is_current && item.is_some_and(|item| changes == BTreeMap::from([(item, -1)]))
     };
     let holds = match &call {
         Some(("put", arguments)) => {
             let items = arguments["items"].as_array().into_iter().flatten();
-            let items: BTreeMap<_, _> = items.filter_map(Value::as_u64).map(|of| (of, 1)).collect();
+            let items: BTreeMap<_, _> = items
+                .filter_map(Value::as_u64)
+                .map(|item| (item, 1))
+                .collect();
             changes == items
         }
         Some(("ack", receipt)) => removes_only(receipt),

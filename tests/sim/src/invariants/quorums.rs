@@ -21,9 +21,9 @@ pub(crate) struct Quorums {
     votes: BTreeMap<(ServerId, Term), Vec<ServerId>>,
 }
 
-pub(super) fn is_quorum(members: &Servers, servers: &[ServerId]) -> bool {
+pub(super) fn is_quorum(listed: &Servers, servers: &[ServerId]) -> bool {
     let agrees = |server| servers.contains(&server);
-    members.failures_survived(agrees).is_some()
+    listed.failures_survived(agrees).is_some()
 }
 
 impl Quorums {
@@ -52,13 +52,13 @@ impl Quorums {
     }
 
     /// Checks the election of a server whose log ends with these servers.
-    pub(super) fn elected(&mut self, server: ServerId, term: Term, members: &Servers) -> Checked {
+    pub(super) fn elected(&mut self, server: ServerId, term: Term, listed: &Servers) -> Checked {
         let mut votes = self.votes.remove(&(server, term)).unwrap_or_default();
         votes.push(server);
-        if is_quorum(members, &votes) {
+        if is_quorum(listed, &votes) {
             return Ok(());
         }
-        let facts = format!("server {server} leads term {term} by {votes:?} of {members:?}");
+        let facts = format!("server {server} leads term {term} by {votes:?} of {listed:?}");
         Err(Violation::new("election_quorum", facts))
     }
 }

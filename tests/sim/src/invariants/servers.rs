@@ -25,10 +25,10 @@ pub(crate) struct ServerHistory {
 }
 
 impl ServerHistory {
-    pub(crate) fn new(members: Servers) -> Self {
+    pub(crate) fn new(listed: Servers) -> Self {
         Self {
             committed_at: LogIndex(1),
-            committed: members,
+            committed: listed,
             former: BTreeMap::new(),
             written: BTreeMap::new(),
             appended: Vec::new(),
@@ -52,31 +52,31 @@ impl ServerHistory {
         if entry.kind != EntryKind::Servers || self.written.contains_key(&place) {
             return Ok(None);
         }
-        let members = Servers::from_bytes(&entry.payload).expect("a leader lists the servers");
-        self.check_directories(server, &members)?;
-        self.written.insert(place, members.clone());
+        let listed = Servers::from_bytes(&entry.payload).expect("a leader lists the servers");
+        self.check_directories(server, &listed)?;
+        self.written.insert(place, listed.clone());
         if entry.index > self.committed_at {
-            self.appended.push((entry.index, members.clone()));
+            self.appended.push((entry.index, listed.clone()));
         }
-        Ok(Some(members))
+        Ok(Some(listed))
     }
 
     /// Checks that the first entry that names a data directory gives it no vote, unless it is the
     /// leader's own (rule R46).
-    fn check_directories(&self, leader: ServerId, members: &Servers) -> Checked {
-        let is_known = |member: &ServerRecord| {
-            let mut earlier = self.written.values().filter_map(|of| of.get(member.id));
-            earlier.any(|of| of.incarnation == member.incarnation)
+    fn check_directories(&self, leader: ServerId, listed: &Servers) -> Checked {
+        let is_known = |record: &ServerRecord| {
+            let mut earlier = self.written.values().filter_map(|then| then.get(record.id));
+            earlier.any(|then| then.incarnation == record.incarnation)
         };
-        let is_new = |member: &&ServerRecord| {
-            member.id != leader && member.incarnation.is_some() && !is_known(member)
+        let is_new = |record: &&ServerRecord| {
+            record.id != leader && record.incarnation.is_some() && !is_known(record)
         };
-        let mut new = members.servers.iter().filter(is_new);
-        match new.find(|member| member.role.is_voter()) {
+        let mut new = listed.servers.iter().filter(is_new);
+        match new.find(|record| record.role.is_voter()) {
             None => Ok(()),
-            Some(member) => Err(violation!(
+            Some(record) => Err(violation!(
                 "new_directory",
-                "a new data directory votes at once: {member:?}"
+                "a new data directory votes at once: {record:?}"
             )),
         }
     }
@@ -89,22 +89,23 @@ impl ServerHistory {
             Some((at, _)) => *at,
             None => LogIndex::ZERO,
         };
-        let former = self.former.range(first..).map(|(_, members)| members);
+        let former = self.former.range(first..).map(|(_, listed)| listed);
         former.chain([&self.committed])
     }
 
     /// Returns the servers as of the end of a log.
     pub(crate) fn of_log(&self, log: &ServerLog) -> &Servers {
         let mut written = self.written.iter().rev();
-        let last = written.find(|((at, term), _)| log.at(*at).is_some_and(|of| of.term == *term));
+        let last =
+            written.find(|((at, term), _)| log.at(*at).is_some_and(|entry| entry.term == *term));
         let of_base = self.committed_since(log.base()).next();
-        let members = last.map(|(_, members)| members).or(of_base);
-        members.unwrap_or(&self.committed)
+        let listed = last.map(|(_, listed)| listed).or(of_base);
+        listed.unwrap_or(&self.committed)
     }
 
     /// Returns the feature level that every server must support from now on.
     pub(crate) fn feature_level(&self) -> u32 {
-        let appended = self.appended.iter().map(|(_, members)| members);
+        let appended = self.appended.iter().map(|(_, listed)| listed);
         let levels = appended
             .chain([&self.committed])
             .map(Servers::feature_level);
@@ -120,18 +121,18 @@ impl ServerHistory {
     /// Checks that all servers support the features that they begin to use (rule R5). An operator
     /// can install a former release at the very moment at which the level rises, or add a server
     /// with one afterwards, and must then undo that.
-    fn check_level(&self, members: &Servers) -> Checked {
-        let level = members.feature_level();
+    fn check_level(&self, listed: &Servers) -> Checked {
+        let level = listed.feature_level();
         if level == self.committed.feature_level() {
             return Ok(());
         }
         let supports = |server| self.supported.get(&server).copied().unwrap_or(level);
-        let mut servers = members.servers.iter().map(|member| member.id);
+        let mut servers = listed.servers.iter().map(|record| record.id);
         match servers.find(|server| supports(*server) < level) {
             None => Ok(()),
             Some(server) => Err(violation!(
                 "feature_level",
-                "server {server} never supported the features of {members:?}"
+                "server {server} never supported the features of {listed:?}"
             )),
         }
     }
@@ -139,10 +140,10 @@ impl ServerHistory {
     /// Records a committed entry, and checks its servers.
     pub(crate) fn committed_entry(&mut self, entry: &Entry) -> Checked {
         if entry.kind == EntryKind::Servers
-            && let Ok(members) = Servers::from_bytes(&entry.payload)
+            && let Ok(listed) = Servers::from_bytes(&entry.payload)
         {
-            self.check_level(&members)?;
-            let former = std::mem::replace(&mut self.committed, members);
+            self.check_level(&listed)?;
+            let former = std::mem::replace(&mut self.committed, listed);
             self.former.insert(self.committed_at, former);
             self.committed_at = entry.index;
             self.appended.retain(|(at, _)| *at > entry.index);
@@ -158,16 +159,16 @@ impl ServerHistory {
 
     /// Returns whether `servers` may have been a quorum at some time after `index` was committed.
     pub(crate) fn was_quorum_since(&self, index: LogIndex, servers: &[ServerId]) -> bool {
-        let appended = self.appended.iter().map(|(_, members)| members);
+        let appended = self.appended.iter().map(|(_, listed)| listed);
         let mut possible = appended.chain(self.committed_since(index));
-        possible.any(|members| is_quorum(members, servers))
+        possible.any(|listed| is_quorum(listed, servers))
     }
 
     /// Returns whether the other voters have a majority without `server`, whichever entries are
     /// committed.
     pub(crate) fn can_lose(&self, server: ServerId) -> bool {
-        let appended = self.appended.iter().map(|(_, members)| members);
+        let appended = self.appended.iter().map(|(_, listed)| listed);
         let mut possible = appended.chain([&self.committed]);
-        possible.all(|members| members.failures_survived(|id| id != server).is_some())
+        possible.all(|listed| listed.failures_survived(|id| id != server).is_some())
     }
 }

@@ -72,9 +72,9 @@ pub(crate) struct Place {
 impl Oracle {
     /// Creates the state of a new cluster. Of the kernel's nodes, it has those that later
     /// transactions change.
-    pub(crate) fn new(members: &Servers) -> Self {
+    pub(crate) fn new(listed: &Servers) -> Self {
         let mut oracle = Self::default();
-        for member in &members.servers {
+        for server in &listed.servers {
             let node = NodeAt {
                 czxid: Zxid::ZERO,
                 mzxid: Zxid::ZERO,
@@ -82,7 +82,7 @@ impl Oracle {
                 data: Vec::new(),
                 owner: None,
             };
-            let path = format!("/folkmoot/servers/{}", member.id);
+            let path = format!("/folkmoot/servers/{}", server.id);
             oracle.tree.put(Zxid::ZERO, &path, Some(node));
         }
         oracle

@@ -97,8 +97,8 @@ pub(super) fn an_observer_receives_the_hashes() -> Result<(), String> {
         votes: false,
         replaces: None,
     };
-    let members = state.members().changed(&observer, |_| true);
-    let members = members.map_err(|refused| refused.to_string())?;
+    let listed = state.members().changed(&observer, |_| true);
+    let listed = listed.map_err(|refused| refused.to_string())?;
     let entry = |index, kind, payload| Entry {
         index: LogIndex(index),
         term: Term(1),
@@ -108,7 +108,7 @@ pub(super) fn an_observer_receives_the_hashes() -> Result<(), String> {
     };
     let entries = vec![
         entry(1, EntryKind::Bootstrap, bootstrap(3)),
-        entry(2, EntryKind::Servers, members.to_bytes().into()),
+        entry(2, EntryKind::Servers, listed.to_bytes().into()),
     ];
     let config = ExecutionConfig {
         hash_interval: 2,
@@ -124,7 +124,7 @@ pub(super) fn an_observer_receives_the_hashes() -> Result<(), String> {
         let ExecutionAction::ToPeer { to, message } = action else {
             return false;
         };
-        to == members.last_id && matches!(message, ExecutionMessage::StateHash { .. })
+        to == listed.last_id && matches!(message, ExecutionMessage::StateHash { .. })
     });
     match is_sent {
         true => Ok(()),

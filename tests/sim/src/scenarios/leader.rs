@@ -126,9 +126,9 @@ impl Leader {
 
     /// Commits the entry with which all servers begin to use the features of this version.
     pub(super) fn raise_feature_level(&mut self) -> Result<(), String> {
-        let mut members = self.execution.state().members().clone();
-        members.feature_level = Some(FEATURE_LEVEL);
-        self.commit_entry(EntryKind::Servers, self.last.1, members.to_bytes().into());
+        let mut listed = self.execution.state().members().clone();
+        listed.feature_level = Some(FEATURE_LEVEL);
+        self.commit_entry(EntryKind::Servers, self.last.1, listed.to_bytes().into());
         self.run()
     }
 

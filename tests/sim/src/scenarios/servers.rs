@@ -18,7 +18,7 @@ use crate::world::bootstrap;
 /// The data directory of the state machine.
 const OWN: Incarnation = Incarnation(1);
 
-fn first_members() -> Result<Servers, String> {
+fn first_servers() -> Result<Servers, String> {
     let bootstrap = Bootstrap::from_bytes(&bootstrap(3));
     bootstrap
         .map(|bootstrap| Servers::of_bootstrap(&bootstrap))
@@ -26,20 +26,20 @@ fn first_members() -> Result<Servers, String> {
 }
 
 /// Returns the third entry of a log, which lists these servers.
-fn entry(members: &Servers) -> Entry {
+fn entry(listed: &Servers) -> Entry {
     Entry {
         index: LogIndex(3),
         term: Term(2),
         last_zxid: Zxid::ZERO,
         kind: EntryKind::Servers,
-        payload: members.to_bytes().into(),
+        payload: listed.to_bytes().into(),
     }
 }
 
 /// Returns a server that starts with these servers at the end of its log.
-fn started(members: &Servers) -> Result<Machine, String> {
+fn started(listed: &Servers) -> Result<Machine, String> {
     let mut log: RecoveredLog = recovered(false);
-    log.members = vec![entry(members)];
+    log.members = vec![entry(listed)];
     log.recent.extend(log.members.clone());
     log.last_index = LogIndex(3);
     Machine::recover(log)
@@ -55,13 +55,13 @@ const fn pre_vote(term: Term) -> ConsensusMessage {
 
 /// Returns the servers while 4 and 5 replace 2 and 3.
 fn joint() -> Result<Servers, String> {
-    let mut members = first_members()?;
-    for member in members.servers.iter_mut().skip(1) {
-        member.role = ServerRole::Leaving;
+    let mut listed = first_servers()?;
+    for server in listed.servers.iter_mut().skip(1) {
+        server.role = ServerRole::Leaving;
     }
     for id in [4, 5] {
-        members.last_id = ServerId(id);
-        members.servers.push(ServerRecord {
+        listed.last_id = ServerId(id);
+        listed.servers.push(ServerRecord {
             id: ServerId(id),
             peer_address: format!("server-{id}:1"),
             client_address: format!("server-{id}:2"),
@@ -70,7 +70,7 @@ fn joint() -> Result<Servers, String> {
             replaces: None,
         });
     }
-    Ok(members)
+    Ok(listed)
 }
 
 /// Servers 2 and 3 are replaced by 4 and 5. A majority of the new voters alone elects nobody (rule
@@ -146,16 +146,16 @@ pub(super) fn an_announcement_needs_both_majorities() -> Result<(), String> {
 /// A snapshot replaces the entries with servers, too (rule R45).
 pub(super) fn a_snapshot_brings_its_servers() -> Result<(), String> {
     let mut follower = restarted(false)?;
-    let members = joint()?;
+    let listed = joint()?;
     let meta = StateMeta {
-        members: members.to_bytes().into(),
+        members: listed.to_bytes().into(),
         ..snapshot()
     };
     follower
         .consensus
         .snapshot_installed(START, meta.term, meta);
     match follower.consensus.members() {
-        found if *found == members => Ok(()),
+        found if *found == listed => Ok(()),
         found => Err(format!("after the snapshot, the servers are {found:?}")),
     }
 }
@@ -170,8 +170,8 @@ pub(super) fn a_wiped_voter_is_demoted() -> Result<(), String> {
         leader.pass(50);
     }
     match leader.consensus.members().get(ServerId(3)) {
-        Some(member) if member.role == ServerRole::Demoted => Ok(()),
-        member => Err(format!("the server is {member:?}")),
+        Some(server) if server.role == ServerRole::Demoted => Ok(()),
+        server => Err(format!("the server is {server:?}")),
     }
 }
 
@@ -227,8 +227,8 @@ pub(super) fn a_server_votes_once_its_entry_is_committed() -> Result<(), String>
         ..recovered(false)
     };
     let mut joining = Machine::recover(log)?;
-    let members = first_members()?.named(ServerId(1), OWN);
-    joining.receive(2, append(2, (2, 2), 2, vec![entry(&members)]));
+    let listed = first_servers()?.named(ServerId(1), OWN);
+    joining.receive(2, append(2, (2, 2), 2, vec![entry(&listed)]));
     match joining.consensus.status().may_vote {
         true => Err("it votes before the entry is committed".to_owned()),
         false => Ok(()),
@@ -237,8 +237,8 @@ pub(super) fn a_server_votes_once_its_entry_is_committed() -> Result<(), String>
 
 /// The votes of a data directory do not count after another one has taken its place (rule R46).
 pub(super) fn a_replaced_directory_has_no_vote() -> Result<(), String> {
-    let members = first_members()?.named(ServerId(2), Incarnation(9));
-    let mut candidate = started(&members)?;
+    let listed = first_servers()?.named(ServerId(2), Incarnation(9));
+    let mut candidate = started(&listed)?;
     candidate.pass(2_000);
     let term = candidate.consensus.status().term.next();
     let former = (ServerId(2), Incarnation(5));

@@ -296,7 +296,7 @@ impl Server {
     }
 
     /// Changes the servers, as an operator requests it.
-    pub(crate) fn change_members(
+    pub(crate) fn change_servers(
         &mut self,
         ctx: &mut Ctx,
         change: &ServerChange,

@@ -129,8 +129,8 @@ impl ModelLog {
         }
         let base_index = base.map_or(LogIndex::ZERO, |base| base.index);
         let base_zxid = base.map_or(Zxid::ZERO, |base| base.zxid);
-        let members = self.entries();
-        let members = members.filter(|entry| entry.kind == EntryKind::Servers);
+        let listings = self.entries();
+        let listings = listings.filter(|entry| entry.kind == EntryKind::Servers);
         RecoveredLog {
             is_new: self.is_empty(),
             term: self.term,
@@ -142,7 +142,7 @@ impl ModelLog {
             term_runs,
             last_index: last.map_or(base_index, |entry| entry.index),
             last_zxid: last.map_or(base_zxid, |entry| entry.last_zxid),
-            members: members.cloned().collect(),
+            members: listings.cloned().collect(),
             damaged_up_to: None,
             wiped,
             admitted: self.admitted,

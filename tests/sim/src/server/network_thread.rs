@@ -75,7 +75,10 @@ impl Server {
     }
 
     fn count_if_joint(&self, ctx: &mut Ctx, event: Event) {
-        if self.consensus().is_some_and(|of| of.members().is_joint()) {
+        if self
+            .consensus()
+            .is_some_and(|machine| machine.members().is_joint())
+        {
             ctx.seen.count(event);
         }
     }
@@ -99,16 +102,16 @@ impl Server {
         let before = records
             .iter()
             .any(truncates)
-            .then(|| ctx.checks.members_of(self.id).cloned());
-        if let Some(members) = ctx.checks.persisted(self.id, id, &records)? {
-            if members.is_joint() {
+            .then(|| ctx.checks.servers_of(self.id).cloned());
+        if let Some(listed) = ctx.checks.persisted(self.id, id, &records)? {
+            if listed.is_joint() {
                 ctx.seen.count(Event::JointPhase);
             }
             ctx.ambush(Opening::ServersAppended { leader: self.id });
         }
         if let Some(before) = before {
             ctx.seen.count(Event::ConflictRepaired);
-            if before.as_ref() != ctx.checks.members_of(self.id) {
+            if before.as_ref() != ctx.checks.servers_of(self.id) {
                 ctx.seen.count(Event::ChangeUndone);
                 ctx.ambush(Opening::ServersTruncated(self.id));
             }

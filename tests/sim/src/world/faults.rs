@@ -185,11 +185,11 @@ impl World {
     /// may, even one that a majority needs: other servers still have each committed entry, and this
     /// one does not vote before it has everything back (rules R21, R23).
     pub(super) fn may_lose(&mut self, id: ServerId) -> bool {
-        let members = self.ctx.checks.servers.committed();
+        let listed = self.ctx.checks.servers.committed();
         if let Some(damaged) = self.damaged
             && let Some(consensus) = self.servers[place(damaged)].consensus()
             && consensus.status().may_vote
-            && members.voters().contains(&damaged)
+            && listed.voters().contains(&damaged)
         {
             self.damaged = None;
             self.wiped = false;
@@ -204,11 +204,11 @@ impl World {
 
     /// Records which of the running servers have been admitted.
     fn note_admissions(&mut self) {
-        let members = self.ctx.checks.servers.committed();
+        let listed = self.ctx.checks.servers.committed();
         self.unadmitted.retain(|id| {
             let consensus = self.servers[place(*id)].consensus();
-            let may_vote = consensus.is_some_and(|of| of.status().may_vote);
-            !may_vote && members.get(*id).is_some()
+            let may_vote = consensus.is_some_and(|machine| machine.status().may_vote);
+            !may_vote && listed.get(*id).is_some()
         });
     }
 

@@ -65,10 +65,10 @@ impl World {
         let Some(leader) = self.servers.iter().find(|of| of.leads()).map(|of| of.id) else {
             return Ok(());
         };
-        let members = self.ctx.checks.servers.committed();
-        let voters = members.voters();
-        let anyone = self.operator.dice.pick(&members.servers);
-        let Some(victim) = anyone.map(|member| (member.id, member.role)) else {
+        let listed = self.ctx.checks.servers.committed();
+        let voters = listed.voters();
+        let anyone = self.operator.dice.pick(&listed.servers);
+        let Some(victim) = anyone.map(|record| (record.id, record.role)) else {
             return Ok(());
         };
         let next = self.operator.last + 1;
@@ -88,7 +88,7 @@ impl World {
             _ => add(true, Some(victim.0)),
         };
         let Self { ctx, servers, .. } = self;
-        let changed = servers[place(leader)].change_members(ctx, &change);
+        let changed = servers[place(leader)].change_servers(ctx, &change);
         let now = ctx.now;
         ctx.trace.note(now, "operate", [leader.0], || {
             format!("{change:?}: {changed:?}")
@@ -97,9 +97,9 @@ impl World {
             ctx.seen.count(Event::ServersChanged);
         }
         match changed {
-            Ok(members) if members.last_id.0 == next => {
+            Ok(listed) if listed.last_id.0 == next => {
                 self.operator.last = next;
-                self.start(members.last_id)
+                self.start(listed.last_id)
             }
             _ => Ok(()),
         }
@@ -117,8 +117,8 @@ impl World {
 
     /// Returns whether a server belongs to the cluster, as far as the operator knows.
     pub(super) fn is_used(&self, id: ServerId) -> bool {
-        let members = self.ctx.checks.servers.committed();
-        let is_new = id > members.last_id && id.0 <= self.operator.last;
-        is_new || members.get(id).is_some()
+        let listed = self.ctx.checks.servers.committed();
+        let is_new = id > listed.last_id && id.0 <= self.operator.last;
+        is_new || listed.get(id).is_some()
     }
 }

@@ -69,13 +69,13 @@ impl World {
         for server in &mut self.servers {
             server.wipe(&mut self.ctx);
         }
-        let members = members(&self.bootstrap);
-        let voters = members.last_id.0;
+        let listed = first_servers(&self.bootstrap);
+        let voters = listed.last_id.0;
         self.operator.start_over(voters);
         self.damaged = None;
         self.wiped = false;
         let former = self.ctx.checks.clone();
-        self.ctx.checks = backup.checks.restored(members, zxid, former);
+        self.ctx.checks = backup.checks.restored(listed, zxid, former);
         self.ctx.history = self.registers();
         for id in (1..=voters).map(ServerId) {
             self.unadmitted.insert(id);

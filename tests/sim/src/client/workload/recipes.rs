@@ -72,7 +72,8 @@ impl Client {
             return session.core.abandon(id);
         }
         let (wanted, arguments) = random_wanted(dice);
-        let has = |hold: &Hold| (hold.of.recipe, &hold.of.name) == (wanted.recipe, &wanted.name);
+        let has =
+            |hold: &Hold| (hold.wanted.recipe, &hold.wanted.name) == (wanted.recipe, &wanted.name);
         // Only of a semaphore can one session use several grants.
         let has_all = wanted.recipe != Known::Semaphore && session.holds.iter().any(has);
         if has_all || session.asked.len() > 2 {
