@@ -469,7 +469,10 @@ fn append_next(leader: &mut Machine) -> Result<LogIndex, String> {
 }
 
 fn has_announced(leader: &Machine, index: LogIndex) -> bool {
-    leader.has_sent(|message| matches!(message, ConsensusMessage::Heartbeat { durable, .. } if *durable == Some(index)))
+    leader.has_sent(|message| match message {
+        ConsensusMessage::Heartbeat { durable, .. } => *durable == Some(index),
+        _ => false,
+    })
 }
 
 /// A follower commits what the leader announces. So the entry must be on the leader's disk, and the

@@ -89,7 +89,10 @@ pub(super) fn a_snapshot_ends_the_durability_of_writes() -> Result<(), String> {
     follower.receive(3, append(5, (4, 5), 0, vec![entry(5, 5)]));
     follower.consensus.handle_durable(now, before);
     follower.settle();
-    let acknowledges = |message: &ConsensusMessage| matches!(message, ConsensusMessage::AppendReply { result: Ok(index), .. } if index.0 == 5);
+    let acknowledges = |message: &ConsensusMessage| match message {
+        ConsensusMessage::AppendReply { result, .. } => matches!(result, Ok(LogIndex(5))),
+        _ => false,
+    };
     if follower.has_sent(acknowledges) {
         return Err("entry 5 is acknowledged before it is written".to_owned());
     }
