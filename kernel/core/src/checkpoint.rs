@@ -13,9 +13,6 @@
 
 use folkmoot_proto::record::{RecordChange, StateMeta};
 
-/// The largest size of a delta in bytes. A delta is one batch, and is held in memory as a whole.
-pub const DELTA_BYTES_MAX: usize = 32 * 1024 * 1024;
-
 /// The reason why a store could not execute a call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CheckpointError {
