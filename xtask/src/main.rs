@@ -106,14 +106,14 @@ fn execute(arguments: &[String]) -> Result<()> {
                 .iter()
                 .any(|argument| argument.starts_with("--folkmoot"))
             {
-                run(build(&["folkmoot"]).arg(OPTIMISED))?;
+                run(&mut build_for_speed("folkmoot"))?;
             }
-            let mut compare = build(&["compare"]);
+            let mut compare = build_for_speed("compare");
             // Without this compiler, etcd's client cannot be built, and etcd is skipped.
             if Command::new("protoc").arg("--version").output().is_ok() {
                 compare.args(["--features", "folkmoot-compare/etcd"]);
             }
-            run(compare.arg(OPTIMISED))?;
+            run(&mut compare)?;
             let mut compare = Command::new(target_directory().join("optimised/compare"));
             compare.args((command == "bench").then_some("--alone"));
             compare
@@ -145,12 +145,17 @@ fn is_recipe(guest: &str) -> bool {
     is_standard(guest) && !guest.starts_with("policies/")
 }
 
-/// Creates a command that builds some programs. `--workspace` gives their dependencies the same
-/// features as in tests, so that they are built only once.
+/// Creates a command that builds some programs. With the whole workspace and one small test, their
+/// dependencies get the same features as in the tests, and are built only once.
 fn build(programs: &[&str]) -> Command {
-    let mut build = cargo(&["build", "--workspace"]);
+    let mut build = cargo(&["build", "--workspace", "--test", "repository"]);
     build.args(programs.iter().flat_map(|name| ["--bin", name]));
     build
+}
+
+/// Creates a command that builds a program for measurements, without the features of the tests.
+fn build_for_speed(program: &str) -> Command {
+    cargo(&["build", OPTIMISED, "--workspace", "--bin", program])
 }
 
 /// Creates a command for a program that [`build`] has built.
