@@ -411,7 +411,7 @@ fn copied_acl(path: &str, acl: &[Acl]) -> Result<Vec<AclEntry>, Failure> {
     for entry in acl {
         if entry.scheme() == "digest" && entry.id().ends_with(":x") {
             let message = format!(
-                "ZooKeeper hides the access control list needed {path}: pass --auth with a user who \
+                "ZooKeeper hides the access control list of {path}: pass --auth with a user who \
                  may change it"
             );
             return Err(Code::Zookeeper.because(message));
