@@ -2,7 +2,8 @@
 //! half a minute and hundreds of megabytes, and a bug in the compiler must not stop the server.
 
 use std::ffi::OsString;
-use std::io::Read as _;
+use std::fmt::Display;
+use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::thread;
@@ -12,7 +13,6 @@ use rustix::process::{Resource, Rlimit};
 
 use crate::engine::compiling_engine;
 use crate::examine::world_of;
-use crate::world::World;
 
 /// The maximum CPU time of a child process: four times what the largest known component took (30 s
 /// for one written in JavaScript).
@@ -63,7 +63,7 @@ pub enum CompileError {
         /// Either "reading" or "writing".
         what: &'static str,
         path: PathBuf,
-        source: std::io::Error,
+        source: io::Error,
     },
 }
 
@@ -79,20 +79,27 @@ impl CompileError {
     }
 }
 
-pub(crate) fn compile(component: &[u8]) -> Result<Vec<u8>, CompileError> {
-    let world = world_to_compile_for(component)?;
-    compiling_engine(world)
-        .and_then(|engine| engine.precompile_component(component))
-        .map_err(|error| CompileError::Refused {
-            reason: format!("{error:#}"),
-        })
+pub(crate) fn refused(reason: impl Display) -> CompileError {
+    let reason = format!("{reason:#}");
+    CompileError::Refused { reason }
 }
 
-/// Returns the world of a component, which determines the engine.
-pub(crate) fn world_to_compile_for(component: &[u8]) -> Result<World, CompileError> {
-    world_of(component).map_err(|error| CompileError::Refused {
-        reason: error.to_string(),
-    })
+pub(crate) fn child_failed(reason: impl Display) -> CompileError {
+    let reason = reason.to_string();
+    CompileError::Child { reason }
+}
+
+pub(crate) fn file_failed(what: &'static str, path: &Path, source: io::Error) -> CompileError {
+    let path = path.to_path_buf();
+    CompileError::File { what, path, source }
+}
+
+pub(crate) fn compile(component: &[u8]) -> Result<Vec<u8>, CompileError> {
+    // The world determines the engine.
+    let world = world_of(component).map_err(refused)?;
+    compiling_engine(world)
+        .and_then(|engine| engine.precompile_component(component))
+        .map_err(refused)
 }
 
 /// The main function of the child process. It compiles the component in the file `input` into the
@@ -150,24 +157,20 @@ pub(crate) fn compile_in_child(
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(|error| CompileError::Child {
-            reason: format!("{} cannot be started: {error}", program.display()),
+        .map_err(|error| {
+            child_failed(format!("{} cannot be started: {error}", program.display()))
         })?;
     let ended = watch(&mut child, stop);
     let complaint = complaint_of(&mut child);
     match ended? {
         Some(0) => Ok(()),
-        Some(code) if code == i32::from(REFUSED) => {
-            Err(CompileError::Refused { reason: complaint })
-        }
-        code => Err(CompileError::Child {
-            reason: match code {
-                Some(code) => format!("it exited with status {code}: {complaint}"),
-                None => {
-                    "a signal ended it, possibly because it ran out of memory or time".to_owned()
-                }
-            },
-        }),
+        Some(code) if code == i32::from(REFUSED) => Err(refused(complaint)),
+        Some(code) => Err(child_failed(format!(
+            "it exited with status {code}: {complaint}"
+        ))),
+        None => Err(child_failed(
+            "a signal ended it, possibly because it ran out of memory or time",
+        )),
     }
 }
 
@@ -175,10 +178,7 @@ pub(crate) fn compile_in_child(
 fn watch(child: &mut Child, stop: &dyn Fn() -> bool) -> Result<Option<i32>, CompileError> {
     let begun = Instant::now();
     loop {
-        let status = child.try_wait().map_err(|error| CompileError::Child {
-            reason: error.to_string(),
-        })?;
-        if let Some(status) = status {
+        if let Some(status) = child.try_wait().map_err(child_failed)? {
             return Ok(status.code());
         }
         if begun.elapsed() > CHILD_TIME_MAX || stop() {
@@ -203,22 +203,14 @@ fn complaint_of(child: &mut Child) -> String {
     String::from_utf8_lossy(&complaint).trim_end().to_owned()
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, CompileError> {
-    std::fs::read(path).map_err(|source| CompileError::File {
-        what: "reading",
-        path: path.to_path_buf(),
-        source,
-    })
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, CompileError> {
+    std::fs::read(path).map_err(|error| file_failed("reading", path, error))
 }
 
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<(), CompileError> {
     let written = std::fs::File::create(path).and_then(|mut file| {
-        std::io::Write::write_all(&mut file, bytes)?;
+        file.write_all(bytes)?;
         file.sync_all()
     });
-    written.map_err(|source| CompileError::File {
-        what: "writing",
-        path: path.to_path_buf(),
-        source,
-    })
+    written.map_err(|error| file_failed("writing", path, error))
 }

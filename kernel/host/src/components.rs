@@ -19,9 +19,9 @@ use folkmoot_proto::Digest;
 use wasmtime::Engine;
 use wasmtime::component::Component;
 
-use crate::compile::{self, CompileError, Compiler};
+use crate::compile::{self, CompileError, Compiler, child_failed, file_failed, refused};
 use crate::engine::{Sandbox, compiling_engine};
-use crate::examine::{ExamineError, Manifest, gate};
+use crate::examine::{ExamineError, Manifest, gate, world_of};
 use crate::limits::CallLimits;
 use crate::policies;
 use crate::runtime::Guests;
@@ -67,10 +67,9 @@ impl Components {
             source,
         })?;
         Ok(Self {
-            sandbox,
             compiler,
             directory: Some(directory),
-            compiled: Mutex::default(),
+            ..Self::in_memory(sandbox)
         })
     }
 
@@ -105,13 +104,12 @@ impl Components {
     /// Returns a component of this world, if it is ready to be called.
     pub(crate) fn compiled(&self, world: World, digest: Digest) -> Option<Component> {
         let compiled = self.lock();
-        let compiled = compiled.get(&digest).filter(|of| of.world == world);
-        compiled.map(|of| of.component.clone())
+        let compiled = compiled.get(&digest).filter(|found| found.world == world);
+        compiled.map(|found| found.component.clone())
     }
 
     /// Makes a component ready to be called: takes it from memory or disk, or compiles it. `stop`
     /// is called regularly, and ends the compilation when it returns true.
-    /// [`CompileError`].
     pub fn prepare(
         &self,
         digest: Digest,
@@ -125,7 +123,7 @@ impl Components {
         // this component.
         let actual = Digest::of(bytes);
         assert_eq!(actual, digest, "the digest must be that of the bytes");
-        let world = compile::world_to_compile_for(bytes)?;
+        let world = world_of(bytes).map_err(refused)?;
         let component = match &self.directory {
             Some(directory) => self.prepare_in(directory, (world, digest), bytes, stop)?,
             None => Component::new(self.sandbox.engine(world), bytes).map_err(refused)?,
@@ -155,24 +153,16 @@ impl Components {
         };
         let _ticks = self.sandbox.tick_during_call();
         let description = match world.policy() {
-            None => self.describe_recipe(digest, &component)?,
+            None => {
+                let mut guests = Guests::new(self.sandbox.clone(), CallLimits::for_examination());
+                guests.link(&component)?;
+                let instance = guests.instantiate(digest, &component);
+                let described = instance.and_then(|mut instance| instance.describe());
+                described.map_err(ExamineError::Describe)?
+            }
             Some(world) => policies::describe(&self.sandbox, world, &component)?,
         };
         Manifest::parse(world, &description)
-    }
-
-    fn describe_recipe(
-        &self,
-        digest: Digest,
-        component: &Component,
-    ) -> Result<String, ExamineError> {
-        let limits = CallLimits::for_examination();
-        let mut guests = Guests::new(self.sandbox.clone(), limits);
-        guests.link(component)?;
-        guests
-            .instantiate(digest, component)
-            .and_then(|mut instance| instance.describe(&limits))
-            .map_err(ExamineError::Describe)
     }
 
     /// Removes a component from memory and disk.
@@ -204,12 +194,10 @@ impl Components {
             // An engine without a pool accepts the code: the component needs more than the pool
             // grants an instance.
             Some(Err(error)) if files.are_code(world) => Err(refused(error)),
-            Some(Err(error)) => Err(CompileError::Child {
-                reason: format!("this process cannot load its output: {error:#}"),
-            }),
-            None => Err(CompileError::Child {
-                reason: "its output cannot be read".to_owned(),
-            }),
+            Some(Err(error)) => Err(child_failed(format!(
+                "this process cannot load its output: {error:#}"
+            ))),
+            None => Err(child_failed("its output cannot be read")),
         }
     }
 
@@ -324,12 +312,8 @@ impl Files {
                 done?;
             }
         }
-        let file_error = |what, path: &Path| {
-            let path = path.to_path_buf();
-            move |source| CompileError::File { what, path, source }
-        };
-        let written = fs::read(&fresh).map_err(file_error("reading", &fresh))?;
-        fs::rename(&fresh, &code).map_err(file_error("writing", &code))?;
+        let written = compile::read(&fresh)?;
+        fs::rename(&fresh, &code).map_err(|error| file_failed("writing", &code, error))?;
         compile::write(&sum, Digest::of(&written).to_string().as_bytes())
     }
 
@@ -342,11 +326,5 @@ impl Files {
                 tracing::warn!("{} cannot be removed: {error}", file.display());
             }
         }
-    }
-}
-
-fn refused(error: wasmtime::Error) -> CompileError {
-    CompileError::Refused {
-        reason: format!("{error:#}"),
     }
 }

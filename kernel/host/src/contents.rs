@@ -46,11 +46,6 @@ pub(crate) struct Contents {
 }
 
 impl Contents {
-    /// Returns whether the next part belongs to something nested in the component.
-    pub(crate) fn is_nested(&self) -> bool {
-        self.depth > 1
-    }
-
     /// Counts a section of the component or of something nested in it.
     pub(crate) fn add(&mut self, payload: &Payload<'_>) -> Result<(), ExamineError> {
         match payload {
@@ -82,20 +77,30 @@ impl Contents {
                 }
                 Ok(())
             }
-            Payload::MemorySection(of) => {
-                add(&mut self.memories, of.count(), "memories", MEMORIES_MAX)
+            Payload::MemorySection(part) => {
+                add(&mut self.memories, part.count(), "memories", MEMORIES_MAX)
             }
-            Payload::TableSection(of) => add(&mut self.tables, of.count(), "tables", TABLES_MAX),
-            Payload::FunctionSection(of) => {
-                add(&mut self.functions, of.count(), "functions", FUNCTIONS_MAX)
+            Payload::TableSection(part) => {
+                add(&mut self.tables, part.count(), "tables", TABLES_MAX)
             }
-            Payload::ComponentCanonicalSection(of) => {
-                add(&mut self.functions, of.count(), "functions", FUNCTIONS_MAX)
+            Payload::FunctionSection(part) => add(
+                &mut self.functions,
+                part.count(),
+                "functions",
+                FUNCTIONS_MAX,
+            ),
+            Payload::ComponentCanonicalSection(part) => add(
+                &mut self.functions,
+                part.count(),
+                "functions",
+                FUNCTIONS_MAX,
+            ),
+            Payload::TypeSection(part) => add(&mut self.types, part.count(), "types", TYPES_MAX),
+            Payload::CoreTypeSection(part) => {
+                add(&mut self.types, part.count(), "types", TYPES_MAX)
             }
-            Payload::TypeSection(of) => add(&mut self.types, of.count(), "types", TYPES_MAX),
-            Payload::CoreTypeSection(of) => add(&mut self.types, of.count(), "types", TYPES_MAX),
-            Payload::ComponentTypeSection(of) => {
-                add(&mut self.types, of.count(), "types", TYPES_MAX)
+            Payload::ComponentTypeSection(part) => {
+                add(&mut self.types, part.count(), "types", TYPES_MAX)
             }
             _ => Ok(()),
         }

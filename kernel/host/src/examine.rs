@@ -201,11 +201,7 @@ pub fn gate(bytes: &[u8], bytes_max: usize) -> Result<World, ExamineError> {
         });
     }
     let mut contents = Contents::default();
-    let outside = outside(bytes, |payload| {
-        contents.add(payload)?;
-        // Nested components import from the enclosing one, and export to it.
-        Ok(!contents.is_nested())
-    })?;
+    let outside = outside(bytes, |payload| contents.add(payload))?;
     for import in &outside.imports {
         if import.starts_with("wasi:") || import.starts_with("wasi_") {
             return Err(ExamineError::WasiImport {
@@ -229,16 +225,7 @@ pub fn gate(bytes: &[u8], bytes_max: usize) -> Result<World, ExamineError> {
 
 /// Returns the world of a component, judging only by its exports.
 pub(crate) fn world_of(bytes: &[u8]) -> Result<World, ExamineError> {
-    let mut depth = 0_u32;
-    let outside = outside(bytes, |payload| {
-        match payload {
-            Payload::Version { .. } => depth += 1,
-            Payload::End(_) => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-        Ok(depth <= 1)
-    })?;
-    outside.world()
+    outside(bytes, |_| Ok(()))?.world()
 }
 
 /// The imports and exports of the outermost component.
@@ -262,19 +249,23 @@ impl Outside<'_> {
     }
 }
 
-/// Reads the imports and exports. `is_outermost` receives every part, and returns whether the part
-/// belongs to the outermost component.
+/// Reads the imports and exports. `check` receives every part, including nested ones.
 fn outside<'a>(
     bytes: &'a [u8],
-    mut is_outermost: impl FnMut(&Payload<'a>) -> Result<bool, ExamineError>,
+    mut check: impl FnMut(&Payload<'a>) -> Result<(), ExamineError>,
 ) -> Result<Outside<'a>, ExamineError> {
-    let mut outside = Outside::default();
+    let (mut outside, mut depth) = (Outside::default(), 0_u32);
     for payload in Parser::new(0).parse_all(bytes) {
         let payload = payload.map_err(not_wasm)?;
-        if !is_outermost(&payload)? {
-            continue;
+        check(&payload)?;
+        match payload {
+            Payload::Version { .. } => depth += 1,
+            Payload::End(_) => depth = depth.saturating_sub(1),
+            _ => {}
         }
         match payload {
+            // Nested components import from the enclosing one, and export to it.
+            _ if depth > 1 => {}
             Payload::Version {
                 encoding: Encoding::Module,
                 ..

@@ -3,18 +3,11 @@
 
 use folkmoot_core::plugin::{Rejection, TreeError};
 use folkmoot_proto::{LogTime, SessionId, Ticket, client};
-use wasmtime::component::{HasSelf, Linker};
 
-use crate::generated::Recipe;
 use crate::generated::folkmoot::plugin::{log, random, sessions, timers, tree, types, waits};
 use crate::state::CallState;
 
 type Answer<T> = wasmtime::Result<Result<T, tree::TreeError>>;
-
-/// Adds the imports of recipes to the linker.
-pub(crate) fn add_to_linker(linker: &mut Linker<CallState>) -> wasmtime::Result<()> {
-    Recipe::add_to_linker::<_, HasSelf<CallState>>(linker, |state| state)
-}
 
 impl types::Host for CallState {}
 

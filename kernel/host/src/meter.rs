@@ -52,10 +52,6 @@ impl Meter {
         self.time.began
     }
 
-    pub(crate) fn begin_time(&mut self) {
-        self.time = CallTime::begin(self.time_max);
-    }
-
     /// Returns whether the call has time left. Called at each tick of the engine.
     fn has_time_left(&mut self) -> bool {
         self.time.look(thread_time())
@@ -64,9 +60,7 @@ impl Meter {
     pub(crate) fn count_host_call(&mut self) -> Result<(), Stop> {
         self.host_calls += 1;
         if self.host_calls > self.host_calls_max {
-            return Err(Stop::HostCalls {
-                limit: self.host_calls_max,
-            });
+            return Err(Stop::HostCalls(self.host_calls_max));
         }
         Ok(())
     }
@@ -111,7 +105,8 @@ pub(crate) fn limit<T: Metered>(store: &mut Store<T>, hostcall_bytes_max: usize)
 
 /// Starts the time of a call to a warm instance.
 pub(crate) fn begin_time<T: Metered>(store: &mut Store<T>) {
-    store.data_mut().meter().begin_time();
+    let meter = store.data_mut().meter();
+    meter.time = CallTime::begin(meter.time_max);
     store.set_epoch_deadline(TICKS_TO_LOOK);
 }
 

@@ -122,8 +122,8 @@ impl Policies {
 
     fn warm_or_fresh(&mut self, identity: &Identity) -> Result<Policy, PolicyFailure> {
         // An instance outlives the removal of its component by at most one call.
-        self.warm.retain(|(of, _)| self.components.has(of.digest));
-        let place = self.warm.iter().position(|(of, _)| of == identity);
+        self.warm.retain(|(id, _)| self.components.has(id.digest));
+        let place = self.warm.iter().position(|(id, _)| id == identity);
         if let Some((_, mut policy)) = place.and_then(|place| self.warm.remove(place)) {
             meter::begin_time(&mut policy.store);
             return Ok(policy);
@@ -132,10 +132,7 @@ impl Policies {
         let Some(component) = self.components.compiled(world, identity.digest) else {
             return Err(match self.components.world(identity.digest) {
                 None => PolicyFailure::NotReady,
-                Some(other) => failure_of(fault(
-                    FaultKind::Contract,
-                    format!("the component is a {other}, not a {world}"),
-                )),
+                Some(other) => violation(format!("the component is a {other}, not a {world}")),
             });
         };
         let stop = Arc::clone(&self.stop);
@@ -226,8 +223,8 @@ impl Policy {
         let store = &mut self.store;
         store.data_mut().meter.begin();
         let described = match &self.exports {
-            Exports::Rebalancer(of) => of.folkmoot_plugin_planner().call_describe(store),
-            Exports::FailureDetector(of) => of.folkmoot_plugin_detector().call_describe(store),
+            Exports::Rebalancer(it) => it.folkmoot_plugin_planner().call_describe(store),
+            Exports::FailureDetector(it) => it.folkmoot_plugin_detector().call_describe(store),
         };
         described.map_err(|error| fault_of(&error, &self.store.data().meter))
     }
@@ -236,12 +233,12 @@ impl Policy {
         let store = &mut self.store;
         store.data_mut().meter.begin();
         let configured = match &self.exports {
-            Exports::Rebalancer(of) => {
-                let planner = of.folkmoot_plugin_planner();
+            Exports::Rebalancer(it) => {
+                let planner = it.folkmoot_plugin_planner();
                 planner.call_configure(store, configuration)
             }
-            Exports::FailureDetector(of) => {
-                let detector = of.folkmoot_plugin_detector();
+            Exports::FailureDetector(it) => {
+                let detector = it.folkmoot_plugin_detector();
                 detector.call_configure(store, configuration)
             }
         };
@@ -254,12 +251,12 @@ impl Policy {
         let store = &mut self.store;
         store.data_mut().meter.begin();
         let (world, answer) = match &self.exports {
-            Exports::Rebalancer(of) => {
-                let planner = of.folkmoot_plugin_planner();
+            Exports::Rebalancer(it) => {
+                let planner = it.folkmoot_plugin_planner();
                 (PolicyWorld::Rebalancer, planner.call_plan(store, &input))
             }
-            Exports::FailureDetector(of) => {
-                let detector = of.folkmoot_plugin_detector();
+            Exports::FailureDetector(it) => {
+                let detector = it.folkmoot_plugin_detector();
                 let answer = detector.call_assess(store, &input);
                 (PolicyWorld::FailureDetector, answer)
             }
@@ -268,10 +265,7 @@ impl Policy {
         let output: Vec<Table> = output.into_iter().map(Table::from).collect();
         match world.check_output(&output) {
             Ok(()) => Ok(output),
-            Err(reason) => Err(failure_of(fault(
-                FaultKind::Contract,
-                format!("invalid output: {reason}"),
-            ))),
+            Err(reason) => Err(violation(format!("invalid output: {reason}"))),
         }
     }
 
@@ -302,6 +296,10 @@ fn rejected(mut rejection: Rejection) -> PolicyFailure {
         code: rejection.code,
         message: rejection.message,
     }
+}
+
+fn violation(message: String) -> PolicyFailure {
+    failure_of(fault(FaultKind::Contract, message))
 }
 
 fn failure_of(fault: PluginFault) -> PolicyFailure {

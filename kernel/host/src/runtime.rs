@@ -11,15 +11,16 @@ use folkmoot_core::plugin::{
 use folkmoot_proto::effect::{MountEvent, WaitEndCause};
 use folkmoot_proto::{Digest, LogTime};
 use wasmtime::Store;
-use wasmtime::component::{Component, Linker};
+use wasmtime::component::{Component, HasSelf, Linker};
 
 use crate::components::Components;
 use crate::engine::Sandbox;
 use crate::fault::{fault, fault_of};
 use crate::first_release;
 use crate::generated::exports::folkmoot::plugin::guest;
+use crate::generated::folkmoot::plugin::types;
 use crate::generated::{Recipe, RecipePre};
-use crate::imports::{self, rejection_bytes};
+use crate::imports::rejection_bytes;
 use crate::limits::{CallLimits, HOSTCALL_BYTES_MAX};
 use crate::meter;
 use crate::state::CallState;
@@ -72,6 +73,7 @@ struct Warm {
 pub(crate) struct Instance {
     store: Store<CallState>,
     recipe: Recipe,
+    limits: CallLimits,
     is_of_first_release: bool,
 }
 
@@ -127,9 +129,9 @@ impl WasmRuntime {
         };
         let (view, result) = match call {
             GuestCall::Configure => (view, Ok(Ok(GuestOutcome::Done))),
-            call => instance.call(&self.guests.limits, call, view),
+            call => instance.call(call, view),
         };
-        self.last_call.fuel = instance.used_fuel(&self.guests.limits);
+        self.last_call.fuel = instance.used_fuel();
         self.last_began = Some(instance.store.data().meter.began());
         // The writes of a rejected call are undone, but not the changes in the guest's memory (rule
         // R14). After a fault, that memory cannot be trusted either.
@@ -167,15 +169,11 @@ impl WasmRuntime {
             return Ok(Ok(instance));
         }
         let Some(component) = self.components.compiled(World::Recipe, key.digest) else {
-            return Err(fault(
-                FaultKind::Contract,
-                "the component is not compiled on this server",
-            ));
+            let message = "the component is not compiled on this server";
+            return Err(fault(FaultKind::Contract, message));
         };
         let mut instance = self.guests.instantiate(key.digest, &component)?;
-        Ok(instance
-            .configure(&self.guests.limits, config)?
-            .map(|()| instance))
+        Ok(instance.configure(config)?.map(|()| instance))
     }
 
     fn keep_warm(&mut self, key: InstanceKey, instance: Instance) {
@@ -240,7 +238,7 @@ impl core::fmt::Debug for WasmRuntime {
 impl Guests {
     pub(crate) fn new(sandbox: Sandbox, limits: CallLimits) -> Self {
         let mut linker = Linker::new(sandbox.engine(World::Recipe));
-        let offered = imports::add_to_linker(&mut linker);
+        let offered = Recipe::add_to_linker::<_, HasSelf<CallState>>(&mut linker, |state| state);
         // This fails only if a name is defined twice.
         assert!(offered.is_ok(), "the imports can be linked: {offered:?}");
         let mut former_linker = linker.clone();
@@ -281,25 +279,23 @@ impl Guests {
         digest: Digest,
         component: &Component,
     ) -> Result<Instance, PluginFault> {
-        if !self.linked.contains_key(&digest) {
-            let linked = self
-                .link(component)
-                .map_err(|error| fault(FaultKind::Contract, error.to_string()))?;
-            self.linked.insert(digest, linked);
-        }
-        let Some(linked) = self.linked.get(&digest) else {
-            return Err(fault(FaultKind::Contract, "the component is not linked"));
+        let linked = match self.linked.get(&digest) {
+            Some(linked) => linked,
+            None => {
+                let linked = self.link(component);
+                let linked =
+                    linked.map_err(|error| fault(FaultKind::Contract, error.to_string()))?;
+                &*self.linked.entry(digest).or_insert(linked)
+            }
         };
-        let mut store = Store::new(
-            self.sandbox.engine(World::Recipe),
-            CallState::new(self.limits),
-        );
+        let mut store = Store::new(self.linker.engine(), CallState::new(self.limits));
         meter::limit(&mut store, HOSTCALL_BYTES_MAX);
         set_fuel(&mut store, &self.limits);
         match linked.recipe.instantiate(&mut store) {
             Ok(recipe) => Ok(Instance {
                 store,
                 recipe,
+                limits: self.limits,
                 is_of_first_release: linked.is_of_first_release,
             }),
             Err(error) => Err(fault_of(&error, &store.data().meter)),
@@ -308,107 +304,115 @@ impl Guests {
 }
 
 impl Instance {
-    pub(crate) fn describe(&mut self, limits: &CallLimits) -> Result<String, PluginFault> {
-        self.store.data_mut().begin(None);
-        set_fuel(&mut self.store, limits);
+    pub(crate) fn describe(&mut self) -> Result<String, PluginFault> {
+        self.begin(None);
         let guest = self.recipe.folkmoot_plugin_guest();
         let described = guest.call_describe(&mut self.store);
         described.map_err(|error| fault_of(&error, &self.store.data().meter))
     }
 
-    fn configure(
-        &mut self,
-        limits: &CallLimits,
-        config: &[u8],
-    ) -> Result<Result<(), Rejection>, PluginFault> {
-        self.store.data_mut().begin(None);
-        set_fuel(&mut self.store, limits);
+    fn configure(&mut self, config: &[u8]) -> Result<Result<(), Rejection>, PluginFault> {
+        self.begin(None);
         let guest = self.recipe.folkmoot_plugin_guest();
-        match guest.call_configure(&mut self.store, config) {
-            Ok(Ok(())) => Ok(Ok(())),
-            Ok(Err(rejection)) => checked_rejection(rejection.into(), limits).map(Err),
-            Err(error) => Err(fault_of(&error, &self.store.data().meter)),
-        }
+        let configured = guest.call_configure(&mut self.store, config);
+        self.checked(configured)
+    }
+
+    fn begin(&mut self, view: Option<TxnView>) {
+        self.store.data_mut().begin(view);
+        set_fuel(&mut self.store, &self.limits);
     }
 
     /// Returns the fuel that the last function has used.
-    fn used_fuel(&self, limits: &CallLimits) -> u64 {
+    fn used_fuel(&self) -> u64 {
         // This fails only if the engine does not count fuel.
-        limits
-            .fuel
-            .saturating_sub(self.store.get_fuel().unwrap_or(0))
+        let left = self.store.get_fuel().unwrap_or(0);
+        self.limits.fuel.saturating_sub(left)
     }
 
     /// Makes a call. If a component of the first release rejects the present arguments of a
     /// lock, it is called again with the former ones.
-    fn call(
-        &mut self,
-        limits: &CallLimits,
-        call: GuestCall,
-        view: TxnView,
-    ) -> (TxnView, CallResult) {
+    fn call(&mut self, call: GuestCall, view: TxnView) -> (TxnView, CallResult) {
         let former = match self.is_of_first_release {
             true => first_release::former_call(&call),
             false => None,
         };
-        let (view, result) = self.call_once(limits, call, view);
+        let (view, result) = self.call_once(call, view);
         match former {
             Some(call) if first_release::has_bad_arguments(&result) && !view.wrote() => {
-                self.call_once(limits, call, view)
+                self.call_once(call, view)
             }
             _ => (view, result),
         }
     }
 
     /// Makes one call. Its view is in the store while it runs.
-    fn call_once(
-        &mut self,
-        limits: &CallLimits,
-        call: GuestCall,
-        view: TxnView,
-    ) -> (TxnView, CallResult) {
+    fn call_once(&mut self, call: GuestCall, view: TxnView) -> (TxnView, CallResult) {
         let context = guest_context(view.context());
-        self.store.data_mut().begin(Some(view));
-        set_fuel(&mut self.store, limits);
-        let result = self.enter(limits, context, call);
+        self.begin(Some(view));
+        let result = self.enter(context, call);
         let Some(view) = self.store.data_mut().end() else {
             unreachable!("nothing takes the view out of the store during a call");
         };
         (view, result)
     }
 
-    fn enter(
-        &mut self,
-        limits: &CallLimits,
-        context: guest::Context,
-        call: GuestCall,
-    ) -> CallResult {
+    fn enter(&mut self, context: guest::Context, call: GuestCall) -> CallResult {
         let guest = self.recipe.folkmoot_plugin_guest();
         let store = &mut self.store;
-        let outcome = match call {
-            GuestCall::Configure => return Ok(Ok(GuestOutcome::Done)),
-            GuestCall::Invoke { operation, payload } => {
-                guest.call_invoke(&mut *store, context, &operation, &payload)
-            }
+        let returned = match call {
+            GuestCall::Configure => Ok(Ok(())),
             GuestCall::Migrate { from_state_version } => {
-                return match guest.call_migrate(&mut *store, context, from_state_version) {
-                    Ok(Ok(())) => Ok(Ok(GuestOutcome::Done)),
-                    Ok(Err(rejection)) => checked_rejection(rejection.into(), limits).map(Err),
-                    Err(error) => Err(fault_of(&error, &store.data().meter)),
-                };
+                guest.call_migrate(store, context, from_state_version)
             }
-            GuestCall::OnEvent { event } => {
-                return match guest.call_on_event(&mut *store, context, &guest_event(event)) {
-                    Ok(()) => Ok(Ok(GuestOutcome::Done)),
-                    Err(error) => Err(fault_of(&error, &store.data().meter)),
+            GuestCall::OnEvent { event } => guest
+                .call_on_event(store, context, &guest_event(event))
+                .map(Ok),
+            GuestCall::Invoke { operation, payload } => {
+                let invoked = guest.call_invoke(store, context, &operation, &payload);
+                return match self.checked(invoked)? {
+                    Ok(outcome) => self.checked_outcome(outcome).map(Ok),
+                    Err(rejection) => Ok(Err(rejection)),
                 };
             }
         };
-        match outcome {
-            Ok(Ok(outcome)) => checked_outcome(outcome, limits).map(Ok),
-            Ok(Err(rejection)) => checked_rejection(rejection.into(), limits).map(Err),
-            Err(error) => Err(fault_of(&error, &store.data().meter)),
+        Ok(self.checked(returned)?.map(|()| GuestOutcome::Done))
+    }
+
+    /// Turns an error of the engine, or a rejection that is too large, into a fault.
+    fn checked<T>(
+        &self,
+        returned: wasmtime::Result<Result<T, types::Rejection>>,
+    ) -> Result<Result<T, Rejection>, PluginFault> {
+        let returned = returned.map_err(|error| fault_of(&error, &self.store.data().meter))?;
+        let returned = returned.map_err(Rejection::from);
+        if let Err(rejection) = &returned {
+            self.check_output("rejection", rejection_bytes(rejection))?;
         }
+        Ok(returned)
+    }
+
+    fn checked_outcome(&self, outcome: guest::Outcome) -> Result<GuestOutcome, PluginFault> {
+        match outcome {
+            guest::Outcome::Reply(reply) => {
+                self.check_output("reply", reply.len())?;
+                Ok(GuestOutcome::Reply(reply))
+            }
+            guest::Outcome::Wait(wait) => {
+                self.check_output("memo", wait.memo.len())?;
+                let (deadline, memo) = (wait.deadline.map(LogTime), wait.memo);
+                Ok(GuestOutcome::Wait { deadline, memo })
+            }
+        }
+    }
+
+    fn check_output(&self, what: &str, bytes: usize) -> Result<(), PluginFault> {
+        let limit = self.limits.output_bytes;
+        if bytes <= limit {
+            return Ok(());
+        }
+        let message = format!("the {what} has {bytes} bytes, but the limit is {limit}");
+        Err(fault(FaultKind::TooLarge, message))
     }
 }
 
@@ -420,40 +424,6 @@ fn set_fuel<T>(store: &mut Store<T>, limits: &CallLimits) {
     let set = store.set_fuel(limits.fuel);
     // This fails only if the engine does not count fuel.
     assert!(set.is_ok(), "the engine counts fuel: {set:?}");
-}
-
-fn checked_outcome(
-    outcome: guest::Outcome,
-    limits: &CallLimits,
-) -> Result<GuestOutcome, PluginFault> {
-    let (what, bytes) = match &outcome {
-        guest::Outcome::Reply(reply) => ("reply", reply.len()),
-        guest::Outcome::Wait(wait) => ("memo", wait.memo.len()),
-    };
-    check_output(what, bytes, limits)?;
-    Ok(match outcome {
-        guest::Outcome::Reply(reply) => GuestOutcome::Reply(reply),
-        guest::Outcome::Wait(wait) => GuestOutcome::Wait {
-            deadline: wait.deadline.map(LogTime),
-            memo: wait.memo,
-        },
-    })
-}
-
-fn checked_rejection(rejection: Rejection, limits: &CallLimits) -> Result<Rejection, PluginFault> {
-    check_output("rejection", rejection_bytes(&rejection), limits)?;
-    Ok(rejection)
-}
-
-fn check_output(what: &str, bytes: usize, limits: &CallLimits) -> Result<(), PluginFault> {
-    if bytes <= limits.output_bytes {
-        return Ok(());
-    }
-    let limit = limits.output_bytes;
-    Err(fault(
-        FaultKind::TooLarge,
-        format!("the {what} has {bytes} bytes, but the limit is {limit}"),
-    ))
 }
 
 fn guest_context(context: CallContext) -> guest::Context {

@@ -74,30 +74,17 @@ pub struct PluginService {
 /// The components that this machine cannot run, each with the number of attempts and the last error.
 pub type Failures = BTreeMap<Digest, (u64, String)>;
 
-#[derive(Clone, Debug)]
-enum Job {
-    Examine {
-        digest: Digest,
-        bytes: Bytes,
-        until: Instant,
-    },
-    Compile {
-        digest: Digest,
-        bytes: Bytes,
-    },
-    Forget {
-        digest: Digest,
-    },
+#[derive(Debug)]
+struct Job {
+    digest: Digest,
+    work: Work,
 }
 
-impl Job {
-    fn digest(&self) -> Digest {
-        match self {
-            Self::Examine { digest, .. }
-            | Self::Compile { digest, .. }
-            | Self::Forget { digest } => *digest,
-        }
-    }
+#[derive(Debug)]
+enum Work {
+    Examine { bytes: Bytes, until: Instant },
+    Compile { bytes: Bytes },
+    Forget,
 }
 
 impl PluginService {
@@ -143,24 +130,21 @@ impl PluginService {
     /// Submits a component for examination. If it can be a plugin, it is also compiled.
     pub fn submit_examine(&self, digest: Digest, bytes: Bytes) {
         let until = Instant::now() + EXAMINATION;
-        self.submit(Job::Examine {
-            digest,
-            bytes,
-            until,
-        });
+        self.submit(digest, Work::Examine { bytes, until });
     }
 
     /// Submits a component for compilation.
     pub fn submit_compile(&self, digest: Digest, bytes: Bytes) {
-        self.submit(Job::Compile { digest, bytes });
+        self.submit(digest, Work::Compile { bytes });
     }
 
     /// Submits a component for removal from memory and disk. This has no completion.
     pub fn submit_forget(&self, digest: Digest) {
-        self.submit(Job::Forget { digest });
+        self.submit(digest, Work::Forget);
     }
 
-    fn submit(&self, job: Job) {
+    fn submit(&self, digest: Digest, work: Work) {
+        let job = Job { digest, work };
         let sent = self.jobs.as_ref().map(|jobs| jobs.send(job));
         assert!(
             matches!(sent, Some(Ok(()))),
@@ -201,13 +185,13 @@ struct Waiting {
 impl Worker {
     fn run(mut self, queue: &Receiver<Job>, on_done: &dyn Fn(Completion)) {
         while let Some((job, pause)) = self.next(queue) {
-            let digest = job.digest();
+            let digest = job.digest;
             let completion = self.attempt(job, pause);
             match &completion {
                 Some(Completion::Compiled {
                     result: Err(error), ..
                 }) => self.failed(digest, error),
-                _ if self.waiting.iter().any(|of| of.job.digest() == digest) => {}
+                _ if self.waiting.iter().any(|other| other.job.digest == digest) => {}
                 _ => _ = self.lock_failures().remove(&digest),
             }
             if let Some(completion) = completion {
@@ -228,11 +212,11 @@ impl Worker {
                 // A new job replaces a waiting one for the same component. A removal thus ends all
                 // attempts.
                 self.waiting
-                    .retain(|waiting| waiting.job.digest() != job.digest());
+                    .retain(|waiting| waiting.job.digest != job.digest);
                 Some((job, self.retries.pause))
             }
             Err(RecvTimeoutError::Timeout) => {
-                let at = self.waiting.iter().position(|of| Some(of.due) == due)?;
+                let at = self.waiting.iter().position(|job| Some(job.due) == due)?;
                 let waiting = self.waiting.swap_remove(at);
                 let pause = (waiting.pause * 2).min(self.retries.pause_max);
                 Some((waiting.job, pause))
@@ -246,41 +230,23 @@ impl Worker {
     /// retried.
     fn attempt(&mut self, job: Job, pause: Duration) -> Option<Completion> {
         let stop = || self.stop.load(Ordering::Relaxed);
-        match &job {
-            Job::Examine {
-                digest,
-                bytes,
-                until,
-            } => {
-                let (digest, until) = (*digest, *until);
-                let limit = self.component_bytes_max;
-                let result = self.components.examine(digest, bytes, limit, &stop);
-                match result {
-                    Err(error) if error.is_transient() && Instant::now() < until => {
-                        self.try_again(job, pause, &error);
-                        None
+        let (digest, limit) = (job.digest, self.component_bytes_max);
+        match &job.work {
+            Work::Examine { bytes, until } => {
+                match self.components.examine(digest, bytes, limit, &stop) {
+                    Err(error) if error.is_transient() && Instant::now() < *until => {
+                        self.try_again(job, pause, &error)
                     }
-                    result => Some(Completion::Examined { digest, result }),
+                    result => return Some(Completion::Examined { digest, result }),
                 }
             }
-            Job::Compile { digest, bytes } => {
-                let digest = *digest;
-                match self.components.prepare(digest, bytes, &stop) {
-                    Err(error) if error.is_transient() => {
-                        self.try_again(job, pause, &error);
-                        None
-                    }
-                    result => Some(Completion::Compiled {
-                        digest,
-                        result: result.map(|_| ()),
-                    }),
-                }
-            }
-            Job::Forget { digest } => {
-                self.components.forget(*digest);
-                None
-            }
+            Work::Compile { bytes } => match self.components.prepare(digest, bytes, &stop) {
+                Err(error) if error.is_transient() => self.try_again(job, pause, &error),
+                result => return Some(Completion::Compiled { digest, result }),
+            },
+            Work::Forget => self.components.forget(digest),
         }
+        None
     }
 
     fn failed(&self, digest: Digest, error: &dyn core::fmt::Display) {
@@ -294,7 +260,7 @@ impl Worker {
     }
 
     fn try_again(&mut self, job: Job, pause: Duration, error: &dyn core::fmt::Display) {
-        let digest = job.digest();
+        let digest = job.digest;
         self.failed(digest, error);
         tracing::warn!(%digest, %error, ?pause, "a component is not compiled yet: retrying after a pause");
         self.waiting.push(Waiting {

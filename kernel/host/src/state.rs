@@ -1,7 +1,5 @@
 //! The data in an instance's store: the view of the current call, and what the call has used.
 
-use core::fmt;
-
 use folkmoot_core::plugin::{FaultKind, TxnView};
 
 use crate::limits::CallLimits;
@@ -16,39 +14,26 @@ pub(crate) struct CallState {
 }
 
 /// Why the host ends a call. Wasmtime reports it as the cause of the guest's error.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Stop {
-    HostCalls {
-        limit: u32,
-    },
-    Writes {
-        limit: usize,
-    },
+    #[error("the call made more than {0} host calls")]
+    HostCalls(u32),
+    #[error("the call wrote more than {0} bytes")]
+    Writes(usize),
     /// The guest has called the kernel outside a transaction.
+    #[error("describe and configure can call only the log")]
     NoTransaction,
 }
 
 impl Stop {
     pub(crate) const fn kind(self) -> FaultKind {
         match self {
-            Self::HostCalls { .. } => FaultKind::HostCalls,
-            Self::Writes { .. } => FaultKind::TooLarge,
+            Self::HostCalls(_) => FaultKind::HostCalls,
+            Self::Writes(_) => FaultKind::TooLarge,
             Self::NoTransaction => FaultKind::Contract,
         }
     }
 }
-
-impl fmt::Display for Stop {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::HostCalls { limit } => write!(f, "the call made more than {limit} host calls"),
-            Self::Writes { limit } => write!(f, "the call wrote more than {limit} bytes"),
-            Self::NoTransaction => f.write_str("describe and configure can call only the log"),
-        }
-    }
-}
-
-impl core::error::Error for Stop {}
 
 impl CallState {
     pub(crate) fn new(limits: CallLimits) -> Self {
@@ -82,9 +67,7 @@ impl CallState {
     pub(crate) fn enter_to_write(&mut self, bytes: usize) -> Result<&mut TxnView, Stop> {
         self.written_bytes = self.written_bytes.saturating_add(bytes);
         if self.written_bytes > self.write_bytes_max {
-            return Err(Stop::Writes {
-                limit: self.write_bytes_max,
-            });
+            return Err(Stop::Writes(self.write_bytes_max));
         }
         self.enter()
     }
