@@ -1,6 +1,5 @@
 //! Runs `folkmoot` as a user would.
 
-use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -45,12 +44,9 @@ impl Cli {
         let mut command = Command::new(program(name));
         for (name, _) in std::env::vars_os() {
             // The settings of a real object store must not replace those of a test.
-            let ours = |name: &OsStr| {
-                let name = name.to_string_lossy();
-                name.starts_with("FOLKMOOT_") || name.starts_with("AWS_")
-            };
-            if ours(&name) {
-                command.env_remove(name);
+            let text = name.to_string_lossy();
+            if text.starts_with("FOLKMOOT_") || text.starts_with("AWS_") {
+                command.env_remove(&name);
             }
         }
         command
@@ -104,10 +100,7 @@ impl Cli {
     #[must_use]
     pub fn children(&self, path: &str) -> Vec<String> {
         let listed = self.ask(&["ls", "--linearizable", path]);
-        let names = listed["children"].as_array().into_iter().flatten();
-        names
-            .filter_map(|name| name.as_str().map(str::to_owned))
-            .collect()
+        serde_json::from_value(listed["children"].clone()).unwrap_or_default()
     }
 
     /// Installs and mounts the standard plugins.

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 
+use serde::Deserialize;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -70,7 +71,7 @@ impl fmt::Display for Address {
 }
 
 /// The status of one server, from `folkmoot cluster status`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Status {
     pub server: u64,
     /// `leader`, `follower` or `candidate`.
@@ -78,17 +79,6 @@ pub struct Status {
     pub applied_zxid: u64,
     /// The hash of the state at `applied_zxid`.
     pub state_hash: String,
-}
-
-impl Status {
-    fn of(line: &Value) -> Option<Self> {
-        Some(Self {
-            server: line["server"].as_u64()?,
-            role: line["role"].as_str()?.to_owned(),
-            applied_zxid: line["applied_zxid"].as_u64()?,
-            state_hash: line["state_hash"].as_str()?.to_owned(),
-        })
-    }
 }
 
 impl Cluster {
@@ -226,7 +216,11 @@ impl Cluster {
 
     /// Like [`Cluster::start_server`], with further options.
     pub fn start_server_with(&mut self, id: u64, options: &[&str]) {
-        let process = server_with(&self.config(id), options);
+        self.adopt(id, server_with(&self.config(id), options));
+    }
+
+    /// Waits until a process serves clients, and makes it the process of this server.
+    pub fn adopt(&mut self, id: u64, process: Process) {
         process.note("a server that serves clients", |line| {
             line.contains("serves clients")
         });
@@ -256,16 +250,15 @@ impl Cluster {
     /// Waits until a server reports a problem that is present, or one that has ended. Returns its
     /// message.
     pub fn wait_for_problem(&self, id: u64, code: &str, is_present: bool) -> String {
-        let status = || self.cli().run(&["cluster", "status", "--timeout", "1"]);
         let find = || {
-            let lines: Value = serde_json::from_str(&status().stdout).ok()?;
-            let own = lines.as_array()?.iter().find(|line| line["server"] == id)?;
+            let lines = self.status_lines();
+            let own = lines.iter().find(|line| line["server"] == id)?;
             let mut problems = own["problems"].as_array()?.iter();
             let found = problems
                 .find(|problem| problem["code"] == code && problem["present"] == is_present)?;
             found["message"].as_str().map(str::to_owned)
         };
-        wait_until(code, find, || status().to_string())
+        wait_until(code, find, || self.status().to_string())
     }
 
     /// Adds a server with this command, starts it, and returns its id.
@@ -280,11 +273,10 @@ impl Cluster {
         let file = self.folder().join(format!("{}.join", address.client));
         let file = file.to_string_lossy();
         let segments = ["--segment-bytes", SEGMENT_BYTES];
-        let added = self
-            .cli()
-            .run(&[command, &[&address.to_string(), "--out", &file], &segments].concat())
-            .succeeded();
-        let id = added.json()["server"].as_u64().expect("the id of a server");
+        let to = address.to_string();
+        let add = [command, &[&to, "--out", &file], &segments].concat();
+        let added = self.cli().ask(&add);
+        let id = added["server"].as_u64().expect("the id of a server");
         let folder = self.server_folder(id);
         let folder = folder.to_string_lossy();
         self.cli()
@@ -339,10 +331,8 @@ impl Cluster {
     /// Stops a server with SIGTERM.
     #[must_use]
     pub fn stop(&mut self, id: u64) -> Ran {
-        let process = self.server_mut(id).process.take();
-        let mut process = process.expect("the server is running");
-        process.signal(Signal::TERM);
-        process.end()
+        self.process(id).signal(Signal::TERM);
+        self.ended(id)
     }
 
     /// Waits until a server ends by itself.
@@ -362,11 +352,18 @@ impl Cluster {
     /// The status of each reachable server.
     #[must_use]
     pub fn statuses(&self) -> Vec<Status> {
+        let lines = self.status_lines().into_iter();
+        lines.flat_map(Status::deserialize).collect()
+    }
+
+    fn status_lines(&self) -> Vec<Value> {
+        serde_json::from_str(&self.status().stdout).unwrap_or_default()
+    }
+
+    fn status(&self) -> Ran {
         // Do not wait long for killed servers: on loopback, a second is plenty. Without a leader,
         // the command prints the statuses and then fails.
-        let ran = self.cli().run(&["cluster", "status", "--timeout", "1"]);
-        let lines: Vec<Value> = serde_json::from_str(&ran.stdout).unwrap_or_default();
-        lines.iter().filter_map(Status::of).collect()
+        self.cli().run(&["cluster", "status", "--timeout", "1"])
     }
 
     /// Requests the status repeatedly until `look` returns a result.
@@ -393,11 +390,9 @@ impl Cluster {
 
     /// Waits until the leader has exactly these voters.
     pub fn wait_for_voters(&self, voters: &[u64]) {
-        let status = || self.cli().run(&["cluster", "status", "--timeout", "1"]);
         let find = || {
-            let lines: Value = serde_json::from_str(&status().stdout).ok()?;
-            let mut lines = lines.as_array()?.iter();
-            let leader = lines.find(|line| line["role"] == "leader")?;
+            let lines = self.status_lines();
+            let leader = lines.iter().find(|line| line["role"] == "leader")?;
             let members = leader["members"].as_array()?.iter();
             let found: Vec<_> = members
                 .filter(|member| member["role"] == "voter")
@@ -405,7 +400,7 @@ impl Cluster {
                 .collect();
             (found == voters).then_some(())
         };
-        wait_until("the voters", find, || status().to_string());
+        wait_until("the voters", find, || self.status().to_string());
     }
 
     /// Waits until all running servers have the same zxid and state hash, and returns these.
@@ -425,6 +420,15 @@ impl Cluster {
         })
     }
 
+    /// Prints the logs of the running servers.
+    pub fn print_logs(&self) {
+        for server in &self.servers {
+            if let Some(process) = &server.process {
+                eprintln!("--- server {}\n{}---", server.id, process.stderr());
+            }
+        }
+    }
+
     fn server_mut(&mut self, id: u64) -> &mut Server {
         let server = self.servers.iter_mut().find(|server| server.id == id);
         server.expect("a server of this cluster")
@@ -434,11 +438,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            for server in &self.servers {
-                if let Some(process) = &server.process {
-                    eprintln!("--- server {}\n{}---", server.id, process.stderr());
-                }
-            }
+            self.print_logs();
         }
     }
 }

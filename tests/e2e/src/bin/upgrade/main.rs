@@ -12,7 +12,7 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
 use folkmoot_client::NodeKind;
-use folkmoot_e2e::{Cli, Cluster, Process, Ran, Signal, Status, program, use_folkmoot, wait_until};
+use folkmoot_e2e::{Cli, Cluster, Process, Ran, program, use_folkmoot, wait_until};
 
 use crate::load::Load;
 use crate::release::RELEASE;
@@ -42,6 +42,14 @@ impl Version {
         let options = ["--output", "json", "--timeout", "30"];
         let arguments = [&options, arguments].concat();
         Process::start_waiting(&mut self.cli.command_of(&self.program, &arguments))
+    }
+
+    fn start_server(&self, cluster: &mut Cluster, id: u64) {
+        let mut logging = self.clone();
+        let filter = "info,folkmoot_server::checkpoint=debug,folkmoot_server::snapshots=debug";
+        logging.cli = logging.cli.with("FOLKMOOT_LOG", filter);
+        let config = format!("cluster/server-{id}/server.toml");
+        cluster.adopt(id, logging.start(&["server", "--config", &config]));
     }
 
     fn run(&self, arguments: &[&str]) -> Ran {
@@ -75,32 +83,25 @@ fn main() -> Result<()> {
     };
     // The release writes the cluster's files, and reports the status of the servers.
     use_folkmoot(&old);
-    let cluster = Cluster::init(3);
+    let mut cluster = Cluster::init(3);
     let [old, new] = [("old", old), ("new", new)].map(|(name, program)| Version {
         name,
         program: program.to_string_lossy().into_owned(),
         cli: cluster.cli(),
     });
-    let mut servers = Servers {
-        running: BTreeMap::new(),
-        cluster,
-    };
-    let upgraded = upgrade(&mut servers, &old, &new);
-    if upgraded.is_err() {
-        servers.print_logs();
-    }
-    upgraded
+    upgrade(&mut cluster, &old, &new).inspect_err(|_| cluster.print_logs())
 }
 
-fn upgrade(servers: &mut Servers, old: &Version, new: &Version) -> Result<()> {
+fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
     let began = Instant::now();
     let report = |text: &str| println!("{:>4} s  {text}", began.elapsed().as_secs());
     report(&format!("Starting three servers of release {RELEASE}"));
     for id in 1..=3 {
-        servers.start(id, old);
+        old.start_server(cluster, id);
     }
-    servers.cluster.leader_of(3);
-    let folder = servers.cluster.folder();
+    let mut running = BTreeMap::from([1, 2, 3].map(|id| (id, old.name)));
+    cluster.leader_of(3);
+    let folder = cluster.folder();
     release::unpack_components(&folder)?;
     for (plugin, mount) in [("lock", "/locks"), ("counter", "/counter")] {
         let file = format!("cluster/components/{plugin}.wasm");
@@ -127,18 +128,20 @@ fn upgrade(servers: &mut Servers, old: &Version, new: &Version) -> Result<()> {
     ] {
         report(step);
         version.insist(&["cluster", "upgrade-check"]);
-        servers.stop(id)?;
+        stop(cluster, id)?;
         // The server has to catch up with the entries of another version.
         load.await_progress()?;
-        servers.start(id, version);
+        version.start_server(cluster, id);
+        running.insert(id, version.name);
         // Each version leads the other one. The next server to stop is often the leader.
         for leader in [id, id % 3 + 1] {
             version.insist(&["cluster", "transfer", "--to", &leader.to_string()]);
             load.await_progress()?;
         }
-        servers.write_checkpoints()?;
-        let (zxid, hash) = load.paused(|| servers.await_agreement());
-        let (versions, requests) = (servers.versions(), load.requests());
+        write_checkpoints(cluster)?;
+        let (zxid, hash) = load.paused(|| cluster.wait_for_agreement());
+        let versions = Vec::from_iter(running.values().copied()).join(" ");
+        let requests = load.requests();
         report(&format!(
             "  servers {versions}: hash {hash} at zxid {zxid}, after {requests} requests"
         ));
@@ -146,84 +149,32 @@ fn upgrade(servers: &mut Servers, old: &Version, new: &Version) -> Result<()> {
 
     report("Checking the writes, locks and watches");
     let summary = load.finish()?;
-    servers.await_agreement();
+    cluster.wait_for_agreement();
     for id in 1..=3 {
-        servers.stop(id)?;
+        stop(cluster, id)?;
     }
     report(&format!("No request failed: {summary}"));
     Ok(())
 }
 
-/// The servers, each with the name of its version. [`Cluster`] can start only one program.
-struct Servers {
-    running: BTreeMap<u64, (&'static str, Process)>,
-    cluster: Cluster,
+fn stop(cluster: &mut Cluster, id: u64) -> Result<()> {
+    let ran = cluster.stop(id);
+    ensure!(ran.code == Some(0), "server {id} failed: {ran}");
+    Ok(())
 }
 
-impl Servers {
-    fn start(&mut self, id: u64, version: &Version) {
-        let mut logging = version.clone();
-        let filter = "info,folkmoot_server::checkpoint=debug,folkmoot_server::snapshots=debug";
-        logging.cli = logging.cli.with("FOLKMOOT_LOG", filter);
-        let config = format!("cluster/server-{id}/server.toml");
-        let process = logging.start(&["server", "--config", &config]);
-        process.note("a server that serves clients", |line| {
-            line.contains("serves clients")
-        });
-        self.running.insert(id, (version.name, process));
+/// Makes each server write a checkpoint, so that its next version has to read one.
+fn write_checkpoints(cluster: &mut Cluster) -> Result<()> {
+    let count = |server: &Process| server.stderr().matches("wrote a checkpoint").count();
+    let before = [1, 2, 3].map(|id| (id, count(cluster.process(id))));
+    let (runtime, session) = load::connect(&cluster.folder())?;
+    for path in BALLAST {
+        runtime.block_on(session.create(path, vec![0; 1_000_000], NodeKind::EPHEMERAL))?;
     }
-
-    fn stop(&mut self, id: u64) -> Result<()> {
-        let (_, mut process) = self.running.remove(&id).context("no such server")?;
-        process.signal(Signal::TERM);
-        let ran = process.end();
-        ensure!(ran.code == Some(0), "server {id} failed: {ran}");
-        Ok(())
+    for (id, before) in before {
+        let server = &*cluster.process(id);
+        let written = || (count(server) > before).then_some(());
+        wait_until("a checkpoint", written, || server.stderr());
     }
-
-    /// Makes each server write a checkpoint, so that its next version has to read one.
-    fn write_checkpoints(&self) -> Result<()> {
-        let count = |server: &Process| server.stderr().matches("wrote a checkpoint").count();
-        let servers = || self.running.values().map(|(_, server)| server);
-        let before: Vec<_> = servers().map(count).collect();
-        let (runtime, session) = load::connect(&self.cluster.folder())?;
-        for path in BALLAST {
-            runtime.block_on(session.create(path, vec![0; 1_000_000], NodeKind::EPHEMERAL))?;
-        }
-        for (server, before) in servers().zip(before) {
-            let written = || (count(server) > before).then_some(());
-            wait_until("a checkpoint", written, || server.stderr());
-        }
-        Ok(runtime.block_on(session.close())?)
-    }
-
-    /// Waits until all servers have the same zxid and state hash, and returns these.
-    fn await_agreement(&self) -> (u64, String) {
-        let state = |status: &Status| (status.applied_zxid, status.state_hash.clone());
-        self.cluster.wait_for("equal state hashes", |statuses| {
-            let [first, second, third] = statuses else {
-                return None;
-            };
-            (state(first) == state(second) && state(first) == state(third)).then(|| state(first))
-        })
-    }
-
-    fn versions(&self) -> String {
-        let names: Vec<_> = self.running.values().map(|(name, _)| *name).collect();
-        names.join(" ")
-    }
-
-    fn print_logs(&self) {
-        for (id, (name, server)) in &self.running {
-            eprintln!("--- server {id} ({name})\n{}---", server.stderr());
-        }
-    }
-}
-
-impl Drop for Servers {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            self.print_logs();
-        }
-    }
+    Ok(runtime.block_on(session.close())?)
 }
