@@ -44,43 +44,39 @@ pub(crate) struct Grant {
 
 impl Observations {
     pub(crate) fn add(&mut self, reports: Vec<Report<Event>>) {
-        for report in reports {
-            self.add_one(report);
-        }
-    }
-
-    fn add_one(&mut self, report: Report<Event>) {
-        let Report { worker, at, event } = report;
-        match event {
-            Event::Acquired { token } => {
-                self.acknowledged_at.push(at);
-                let mut newer = self.grants.range(token..);
-                let is_bad = newer.any(|(_, grant)| grant.token == token || grant.worker == worker);
-                self.bad_tokens += usize::from(is_bad);
-                self.grants.insert(token, Grant { worker, token, at });
-            }
-            Event::Wrote => {
-                self.acknowledged_at.push(at);
-                self.written += 1;
-            }
-            Event::Adding => {
-                if !self.adding.insert(worker) {
-                    self.unknown += 1;
+        for Report { worker, at, event } in reports {
+            match event {
+                Event::Acquired { token } => {
+                    self.acknowledged_at.push(at);
+                    let mut newer = self.grants.range(token..);
+                    let is_bad =
+                        newer.any(|(_, grant)| grant.token == token || grant.worker == worker);
+                    self.bad_tokens += usize::from(is_bad);
+                    self.grants.insert(token, Grant { worker, token, at });
                 }
-            }
-            Event::Added => {
-                self.acknowledged_at.push(at);
-                self.adding.remove(&worker);
-                self.added += 1;
-            }
-            Event::AddRefused => {
-                self.adding.remove(&worker);
-            }
-            Event::Released { token } => {
-                self.released.insert(token);
-            }
-            Event::StaleWrite { token, refused } => {
-                self.stale.insert(token, refused);
+                Event::Wrote => {
+                    self.acknowledged_at.push(at);
+                    self.written += 1;
+                }
+                Event::Adding => {
+                    if !self.adding.insert(worker) {
+                        self.unknown += 1;
+                    }
+                }
+                Event::Added => {
+                    self.acknowledged_at.push(at);
+                    self.adding.remove(&worker);
+                    self.added += 1;
+                }
+                Event::AddRefused => {
+                    self.adding.remove(&worker);
+                }
+                Event::Released { token } => {
+                    self.released.insert(token);
+                }
+                Event::StaleWrite { token, refused } => {
+                    self.stale.insert(token, refused);
+                }
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Collects the reports of the workers that own partitions, and finds overlaps.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::partition_worker::Event;
 use crate::workers::Report;
@@ -9,8 +10,8 @@ use crate::workers::Report;
 pub(crate) struct Ownership {
     ready: BTreeSet<String>,
     lost_sessions: BTreeSet<String>,
-    /// The time of each ownership in microseconds, by partition, token and worker.
-    intervals: BTreeMap<(u32, u64, String), (u64, u64)>,
+    /// The time of each ownership, by partition, token and worker.
+    intervals: BTreeMap<(u32, u64, String), (Duration, Duration)>,
     /// The tokens of the writes that took effect, by partition and zxid.
     writes: BTreeMap<u32, BTreeMap<u64, u64>>,
     pub(crate) refused: u64,
@@ -43,12 +44,12 @@ impl Ownership {
             Event::Owned {
                 partition,
                 token,
-                from_us,
-                to_us,
+                from,
+                to,
             } => {
                 let key = (partition, token, worker);
-                let known = self.intervals.entry(key).or_insert((from_us, to_us));
-                known.1 = known.1.max(to_us);
+                let known = self.intervals.entry(key).or_insert((from, to));
+                known.1 = known.1.max(to);
             }
         }
     }
@@ -71,7 +72,7 @@ impl Ownership {
 
     /// Returns how often two workers owned a partition at the same time.
     pub(crate) fn double_owners(&self) -> usize {
-        let mut by_partition: BTreeMap<u32, Vec<(u64, u64, &str)>> = BTreeMap::new();
+        let mut by_partition: BTreeMap<u32, Vec<(Duration, Duration, &str)>> = BTreeMap::new();
         for ((partition, _, worker), (from, to)) in &self.intervals {
             // An interval that was reported once is empty, and cannot overlap.
             if from < to {
@@ -98,7 +99,7 @@ impl Ownership {
 }
 
 /// Returns the number of overlapping intervals of different workers.
-fn overlaps(intervals: &mut [(u64, u64, &str)]) -> usize {
+fn overlaps(intervals: &mut [(Duration, Duration, &str)]) -> usize {
     intervals.sort_unstable();
     let mut pairs = 0;
     for (place, (_, to, worker)) in intervals.iter().enumerate() {
@@ -121,12 +122,12 @@ mod tests {
         ownership
     }
 
-    fn owned(partition: u32, token: u64, from_us: u64, to_us: u64) -> Event {
+    fn owned(partition: u32, token: u64, from: u64, to: u64) -> Event {
         Event::Owned {
             partition,
             token,
-            from_us,
-            to_us,
+            from: Duration::from_micros(from),
+            to: Duration::from_micros(to),
         }
     }
 

@@ -3,8 +3,8 @@
 //! It also reports when it considered itself the owner of each partition. From the reports of all
 //! workers, the demo finds out whether two of them ever owned the same partition at the same time.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -14,7 +14,7 @@ use folkmoot_client::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::workers::{asked_to_finish, micros, report};
+use crate::workers::{asked_to_finish, report};
 use crate::{now, partitions};
 
 /// The interval at which the worker checks what it owns.
@@ -47,12 +47,12 @@ pub(crate) enum Event {
     /// A guarded write was refused, because another member owns the partition.
     Refused,
     /// The client library returned that this worker owned the partition, from the first to the last
-    /// of these times in microseconds.
+    /// of these times.
     Owned {
         partition: u32,
         token: u64,
-        from_us: u64,
-        to_us: u64,
+        from: Duration,
+        to: Duration,
     },
     SessionLost,
 }
@@ -71,7 +71,7 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
         .await?;
     let owner = member.partitions(Handler).await?;
     report(&Event::Ready);
-    let ownership = Mutex::new(Ownership::default());
+    let ownership = Ownership::default();
     let lost = tokio::select! {
         () = asked_to_finish() => false,
         _ = owner.ended() => true,
@@ -101,45 +101,37 @@ impl PartitionHandler for Handler {
 }
 
 /// The first and the last time at which the worker certainly owned a partition, by promotion.
-type Ownership = BTreeMap<(PartitionId, Zxid), (u64, u64)>;
+type Ownership = RefCell<BTreeMap<(PartitionId, Zxid), (Duration, Duration)>>;
 
 /// Checks repeatedly which partitions this worker owns, and reads the clock before and after each
 /// check. The interval starts with the later reading of the first check and ends with the earlier
 /// reading of the last one, so that it is never too long.
-async fn observe(owner: &PartitionOwner, ownership: &Mutex<Ownership>) {
+async fn observe(owner: &PartitionOwner, ownership: &Ownership) {
     loop {
-        let before = micros(now());
+        let before = now();
         let owned = owner.owned();
-        let after = micros(now());
-        record(ownership, owned, (before, after));
+        let after = now();
+        for grant in owned {
+            let (mut ownership, key) = (ownership.borrow_mut(), (grant.partition, grant.token));
+            ownership.entry(key).or_insert((after, before)).1 = before;
+        }
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
-fn record(ownership: &Mutex<Ownership>, owned: Vec<Grant>, (before, after): (u64, u64)) {
-    let mut ownership = ownership.lock().unwrap_or_else(PoisonError::into_inner);
-    for grant in owned {
-        let interval = ownership
-            .entry((grant.partition, grant.token))
-            .or_insert((after, before));
-        interval.1 = before;
-    }
-}
-
-fn report_ownership(ownership: &Mutex<Ownership>) {
-    let ownership = ownership.lock().unwrap_or_else(PoisonError::into_inner);
-    for (&(partition, token), &(from_us, to_us)) in &*ownership {
+fn report_ownership(ownership: &Ownership) {
+    for (&(partition, token), &(from, to)) in &*ownership.borrow() {
         report(&Event::Owned {
             partition: partition.0,
             token: token.0,
-            from_us,
-            to_us,
+            from,
+            to,
         });
     }
 }
 
 /// Writes for each owned partition, with a guard.
-async fn write(session: &Session, owner: &PartitionOwner, ownership: &Mutex<Ownership>) {
+async fn write(session: &Session, owner: &PartitionOwner, ownership: &Ownership) {
     let mut every = tokio::time::interval(WRITE_EVERY);
     every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {

@@ -4,8 +4,8 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use folkmoot_e2e::{Cluster, Process, Signal};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt as _;
 
 use crate::now;
@@ -26,12 +26,6 @@ pub(crate) struct Report<E> {
     pub(crate) worker: String,
     pub(crate) at: Duration,
     pub(crate) event: E,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Line<E> {
-    at_us: u64,
-    event: E,
 }
 
 impl Workers {
@@ -80,30 +74,20 @@ impl Workers {
 
 fn parse<E: DeserializeOwned>(worker: &str, lines: &str) -> Vec<Report<E>> {
     let parsed = lines.lines().map(|line| {
-        let Ok(Line { at_us, event }) = serde_json::from_str(line) else {
+        let Ok((at, event)) = serde_json::from_str(line) else {
             panic!("{worker} printed {line}");
         };
-        Report {
-            worker: worker.to_owned(),
-            at: Duration::from_micros(at_us),
-            event,
-        }
+        let worker = worker.to_owned();
+        Report { worker, at, event }
     });
     parsed.collect()
 }
 
 /// Reports an event of this worker process.
 pub(crate) fn report(event: &impl Serialize) {
-    let line = serde_json::to_string(&Line {
-        at_us: micros(now()),
-        event,
-    });
+    let line = serde_json::to_string(&(now(), event));
     // If the demo has exited, the worker finishes as soon as its standard input is closed.
     let _ = writeln!(std::io::stdout(), "{}", line.expect("an event"));
-}
-
-pub(crate) fn micros(time: Duration) -> u64 {
-    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// Returns when the demo asks this worker process to finish.
