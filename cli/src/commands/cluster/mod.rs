@@ -7,6 +7,7 @@ pub(crate) mod init;
 pub(crate) mod servers;
 
 use folkmoot_admin::Admin;
+use folkmoot_admin::servers::Changed;
 use folkmoot_admin::status::{ConsensusRole, Endpoint, Server, ServerRole, Topic};
 use folkmoot_proto::ServerId;
 
@@ -32,14 +33,29 @@ pub(crate) async fn run(global: &Global, command: Cluster, out: Output) -> Resul
         Cluster::Remove {
             server,
             accept_fewer_failures,
-        } => servers::remove(global, ServerId(server), accept_fewer_failures, out).await,
+        } => {
+            let (admin, server) = (admin(global)?, ServerId(server));
+            admin.remove_server(server, accept_fewer_failures).await?;
+            let text = format!("Removed server {server}. Its process ends by itself.");
+            out.print(&text, &Changed::Removed(server))
+        }
         Cluster::Move { server, to } => {
-            servers::move_server(global, ServerId(server), to, out).await
+            admin(global)?.move_server(ServerId(server), &to).await?;
+            let text = format!(
+                "The others use the new addresses of server {server} from now on. Change \
+                 `advertise` and `listen` in its server.toml, and restart it."
+            );
+            out.print(&text, &Changed::Moved(ServerId(server)))
         }
         Cluster::RotateCertificates { authority } => {
             certificate::rotate(global, authority, out).await
         }
-        Cluster::Transfer { to } => servers::transfer(global, to.map(ServerId), out).await,
+        Cluster::Transfer { to } => {
+            let (before, leader) = admin(global)?.transfer(to.map(ServerId)).await?;
+            let when = if leader == before { "already" } else { "now" };
+            let text = format!("Server {leader} leads {when}.");
+            out.print(&text, &Changed::Leader(leader))
+        }
     }
 }
 

@@ -1,10 +1,8 @@
-//! `folkmoot cluster add | replace | remove | move | transfer` and `folkmoot rebuild`: changes of
-//! the servers while the cluster runs.
+//! `folkmoot cluster add | replace` and `folkmoot rebuild`: new servers in a running cluster.
 
 use std::path::Path;
 use std::time::Duration;
 
-use folkmoot_admin::addresses::Addresses;
 use folkmoot_admin::servers::{Changed, NewServer};
 use folkmoot_client::{Context, ServerId};
 use folkmoot_proto::bootstrap::Bootstrap;
@@ -81,41 +79,4 @@ pub(crate) async fn rebuild(global: &Global, file: &Path, only_files: bool) -> R
         true => Ok(()),
         false => server::run(file, Vec::new()).await,
     }
-}
-
-pub(crate) async fn remove(
-    global: &Global,
-    server: ServerId,
-    accept_fewer_failures: bool,
-    out: Output,
-) -> Result<(), Failure> {
-    let admin = admin(global)?;
-    admin.remove_server(server, accept_fewer_failures).await?;
-    let text = format!("Removed server {server}. Its process ends by itself.");
-    out.print(&text, &Changed::Removed(server))
-}
-
-pub(crate) async fn move_server(
-    global: &Global,
-    server: ServerId,
-    to: Addresses,
-    out: Output,
-) -> Result<(), Failure> {
-    admin(global)?.move_server(server, &to).await?;
-    let text = format!(
-        "The others use the new addresses of server {server} from now on. Change `advertise` and \
-         `listen` in its server.toml, and restart it."
-    );
-    out.print(&text, &Changed::Moved(server))
-}
-
-pub(crate) async fn transfer(
-    global: &Global,
-    to: Option<ServerId>,
-    out: Output,
-) -> Result<(), Failure> {
-    let (before, leader) = admin(global)?.transfer(to).await?;
-    let when = if leader == before { "already" } else { "now" };
-    let text = format!("Server {leader} leads {when}.");
-    out.print(&text, &Changed::Leader(leader))
 }

@@ -10,6 +10,7 @@ use folkmoot_admin::addresses::{Addresses, ServerSpec};
 use folkmoot_admin::files;
 use folkmoot_admin::init::{self, Plan};
 use folkmoot_client::{Client, Context, ContextChoice, PluginInfo, Session, default_context};
+use folkmoot_core::plugin::RECIPE;
 use folkmoot_proto::ServerId;
 use folkmoot_proto::limits::SEGMENT_BYTES_MIN;
 use folkmoot_proto::reply::STANDARD_MOUNTS;
@@ -246,7 +247,7 @@ async fn install_directory(session: &Session, plugins: &Path) -> Result<(), Fail
             let plugins = session.plugins().await?;
             let world = plugin::with_digest(&plugins, digest);
             note(match world.map(PluginInfo::world).as_deref() {
-                None | Some("recipe") => {
+                None | Some(RECIPE) => {
                     format!("installed {name}; mount it with `folkmoot mount add PATH {name}`")
                 }
                 Some(world) => format!("installed {name}, a {world}"),

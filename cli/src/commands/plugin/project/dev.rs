@@ -2,6 +2,7 @@
 
 use clap::Args;
 use folkmoot_client::{Digest, MapView, PartitionMap, PluginInfo, PolicyConfig, Session};
+use folkmoot_core::policy::PolicyWorld;
 
 use super::component::{self, Component};
 use super::sources::Sources;
@@ -81,10 +82,12 @@ async fn install(session: &Session, component: &Component, arguments: &Dev) -> R
     let namesakes = plugins.iter().filter(|other| other.name == *name);
     let digests = namesakes.map(|other| other.digest);
     let former: Vec<_> = digests.filter(|other| *other != digest).collect();
-    let place = match plugin.world().as_str() {
-        "recipe" => mount(session, plugin, arguments).await?,
-        "rebalancer" => use_in_maps(session, plugin, &former, arguments).await?,
-        _ => use_as_detector(session, plugin, &former, arguments).await?,
+    let place = match PolicyWorld::of(&plugin.world()) {
+        None => mount(session, plugin, arguments).await?,
+        Some(PolicyWorld::Rebalancer) => use_in_maps(session, plugin, &former, arguments).await?,
+        Some(PolicyWorld::FailureDetector) => {
+            use_as_detector(session, plugin, &former, arguments).await?
+        }
     };
     for digest in former {
         // It remains if something else uses it.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use folkmoot_client::{Digest, Refusal, Session, WriteError};
+use folkmoot_core::policy::PolicyWorld;
 use serde_json::Value;
 
 use crate::args::duration;
@@ -110,11 +111,10 @@ fn text(report: &Value, options: &Shadow) -> Vec<String> {
 
 /// Returns the name of a policy's calls, or none if the report is about recipes.
 fn policy_call(report: &Value) -> Option<&'static str> {
-    match report.get("kind").and_then(Value::as_str) {
-        Some("rebalancer") => Some("plan"),
-        Some("failure-detector") => Some("assessment"),
-        _ => None,
-    }
+    Some(match PolicyWorld::of(report.get("kind")?.as_str()?)? {
+        PolicyWorld::Rebalancer => "plan",
+        PolicyWorld::FailureDetector => "assessment",
+    })
 }
 
 /// Describes the first differences of a report.
