@@ -13,16 +13,10 @@ fn lingering() -> (Cluster, Client, Client) {
     let mut cluster = Cluster::new(1);
     let (mut holder, other) = (cluster.open(server(1)), cluster.open(server(1)));
     cluster.install_and_mount(&mut holder, "lock", "/lock");
-    cluster
-        .server(server(1))
-        .execution
-        .cx
-        .config
-        .batch_linger_ms = LINGER_MS;
+    let config = &mut cluster.server(server(1)).execution.cx.config;
+    config.batch_linger_ms = LINGER_MS;
     // On an idle cluster, no time has to pass for this.
-    cluster
-        .call(&mut holder, invoke("/lock", "acquire"))
-        .expect("a grant");
+    cluster.call_ok(&mut holder, invoke("/lock", "acquire"));
     (cluster, holder, other)
 }
 
@@ -30,19 +24,15 @@ fn lingering() -> (Cluster, Client, Client) {
 fn a_request_that_queues_shares_its_batch_with_the_release() {
     let (mut cluster, mut holder, mut other) = lingering();
     let entries = cluster.log.len();
-    cluster.send(&mut other, invoke("/lock", "acquire"));
-    cluster.run();
-    cluster
-        .call(&mut holder, invoke("/lock", "release"))
-        .expect("a release");
+    cluster.submit(&mut other, invoke("/lock", "acquire"));
+    cluster.call_ok(&mut holder, invoke("/lock", "release"));
     assert_eq!(cluster.log.len(), entries + 1);
 }
 
 #[test]
 fn a_batch_is_proposed_when_it_has_lingered() {
     let (mut cluster, _, mut other) = lingering();
-    cluster.send(&mut other, invoke("/lock", "acquire"));
-    cluster.run();
+    cluster.submit(&mut other, invoke("/lock", "acquire"));
     let due = cluster.now().tick.plus_millis(LINGER_MS);
     assert_eq!(
         cluster.server(server(1)).execution.poll_timeout(),
@@ -71,8 +61,7 @@ fn a_write_does_not_wait_for_the_batch_before_it() {
     let (mut cluster, mut client, _) = lingering();
     cluster.proposals = Proposals::Hold;
     for path in ["/a", "/b"] {
-        cluster.send(&mut client, create(path));
-        cluster.run();
+        cluster.submit(&mut client, create(path));
     }
     assert_eq!(cluster.proposed.len(), 2);
 }
@@ -109,8 +98,7 @@ fn a_small_batch_is_proposed_when_the_large_one_is_applied() {
 
 #[test]
 fn reads_that_arrive_together_share_a_barrier() {
-    let mut cluster = Cluster::new(3);
-    let client = cluster.open(server(2));
+    let (mut cluster, client) = Cluster::with_client(3, server(2));
     cluster.hold_barriers = true;
     for id in 1..=3 {
         let read = Read {
@@ -130,20 +118,12 @@ fn reads_that_arrive_together_share_a_barrier() {
 /// Rule R26.
 #[test]
 fn a_checkpoint_removes_only_records_that_an_earlier_one_has_written() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    let delete = || {
-        Operation::Tree(TreeOperation::Delete {
-            path: "/a".into(),
-            expected: None,
-        })
-    };
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
+    let delete = || Operation::Tree(TreeOperation::delete("/a", None));
     let mut removals_after = |operations: &[Operation]| {
         for operation in operations {
             client.acked = RequestId(client.next.0 - 1);
-            cluster
-                .call(&mut client, operation.clone())
-                .expect("a write");
+            cluster.call_ok(&mut client, operation.clone());
         }
         let delta = cluster.server(server(1)).execution.state_mut().take_delta();
         delta

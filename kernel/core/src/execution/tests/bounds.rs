@@ -14,7 +14,9 @@ use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
 use folkmoot_proto::reply::{Outcome, Refusal, TreeOutcome};
 use folkmoot_proto::{Digest, LogIndex, ReadId, RequestId, Ticket, frame};
 
-use super::clients::{Client, create, invoke, invoke_with, mount, replies};
+use super::clients::{
+    Client, completed, create, invoke, invoke_with, mount, of_map, replies, upload_chunk,
+};
 use super::cluster::{Cluster, Proposals, server};
 use crate::consensus::ConsensusEvent;
 use crate::execution::ExecutionAction;
@@ -28,9 +30,8 @@ fn value(path: &str, bytes: usize) -> Operation {
 /// something. Reads and sessions, including new ones, continue.
 #[test]
 fn full_disks_refuse_writes() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
-    cluster.call(&mut client, create("/a")).expect("created");
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
+    cluster.call_ok(&mut client, create("/a"));
     let allow = |cluster: &mut Cluster, allowed| {
         let now = cluster.now();
         let execution = &mut cluster.server(server(1)).execution;
@@ -53,43 +54,30 @@ fn full_disks_refuse_writes() {
         member: "m".to_owned(),
         reports: Vec::new(),
     };
-    let reported = cluster.call(
-        &mut other,
-        Operation::Map {
-            group: "g".to_owned(),
-            operation: report,
-        },
-    );
+    let reported = cluster.call(&mut other, of_map("g", report));
     assert_ne!(
         reported,
         Err(Refusal::DiskFull),
         "a move waits for the report"
     );
     allow(&mut cluster, true);
-    cluster.call(&mut client, create("/b")).expect("created");
+    cluster.call_ok(&mut client, create("/b"));
 }
 
 /// Rule R26: the changes since the last checkpoint are limited. At the limit, execution requests no
 /// entries until a checkpoint is taken.
 #[test]
 fn r26_a_checkpoint_that_falls_behind_holds_entries_back() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    cluster
-        .server(server(1))
-        .execution
-        .cx
-        .config
-        .dirty_bytes_max = 50_000;
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
+    let config = &mut cluster.server(server(1)).execution.cx.config;
+    config.dirty_bytes_max = 50_000;
     for _ in 0..20 {
         let before = cluster.server(server(1)).execution.newly_applied();
         assert_eq!(before, Some(LogIndex(cluster.log.len() as u64)));
-        cluster.send(&mut client, value("/v", 2000));
-        cluster.run();
+        cluster.submit(&mut client, value("/v", 2000));
     }
     for _ in 0..10 {
-        cluster.send(&mut client, value("/v", 2000));
-        cluster.run();
+        cluster.submit(&mut client, value("/v", 2000));
     }
     let execution = &mut cluster.server(server(1)).execution;
     assert_eq!(execution.newly_applied(), None);
@@ -103,11 +91,10 @@ fn r26_a_checkpoint_that_falls_behind_holds_entries_back() {
 /// A server that gets entries by a snapshot reports them as applied, even if no entry follows.
 #[test]
 fn r26_the_entries_of_a_snapshot_are_reported_as_applied() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(1));
     let execution = &mut cluster.server(server(2)).execution;
     let before = execution.newly_applied().expect("applied entries");
-    cluster.call(&mut client, create("/a")).expect("created");
+    cluster.call_ok(&mut client, create("/a"));
     cluster.replace_machine(server(2));
     let execution = &mut cluster.server(server(2)).execution;
     let applied = execution.state().position().index;
@@ -118,20 +105,16 @@ fn r26_the_entries_of_a_snapshot_are_reported_as_applied() {
 /// A transaction of 4 MB follows others that have begun to fill a batch.
 #[test]
 fn r5_every_batch_fits_into_a_frame() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    cluster.install_and_mount(&mut client, "hostile", "/h");
+    let (mut cluster, mut client) = Cluster::with_mount("hostile", "/h");
     cluster.proposals = Proposals::Hold;
     for _ in 0..2 {
-        cluster.send(&mut client, create("/a"));
-        cluster.run();
+        cluster.submit(&mut client, create("/a"));
     }
     for _ in 0..200 {
         cluster.send(&mut client, value("/v", 1000));
     }
     cluster.send(&mut client, invoke_with("/h", "write", vec![4]));
-    cluster.send(&mut client, create("/b"));
-    cluster.run();
+    cluster.submit(&mut client, create("/b"));
     while let Some(batch) = cluster.proposed.front() {
         let bytes = batch.payload.len();
         let txns = batch.last_zxid.0 - batch.base_zxid.0;
@@ -167,9 +150,7 @@ fn a_leader_forgets_sessions_that_have_ended() {
 
 #[test]
 fn r5_a_plugins_writes_and_reply_fit_into_one_transaction() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    cluster.install_and_mount(&mut client, "hostile", "/h");
+    let (mut cluster, mut client) = Cluster::with_mount("hostile", "/h");
     let reply = cluster.call(&mut client, invoke_with("/h", "write-and-reply", vec![4]));
     assert_matches!(reply, Err(Refusal::PluginFault { .. }));
     assert!(cluster.state(server(1)).node("/h/w0").is_none());
@@ -180,14 +161,10 @@ fn r5_a_plugins_writes_and_reply_fit_into_one_transaction() {
 /// Each timer fits into a transaction, but all that are due together do not.
 #[test]
 fn r12_timers_that_exceed_one_transaction_still_fire() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    cluster.install_and_mount(&mut client, "hostile", "/h");
+    let (mut cluster, mut client) = Cluster::with_mount("hostile", "/h");
     for name in 0..5 {
         let payload = vec![name; 1_000_000];
-        cluster
-            .call(&mut client, invoke_with("/h", "timer", payload))
-            .expect("set");
+        cluster.call_ok(&mut client, invoke_with("/h", "timer", payload));
     }
     cluster.pass_ms(1000);
     assert_eq!(cluster.server(server(1)).plugins.received.len(), 5);
@@ -195,8 +172,7 @@ fn r12_timers_that_exceed_one_transaction_still_fire() {
 
 #[test]
 fn r2_forwarded_requests_fit_into_a_frame() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     let mut sent = Vec::new();
     for _ in 0..8 {
         cluster.send(&mut client, value("/v", 1_000_000));
@@ -218,20 +194,19 @@ fn r2_forwarded_requests_fit_into_a_frame() {
         }
     }
     assert_eq!(count, 8);
-    cluster.send(&mut client, value("/v", FRAME_BYTES_MAX - 1000));
-    cluster.run();
+    cluster.submit(&mut client, value("/v", FRAME_BYTES_MAX - 1000));
     let closing = cluster.frames(&client).pop();
     assert_matches!(closing, Some(ServerFrame::Closing { .. }));
 }
 
 fn upload(cluster: &mut Cluster, client: &mut Client, bytes: &[u8]) -> Operation {
     let digest = Digest::of(bytes);
-    let chunk = Operation::UploadChunk {
+    let chunk = upload_chunk(
         digest,
-        size: u32::try_from(bytes.len()).expect("small"),
-        offset: 0,
-        data: bytes.to_vec(),
-    };
+        u32::try_from(bytes.len()).expect("small"),
+        0,
+        bytes.to_vec(),
+    );
     assert_eq!(cluster.call(client, chunk), Ok(Outcome::ChunkStored));
     Operation::Install {
         digest,
@@ -242,17 +217,12 @@ fn upload(cluster: &mut Cluster, client: &mut Client, bytes: &[u8]) -> Operation
 /// A component is refused, and uploaded again under the same leader.
 #[test]
 fn r31_a_component_that_was_refused_is_examined_again() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     for _ in 0..2 {
         let install = upload(&mut cluster, &mut client, b"bad");
-        let waiting = cluster.call(&mut client, install);
-        assert_matches!(waiting, Ok(Outcome::Waiting(_)));
-        let completion = cluster.next_frame(&client);
-        assert_matches!(
-            completion,
-            Some(ServerFrame::Completion { reply: Err(_), .. })
-        );
+        cluster.call_waiting(&mut client, install);
+        let reply = completed(cluster.next_frame(&client));
+        assert!(reply.is_err(), "{reply:?}");
     }
 }
 
@@ -260,24 +230,16 @@ fn r31_a_component_that_was_refused_is_examined_again() {
 /// is dropped.
 #[test]
 fn r31_a_component_that_cannot_be_installed_is_refused() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     cluster.hold_examinations = true;
     let install = upload(&mut cluster, &mut client, b"lock");
-    let waiting = cluster.call(&mut client, install);
-    assert_matches!(waiting, Ok(Outcome::Waiting(_)));
+    cluster.call_waiting(&mut client, install);
     let (now, digest) = (cluster.now(), Digest::of(b"lock"));
     let execution = &mut cluster.server(server(1)).execution;
     execution.handle_examined(now, digest, Ok("x".repeat(1024 * 1024)));
     cluster.run();
-    let completion = cluster.frames(&client).pop();
-    assert_matches!(
-        completion,
-        Some(ServerFrame::Completion {
-            reply: Err(Refusal::ComponentRefused { .. }),
-            ..
-        })
-    );
+    let reply = completed(cluster.frames(&client).pop());
+    assert_matches!(reply, Err(Refusal::ComponentRefused { .. }));
     assert!(cluster.state(server(1)).upload(digest).is_none());
     let execution = &cluster.server(server(1)).execution;
     let leader = execution.leader.as_ref().expect("it leads");
@@ -287,8 +249,7 @@ fn r31_a_component_that_cannot_be_installed_is_refused() {
 /// Each control character in a configuration takes six bytes in JSON.
 #[test]
 fn a_configuration_fits_into_the_node_of_its_mount() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     let digest = cluster.install(&mut client, "lock");
     let mut mount = |config: Vec<u8>| cluster.call(&mut client, mount("/lock", digest, &config));
     let refused = mount(vec![1; 200_000]);
@@ -326,9 +287,7 @@ fn r32_the_waits_of_a_mount_end_in_one_transaction() {
 /// they fill the memory.
 #[test]
 fn r12_the_events_of_a_mount_are_limited_in_bytes() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    cluster.install_and_mount(&mut client, "hostile", "/h");
+    let (mut cluster, mut client) = Cluster::with_mount("hostile", "/h");
     cluster.server(server(1)).plugins.faults_left = 1_000;
     for name in 0..40 {
         let payload = vec![name; 1_000_000];
@@ -354,49 +313,35 @@ fn r12_the_events_of_a_mount_are_limited_in_bytes() {
 /// The leader fails during the examination, and nothing else happens in the cluster.
 #[test]
 fn r31_a_new_leader_repeats_an_unfinished_examination() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(3));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(3));
     cluster.hold_examinations = true;
     let install = upload(&mut cluster, &mut client, b"lock");
-    let waiting = cluster.call(&mut client, install);
-    assert_matches!(waiting, Ok(Outcome::Waiting(_)));
+    cluster.call_waiting(&mut client, install);
     cluster.hold_examinations = false;
-    cluster.elect(server(2));
-    cluster.run();
-    let completion = cluster.frames(&client).pop();
-    assert_matches!(
-        completion,
-        Some(ServerFrame::Completion {
-            reply: Ok(Outcome::Installed),
-            ..
-        })
-    );
+    cluster.change_leader(server(2));
+    let reply = completed(cluster.frames(&client).pop());
+    assert_matches!(reply, Ok(Outcome::Installed));
+}
+
+fn keep_alive(cluster: &mut Cluster, client: &Client, seconds: u64) {
+    for _ in 0..seconds / 5 {
+        cluster.heartbeat(client, 1);
+        cluster.pass_ms(5000);
+    }
 }
 
 #[test]
 pub(super) fn r31_an_upload_without_progress_is_dropped() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(1));
     let digest = Digest([3; 32]);
-    let chunk = |offset| Operation::UploadChunk {
-        digest,
-        size: 20_000,
-        offset,
-        data: vec![1; 5000],
-    };
+    let chunk = |offset| upload_chunk(digest, 20_000, offset, vec![1; 5000]);
     for _ in 0..2 {
         let taken = cluster.call(&mut client, chunk(0));
         assert_eq!(taken, Ok(Outcome::ChunkStored), "an upload can be repeated");
     }
-    let pass = |cluster: &mut Cluster, seconds: u64| {
-        for _ in 0..seconds / 5 {
-            cluster.heartbeat(&client, 1);
-            cluster.pass_ms(5000);
-        }
-    };
-    pass(&mut cluster, 50);
+    keep_alive(&mut cluster, &client, 50);
     cluster.elect(server(2));
-    pass(&mut cluster, 5);
+    keep_alive(&mut cluster, &client, 5);
     let again = cluster.resume(&client, server(2));
     let mut client = Client {
         next: RequestId(2),
@@ -406,40 +351,23 @@ pub(super) fn r31_an_upload_without_progress_is_dropped() {
         cluster.call_again(&mut client, chunk(5000)),
         Ok(Outcome::ChunkStored)
     );
-    let pass = |cluster: &mut Cluster, seconds: u64| {
-        for _ in 0..seconds / 5 {
-            cluster.heartbeat(&client, 1);
-            cluster.pass_ms(5000);
-        }
-    };
-    pass(&mut cluster, 50);
+    keep_alive(&mut cluster, &client, 50);
     assert!(cluster.state(server(1)).upload(digest).is_some());
-    pass(&mut cluster, 15);
+    keep_alive(&mut cluster, &client, 15);
     assert!(cluster.state(server(1)).upload(digest).is_none());
     assert_eq!(cluster.state(server(3)).counters().component_bytes, 0);
 }
 
 #[test]
 fn r32_a_session_has_few_uploads_and_their_chunks_are_large() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     let mut taken = 0;
     for number in 0..20 {
-        let chunk = Operation::UploadChunk {
-            digest: Digest([number; 32]),
-            size: 10_000,
-            offset: 0,
-            data: vec![0; 5000],
-        };
+        let chunk = upload_chunk(Digest([number; 32]), 10_000, 0, vec![0; 5000]);
         taken += u32::from(cluster.call(&mut client, chunk).is_ok());
     }
     assert_eq!(taken, 8);
-    let tiny = Operation::UploadChunk {
-        digest: Digest([1; 32]),
-        size: 10_000,
-        offset: 5000,
-        data: vec![0],
-    };
+    let tiny = upload_chunk(Digest([1; 32]), 10_000, 5000, vec![0]);
     let refused = cluster.call(&mut client, tiny);
     assert_matches!(refused, Err(Refusal::ComponentRefused { .. }));
 }
@@ -447,8 +375,7 @@ fn r32_a_session_has_few_uploads_and_their_chunks_are_large() {
 /// One session's reads wait for a request that is never sent. Another session's reads are served.
 #[test]
 fn r2_reads_of_one_session_leave_room_for_those_of_others() {
-    let mut cluster = Cluster::new(1);
-    let client = cluster.open(server(1));
+    let (mut cluster, client) = Cluster::with_client(1, server(1));
     let other = cluster.open(server(1));
     let read = |id: u64, after: u64| {
         ClientFrame::Read(Read {
@@ -463,8 +390,7 @@ fn r2_reads_of_one_session_leave_room_for_those_of_others() {
     for id in 0..20_000 {
         cluster.frame(server(1), client.stream, read(id, u64::MAX));
     }
-    cluster.frame(server(1), other.stream, read(1, 0));
-    cluster.run();
+    cluster.tell(&other, read(1, 0));
     let served = cluster.frames(&other);
     assert_matches!(
         served.as_slice(),
@@ -482,8 +408,7 @@ fn r2_reads_of_one_session_leave_room_for_those_of_others() {
 
 #[test]
 fn r7_the_tickets_of_an_acknowledgement_are_limited() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     let acknowledge = |count: u64| Operation::AcknowledgeCompletions {
         tickets: (0..count).map(Ticket).collect(),
     };

@@ -1,12 +1,14 @@
 //! The clients of a test cluster: the frames that they send and receive.
 
 use folkmoot_proto::client::{
-    ClientFrame, ControlReply, Guard, NodeKind, Operation, Request, ServerFrame, TreeOperation,
-    Watch,
+    ClientFrame, ControlReply, Guard, NodeKind, Operation, Query, Read, Request, ServerFrame,
+    TreeOperation, Watch,
 };
+use folkmoot_proto::group::{GroupOperation, MemberSpec};
+use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::reply::{Outcome, Reply, TreeOutcome};
 use folkmoot_proto::{
-    ConnEpoch, Digest, RequestId, ServerId, SessionId, SessionSecret, Tick, Zxid,
+    ConnEpoch, Digest, ReadId, RequestId, ServerId, SessionId, SessionSecret, Tick, Zxid,
 };
 
 use super::cluster::Cluster;
@@ -28,6 +30,26 @@ pub(super) struct Client {
 }
 
 impl Cluster {
+    /// Creates a cluster, and opens a session at one of its servers.
+    pub(super) fn with_client(servers: u64, at: ServerId) -> (Self, Client) {
+        let mut cluster = Self::new(servers);
+        let client = cluster.open(at);
+        (cluster, client)
+    }
+
+    /// Creates a single server with a client, which mounts the test plugin with this name.
+    pub(super) fn with_mount(name: &str, path: &str) -> (Self, Client) {
+        let (mut cluster, mut client) = Self::with_client(1, ServerId(1));
+        cluster.install_and_mount(&mut client, name, path);
+        (cluster, client)
+    }
+
+    /// Sends a frame on the client's stream, and runs the cluster.
+    pub(super) fn tell(&mut self, client: &Client, frame: ClientFrame) {
+        self.frame(client.server, client.stream, frame);
+        self.run();
+    }
+
     pub(super) fn frame(&mut self, at: ServerId, stream: StreamId, frame: ClientFrame) {
         let now = self.now();
         let event = ClientEvent::Frame {
@@ -84,6 +106,13 @@ impl Cluster {
         stream
     }
 
+    /// Same as [`Cluster::ask_resume`], and runs the cluster.
+    pub(super) fn try_resume(&mut self, client: &Client, at: ServerId) -> StreamId {
+        let stream = self.ask_resume(client, at);
+        self.run();
+        stream
+    }
+
     /// Resumes a session without watches at a server. The first frame must be `Attached`; later
     /// frames are kept.
     pub(super) fn resume(&mut self, client: &Client, at: ServerId) -> Client {
@@ -107,14 +136,12 @@ impl Cluster {
 
     /// Reports that the client has requested all its watches again.
     pub(super) fn watches_resumed(&mut self, client: &Client) {
-        self.frame(client.server, client.stream, ClientFrame::WatchesResumed);
-        self.run();
+        self.tell(client, ClientFrame::WatchesResumed);
     }
 
     /// Resumes a session at a server, without reporting that all watches were requested again.
     pub(super) fn attach(&mut self, client: &Client, at: ServerId) -> Client {
-        let stream = self.ask_resume(client, at);
-        self.run();
+        let stream = self.try_resume(client, at);
         let resumed = self.attached(at, stream, client.secret);
         Client {
             next: client.next,
@@ -177,6 +204,32 @@ impl Cluster {
         client.next = id.next();
         self.send_as(client, id, operation);
         id
+    }
+
+    /// Same as [`Cluster::send`], and runs the cluster.
+    pub(super) fn submit(&mut self, client: &mut Client, operation: Operation) -> RequestId {
+        let id = self.send(client, operation);
+        self.run();
+        id
+    }
+
+    /// Same as [`Cluster::send_as`], and runs the cluster.
+    pub(super) fn submit_as(&mut self, client: &Client, id: RequestId, operation: Operation) {
+        self.send_as(client, id, operation);
+        self.run();
+    }
+
+    /// Same as [`Cluster::call`], for a request that must not be refused.
+    #[track_caller]
+    pub(super) fn call_ok(&mut self, client: &mut Client, operation: Operation) {
+        self.call(client, operation).expect("no refusal");
+    }
+
+    /// Same as [`Cluster::call`], for a request that must begin a wait.
+    #[track_caller]
+    pub(super) fn call_waiting(&mut self, client: &mut Client, operation: Operation) {
+        let reply = self.call(client, operation);
+        assert_matches!(reply, Ok(Outcome::Waiting(_)));
     }
 
     /// Sends the session's next request and waits for its reply, which is the next frame.
@@ -261,6 +314,12 @@ impl Cluster {
     /// Installs and mounts the test plugin with this name.
     pub(super) fn install_and_mount(&mut self, client: &mut Client, name: &str, path: &str) {
         let digest = self.install(client, name);
+        self.mount(client, path, digest);
+    }
+
+    /// Mounts an installed component without a configuration.
+    #[track_caller]
+    pub(super) fn mount(&mut self, client: &mut Client, path: &str, digest: Digest) {
         let mounted = self.call(client, mount(path, digest, b""));
         assert_eq!(mounted, Ok(Outcome::Mounted));
     }
@@ -269,24 +328,12 @@ impl Cluster {
         let bytes = name.as_bytes().to_vec();
         let digest = Digest::of(&bytes);
         let size = u32::try_from(bytes.len()).expect("a small component");
-        let chunk = Operation::UploadChunk {
-            digest,
-            size,
-            offset: 0,
-            data: bytes,
-        };
+        let chunk = upload_chunk(digest, size, 0, bytes);
         assert_eq!(self.call(client, chunk), Ok(Outcome::ChunkStored));
         let name = name.to_owned();
-        let waiting = self.call(client, Operation::Install { digest, name });
-        assert_matches!(waiting, Ok(Outcome::Waiting(_)));
-        let completion = self.next_frame(client);
-        assert_matches!(
-            completion,
-            Some(ServerFrame::Completion {
-                reply: Ok(Outcome::Installed),
-                ..
-            })
-        );
+        self.call_waiting(client, Operation::Install { digest, name });
+        let reply = completed(self.next_frame(client));
+        assert_matches!(reply, Ok(Outcome::Installed));
         digest
     }
 }
@@ -321,6 +368,67 @@ pub(super) fn mount(path: &str, digest: Digest, config: &[u8]) -> Operation {
         path: path.to_owned(),
         digest,
         config: config.to_vec(),
+    }
+}
+
+/// Returns the creation of a node with a value of this size.
+pub(super) fn create_sized(path: &str, bytes: usize) -> Operation {
+    TreeOperation::create(path, vec![7; bytes], NodeKind::PERSISTENT).into()
+}
+
+pub(super) fn upload_chunk(digest: Digest, size: u32, offset: u32, data: Vec<u8>) -> Operation {
+    Operation::UploadChunk {
+        digest,
+        size,
+        offset,
+        data,
+    }
+}
+
+pub(super) fn of_member(group: &str, member: &str, operation: GroupOperation) -> Operation {
+    Operation::Group {
+        group: group.to_owned(),
+        member: member.to_owned(),
+        operation,
+    }
+}
+
+pub(super) fn join_at(address: &str, predecessor: Option<SessionSecret>) -> GroupOperation {
+    let spec = MemberSpec::at(address);
+    GroupOperation::Join { spec, predecessor }
+}
+
+pub(super) fn of_map(group: &str, operation: MapOperation) -> Operation {
+    let group = group.to_owned();
+    Operation::Map { group, operation }
+}
+
+pub(super) fn get(id: u64, path: &str, after: RequestId, linearizable: bool) -> ClientFrame {
+    let path = path.to_owned();
+    ClientFrame::Read(Read {
+        id: ReadId(id),
+        after,
+        linearizable,
+        query: Query::Get { path },
+    })
+}
+
+/// Returns a read that waits neither for a request nor for the leader.
+pub(super) fn local_read(id: u64, query: Query) -> ClientFrame {
+    ClientFrame::Read(Read {
+        id: ReadId(id),
+        after: RequestId::ZERO,
+        linearizable: false,
+        query,
+    })
+}
+
+/// Returns the reply in a frame, which must be a completion.
+#[track_caller]
+pub(super) fn completed(frame: Option<ServerFrame>) -> Reply {
+    match frame {
+        Some(ServerFrame::Completion { reply, .. }) => reply,
+        other => panic!("no completion: {other:?}"),
     }
 }
 

@@ -201,6 +201,18 @@ impl Cluster {
         self.announce_leader();
     }
 
+    /// Elects a leader, and runs the cluster.
+    pub(super) fn change_leader(&mut self, leader: ServerId) {
+        self.elect(leader);
+        self.run();
+    }
+
+    /// Ends the lag of a server, and runs the cluster.
+    pub(super) fn catch_up(&mut self, id: ServerId) {
+        self.server(id).lags = false;
+        self.run();
+    }
+
     fn announce_leader(&mut self) {
         let (term, leader) = (self.term, self.leader);
         for id in self.servers.keys().copied().collect::<Vec<_>>() {
@@ -271,7 +283,8 @@ impl Cluster {
         self.append(EntryKind::Batch, batch.last_zxid, batch.payload);
     }
 
-    fn refuse(&mut self, reason: ProposeRefused) {
+    /// Tells the leader that a batch is refused.
+    pub(super) fn refuse(&mut self, reason: ProposeRefused) {
         let (term, last_appended) = (self.term, LogIndex(self.log.len() as u64));
         if let Some(leader) = self.leader {
             let event = ConsensusEvent::ProposeRefused {

@@ -6,23 +6,19 @@ use folkmoot_proto::limits::Limits;
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{SessionSecret, Zxid};
 
-use super::clients::created;
+use super::clients::{created, join_at, of_member};
 use super::cluster::{Cluster, assert_same_state, server};
 use crate::state::View;
 
+const RECORD: &str = "/folkmoot/groups/workers/members/w1";
+const LIVE: &str = "/folkmoot/groups/workers/live/w1";
+
 fn group(operation: GroupOperation) -> Operation {
-    Operation::Group {
-        group: "workers".to_owned(),
-        member: "w1".to_owned(),
-        operation,
-    }
+    of_member("workers", "w1", operation)
 }
 
 fn join_with(predecessor: Option<SessionSecret>) -> Operation {
-    group(GroupOperation::Join {
-        spec: MemberSpec::at("10.0.0.1:80"),
-        predecessor,
-    })
+    group(join_at("10.0.0.1:80", predecessor))
 }
 
 fn join() -> Operation {
@@ -32,23 +28,19 @@ fn join() -> Operation {
 const CHANGED: Result<Outcome, Refusal> = Ok(Outcome::GroupChanged);
 
 fn record(cluster: &Cluster) -> MemberRecord {
-    let node = cluster
-        .state(server(3))
-        .node("/folkmoot/groups/workers/members/w1");
+    let node = cluster.state(server(3)).node(RECORD);
     serde_json::from_slice(node.expect("a record").data).expect("a member's record")
 }
 
 fn incarnation(cluster: &Cluster) -> Option<Zxid> {
-    let node = cluster
-        .state(server(3))
-        .node("/folkmoot/groups/workers/live/w1");
+    let node = cluster.state(server(3)).node(LIVE);
     node.map(|node| node.stat.czxid)
 }
 
 /// Returns a write that takes effect only while the member lives in this incarnation.
 fn guarded_write(incarnation: Zxid) -> (Guard, Operation) {
     let guard = Guard {
-        path: "/folkmoot/groups/workers/live/w1".to_owned(),
+        path: LIVE.to_owned(),
         token: incarnation,
     };
     let create = TreeOperation::create("/proof", "", NodeKind::PERSISTENT).into();
@@ -57,8 +49,7 @@ fn guarded_write(incarnation: Zxid) -> (Guard, Operation) {
 
 #[test]
 fn a_member_lives_as_long_as_its_session() {
-    let mut cluster = Cluster::new(3);
-    let mut worker = cluster.open(server(2));
+    let (mut cluster, mut worker) = Cluster::with_client(3, server(2));
     assert_eq!(cluster.call(&mut worker, join()), CHANGED);
     let joined = record(&cluster);
     assert_eq!(joined.state, MemberState::Alive);
@@ -82,8 +73,7 @@ fn a_member_lives_as_long_as_its_session() {
 /// Rule R34: a paused worker has nothing in common with a new process that joins with its id.
 #[test]
 fn r34_a_returning_id_is_a_new_incarnation() {
-    let mut cluster = Cluster::new(3);
-    let mut paused = cluster.open(server(1));
+    let (mut cluster, mut paused) = Cluster::with_client(3, server(1));
     assert_eq!(cluster.call(&mut paused, join()), CHANGED);
     let before = incarnation(&cluster).expect("it lives");
     let mut started = cluster.open(server(2));
@@ -110,8 +100,7 @@ fn r34_a_returning_id_is_a_new_incarnation() {
 
 #[test]
 fn a_member_can_change_its_spec_and_stays_the_same_incarnation() {
-    let mut cluster = Cluster::new(3);
-    let mut worker = cluster.open(server(2));
+    let (mut cluster, mut worker) = Cluster::with_client(3, server(2));
     assert_eq!(cluster.call(&mut worker, join()), CHANGED);
     let before = incarnation(&cluster);
     let spec = MemberSpec {
@@ -150,8 +139,7 @@ fn draining_outlives_the_session() {
 
 #[test]
 fn a_member_reports_its_health_and_restart_delay() {
-    let mut cluster = Cluster::new(3);
-    let mut worker = cluster.open(server(2));
+    let (mut cluster, mut worker) = Cluster::with_client(3, server(2));
     assert_eq!(cluster.call(&mut worker, join()), CHANGED);
     let report = |restart_delay_ms| {
         group(GroupOperation::Report {
@@ -164,9 +152,7 @@ fn a_member_reports_its_health_and_restart_delay() {
     assert_eq!(cluster.call(&mut worker, report(120_000)), CHANGED);
     assert!(!record(&cluster).healthy);
     let version = |cluster: &Cluster| {
-        let node = cluster
-            .state(server(3))
-            .node("/folkmoot/groups/workers/members/w1");
+        let node = cluster.state(server(3)).node(RECORD);
         node.map(|node| node.stat.version)
     };
     let reported = version(&cluster);
@@ -184,8 +170,7 @@ fn a_member_reports_its_health_and_restart_delay() {
 
 #[test]
 fn the_record_of_an_offline_member_can_be_removed() {
-    let mut cluster = Cluster::new(3);
-    let mut worker = cluster.open(server(2));
+    let (mut cluster, mut worker) = Cluster::with_client(3, server(2));
     let forget = group(GroupOperation::Forget);
     assert_eq!(cluster.call(&mut worker, join()), CHANGED);
     assert!(
@@ -203,8 +188,7 @@ fn the_record_of_an_offline_member_can_be_removed() {
 
 #[test]
 fn names_and_specs_are_checked_and_a_refusal_leaves_nothing() {
-    let mut cluster = Cluster::new(3);
-    let mut worker = cluster.open(server(2));
+    let (mut cluster, mut worker) = Cluster::with_client(3, server(2));
     let bad_spec = group(GroupOperation::Join {
         spec: MemberSpec {
             capacity: vec![0],
@@ -212,11 +196,7 @@ fn names_and_specs_are_checked_and_a_refusal_leaves_nothing() {
         },
         predecessor: None,
     });
-    let bad_name = Operation::Group {
-        group: "a/b".to_owned(),
-        member: "w1".to_owned(),
-        operation: GroupOperation::Leave,
-    };
+    let bad_name = of_member("a/b", "w1", GroupOperation::Leave);
     for bad in [bad_spec, bad_name] {
         let refused = cluster.call(&mut worker, bad);
         assert_matches!(refused, Err(Refusal::BadMember { .. }));
@@ -282,16 +262,14 @@ fn joined_until_refused(limits: Limits) -> usize {
     let mut cluster = Cluster::with_limits(3, limits);
     let mut worker = cluster.open(server(2));
     let name = "n".repeat(100);
-    let join = |number: usize| Operation::Group {
-        group: format!("{name}{number}"),
-        member: name.clone(),
-        operation: GroupOperation::Join {
-            spec: MemberSpec {
-                zone: name.clone(),
-                ..MemberSpec::at(name.clone())
-            },
-            predecessor: None,
-        },
+    let join = |number: usize| {
+        let spec = MemberSpec {
+            zone: name.clone(),
+            ..MemberSpec::at(name.clone())
+        };
+        let predecessor = None;
+        let join = GroupOperation::Join { spec, predecessor };
+        of_member(&format!("{name}{number}"), &name, join)
     };
     let mut joined = 0;
     let refused = loop {

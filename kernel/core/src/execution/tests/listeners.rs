@@ -15,11 +15,10 @@ fn each_listener_gets_the_changes_of_its_subtree() {
     execution.subscribe(ListenerId(2), "/");
     cluster.replace_machine(server(1));
     // A snapshot ends a leadership that has begun to execute.
-    cluster.elect(server(1));
-    cluster.run();
+    cluster.change_leader(server(1));
     let mut client = cluster.open(server(1));
     for path in ["/a", "/ab"] {
-        cluster.call(&mut client, create(path)).expect("created");
+        cluster.call_ok(&mut client, create(path));
     }
     let mut reported = Vec::new();
     for (_, action) in &cluster.others {
@@ -35,9 +34,8 @@ fn each_listener_gets_the_changes_of_its_subtree() {
 
 #[test]
 fn a_read_without_a_session_needs_no_leader() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(1));
-    cluster.call(&mut client, create("/a")).expect("created");
+    let (mut cluster, mut client) = Cluster::with_client(3, server(1));
+    cluster.call_ok(&mut client, create("/a"));
     cluster.depose();
     let (stream, now) = (cluster.new_stream(), cluster.now());
     let (id, query) = (ReadId(1), Query::Exists { path: "/a".into() });

@@ -12,6 +12,7 @@ mod clients;
 mod cluster;
 mod mutants;
 mod plugins;
+mod policies;
 
 mod batching;
 mod bounds;

@@ -2,13 +2,12 @@
 
 use folkmoot_proto::client::{Operation, ServerFrame};
 use folkmoot_proto::limits::POLICY_CONFIG_BYTES_MAX;
-use folkmoot_proto::partition::PolicyConfig;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::{Digest, ServerId};
 
 use super::clients::{Client, invoke};
 use super::cluster::{Cluster, Proposals, server};
-use crate::execution::ExecutionAction;
+use super::policies::policy_config;
 use crate::policy::{PolicyAnswer, PolicyCall, PolicyCallId, PolicyFailure, PolicyWorld};
 
 /// An operator who has installed a failure detector.
@@ -41,26 +40,14 @@ impl Operator {
         assert_matches!(waits, Ok(Outcome::Waiting(_)));
     }
 
-    /// Returns the questions to policies since the last call.
-    fn questions(&mut self) -> Vec<(ServerId, PolicyCallId, PolicyCall)> {
-        let others = core::mem::take(&mut self.cluster.others);
-        let question = |(at, action)| match action {
-            ExecutionAction::AskPolicy { id, call } => Some((at, id, *call)),
-            _ => None,
-        };
-        others.into_iter().filter_map(question).collect()
-    }
-
     fn answer(&mut self, at: ServerId, id: PolicyCallId, answer: PolicyAnswer) {
-        let now = self.cluster.now();
-        let execution = &mut self.cluster.server(at).execution;
-        execution.handle_policy(now, id, answer);
+        self.cluster.answer(at, id, answer);
         self.cluster.run();
     }
 
     /// Answers the only question that was asked.
     fn answer_one(&mut self, answer: PolicyAnswer) -> PolicyCall {
-        let mut questions = self.questions();
+        let mut questions = self.cluster.questions();
         let (at, id, call) = questions.pop().expect("a question");
         assert!(
             questions.is_empty(),
@@ -76,11 +63,15 @@ impl Operator {
     }
 }
 
+fn bad_configuration(message: &str) -> PolicyFailure {
+    PolicyFailure::Rejected {
+        code: "bad-configuration".to_owned(),
+        message: message.to_owned(),
+    }
+}
+
 fn check_policy(digest: Digest, configuration: &str) -> Operation {
-    let choice = PolicyConfig {
-        digest,
-        configuration: configuration.to_owned(),
-    };
+    let choice = policy_config(digest, configuration);
     Operation::CheckPolicy { choice }
 }
 
@@ -101,17 +92,14 @@ fn a_policy_that_accepts_its_configuration_is_asked_once() {
     assert_eq!(call.tables, None);
     assert_eq!(operator.completed(), Some(Ok(Outcome::PolicyAccepted)));
     operator.cluster.pass_ms(60_000);
-    assert!(operator.questions().is_empty());
+    assert!(operator.cluster.questions().is_empty());
 }
 
 #[test]
 fn a_policys_objection_to_a_configuration_is_returned() {
     let mut operator = Operator::new();
     operator.begin("nonsense");
-    operator.answer_one(Err(PolicyFailure::Rejected {
-        code: "bad-configuration".to_owned(),
-        message: "no JSON".to_owned(),
-    }));
+    operator.answer_one(Err(bad_configuration("no JSON")));
     let rejected = Refusal::Rejected {
         code: "bad-configuration".to_owned(),
         message: "no JSON".to_owned(),
@@ -137,7 +125,7 @@ fn a_policy_that_is_loading_is_asked_again() {
     for _ in 0..3 {
         operator.answer_one(Err(PolicyFailure::NotReady));
         assert_eq!(operator.completed(), None);
-        assert!(operator.questions().is_empty(), "not immediately");
+        assert!(operator.cluster.questions().is_empty(), "not immediately");
         operator.cluster.pass_ms(500);
     }
     operator.answer_one(Ok(Vec::new()));
@@ -162,9 +150,8 @@ fn a_policy_has_ten_seconds_to_answer() {
 fn a_new_leader_asks_again() {
     let mut operator = Operator::new();
     operator.begin("{}");
-    let of_the_first = operator.questions();
-    operator.cluster.elect(server(2));
-    operator.cluster.run();
+    let of_the_first = operator.cluster.questions();
+    operator.cluster.change_leader(server(2));
     operator.cluster.pass_ms(500);
     let (at, id, _) = of_the_first.into_iter().next().expect("a question");
     operator.answer(at, id, Ok(Vec::new()));
@@ -183,10 +170,10 @@ fn other_components_and_long_configurations_are_refused() {
     assert_matches!(recipe, Err(Refusal::WrongWorld { .. }));
     let most = "x".repeat(POLICY_CONFIG_BYTES_MAX);
     operator.begin(&most);
-    assert_eq!(operator.questions().len(), 1);
+    assert_eq!(operator.cluster.questions().len(), 1);
     let above = operator.check_policy(operator.digest, &format!("{most}x"));
     assert_matches!(above, Err(Refusal::TooLarge { .. }));
-    assert!(operator.questions().is_empty());
+    assert!(operator.cluster.questions().is_empty());
 }
 
 /// No policy is asked for a request that no longer waits.
@@ -197,11 +184,10 @@ fn no_policy_is_asked_for_a_cancelled_request() {
     operator.begin("{}");
     operator.answer_one(Err(PolicyFailure::NotReady));
     let cancel = Operation::CancelWait { request };
-    operator.cluster.send(&mut operator.client, cancel);
-    operator.cluster.run();
+    operator.cluster.submit(&mut operator.client, cancel);
     assert_eq!(operator.completed(), Some(Err(Refusal::WaitCancelled)));
     operator.cluster.pass_ms(60_000);
-    assert!(operator.questions().is_empty());
+    assert!(operator.cluster.questions().is_empty());
 }
 
 /// After the overlay is discarded, the ticket can belong to another request.
@@ -212,19 +198,14 @@ fn an_answer_for_a_discarded_request_reaches_no_other_request() {
     let cluster = &mut operator.cluster;
     let mut other = cluster.open_for(server(1), 300_000);
     cluster.proposals = Proposals::Hold;
-    cluster.send(&mut operator.client, check_policy(digest, "first"));
-    cluster.run();
-    let (at, id, _) = operator.questions().pop().expect("a question");
+    cluster.submit(&mut operator.client, check_policy(digest, "first"));
+    let (at, id, _) = operator.cluster.questions().pop().expect("a question");
     operator.cluster.proposals = Proposals::Commit;
     operator.cluster.refuse_one();
     operator
         .cluster
-        .send(&mut other, check_policy(digest, "second"));
-    operator.cluster.run();
-    let rejected = PolicyFailure::Rejected {
-        code: "bad-configuration".to_owned(),
-        message: "of the first".to_owned(),
-    };
+        .submit(&mut other, check_policy(digest, "second"));
+    let rejected = bad_configuration("of the first");
     operator.answer(at, id, Err(rejected));
     let frames = operator.cluster.frames(&other);
     assert_eq!(
@@ -254,15 +235,13 @@ fn an_answer_completes_no_lock_request_with_the_same_ticket() {
     assert_matches!(held, Ok(Outcome::Invoked(_)));
     operator.cluster.proposals = Proposals::Hold;
     let operation = check_policy(operator.digest, "{}");
-    operator.cluster.send(&mut operator.client, operation);
-    operator.cluster.run();
-    let (at, id, _) = operator.questions().pop().expect("a question");
+    operator.cluster.submit(&mut operator.client, operation);
+    let (at, id, _) = operator.cluster.questions().pop().expect("a question");
     operator.cluster.refuse_one();
     operator.cluster.proposals = Proposals::Commit;
-    let waits = operator
+    operator
         .cluster
-        .call(&mut second, invoke("/lock", "acquire"));
-    assert_matches!(waits, Ok(Outcome::Waiting(_)));
+        .call_waiting(&mut second, invoke("/lock", "acquire"));
     operator.answer(at, id, Ok(Vec::new()));
     let completed = completion(operator.cluster.frames(&second));
     assert_eq!(completed, None, "the lock is held by another");
@@ -274,7 +253,7 @@ fn an_answer_completes_no_lock_request_with_the_same_ticket() {
 fn a_lost_completion_is_repeated() {
     let mut operator = Operator::new();
     operator.begin("{}");
-    let (at, id, _) = operator.questions().pop().expect("a question");
+    let (at, id, _) = operator.cluster.questions().pop().expect("a question");
     operator.cluster.proposals = Proposals::Hold;
     operator.answer(at, id, Ok(Vec::new()));
     assert_eq!(operator.cluster.proposed.len(), 1, "the completion");
@@ -282,7 +261,7 @@ fn a_lost_completion_is_repeated() {
     operator.cluster.proposals = Proposals::Commit;
     for _ in 0..12 {
         operator.cluster.pass_ms(1_000);
-        for (at, id, _) in operator.questions() {
+        for (at, id, _) in operator.cluster.questions() {
             operator.answer(at, id, Ok(Vec::new()));
         }
     }
@@ -312,10 +291,9 @@ fn many_questions_are_not_asked_in_one_turn() {
     for _ in 0..200 {
         operator.begin("{}");
     }
-    operator.questions();
-    operator.cluster.elect(server(2));
-    operator.cluster.run();
-    let asked = operator.questions().len();
+    operator.cluster.questions();
+    operator.cluster.change_leader(server(2));
+    let asked = operator.cluster.questions().len();
     assert_eq!(asked, 4, "a thread has room for eight");
 }
 
@@ -327,33 +305,26 @@ fn a_machine_from_a_snapshot_reuses_no_question_ids() {
     let mut other = operator.cluster.open_for(server(3), 300_000);
     let first = operator.client.next;
     operator.begin("bad");
-    let (at, id, call) = operator.questions().pop().expect("a question");
+    let (at, id, call) = operator.cluster.questions().pop().expect("a question");
     assert_eq!(
         (at, call.configuration.as_slice()),
         (server(1), &b"bad"[..])
     );
     // The policy is slow, and its leader is deposed. The request is cancelled.
-    operator.cluster.elect(server(2));
-    operator.cluster.run();
-    operator.questions();
+    operator.cluster.change_leader(server(2));
+    operator.cluster.questions();
     let cancel = Operation::CancelWait { request: first };
-    operator.cluster.send(&mut operator.client, cancel);
-    operator.cluster.run();
+    operator.cluster.submit(&mut operator.client, cancel);
     assert_eq!(operator.completed(), Some(Err(Refusal::WaitCancelled)));
     let good = check_policy(operator.digest, "good");
-    let waits = operator.cluster.call(&mut other, good);
-    assert_matches!(waits, Ok(Outcome::Waiting(_)));
+    operator.cluster.call_waiting(&mut other, good);
     // The former leader lags, gets a snapshot, and leads again.
     operator.cluster.replace_machine(server(1));
-    operator.questions();
-    operator.cluster.elect(server(1));
-    operator.cluster.run();
-    let asked = operator.questions();
+    operator.cluster.questions();
+    operator.cluster.change_leader(server(1));
+    let asked = operator.cluster.questions();
     assert_eq!(asked.len(), 1);
-    let rejected = PolicyFailure::Rejected {
-        code: "bad-configuration".to_owned(),
-        message: "bad".to_owned(),
-    };
+    let rejected = bad_configuration("bad");
     operator.answer(at, id, Err(rejected));
     let completed = completion(operator.cluster.frames(&other));
     assert_eq!(completed, None, "there is no answer about `good`");

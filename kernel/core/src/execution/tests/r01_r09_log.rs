@@ -1,13 +1,13 @@
 //! Rules R1–R6 and R9: the logging, order, base and time of transactions.
 
 use folkmoot_proto::batch::Batch;
-use folkmoot_proto::client::{NodeKind, NotAdmitted, ServerFrame, TreeOperation};
+use folkmoot_proto::client::{NotAdmitted, ServerFrame};
 use folkmoot_proto::entry::EntryKind;
 use folkmoot_proto::peer::{ExecutionMessage, FrontendMessage};
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{LogTime, RequestId};
 
-use super::clients::{Client, create, created, replies};
+use super::clients::{Client, create, create_sized, created, replies};
 use super::cluster::{Cluster, Proposals, assert_same_state, server};
 use crate::execution::ExecutionAction;
 use crate::state::View;
@@ -39,9 +39,8 @@ fn a_write_at_any_server_reaches_all_servers() {
 
 #[test]
 pub(super) fn r1_a_refusal_is_logged_and_consumes_its_request_id() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
-    cluster.call(&mut client, create("/a")).expect("created");
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
+    cluster.call_ok(&mut client, create("/a"));
     assert_eq!(cluster.call(&mut client, create("/a")), exists("/a"));
     let txns = last_txns(&cluster);
     let origin = txns[0].origin.as_ref().expect("a request's");
@@ -56,29 +55,23 @@ pub(super) fn r1_a_refusal_is_logged_and_consumes_its_request_id() {
 /// together with it.
 #[test]
 pub(super) fn r1_a_refusal_based_on_a_lost_write_is_not_sent() {
-    let mut cluster = Cluster::new(3);
-    let mut other = cluster.open(server(2));
+    let (mut cluster, mut other) = Cluster::with_client(3, server(2));
     let mut client = cluster.open(server(1));
     cluster.proposals = Proposals::Hold;
-    cluster.send(&mut other, create("/a"));
-    cluster.run();
-    cluster.send(&mut client, create("/a"));
-    cluster.run();
+    cluster.submit(&mut other, create("/a"));
+    cluster.submit(&mut client, create("/a"));
     assert_eq!(cluster.frames(&client), []);
     cluster.proposals = Proposals::Commit;
-    cluster.elect(server(3));
-    cluster.run();
+    cluster.change_leader(server(3));
     let next = RequestId(1);
     assert_eq!(cluster.frames(&client), [ServerFrame::Rewind { next }]);
-    cluster.send_as(&client, next, create("/a"));
-    cluster.run();
+    cluster.submit_as(&client, next, create("/a"));
     assert_eq!(replies(&cluster.frames(&client)), [(1, created())]);
 }
 
 #[test]
 pub(super) fn r2_only_the_next_request_is_executed() {
-    let mut cluster = Cluster::new(3);
-    let client = cluster.open(server(1));
+    let (mut cluster, client) = Cluster::with_client(3, server(1));
     for id in 2..5 {
         cluster.forward(&client, id, create(&format!("/n{id}")));
     }
@@ -89,12 +82,10 @@ pub(super) fn r2_only_the_next_request_is_executed() {
 
 #[test]
 pub(super) fn r2_requests_behind_one_that_was_not_admitted_must_wait() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     cluster.depose();
     cluster.send(&mut client, create("/a"));
-    cluster.send(&mut client, create("/b"));
-    cluster.run();
+    cluster.submit(&mut client, create("/b"));
     let id = RequestId(1);
     let reason = NotAdmitted::NoLeader;
     assert_eq!(
@@ -102,16 +93,13 @@ pub(super) fn r2_requests_behind_one_that_was_not_admitted_must_wait() {
         [ServerFrame::NotAdmitted { id, reason }]
     );
     // The second request arrives late, when there is a leader.
-    cluster.elect(server(1));
-    cluster.run();
+    cluster.change_leader(server(1));
     let next = id;
     assert_eq!(cluster.frames(&client), [ServerFrame::Rewind { next }]);
-    cluster.send_as(&client, RequestId(2), create("/b"));
-    cluster.run();
+    cluster.submit_as(&client, RequestId(2), create("/b"));
     assert_eq!(cluster.frames(&client), []);
     cluster.send_as(&client, RequestId(1), create("/a"));
-    cluster.send_as(&client, RequestId(2), create("/b"));
-    cluster.run();
+    cluster.submit_as(&client, RequestId(2), create("/b"));
     let both = [(1, created()), (2, created())];
     assert_eq!(replies(&cluster.frames(&client)), both);
 }
@@ -119,9 +107,8 @@ pub(super) fn r2_requests_behind_one_that_was_not_admitted_must_wait() {
 /// A delayed message from the leader can name requests that have been answered since.
 #[test]
 pub(super) fn r2_a_late_rewind_does_not_repeat_answered_requests() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
-    cluster.call(&mut client, create("/a")).expect("created");
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
+    cluster.call_ok(&mut client, create("/a"));
     let now = cluster.now();
     let (session, epoch) = (client.session, client.epoch);
     let execution = &mut cluster.server(server(2)).execution;
@@ -141,32 +128,27 @@ pub(super) fn r2_a_late_rewind_does_not_repeat_answered_requests() {
     }
     cluster.run();
     assert_eq!(cluster.frames(&client), []);
-    cluster.call(&mut client, create("/b")).expect("created");
+    cluster.call_ok(&mut client, create("/b"));
 }
 
 #[test]
 pub(super) fn r2_requests_lost_with_a_stream_are_requested_again() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     cluster.server(server(2)).cut_off = true;
-    cluster.send(&mut client, create("/a"));
-    cluster.run();
+    cluster.submit(&mut client, create("/a"));
     cluster.server(server(2)).cut_off = false;
     cluster.lose_stream(server(1), server(2));
     let next = RequestId(1);
     assert_eq!(cluster.frames(&client), [ServerFrame::Rewind { next }]);
-    cluster.send_as(&client, next, create("/a"));
-    cluster.run();
+    cluster.submit_as(&client, next, create("/a"));
     assert_eq!(replies(&cluster.frames(&client)), [(1, created())]);
 }
 
 #[test]
 pub(super) fn r2_requests_that_are_lost_unnoticed_are_requested_again_later() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     cluster.server(server(2)).cut_off = true;
-    cluster.send(&mut client, create("/a"));
-    cluster.run();
+    cluster.submit(&mut client, create("/a"));
     cluster.server(server(2)).cut_off = false;
     cluster.pass_ms(5000);
     let next = RequestId(1);
@@ -176,12 +158,10 @@ pub(super) fn r2_requests_that_are_lost_unnoticed_are_requested_again_later() {
 /// Two batches are in flight and a third is open. The first is refused, which discards all three.
 #[test]
 pub(super) fn r3_a_refused_batch_discards_all_later_ones() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(1));
     cluster.proposals = Proposals::Hold;
     for path in ["/a", "/b", "/c"] {
-        cluster.send(&mut client, create(path));
-        cluster.run();
+        cluster.submit(&mut client, create(path));
     }
     assert_eq!(cluster.proposed.len(), 2);
     cluster.proposals = Proposals::Commit;
@@ -202,18 +182,15 @@ pub(super) fn r3_a_refused_batch_discards_all_later_ones() {
 /// A new batch must not be discarded because an older one is refused.
 #[test]
 pub(super) fn r3_execution_waits_until_all_older_batches_are_answered() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(1));
     let mut other = cluster.open(server(1));
     cluster.proposals = Proposals::Hold;
     for path in ["/a", "/b"] {
-        cluster.send(&mut client, create(path));
-        cluster.run();
+        cluster.submit(&mut client, create(path));
     }
     assert_eq!(cluster.proposed.len(), 2);
     cluster.refuse_one();
-    cluster.send(&mut other, create("/c"));
-    cluster.run();
+    cluster.submit(&mut other, create("/c"));
     assert_eq!(cluster.proposed.len(), 1, "only the older batch");
     cluster.commit_one();
     assert_eq!(cluster.proposed.len(), 1, "the batch of the other client");
@@ -222,8 +199,7 @@ pub(super) fn r3_execution_waits_until_all_older_batches_are_answered() {
     // executed again.
     let next = RequestId(1);
     assert_eq!(cluster.frames(&other), [ServerFrame::Rewind { next }]);
-    cluster.send_as(&other, next, create("/c"));
-    cluster.run();
+    cluster.submit_as(&other, next, create("/c"));
     assert_eq!(replies(&cluster.frames(&other)), [(1, created())]);
     assert!(cluster.state(server(1)).node("/b").is_none());
     assert_same_state(&cluster);
@@ -231,13 +207,10 @@ pub(super) fn r3_execution_waits_until_all_older_batches_are_answered() {
 
 #[test]
 pub(super) fn r3_execution_waits_until_appended_batches_are_applied() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(1));
     cluster.proposals = Proposals::Hold;
-    cluster.send(&mut client, create("/a"));
-    cluster.run();
-    cluster.send(&mut client, create("/b"));
-    cluster.run();
+    cluster.submit(&mut client, create("/a"));
+    cluster.submit(&mut client, create("/b"));
     // The first batch is appended, but not applied here, when the second is refused.
     cluster.server(server(1)).lags = true;
     cluster.commit_one();
@@ -246,8 +219,7 @@ pub(super) fn r3_execution_waits_until_appended_batches_are_applied() {
     assert_eq!(cluster.frames(&client), []);
     let status = cluster.server(server(1)).execution.status();
     assert_eq!(status.overlay_txns, 0);
-    cluster.server(server(1)).lags = false;
-    cluster.run();
+    cluster.catch_up(server(1));
     let frames = cluster.frames(&client);
     assert_eq!(replies(&frames), [(1, created())]);
     let next = RequestId(2);
@@ -256,27 +228,23 @@ pub(super) fn r3_execution_waits_until_appended_batches_are_applied() {
 
 #[test]
 pub(super) fn r4_a_new_leader_executes_nothing_before_its_own_first_entry() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
-    cluster.call(&mut client, create("/a")).expect("created");
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
+    cluster.call_ok(&mut client, create("/a"));
     // Server 3 has not applied "/b" when it is elected.
     cluster.server(server(3)).lags = true;
-    cluster.call(&mut client, create("/b")).expect("created");
+    cluster.call_ok(&mut client, create("/b"));
     cluster.elect(server(3));
-    cluster.send(&mut client, create("/b"));
-    cluster.run();
+    cluster.submit(&mut client, create("/b"));
     assert_eq!(cluster.server(server(3)).execution.status().overlay_txns, 0);
-    cluster.server(server(3)).lags = false;
-    cluster.run();
+    cluster.catch_up(server(3));
     assert_eq!(replies(&cluster.frames(&client)), [(3, exists("/b"))]);
     assert_same_state(&cluster);
 }
 
 #[test]
 pub(super) fn r5_a_proposed_batch_decodes_to_what_was_applied() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(1));
-    cluster.call(&mut client, create("/a")).expect("created");
+    let (mut cluster, mut client) = Cluster::with_client(3, server(1));
+    cluster.call_ok(&mut client, create("/a"));
     let is_stop = |other: &(_, ExecutionAction)| matches!(other.1, ExecutionAction::Stop { .. });
     assert!(!cluster.others.iter().any(is_stop), "{:?}", cluster.others);
     assert_same_state(&cluster);
@@ -284,9 +252,8 @@ pub(super) fn r5_a_proposed_batch_decodes_to_what_was_applied() {
 
 #[test]
 pub(super) fn r6_an_entry_that_does_not_apply_stops_the_server() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    cluster.call(&mut client, create("/a")).expect("created");
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
+    cluster.call_ok(&mut client, create("/a"));
     let mut entry = cluster.log.last().expect("an entry").clone();
     entry.index = entry.index.next();
     cluster.log.push(entry);
@@ -300,17 +267,15 @@ pub(super) fn r6_an_entry_that_does_not_apply_stops_the_server() {
 
 #[test]
 pub(super) fn r9_the_log_clock_continues_from_the_last_leaders_time() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     cluster.pass_ms(3000);
-    cluster.call(&mut client, create("/a")).expect("created");
+    cluster.call_ok(&mut client, create("/a"));
     let before = cluster.state(server(1)).log_time();
     assert!(before >= LogTime(3000), "{before}");
     // Neither the time without a leader nor the new leader's uptime counts.
     cluster.depose();
     cluster.pass_ms(60_000);
-    cluster.elect(server(3));
-    cluster.run();
+    cluster.change_leader(server(3));
     cluster
         .call_again(&mut client, create("/b"))
         .expect("created");
@@ -327,8 +292,7 @@ fn a_batch_is_cut_while_fewer_than_two_are_in_flight() {
     let mut clients: Vec<Client> = (0..4).map(|_| cluster.open(server(1))).collect();
     cluster.proposals = Proposals::Hold;
     for (number, client) in clients.iter_mut().enumerate() {
-        cluster.send(client, create(&format!("/{number}")));
-        cluster.run();
+        cluster.submit(client, create(&format!("/{number}")));
     }
     assert_eq!(cluster.proposed.len(), 2);
     cluster.commit_one();
@@ -340,18 +304,11 @@ fn a_batch_is_cut_while_fewer_than_two_are_in_flight() {
 
 #[test]
 fn execution_stops_at_a_full_batch_and_continues_after_a_commit() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     cluster.proposals = Proposals::Hold;
     for number in 0..6 {
-        let set = TreeOperation::create(
-            format!("/{number}"),
-            vec![7; 200 * 1024],
-            NodeKind::PERSISTENT,
-        )
-        .into();
-        cluster.send(&mut client, set);
-        cluster.run();
+        let set = create_sized(&format!("/{number}"), 200 * 1024);
+        cluster.submit(&mut client, set);
     }
     let executed = cluster.server(server(1)).execution.status().overlay_txns;
     assert_eq!((cluster.proposed.len(), executed), (2, 4));

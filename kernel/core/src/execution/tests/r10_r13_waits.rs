@@ -39,8 +39,7 @@ fn completion(frames: &[ServerFrame]) -> Option<(Ticket, Reply)> {
 }
 
 fn lock_cluster() -> (Cluster, Client, Client) {
-    let mut cluster = Cluster::new(3);
-    let mut first = cluster.open(server(2));
+    let (mut cluster, mut first) = Cluster::with_client(3, server(2));
     let second = cluster.open(server(3));
     cluster.install_and_mount(&mut first, "lock", "/lock");
     (cluster, first, second)
@@ -70,28 +69,23 @@ fn r11_a_call_that_has_completed_a_wait_cannot_be_rejected() {
 
 #[test]
 pub(super) fn r10_a_retry_gets_the_first_outcome_and_no_second_effect() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     let sequential: Operation =
         TreeOperation::create("/n", "", NodeKind::PERSISTENT_SEQUENTIAL).into();
     let first = cluster.call(&mut client, sequential.clone());
     // The reply is lost with the connection. The client resumes elsewhere and retries.
     let moved = cluster.resume(&client, server(3));
-    cluster.send_as(&moved, RequestId(1), sequential);
-    cluster.run();
+    cluster.submit_as(&moved, RequestId(1), sequential);
     assert_eq!(replies(&cluster.frames(&moved)), [(1, first)]);
     assert_eq!(cluster.state(server(1)).children("/", None, 10).len(), 2);
 }
 
 #[test]
 pub(super) fn r10_a_retry_of_an_uncommitted_request_is_answered_once_it_is_applied() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     cluster.proposals = Proposals::Hold;
-    cluster.send(&mut client, create("/a"));
-    cluster.run();
-    let stream = cluster.ask_resume(&client, server(3));
-    cluster.run();
+    cluster.submit(&mut client, create("/a"));
+    let stream = cluster.try_resume(&client, server(3));
     cluster.proposals = Proposals::Commit;
     cluster.commit_one();
     if !cluster.proposed.is_empty() {
@@ -99,24 +93,20 @@ pub(super) fn r10_a_retry_of_an_uncommitted_request_is_answered_once_it_is_appli
     }
     let moved = cluster.attached(server(3), stream, client.secret);
     cluster.watches_resumed(&moved);
-    cluster.send_as(&moved, RequestId(1), create("/a"));
-    cluster.run();
+    cluster.submit_as(&moved, RequestId(1), create("/a"));
     assert_eq!(replies(&cluster.frames(&moved)), [(1, created())]);
 }
 
 /// The stream to the leader fails after the leader has executed the request.
 #[test]
 pub(super) fn r10_a_retry_of_an_executed_request_has_no_second_effect() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     cluster.proposals = Proposals::Hold;
-    let id = cluster.send(&mut client, create("/a"));
-    cluster.run();
+    let id = cluster.submit(&mut client, create("/a"));
     cluster.lose_stream(server(1), server(2));
     let frames = cluster.frames(&client);
     assert_eq!(frames, [ServerFrame::Rewind { next: id }]);
-    cluster.send_as(&client, id, create("/a"));
-    cluster.run();
+    cluster.submit_as(&client, id, create("/a"));
     cluster.proposals = Proposals::Commit;
     cluster.commit_one();
     assert_eq!(replies(&cluster.frames(&client)), [(1, created())]);
@@ -125,8 +115,7 @@ pub(super) fn r10_a_retry_of_an_executed_request_has_no_second_effect() {
 
 #[test]
 pub(super) fn r10_opening_again_with_the_same_secret_gives_the_same_session() {
-    let mut cluster = Cluster::new(3);
-    let client = cluster.open(server(2));
+    let (mut cluster, client) = Cluster::with_client(3, server(2));
     let stream = cluster.new_stream();
     let open = ClientFrame::Open {
         secret: client.secret,
@@ -150,27 +139,16 @@ pub(super) fn r10_a_session_with_too_many_replies_must_acknowledge_some_first() 
     for path in ["/a", "/b", "/c"] {
         assert!(cluster.call(&mut client, create(path)).is_ok());
     }
-    cluster.send_as(&client, RequestId(4), create("/d"));
-    cluster.run();
+    cluster.submit_as(&client, RequestId(4), create("/d"));
     let frames = cluster.frames(&client);
     assert_matches!(frames.as_slice(), [ServerFrame::NotAdmitted { .. }]);
     client.acked = RequestId(1);
-    cluster.send_as(&client, RequestId(4), create("/d"));
-    cluster.run();
+    cluster.submit_as(&client, RequestId(4), create("/d"));
     assert_eq!(replies(&cluster.frames(&client)), [(4, created())]);
     // No unacknowledged reply was dropped.
-    assert!(
-        cluster
-            .state(server(1))
-            .reply(client.session, RequestId(1))
-            .is_none()
-    );
-    assert!(
-        cluster
-            .state(server(1))
-            .reply(client.session, RequestId(2))
-            .is_some()
-    );
+    let state = cluster.state(server(1));
+    assert!(state.reply(client.session, RequestId(1)).is_none());
+    assert!(state.reply(client.session, RequestId(2)).is_some());
 }
 
 #[test]
@@ -178,9 +156,7 @@ pub(super) fn r10_completions_are_kept_until_acknowledged() {
     let (mut cluster, mut first, mut second) = lock_cluster();
     locked(&mut cluster, &mut first);
     let ticket = waits(&mut cluster, &mut second);
-    cluster
-        .call(&mut first, invoke("/lock", "release"))
-        .expect("released");
+    cluster.call_ok(&mut first, invoke("/lock", "release"));
     let sent = completion(&cluster.frames(&second));
     assert_eq!(sent.as_ref().map(|(ticket, _)| *ticket), Some(ticket));
     // The completion is sent again after the move, as it is not acknowledged.
@@ -202,9 +178,7 @@ pub(super) fn r11_a_contended_acquire_is_granted_in_the_transaction_that_release
     let (mut cluster, mut first, mut second) = lock_cluster();
     let first_token = locked(&mut cluster, &mut first);
     let ticket = waits(&mut cluster, &mut second);
-    cluster
-        .call(&mut first, invoke("/lock", "release"))
-        .expect("released");
+    cluster.call_ok(&mut first, invoke("/lock", "release"));
     let (granted, reply) = completion(&cluster.frames(&second)).expect("a grant");
     assert_eq!(granted, ticket);
     let holder = cluster
@@ -222,8 +196,7 @@ pub(super) fn r11_a_wait_survives_a_change_of_leader() {
     let (mut cluster, mut first, mut second) = lock_cluster();
     locked(&mut cluster, &mut first);
     waits(&mut cluster, &mut second);
-    cluster.elect(server(3));
-    cluster.run();
+    cluster.change_leader(server(3));
     cluster
         .call_again(&mut first, invoke("/lock", "release"))
         .expect("released");
@@ -237,17 +210,14 @@ pub(super) fn r11_a_deadline_ends_a_wait_and_the_next_one_gets_the_grant() {
     let mut third = cluster.open(server(1));
     locked(&mut cluster, &mut first);
     let due = cluster.state(server(1)).log_time().plus_millis(700);
-    let waiting = cluster.call(&mut second, invoke("/lock", &format!("acquire-by:{due}")));
-    assert_matches!(waiting, Ok(Outcome::Waiting(_)));
+    cluster.call_waiting(&mut second, invoke("/lock", &format!("acquire-by:{due}")));
     waits(&mut cluster, &mut third);
     cluster.pass_ms(1000);
     let (_, reply) = completion(&cluster.frames(&second)).expect("an end");
     assert_eq!(reply, Err(Refusal::DeadlineExceeded));
     // Its place in the queue still exists. Completing its wait has no effect, so the next client
     // gets the lock.
-    cluster
-        .call(&mut first, invoke("/lock", "release"))
-        .expect("released");
+    cluster.call_ok(&mut first, invoke("/lock", "release"));
     let (_, reply) = completion(&cluster.frames(&third)).expect("a grant");
     token(&reply);
     assert_eq!(completion(&cluster.frames(&second)), None);
@@ -261,8 +231,7 @@ pub(super) fn r11_a_wait_is_cancelled_once() {
     let cancel = Operation::CancelWait {
         request: RequestId(1),
     };
-    cluster.send(&mut second, cancel.clone());
-    cluster.run();
+    cluster.submit(&mut second, cancel.clone());
     let frames = cluster.frames(&second);
     assert_eq!(replies(&frames), [(2, Ok(Outcome::Cancelled))]);
     let (_, reply) = completion(&frames).expect("an end");
@@ -297,24 +266,19 @@ pub(super) fn r11_waits_and_unacknowledged_completions_share_a_limit() {
     let mut client = cluster.open(server(1));
     cluster.install_and_mount(&mut client, "hostile", "/h");
     // The completion of the installation counts as well.
-    let waiting = cluster.call(&mut client, invoke("/h", "wait"));
-    assert_matches!(waiting, Ok(Outcome::Waiting(_)));
+    cluster.call_waiting(&mut client, invoke("/h", "wait"));
     let refused = cluster.call(&mut client, invoke("/h", "wait"));
     assert_matches!(refused, Err(Refusal::TooLarge { .. }));
 }
 
 #[test]
 pub(super) fn r12_a_session_ends_completely_even_if_a_plugin_faults() {
-    let mut cluster = Cluster::new(3);
-    let mut owner = cluster.open(server(2));
+    let (mut cluster, mut owner) = Cluster::with_client(3, server(2));
     let mut admin = cluster.open(server(1));
     cluster.install_and_mount(&mut admin, "hostile", "/h");
-    cluster
-        .call(&mut owner, invoke("/h", "follow"))
-        .expect("followed");
+    cluster.call_ok(&mut owner, invoke("/h", "follow"));
     cluster.server(server(1)).plugins.faults_left = 2;
-    cluster.send(&mut owner, Operation::CloseSession);
-    cluster.run();
+    cluster.submit(&mut owner, Operation::CloseSession);
     let frames = cluster.frames(&owner);
     assert_eq!(replies(&frames), [(2, Ok(Outcome::SessionClosed))]);
     assert_eq!(
@@ -339,37 +303,26 @@ pub(super) fn r12_a_session_ends_completely_even_if_a_plugin_faults() {
 
 #[test]
 pub(super) fn r12_events_survive_a_leader_change_and_a_loading_component() {
-    let mut cluster = Cluster::new(3);
-    let mut owner = cluster.open(server(2));
+    let (mut cluster, mut owner) = Cluster::with_client(3, server(2));
     let mut admin = cluster.open(server(1));
     cluster.install_and_mount(&mut admin, "hostile", "/h");
-    cluster
-        .call(&mut owner, invoke("/h", "follow"))
-        .expect("followed");
+    cluster.call_ok(&mut owner, invoke("/h", "follow"));
     cluster.server(server(1)).plugins.loading = true;
-    cluster.send(&mut owner, Operation::CloseSession);
-    cluster.run();
+    cluster.submit(&mut owner, Operation::CloseSession);
     let refused = cluster.call(&mut admin, invoke("/h", "wait"));
     let mount = "/h".to_owned();
     assert_eq!(refused, Err(Refusal::PluginLoading { mount }));
-    cluster.elect(server(3));
-    cluster.run();
+    cluster.change_leader(server(3));
     assert_eq!(cluster.server(server(3)).plugins.received.len(), 1);
 }
 
 #[test]
 pub(super) fn r12_a_mount_gets_events_for_ended_waits_and_timers() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    cluster.install_and_mount(&mut client, "hostile", "/h");
+    let (mut cluster, mut client) = Cluster::with_mount("hostile", "/h");
     let before = cluster.state(server(1)).log_time();
-    cluster
-        .call(&mut client, invoke("/h", "timer"))
-        .expect("set");
+    cluster.call_ok(&mut client, invoke("/h", "timer"));
     let request = client.next;
-    cluster
-        .call(&mut client, invoke("/h", "wait"))
-        .expect("waits");
+    cluster.call_ok(&mut client, invoke("/h", "wait"));
     cluster.send(&mut client, Operation::CancelWait { request });
     cluster.pass_ms(600);
     let received = cluster.server(server(1)).plugins.received.clone();
@@ -396,9 +349,7 @@ pub(super) fn r12_a_full_event_queue_becomes_one_resync() {
     let mut requests = Vec::new();
     for _ in 0..4 {
         requests.push(client.next);
-        cluster
-            .call(&mut client, invoke("/h", "wait"))
-            .expect("waits");
+        cluster.call_ok(&mut client, invoke("/h", "wait"));
     }
     cluster.server(server(1)).plugins.loading = true;
     for request in requests {
@@ -417,9 +368,7 @@ pub(super) fn r13_a_guard_holds_only_for_the_grant_it_names() {
     let (mut cluster, mut first, mut second) = lock_cluster();
     let stale = locked(&mut cluster, &mut first);
     waits(&mut cluster, &mut second);
-    cluster
-        .call(&mut first, invoke("/lock", "release"))
-        .expect("released");
+    cluster.call_ok(&mut first, invoke("/lock", "release"));
     let (_, reply) = completion(&cluster.frames(&second)).expect("a grant");
     let current = token(&reply);
     for (token, operation, holds) in [(stale, "/x", false), (current, "/y", true)] {
@@ -432,11 +381,8 @@ pub(super) fn r13_a_guard_holds_only_for_the_grant_it_names() {
 
 #[test]
 pub(super) fn r13_guards_of_a_multi_see_the_state_before_it() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    cluster
-        .call(&mut client, create_ephemeral("/grant"))
-        .expect("created");
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
+    cluster.call_ok(&mut client, create_ephemeral("/grant"));
     let token = cluster
         .state(server(1))
         .node("/grant")

@@ -19,9 +19,7 @@ fn total(cluster: &mut Cluster, client: &mut Client) -> u64 {
 
 #[test]
 pub(super) fn r7_a_mount_that_keeps_faulting_is_throttled() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    cluster.install_and_mount(&mut client, "hostile", "/h");
+    let (mut cluster, mut client) = Cluster::with_mount("hostile", "/h");
     for _ in 0..3 {
         let fault = cluster.call(&mut client, invoke("/h", "trap"));
         assert_matches!(fault, Err(Refusal::PluginFault { .. }));
@@ -37,17 +35,14 @@ pub(super) fn r7_a_mount_that_keeps_faulting_is_throttled() {
 /// The calls of a mount that uses much time do not delay those of others, however many there are.
 #[test]
 fn r7_a_busy_mount_lets_others_go_first() {
-    let mut cluster = Cluster::new(1);
-    let mut quiet = cluster.open(server(1));
-    cluster.install_and_mount(&mut quiet, "memory", "/quiet");
+    let (mut cluster, mut quiet) = Cluster::with_mount("memory", "/quiet");
     cluster.install_and_mount(&mut quiet, "hostile", "/busy");
     let mut busy: Vec<_> = (0..8).map(|_| cluster.open(server(1))).collect();
     cluster.server(server(1)).plugins.micros = 2_000;
     for client in &mut busy {
         cluster.send(client, invoke("/busy", "wait"));
     }
-    cluster.send(&mut quiet, invoke("/quiet", "add"));
-    cluster.run();
+    cluster.submit(&mut quiet, invoke("/quiet", "add"));
     let replied_at = |cluster: &mut Cluster, client| match cluster.next_frame(client) {
         Some(ServerFrame::Reply { zxid, reply, .. }) => {
             assert!(reply.is_ok(), "{reply:?}");
@@ -64,9 +59,7 @@ fn r7_a_busy_mount_lets_others_go_first() {
 /// does not delay all others.
 #[test]
 fn r7_repeated_mounting_is_throttled() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    cluster.install_and_mount(&mut client, "hostile", "/h");
+    let (mut cluster, mut client) = Cluster::with_mount("hostile", "/h");
     cluster.server(server(1)).plugins.micros = 10_000;
     let before = cluster.server(server(1)).plugins.calls;
     for number in 0..1000 {
@@ -84,8 +77,7 @@ fn r7_repeated_mounting_is_throttled() {
 /// A mount whose component faults can get another component, although its breaker is open.
 #[test]
 fn r7_a_mount_that_is_throttled_can_be_upgraded() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     cluster.install(&mut client, "memory");
     cluster.install_and_mount(&mut client, "hostile", "/h");
     for _ in 0..4 {
@@ -101,27 +93,21 @@ fn r7_a_mount_that_is_throttled_can_be_upgraded() {
 
 #[test]
 pub(super) fn r14_an_instance_is_discarded_with_the_overlay() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    cluster.install_and_mount(&mut client, "memory", "/m");
+    let (mut cluster, mut client) = Cluster::with_mount("memory", "/m");
     assert_eq!(total(&mut cluster, &mut client), 1);
     cluster.proposals = Proposals::Hold;
-    let id = cluster.send(&mut client, invoke("/m", "add"));
-    cluster.run();
+    let id = cluster.submit(&mut client, invoke("/m", "add"));
     cluster.refuse_one();
     cluster.proposals = Proposals::Commit;
     cluster.frames(&client);
-    cluster.send_as(&client, id, invoke("/m", "add"));
-    cluster.run();
+    cluster.submit_as(&client, id, invoke("/m", "add"));
     let (_, reply) = replies(&cluster.frames(&client)).pop().expect("a reply");
     assert_eq!(reply, Ok(Outcome::Invoked(2_u64.to_be_bytes().to_vec())));
 }
 
 #[test]
 pub(super) fn r14_an_instance_forgets_a_call_that_was_rolled_back() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    cluster.install_and_mount(&mut client, "memory", "/m");
+    let (mut cluster, mut client) = Cluster::with_mount("memory", "/m");
     let rejected = cluster.call(&mut client, invoke("/m", "reject"));
     assert_matches!(rejected, Err(Refusal::Rejected { .. }));
     assert_eq!(total(&mut cluster, &mut client), 1);
@@ -131,9 +117,7 @@ pub(super) fn r14_an_instance_forgets_a_call_that_was_rolled_back() {
 /// refused.
 #[test]
 fn r14_an_instance_forgets_a_wait_that_was_refused() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    cluster.install_and_mount(&mut client, "memory", "/m");
+    let (mut cluster, mut client) = Cluster::with_mount("memory", "/m");
     assert_eq!(total(&mut cluster, &mut client), 1);
     let refused = cluster.call(&mut client, invoke("/m", "wait"));
     assert_matches!(refused, Err(Refusal::TooLarge { .. }));
@@ -142,9 +126,7 @@ fn r14_an_instance_forgets_a_wait_that_was_refused() {
 
 #[test]
 fn a_guest_stays_in_its_mount_and_within_a_transaction() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    cluster.install_and_mount(&mut client, "hostile", "/h");
+    let (mut cluster, mut client) = Cluster::with_mount("hostile", "/h");
     let escaped = cluster.call(&mut client, invoke("/h", "escape"));
     assert_eq!(escaped, Ok(Outcome::Invoked(vec![1; 5])));
     let flood = cluster.call(&mut client, invoke("/h", "flood"));
@@ -161,9 +143,8 @@ fn a_guest_stays_in_its_mount_and_within_a_transaction() {
 /// server.
 #[test]
 pub(super) fn r15_requests_of_an_older_attachment_are_refused() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
-    cluster.call(&mut client, create("/a")).expect("created");
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
+    cluster.call_ok(&mut client, create("/a"));
     let moved = cluster.resume(&client, server(3));
     assert!(moved.epoch > client.epoch);
     cluster.forward(&client, 2, create("/stale"));
@@ -176,16 +157,13 @@ pub(super) fn r15_requests_of_an_older_attachment_are_refused() {
 
 #[test]
 pub(super) fn r15_a_server_serves_only_what_it_has_applied() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
-    cluster.call(&mut client, create("/a")).expect("created");
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
+    cluster.call_ok(&mut client, create("/a"));
     cluster.server(server(3)).lags = true;
-    cluster.call(&mut client, create("/b")).expect("created");
-    let stream = cluster.ask_resume(&client, server(3));
-    cluster.run();
+    cluster.call_ok(&mut client, create("/b"));
+    let stream = cluster.try_resume(&client, server(3));
     assert_eq!(cluster.frames_of(stream), []);
-    cluster.server(server(3)).lags = false;
-    cluster.run();
+    cluster.catch_up(server(3));
     let moved = cluster.attached(server(3), stream, client.secret);
     cluster.watches_resumed(&moved);
     assert_eq!(moved.next, RequestId(3));
@@ -201,29 +179,22 @@ pub(super) fn r15_a_server_serves_only_what_it_has_applied() {
 /// The leader has executed the end of a session, which is not committed: no client is notified yet.
 #[test]
 pub(super) fn r15_only_a_committed_entry_ends_a_session() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     cluster.proposals = Proposals::Hold;
-    cluster.send(&mut client, Operation::CloseSession);
-    cluster.run();
-    let stream = cluster.ask_resume(&client, server(3));
-    cluster.run();
+    cluster.submit(&mut client, Operation::CloseSession);
+    let stream = cluster.try_resume(&client, server(3));
     assert_eq!(cluster.frames_of(stream), []);
     // The end is lost with its leader, and the session continues.
     cluster.proposals = Proposals::Commit;
-    cluster.elect(server(1));
-    cluster.run();
+    cluster.change_leader(server(1));
     cluster.attached(server(3), stream, client.secret);
 }
 
 #[test]
 pub(super) fn r15_any_server_can_report_that_a_session_has_ended() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
-    cluster.send(&mut client, Operation::CloseSession);
-    cluster.run();
-    let stream = cluster.ask_resume(&client, server(3));
-    cluster.run();
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
+    cluster.submit(&mut client, Operation::CloseSession);
+    let stream = cluster.try_resume(&client, server(3));
     let refused = ServerFrame::AttachRefused(AttachRefused::UnknownSession);
     assert_eq!(cluster.frames_of(stream), [refused]);
     assert!(cluster.closed.contains(&stream));
@@ -231,12 +202,10 @@ pub(super) fn r15_any_server_can_report_that_a_session_has_ended() {
 
 #[test]
 pub(super) fn r15_an_unknown_session_is_refused_after_a_quorum_round() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     client.session = SessionId(1_000_000);
     cluster.hold_barriers = true;
-    let stream = cluster.ask_resume(&client, server(3));
-    cluster.run();
+    let stream = cluster.try_resume(&client, server(3));
     assert_eq!(cluster.frames_of(stream), []);
     cluster.answer_barriers();
     cluster.run();
@@ -246,22 +215,17 @@ pub(super) fn r15_an_unknown_session_is_refused_after_a_quorum_round() {
 
 #[test]
 pub(super) fn r15_a_wrong_secret_is_refused() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     client.secret = cluster.new_secret();
-    let stream = cluster.ask_resume(&client, server(3));
-    cluster.run();
+    let stream = cluster.try_resume(&client, server(3));
     let refused = ServerFrame::AttachRefused(AttachRefused::WrongSecret);
     assert_eq!(cluster.frames_of(stream), [refused]);
 }
 
 #[test]
 pub(super) fn r16_a_silent_session_expires_with_its_nodes() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
-    cluster
-        .call(&mut client, create_ephemeral("/e"))
-        .expect("created");
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
+    cluster.call_ok(&mut client, create_ephemeral("/e"));
     cluster.pass_ms(9_900);
     assert!(cluster.state(server(1)).node("/e").is_some());
     cluster.pass_ms(200);
@@ -275,8 +239,7 @@ pub(super) fn r16_a_silent_session_expires_with_its_nodes() {
 
 #[test]
 pub(super) fn r16_acknowledged_heartbeats_keep_the_session() {
-    let mut cluster = Cluster::new(3);
-    let client = cluster.open(server(2));
+    let (mut cluster, client) = Cluster::with_client(3, server(2));
     for sequence in 1..=4 {
         cluster.pass_ms(6_000);
         cluster.heartbeat(&client, sequence);
@@ -289,8 +252,7 @@ pub(super) fn r16_acknowledged_heartbeats_keep_the_session() {
 
 #[test]
 pub(super) fn r16_no_heartbeat_is_acknowledged_without_a_quorum() {
-    let mut cluster = Cluster::new(3);
-    let client = cluster.open(server(1));
+    let (mut cluster, client) = Cluster::with_client(3, server(1));
     cluster.hold_barriers = true;
     cluster.heartbeat(&client, 1);
     cluster.run();
@@ -303,8 +265,7 @@ pub(super) fn r16_no_heartbeat_is_acknowledged_without_a_quorum() {
 
 #[test]
 fn r48_heartbeats_are_acknowledged_while_reads_wait_for_the_disks_of_followers() {
-    let mut cluster = Cluster::new(3);
-    let client = cluster.open(server(2));
+    let (mut cluster, client) = Cluster::with_client(3, server(2));
     cluster.stall_reads = true;
     cluster.heartbeat(&client, 1);
     cluster.pass_ms(200);
@@ -313,8 +274,7 @@ fn r48_heartbeats_are_acknowledged_while_reads_wait_for_the_disks_of_followers()
 
 #[test]
 pub(super) fn r16_a_touch_that_arrived_in_time_delays_the_expiry() {
-    let mut cluster = Cluster::new(3);
-    let client = cluster.open(server(2));
+    let (mut cluster, client) = Cluster::with_client(3, server(2));
     cluster.hold_barriers = true;
     cluster.pass_ms(9_950);
     cluster.heartbeat(&client, 1);
@@ -329,11 +289,9 @@ pub(super) fn r16_a_touch_that_arrived_in_time_delays_the_expiry() {
 
 #[test]
 pub(super) fn r16_touches_of_a_closing_session_are_not_acknowledged() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     cluster.proposals = Proposals::Hold;
-    cluster.send(&mut client, Operation::CloseSession);
-    cluster.run();
+    cluster.submit(&mut client, Operation::CloseSession);
     cluster.heartbeat(&client, 1);
     cluster.pass_ms(100);
     assert_eq!(cluster.acknowledged(&client), Vec::<u64>::new());
@@ -349,8 +307,7 @@ pub(super) fn r16_a_leader_without_its_overlay_acknowledges_no_session_that_the_
     cluster.proposals = Proposals::Hold;
     cluster.pass_ms(1_300);
     assert_eq!(cluster.proposed.len(), 1, "the expiry is proposed");
-    cluster.send(&mut writer, create("/b"));
-    cluster.run();
+    cluster.submit(&mut writer, create("/b"));
     for id in 1..=3 {
         cluster.server(server(id)).lags = true;
     }
@@ -370,15 +327,13 @@ pub(super) fn r16_a_leader_without_its_overlay_acknowledges_no_session_that_the_
 /// leader has not applied this yet when the holder's heartbeat arrives.
 #[test]
 fn r16_a_new_leader_that_lags_acknowledges_no_session_that_has_ended() {
-    let mut cluster = Cluster::new(3);
-    let mut admin = cluster.open(server(1));
+    let (mut cluster, mut admin) = Cluster::with_client(3, server(1));
     cluster.install_and_mount(&mut admin, "lock", "/lock");
     let mut holder = cluster.open_for(server(2), 1_000);
     let mut waiter = cluster.open(server(3));
     let granted = cluster.call(&mut holder, invoke("/lock", "acquire"));
     assert_matches!(granted, Ok(Outcome::Invoked(_)));
-    let waits = cluster.call(&mut waiter, invoke("/lock", "acquire"));
-    assert_matches!(waits, Ok(Outcome::Waiting(_)));
+    cluster.call_waiting(&mut waiter, invoke("/lock", "acquire"));
     cluster.server(server(2)).lags = true;
     cluster.pass_ms(1_300);
     let frames = cluster.frames(&waiter);
@@ -401,8 +356,7 @@ fn r16_a_new_leader_that_lags_acknowledges_no_session_that_has_ended() {
 /// A touch that arrives while the leader is behind is accepted once it has applied everything.
 #[test]
 fn r16_a_heartbeat_waits_for_a_leader_that_is_behind() {
-    let mut cluster = Cluster::new(3);
-    let client = cluster.open(server(3));
+    let (mut cluster, client) = Cluster::with_client(3, server(3));
     cluster.server(server(2)).lags = true;
     cluster.elect(server(2));
     cluster.heartbeat(&client, 1);
@@ -419,11 +373,9 @@ fn r16_a_heartbeat_waits_for_a_leader_that_is_behind() {
 
 #[test]
 pub(super) fn r16_a_new_leader_gives_every_session_its_whole_timeout() {
-    let mut cluster = Cluster::new(3);
-    let client = cluster.open(server(2));
+    let (mut cluster, client) = Cluster::with_client(3, server(2));
     cluster.pass_ms(9_000);
-    cluster.elect(server(3));
-    cluster.run();
+    cluster.change_leader(server(3));
     cluster.pass_ms(9_000);
     assert!(cluster.state(server(1)).session(client.session).is_some());
     cluster.pass_ms(2_000);
@@ -432,8 +384,7 @@ pub(super) fn r16_a_new_leader_gives_every_session_its_whole_timeout() {
 
 #[test]
 pub(super) fn r16_a_stall_of_the_leader_expires_no_session() {
-    let mut cluster = Cluster::new(3);
-    let client = cluster.open(server(2));
+    let (mut cluster, client) = Cluster::with_client(3, server(2));
     cluster.now = cluster.now.plus_millis(60_000);
     cluster.run();
     cluster.pass_ms(1_000);
@@ -443,8 +394,7 @@ pub(super) fn r16_a_stall_of_the_leader_expires_no_session() {
 /// The overlay with an expiry is discarded. The session exists again, and expires later.
 #[test]
 pub(super) fn r16_a_lost_expiry_is_repeated() {
-    let mut cluster = Cluster::new(3);
-    let client = cluster.open(server(2));
+    let (mut cluster, client) = Cluster::with_client(3, server(2));
     cluster.proposals = Proposals::Hold;
     cluster.pass_ms(10_100);
     cluster.refuse_one();

@@ -23,14 +23,12 @@ fn attachments(cluster: &Cluster, session: SessionId) -> usize {
 
 #[test]
 pub(super) fn r15_a_server_that_lags_attaches_a_stream_once() {
-    let mut cluster = Cluster::new(3);
-    let client = cluster.open(server(1));
+    let (mut cluster, client) = Cluster::with_client(3, server(1));
     cluster.server(server(2)).lags = true;
     let stream = cluster.ask_resume(&client, server(2));
     cluster.pass_ms(9_000);
     assert_eq!(attachments(&cluster, client.session), 1);
-    cluster.server(server(2)).lags = false;
-    cluster.run();
+    cluster.catch_up(server(2));
     let moved = cluster.attached(server(2), stream, client.secret);
     assert_eq!(moved.epoch, client.epoch.next());
 }
@@ -39,11 +37,9 @@ pub(super) fn r15_a_server_that_lags_attaches_a_stream_once() {
 /// again.
 #[test]
 pub(super) fn r15_an_abandoned_stream_does_not_get_its_session_back() {
-    let mut cluster = Cluster::new(3);
-    let client = cluster.open(server(1));
+    let (mut cluster, client) = Cluster::with_client(3, server(1));
     cluster.server(server(2)).lags = true;
-    let left = cluster.ask_resume(&client, server(2));
-    cluster.run();
+    let left = cluster.try_resume(&client, server(2));
     let mut moved = cluster.resume(&client, server(3));
     cluster.pass_ms(8_000);
     assert_eq!(
@@ -53,21 +49,18 @@ pub(super) fn r15_an_abandoned_stream_does_not_get_its_session_back() {
             .map(|session| session.server),
         Some(server(3))
     );
-    cluster.call(&mut moved, create("/a")).expect("created");
-    cluster.server(server(2)).lags = false;
-    cluster.run();
+    cluster.call_ok(&mut moved, create("/a"));
+    cluster.catch_up(server(2));
     assert!(cluster.closed.contains(&left));
-    cluster.call(&mut moved, create("/b")).expect("created");
+    cluster.call_ok(&mut moved, create("/b"));
 }
 
 /// An attachment that is lost with the overlay is requested again.
 #[test]
 pub(super) fn r15_an_attachment_that_is_lost_is_logged_again() {
-    let mut cluster = Cluster::new(3);
-    let client = cluster.open(server(1));
+    let (mut cluster, client) = Cluster::with_client(3, server(1));
     cluster.proposals = super::cluster::Proposals::Hold;
-    let stream = cluster.ask_resume(&client, server(2));
-    cluster.run();
+    let stream = cluster.try_resume(&client, server(2));
     cluster.refuse_one();
     cluster.proposals = super::cluster::Proposals::Commit;
     cluster.pass_ms(1_100);
@@ -78,8 +71,7 @@ pub(super) fn r15_an_attachment_that_is_lost_is_logged_again() {
 /// another session are not.
 #[test]
 pub(super) fn r15_waiting_streams_are_notified_only_of_their_own_session() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(1));
     let other = cluster.open(server(1));
     let ahead = |cluster: &mut Cluster, client: &super::clients::Client| {
         let stream = cluster.new_stream();
@@ -100,14 +92,12 @@ pub(super) fn r15_waiting_streams_are_notified_only_of_their_own_session() {
     let end = folkmoot_proto::client::Operation::CloseSession;
     let mut owner = cluster.open(server(1));
     cluster.pass_ms(3_000);
-    cluster.call(&mut owner, create("/a")).expect("created");
+    cluster.call_ok(&mut owner, create("/a"));
     assert_eq!(cluster.frames_of(again), []);
     assert_eq!(cluster.frames_of(waiting), []);
     let moved = cluster.resume(&client, server(3));
-    cluster.send_as(&moved, moved.next, end);
-    cluster.run();
-    let unknown = cluster.ask_resume(&client, server(2));
-    cluster.run();
+    cluster.submit_as(&moved, moved.next, end);
+    let unknown = cluster.try_resume(&client, server(2));
     let refused = ServerFrame::AttachRefused(AttachRefused::UnknownSession);
     assert_eq!(cluster.frames_of(unknown), [refused]);
     assert_eq!(cluster.frames_of(waiting), []);

@@ -3,7 +3,6 @@
 
 use folkmoot_proto::RequestId;
 use folkmoot_proto::client::{ServerFrame, TreeOperation};
-use folkmoot_proto::reply::Outcome;
 
 use super::clients::{Client, create, invoke};
 use super::cluster::{Cluster, Proposals, server};
@@ -30,17 +29,12 @@ fn write_on(cluster: &mut Cluster, writer: &mut Client) {
 
 #[test]
 pub(super) fn r16_a_session_expires_and_its_mount_is_notified_under_saturating_writes() {
-    let mut cluster = Cluster::new(1);
-    let mut admin = cluster.open(server(1));
-    cluster.install_and_mount(&mut admin, "lock", "/l");
-    cluster.call(&mut admin, create("/w")).expect("created");
+    let (mut cluster, mut admin) = Cluster::with_mount("lock", "/l");
+    cluster.call_ok(&mut admin, create("/w"));
     let mut holder = cluster.open_for(server(1), 1_000);
     let mut waiter = cluster.open(server(1));
-    cluster
-        .call(&mut holder, invoke("/l", "acquire"))
-        .expect("the lock");
-    let waiting = cluster.call(&mut waiter, invoke("/l", "acquire"));
-    assert_matches!(waiting, Ok(Outcome::Waiting(_)));
+    cluster.call_ok(&mut holder, invoke("/l", "acquire"));
+    cluster.call_waiting(&mut waiter, invoke("/l", "acquire"));
     let mut writers: Vec<_> = (0..3).map(|_| cluster.open(server(1))).collect();
     cluster.proposals = Proposals::Hold;
     let mut completed = false;
@@ -64,8 +58,7 @@ pub(super) fn r16_a_session_expires_and_its_mount_is_notified_under_saturating_w
 /// Heartbeats may be waiting in the socket of a stalled network thread.
 #[test]
 pub(super) fn r16_no_session_expires_before_a_round_that_began_after_its_deadline() {
-    let mut cluster = Cluster::new(3);
-    let client = cluster.open(server(1));
+    let (mut cluster, client) = Cluster::with_client(3, server(1));
     cluster.hold_barriers = true;
     cluster.pass_ms(10_500);
     assert!(cluster.state(server(1)).session(client.session).is_some());

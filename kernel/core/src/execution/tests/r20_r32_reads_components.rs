@@ -2,29 +2,20 @@
 //! can own.
 
 use folkmoot_proto::client::{
-    AttachRefused, ClientFrame, Operation, Query, Read, ReadOutcome, ReadRefusal, ServerFrame,
+    AttachRefused, ClientFrame, Operation, ReadOutcome, ReadRefusal, ServerFrame,
 };
 use folkmoot_proto::limits::{Limits, SESSION_END_MOUNT_BYTES, TXN_BYTES_MIN};
 use folkmoot_proto::peer::ExecutionMessage;
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::servers::ServerRole;
-use folkmoot_proto::{Digest, LogIndex, ReadId, RequestId, Zxid};
+use folkmoot_proto::{Digest, LogIndex, RequestId, Zxid};
 
-use super::clients::{create, create_ephemeral, invoke, invoke_with, mount};
+use super::clients::{
+    completed, create, create_ephemeral, get, invoke, invoke_with, mount, upload_chunk,
+};
 use super::cluster::{Cluster, Proposals, assert_same_state, server};
 use crate::execution::ExecutionAction;
 use crate::state::View;
-
-fn get(id: u64, path: &str, after: RequestId, linearizable: bool) -> ClientFrame {
-    ClientFrame::Read(Read {
-        id: ReadId(id),
-        after,
-        linearizable,
-        query: Query::Get {
-            path: path.to_owned(),
-        },
-    })
-}
 
 fn reads(frames: &[ServerFrame]) -> Vec<(u64, bool)> {
     let read = |frame: &ServerFrame| match frame {
@@ -40,8 +31,7 @@ fn reads(frames: &[ServerFrame]) -> Vec<(u64, bool)> {
 /// with each entry, and are served if the request arrives after all.
 #[test]
 fn r20_reads_behind_a_missing_request_cost_nothing() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     for id in 0..100 {
         let after = RequestId(2 + id % 2);
         cluster.frame(server(1), client.stream, get(id, "/", after, false));
@@ -51,28 +41,21 @@ fn r20_reads_behind_a_missing_request_cost_nothing() {
         execution.frontend.reads_looked_at()
     };
     assert_eq!(looked_at(&mut cluster), 0);
-    cluster.call(&mut client, create("/a")).expect("created");
+    cluster.call_ok(&mut client, create("/a"));
     assert_eq!(looked_at(&mut cluster), 0);
     assert_eq!(reads(&cluster.frames(&client)), []);
-    cluster.send(&mut client, create("/b"));
-    cluster.run();
+    cluster.submit(&mut client, create("/b"));
     assert_eq!(reads(&cluster.frames(&client)).len(), 50);
     assert_eq!(looked_at(&mut cluster), 0);
 }
 
 #[test]
 pub(super) fn r20_a_read_is_served_behind_the_request_that_it_names() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     cluster.proposals = Proposals::Hold;
     let id = cluster.send(&mut client, create("/a"));
     cluster.frame(server(2), client.stream, get(1, "/a", id, false));
-    cluster.frame(
-        server(2),
-        client.stream,
-        get(2, "/a", RequestId::ZERO, false),
-    );
-    cluster.run();
+    cluster.tell(&client, get(2, "/a", RequestId::ZERO, false));
     assert_eq!(reads(&cluster.frames(&client)), [(2, false)]);
     cluster.commit_one();
     assert_eq!(reads(&cluster.frames(&client)), [(1, true)]);
@@ -81,18 +64,15 @@ pub(super) fn r20_a_read_is_served_behind_the_request_that_it_names() {
 /// The client moves, repeats two requests, and reads behind the second.
 #[test]
 pub(super) fn r20_a_read_after_a_move_waits_for_the_answer_too() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     for path in ["/a", "/b"] {
-        cluster.call(&mut client, create(path)).expect("created");
+        cluster.call_ok(&mut client, create(path));
     }
     let moved = cluster.resume(&client, server(3));
     cluster.send_as(&moved, RequestId(1), create("/a"));
-    cluster.frame(server(3), moved.stream, get(1, "/b", RequestId(2), false));
-    cluster.run();
+    cluster.tell(&moved, get(1, "/b", RequestId(2), false));
     assert_eq!(reads(&cluster.frames(&moved)), []);
-    cluster.send_as(&moved, RequestId(2), create("/b"));
-    cluster.run();
+    cluster.submit_as(&moved, RequestId(2), create("/b"));
     let frames = cluster.frames(&moved);
     assert_matches!(
         frames.as_slice(),
@@ -102,47 +82,29 @@ pub(super) fn r20_a_read_after_a_move_waits_for_the_answer_too() {
 
 #[test]
 pub(super) fn r20_a_linearizable_read_waits_for_its_index_and_asks_again_when_it_is_lost() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(1));
     let reader = cluster.open(server(3));
     cluster.server(server(3)).lags = true;
-    cluster.call(&mut client, create("/a")).expect("created");
+    cluster.call_ok(&mut client, create("/a"));
     cluster.hold_barriers = true;
-    cluster.frame(
-        server(3),
-        reader.stream,
-        get(1, "/a", RequestId::ZERO, true),
-    );
-    cluster.run();
+    cluster.tell(&reader, get(1, "/a", RequestId::ZERO, true));
     cluster.elect(server(2));
     cluster.hold_barriers = false;
     cluster.run();
     assert_eq!(reads(&cluster.frames(&reader)), []);
-    cluster.frame(
-        server(3),
-        reader.stream,
-        get(2, "/a", RequestId::ZERO, true),
-    );
-    cluster.run();
+    cluster.tell(&reader, get(2, "/a", RequestId::ZERO, true));
     cluster.answer_barriers();
     cluster.run();
     assert_eq!(reads(&cluster.frames(&reader)), []);
-    cluster.server(server(3)).lags = false;
-    cluster.run();
+    cluster.catch_up(server(3));
     assert_eq!(reads(&cluster.frames(&reader)).last(), Some(&(2, true)));
 }
 
 #[test]
 pub(super) fn r20_a_linearizable_read_without_a_leader_is_refused() {
-    let mut cluster = Cluster::new(3);
-    let client = cluster.open(server(2));
+    let (mut cluster, client) = Cluster::with_client(3, server(2));
     cluster.depose();
-    cluster.frame(
-        server(2),
-        client.stream,
-        get(1, "/a", RequestId::ZERO, true),
-    );
-    cluster.run();
+    cluster.tell(&client, get(1, "/a", RequestId::ZERO, true));
     let frames = cluster.frames(&client);
     assert_matches!(
         frames.as_slice(),
@@ -157,38 +119,26 @@ pub(super) fn r20_a_linearizable_read_without_a_leader_is_refused() {
 /// process.
 #[test]
 pub(super) fn r20_a_replaced_machine_reuses_no_barrier_id() {
-    let mut cluster = Cluster::new(3);
-    let reader = cluster.open(server(2));
+    let (mut cluster, reader) = Cluster::with_client(3, server(2));
     cluster.hold_barriers = true;
-    cluster.frame(
-        server(2),
-        reader.stream,
-        get(1, "/a", RequestId::ZERO, true),
-    );
-    cluster.run();
+    cluster.tell(&reader, get(1, "/a", RequestId::ZERO, true));
     let (_, before) = cluster.barriers.pop_front().expect("a barrier");
     cluster.replace_machine(server(2));
     let reader = cluster.resume(&reader, server(2));
     cluster.barriers.clear();
-    cluster.frame(
-        server(2),
-        reader.stream,
-        get(2, "/a", RequestId::ZERO, true),
-    );
-    cluster.run();
+    cluster.tell(&reader, get(2, "/a", RequestId::ZERO, true));
     let (_, after) = cluster.barriers.pop_front().expect("a barrier");
     assert!(after.sequence > before.sequence, "{before:?} {after:?}");
 }
 
 #[test]
 pub(super) fn r27_one_different_hash_raises_an_alarm_and_a_majority_stops_the_server() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(1));
     while cluster.log.len() < 1023 {
-        cluster.call(&mut client, Operation::Sync).expect("synced");
+        cluster.call_ok(&mut client, Operation::Sync);
         client.acked = RequestId(client.next.0 - 1);
     }
-    cluster.call(&mut client, Operation::Sync).expect("synced");
+    cluster.call_ok(&mut client, Operation::Sync);
     assert_eq!(cluster.others, []);
     let index = LogIndex(1024);
     let report_hash = |cluster: &mut Cluster, from| {
@@ -228,7 +178,7 @@ fn r27_an_observer_with_another_state_stops() {
     observer.damage();
     while cluster.log.len() < 1024 {
         assert_eq!(cluster.others, []);
-        cluster.call(&mut client, Operation::Sync).expect("synced");
+        cluster.call_ok(&mut client, Operation::Sync);
         client.acked = RequestId(client.next.0 - 1);
     }
     let stops = |(_, action): &&(_, _)| matches!(action, ExecutionAction::Stop { .. });
@@ -238,16 +188,10 @@ fn r27_an_observer_with_another_state_stops() {
 
 #[test]
 pub(super) fn r31_a_bad_component_is_refused_and_its_upload_is_dropped() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     let bytes = b"bad ".repeat(2000);
     let digest = Digest::of(&bytes);
-    let chunk = |offset: u32, data: &[u8]| Operation::UploadChunk {
-        digest,
-        size: 8000,
-        offset,
-        data: data.to_vec(),
-    };
+    let chunk = |offset: u32, data: &[u8]| upload_chunk(digest, 8000, offset, data.to_vec());
     let (first, second) = bytes.split_at(5000);
     assert_eq!(
         cluster.call(&mut client, chunk(0, first)),
@@ -263,44 +207,28 @@ pub(super) fn r31_a_bad_component_is_refused_and_its_upload_is_dropped() {
         cluster.call(&mut client, chunk(5000, second)),
         Ok(Outcome::ChunkStored)
     );
-    let waiting = cluster.call(&mut client, install);
-    assert_matches!(waiting, Ok(Outcome::Waiting(_)));
-    let completion = cluster.next_frame(&client);
-    assert_matches!(
-        completion,
-        Some(ServerFrame::Completion {
-            reply: Err(Refusal::ComponentRefused { .. }),
-            ..
-        })
-    );
+    cluster.call_waiting(&mut client, install);
+    let reply = completed(cluster.next_frame(&client));
+    assert_matches!(reply, Err(Refusal::ComponentRefused { .. }));
     assert!(cluster.state(server(1)).upload(digest).is_none());
     assert_same_state(&cluster);
 }
 
 #[test]
 pub(super) fn r31_an_unfinished_upload_is_dropped_with_its_session() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     let digest = Digest([3; 32]);
-    let chunk = Operation::UploadChunk {
-        digest,
-        size: 9000,
-        offset: 0,
-        data: vec![1; 4096],
-    };
-    cluster.call(&mut client, chunk).expect("taken");
-    cluster.send(&mut client, Operation::CloseSession);
-    cluster.run();
+    let chunk = upload_chunk(digest, 9000, 0, vec![1; 4096]);
+    cluster.call_ok(&mut client, chunk);
+    cluster.submit(&mut client, Operation::CloseSession);
     assert!(cluster.state(server(1)).upload(digest).is_none());
     assert_eq!(cluster.state(server(1)).counters().component_bytes, 0);
 }
 
 #[test]
 pub(super) fn r31_mounts_cannot_nest_and_need_an_installed_component() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    cluster.install_and_mount(&mut client, "lock", "/a");
-    cluster.call(&mut client, create("/b")).expect("created");
+    let (mut cluster, mut client) = Cluster::with_mount("lock", "/a");
+    cluster.call_ok(&mut client, create("/b"));
     cluster.install_and_mount(&mut client, "hostile", "/b/c");
     let digest = Digest::of(b"lock");
     let mut mount = |path: &str, digest| cluster.call(&mut client, mount(path, digest, b""));
@@ -324,9 +252,7 @@ pub(super) fn r32_the_ephemeral_nodes_of_a_session_are_limited() {
     let mut cluster = Cluster::with_limits(1, limits);
     let mut client = cluster.open(server(1));
     for path in ["/a", "/b"] {
-        cluster
-            .call(&mut client, create_ephemeral(path))
-            .expect("created");
+        cluster.call_ok(&mut client, create_ephemeral(path));
     }
     let refused = cluster.call(&mut client, create_ephemeral("/c"));
     assert_matches!(refused, Err(Refusal::TooLarge { .. }));

@@ -2,14 +2,13 @@
 //! reflects.
 
 use folkmoot_proto::client::{
-    ClientFrame, NodeKind, Operation, Query, Read, ReadOutcome, ServerFrame, TreeOperation, Watch,
+    ClientFrame, NodeKind, Operation, Query, ReadOutcome, ServerFrame, TreeOperation, Watch,
     WatchEnd, WatchScope,
 };
 use folkmoot_proto::limits::Limits;
-use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::{ReadId, RequestId, WatchId, Zxid};
 
-use super::clients::{Client, create, invoke, replies};
+use super::clients::{Client, create, create_sized, get, invoke, local_read, replies};
 use super::cluster::{Cluster, server};
 use crate::execution::ClientEvent;
 use crate::state::Span;
@@ -44,26 +43,12 @@ fn summary(frames: &[ServerFrame]) -> Vec<(&'static str, u64)> {
     frames.iter().map(kind).collect()
 }
 
-fn get(path: &str) -> ClientFrame {
-    ClientFrame::Read(Read {
-        id: ReadId(1),
-        after: RequestId::ZERO,
-        linearizable: false,
-        query: Query::Get {
-            path: path.to_owned(),
-        },
-    })
-}
-
 #[test]
 pub(super) fn r28_events_come_before_the_reply_that_reflects_them() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
-    cluster.frame(server(2), client.stream, watch("/"));
-    cluster.run();
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
+    cluster.tell(&client, watch("/"));
     cluster.frames(&client);
-    cluster.send(&mut client, create("/a"));
-    cluster.run();
+    cluster.submit(&mut client, create("/a"));
     let frames = cluster.frames(&client);
     let [
         ServerFrame::Events { zxid: events, .. },
@@ -80,33 +65,30 @@ pub(super) fn r28_events_come_before_the_reply_that_reflects_them() {
 /// while it resumes its watches is also held back.
 #[test]
 pub(super) fn r28_a_grant_follows_the_events_that_a_resumed_watch_missed() {
-    let mut cluster = Cluster::new(3);
-    let mut holder = cluster.open(server(1));
+    let (mut cluster, mut holder) = Cluster::with_client(3, server(1));
     cluster.install_and_mount(&mut holder, "lock", "/lock");
-    cluster
-        .call(&mut holder, invoke("/lock", "acquire"))
-        .expect("granted");
+    cluster.call_ok(&mut holder, invoke("/lock", "acquire"));
     let mut client = cluster.open(server(2));
     let mut other = cluster.open(server(1));
     let before = cluster.last_zxid();
     for client in [&mut client, &mut other] {
-        let waits = cluster.call(client, invoke("/lock", "acquire"));
-        assert_matches!(waits, Ok(Outcome::Waiting(_)));
+        cluster.call_waiting(client, invoke("/lock", "acquire"));
     }
     cluster.close_by_client(server(2), client.stream);
-    cluster.call(&mut holder, create("/a")).expect("created");
-    cluster
-        .call(&mut holder, invoke("/lock", "release"))
-        .expect("released");
+    cluster.call_ok(&mut holder, create("/a"));
+    cluster.call_ok(&mut holder, invoke("/lock", "release"));
     let moved = cluster.attach(&client, server(3));
-    cluster.frame(server(3), moved.stream, get("/a"));
-    cluster.call(&mut holder, create("/b")).expect("created");
+    cluster.frame(
+        server(3),
+        moved.stream,
+        get(1, "/a", RequestId::ZERO, false),
+    );
+    cluster.call_ok(&mut holder, create("/b"));
     cluster.run();
     assert_eq!(summary(&cluster.frames(&moved)), []);
     let resumed = ClientFrame::Watch(children("/", Some(before)));
     cluster.frame(server(3), moved.stream, resumed);
-    cluster.frame(server(3), moved.stream, ClientFrame::WatchesResumed);
-    cluster.run();
+    cluster.tell(&moved, ClientFrame::WatchesResumed);
     let frames = cluster.frames(&moved);
     let last = cluster.last_zxid().0;
     let [
@@ -129,19 +111,20 @@ pub(super) fn r28_a_grant_follows_the_events_that_a_resumed_watch_missed() {
 /// reads wait for it, however long it takes.
 #[test]
 fn r28_answers_wait_for_a_watch_that_catches_up_slowly() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     let before = cluster.last_zxid();
     let count = 12;
     for name in 0..count {
-        let create =
-            TreeOperation::create(format!("/{name}"), vec![7; 900_000], NodeKind::PERSISTENT)
-                .into();
-        cluster.call(&mut client, create).expect("created");
+        let create = create_sized(&format!("/{name}"), 900_000);
+        cluster.call_ok(&mut client, create);
     }
     let mut moved = cluster.resume_with(&client, server(1), &[children("/", Some(before))]);
     cluster.send(&mut moved, create("/z"));
-    cluster.frame(server(1), moved.stream, get("/z"));
+    cluster.frame(
+        server(1),
+        moved.stream,
+        get(1, "/z", RequestId::ZERO, false),
+    );
     let mut frames = Vec::new();
     for _ in 0..40 {
         cluster.run();
@@ -169,20 +152,16 @@ fn r28_answers_wait_for_a_watch_that_catches_up_slowly() {
 /// The session ends before its watch has caught up. The watch ends, and no reply is lost.
 #[test]
 fn r28_a_session_that_ends_gets_its_last_replies() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     let before = cluster.last_zxid();
     for name in 0..12 {
-        let create =
-            TreeOperation::create(format!("/{name}"), vec![7; 900_000], NodeKind::PERSISTENT)
-                .into();
-        cluster.call(&mut client, create).expect("created");
+        let create = create_sized(&format!("/{name}"), 900_000);
+        cluster.call_ok(&mut client, create);
     }
     let mut moved = cluster.resume_with(&client, server(1), &[children("/", Some(before))]);
     cluster.frames(&moved);
     cluster.send(&mut moved, create("/z"));
-    cluster.send(&mut moved, Operation::CloseSession);
-    cluster.run();
+    cluster.submit(&mut moved, Operation::CloseSession);
     let frames = cluster.frames(&moved);
     let last = cluster.last_zxid().0;
     let end = [
@@ -209,8 +188,7 @@ fn frames_that_are_held_back_are_limited() {
     let mut moved = cluster.attach(&client, server(1));
     for _ in 0..12 {
         moved.acked = RequestId(moved.next.0 - 1);
-        cluster.send(&mut moved, Operation::Sync);
-        cluster.run();
+        cluster.submit(&mut moved, Operation::Sync);
         if cluster.closed.contains(&moved.stream) {
             break;
         }
@@ -222,14 +200,11 @@ fn frames_that_are_held_back_are_limited() {
 /// The client moves, resumes its watch, and requests the missing reply again.
 #[test]
 fn r28_holds_across_a_move() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     let before = cluster.last_zxid();
-    cluster.send(&mut client, create("/a"));
-    cluster.run();
+    cluster.submit(&mut client, create("/a"));
     let moved = cluster.resume_with(&client, server(3), &[children("/", Some(before))]);
-    cluster.send_as(&moved, RequestId(1), create("/a"));
-    cluster.run();
+    cluster.submit_as(&moved, RequestId(1), create("/a"));
     let frames = cluster.frames(&moved);
     assert_matches!(
         frames.as_slice(),
@@ -239,14 +214,12 @@ fn r28_holds_across_a_move() {
 
 #[test]
 fn a_watch_ends_with_its_stream_and_the_session_continues() {
-    let mut cluster = Cluster::new(3);
-    let client = cluster.open(server(2));
-    cluster.frame(server(2), client.stream, watch("/"));
-    cluster.run();
+    let (mut cluster, client) = Cluster::with_client(3, server(2));
+    cluster.tell(&client, watch("/"));
     let mut moved = cluster.resume(&client, server(2));
     assert_eq!(cluster.server(server(2)).execution.status().watches, 0);
     cluster.frames(&client);
-    cluster.call(&mut moved, create("/a")).expect("created");
+    cluster.call_ok(&mut moved, create("/a"));
     assert_eq!(cluster.frames(&client), []);
 }
 
@@ -256,25 +229,17 @@ fn make_children(cluster: &mut Cluster, client: &mut Client, names: std::ops::Ra
         let create =
             |name: &u32| TreeOperation::create(format!("/d/{name:06}"), "", NodeKind::PERSISTENT);
         let operations = chunk.iter().map(create).collect();
-        cluster
-            .call(client, Operation::Multi(operations))
-            .expect("created");
+        cluster.call_ok(client, Operation::Multi(operations));
     }
 }
 
 fn list(cluster: &mut Cluster, client: &Client, limit: u32) {
-    let read = Read {
-        id: ReadId(1),
-        after: RequestId::ZERO,
-        linearizable: false,
-        query: Query::Children {
-            path: "/d".to_owned(),
-            after: None,
-            limit,
-        },
+    let query = Query::Children {
+        path: "/d".to_owned(),
+        after: None,
+        limit,
     };
-    cluster.frame(server(1), client.stream, ClientFrame::Read(read));
-    cluster.run();
+    cluster.tell(client, local_read(1, query));
 }
 
 fn page(cluster: &mut Cluster, client: &Client) -> (Vec<String>, bool) {
@@ -289,20 +254,18 @@ fn page(cluster: &mut Cluster, client: &Client) -> (Vec<String>, bool) {
 
 #[test]
 fn all_pages_of_a_listing_reflect_one_zxid() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     let mut other = cluster.open(server(1));
-    cluster.call(&mut client, create("/d")).expect("created");
+    cluster.call_ok(&mut client, create("/d"));
     make_children(&mut cluster, &mut client, 0..9000);
     list(&mut cluster, &client, 0);
     let (mut names, mut more) = page(&mut cluster, &client);
     let delete = TreeOperation::delete("/d/008999", None).into();
-    cluster.call(&mut other, delete).expect("deleted");
+    cluster.call_ok(&mut other, delete);
     make_children(&mut cluster, &mut other, 9000..9010);
     while more {
         let read = ReadId(1);
-        cluster.frame(server(1), client.stream, ClientFrame::More { read });
-        cluster.run();
+        cluster.tell(&client, ClientFrame::More { read });
         let (next, has_more) = page(&mut cluster, &client);
         names.extend(next);
         more = has_more;
@@ -320,26 +283,17 @@ fn a_snapshot_that_is_not_read_releases_its_view() {
     };
     let mut cluster = Cluster::with_limits(1, limits);
     let mut client = cluster.open(server(1));
-    cluster.call(&mut client, create("/d")).expect("created");
+    cluster.call_ok(&mut client, create("/d"));
     for number in 0..40 {
-        let value = TreeOperation::create(
-            format!("/d/{number}"),
-            vec![7; 100_000],
-            NodeKind::PERSISTENT,
-        )
-        .into();
-        cluster.call(&mut client, value).expect("created");
+        let value = create_sized(&format!("/d/{number}"), 100_000);
+        cluster.call_ok(&mut client, value);
     }
     let watch = Watch {
-        id: WatchId(1),
-        path: "/d".to_owned(),
         scope: WatchScope::Recursive,
-        from: None,
-        with_data: true,
         with_snapshot: true,
+        ..children("/d", None)
     };
-    cluster.frame(server(1), client.stream, ClientFrame::Watch(watch));
-    cluster.run();
+    cluster.tell(&client, ClientFrame::Watch(watch));
     let has_view = |cluster: &mut Cluster| {
         let state = cluster.server(server(1)).execution.state_mut();
         let view = state.open_view(Span::Everything);
@@ -369,26 +323,19 @@ fn a_snapshot_that_is_not_read_releases_its_view() {
 /// hardly anything left to read.
 #[test]
 fn a_large_transaction_does_not_end_a_watch() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     let watch = Watch {
-        id: WatchId(1),
-        path: "/".to_owned(),
         scope: WatchScope::Recursive,
-        from: None,
-        with_data: true,
-        with_snapshot: false,
+        ..children("/", None)
     };
-    cluster.frame(server(1), client.stream, ClientFrame::Watch(watch));
-    cluster.run();
+    cluster.tell(&client, ClientFrame::Watch(watch));
     let value =
         |path: &str, bytes| TreeOperation::create(path, vec![7; bytes], NodeKind::PERSISTENT);
     let small = vec![value("/a", 5_000)];
     let large = ["/b", "/c", "/d", "/e"].map(|path| value(path, 1_048_000));
     cluster.frames(&client);
     for operations in [small, large.into()] {
-        cluster.send(&mut client, Operation::Multi(operations));
-        cluster.run();
+        cluster.submit(&mut client, Operation::Multi(operations));
     }
     let frames = cluster.frames(&client);
     let events = |frame: &&ServerFrame| matches!(frame, ServerFrame::Events { last: true, .. });
@@ -398,9 +345,8 @@ fn a_large_transaction_does_not_end_a_watch() {
 
 #[test]
 fn a_listing_ends_at_its_limit_and_an_abandoned_one_is_dropped() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    cluster.call(&mut client, create("/d")).expect("created");
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
+    cluster.call_ok(&mut client, create("/d"));
     make_children(&mut cluster, &mut client, 0..6000);
     list(&mut cluster, &client, 10);
     let (names, more) = page(&mut cluster, &client);
@@ -413,7 +359,6 @@ fn a_listing_ends_at_its_limit_and_an_abandoned_one_is_dropped() {
         cluster.pass_ms(5_000);
     }
     let read = ReadId(1);
-    cluster.frame(server(1), client.stream, ClientFrame::More { read });
-    cluster.run();
+    cluster.tell(&client, ClientFrame::More { read });
     assert_eq!(cluster.frames(&client), []);
 }

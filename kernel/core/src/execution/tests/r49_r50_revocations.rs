@@ -2,24 +2,20 @@
 //! of plugins (rule R50).
 
 use folkmoot_proto::client::{
-    ClientFrame, Guard, Operation, Query, Read, ReadOutcome, ServerFrame, TreeOperation,
+    ClientFrame, Guard, Operation, Query, ReadOutcome, ServerFrame, TreeOperation,
 };
 use folkmoot_proto::effect::MountEvent;
-use folkmoot_proto::reply::{Outcome, Refusal, Reply};
+use folkmoot_proto::reply::{Refusal, Reply};
 use folkmoot_proto::session::{ClientProcess, KERNEL, REVOCATIONS, SessionInfo, SessionQuery};
-use folkmoot_proto::{ReadId, RequestId, SessionId, Zxid};
+use folkmoot_proto::{SessionId, Zxid};
 use serde_json::{Value, json};
 
-use super::clients::{Client, create, create_ephemeral, created, invoke};
+use super::clients::{Client, create, create_ephemeral, created, invoke, invoke_with, local_read};
 use super::cluster::{Cluster, assert_same_state, server};
 use crate::state::View;
 
 fn kernel(operation: &str, arguments: &Value) -> Operation {
-    Operation::Invoke {
-        mount: KERNEL.to_owned(),
-        operation: operation.to_owned(),
-        payload: arguments.to_string().into_bytes(),
-    }
+    invoke_with(KERNEL, operation, arguments.to_string().into_bytes())
 }
 
 fn code(reply: Reply) -> String {
@@ -33,6 +29,11 @@ fn code(reply: Reply) -> String {
 impl Cluster {
     fn token(&self, path: &str) -> Zxid {
         self.state(server(1)).grant(path).expect("a node")
+    }
+
+    #[track_caller]
+    fn grant(&mut self, holder: &mut Client) {
+        assert_eq!(self.call(holder, create_ephemeral("/grant")), created());
     }
 
     fn revoke(&mut self, operator: &mut Client, path: &str) -> String {
@@ -56,14 +57,7 @@ impl Cluster {
 
     fn sessions(&mut self, client: &Client, query: SessionQuery) -> Vec<SessionInfo> {
         self.frames(client);
-        let read = Read {
-            id: ReadId(1),
-            after: RequestId::ZERO,
-            linearizable: false,
-            query: Query::Sessions(Box::new(query)),
-        };
-        self.frame(client.server, client.stream, ClientFrame::Read(read));
-        self.run();
+        self.tell(client, local_read(1, Query::Sessions(Box::new(query))));
         match self.next_frame(client) {
             Some(ServerFrame::ReadReply {
                 result: Ok(ReadOutcome::Sessions(sessions)),
@@ -91,10 +85,7 @@ fn with_holder() -> (Cluster, Client, Client) {
     let mut cluster = Cluster::new(3);
     cluster.raise_feature_level();
     let (mut holder, operator) = (cluster.open(server(2)), cluster.open(server(3)));
-    assert_eq!(
-        cluster.call(&mut holder, create_ephemeral("/grant")),
-        created()
-    );
+    cluster.grant(&mut holder);
     (cluster, holder, operator)
 }
 
@@ -107,10 +98,7 @@ fn r49_a_holder_that_releases_keeps_its_session() {
     let delete = TreeOperation::delete("/grant", None).into();
     assert!(cluster.call(&mut holder, delete).is_ok());
     // A later grant at the same path is not revoked.
-    assert_eq!(
-        cluster.call(&mut holder, create_ephemeral("/grant")),
-        created()
-    );
+    cluster.grant(&mut holder);
     cluster.beat(&[&holder, &operator], 13..30);
     assert_eq!(cluster.acknowledged(&holder).last(), Some(&29));
     assert!(cluster.call(&mut holder, Operation::CloseSession).is_ok());
@@ -197,10 +185,7 @@ fn r5_revocations_and_processes_wait_for_the_feature_level() {
     let mut cluster = Cluster::new(3);
     let process = ClientProcess::new(Some("host".to_owned()), 7, None);
     let mut early = cluster.open_as(process.clone());
-    assert_eq!(
-        cluster.call(&mut early, create_ephemeral("/grant")),
-        created()
-    );
+    cluster.grant(&mut early);
     assert_eq!(cluster.revoke(&mut early, "/grant"), "upgrade-needed");
     cluster.raise_feature_level();
     let mut late = cluster.open_as(process.clone());
@@ -270,8 +255,7 @@ fn r50_the_node_of_a_waiting_request_is_protected() {
     let (mut holder, mut waiter) = (cluster.open(server(1)), cluster.open(server(1)));
     cluster.install_and_mount(&mut holder, "lock", "/l");
     assert!(cluster.call(&mut holder, invoke("/l", "acquire")).is_ok());
-    let waits = cluster.call(&mut waiter, invoke("/l", "acquire"));
-    assert_matches!(waits, Ok(Outcome::Waiting(_)));
+    cluster.call_waiting(&mut waiter, invoke("/l", "acquire"));
     let entries = cluster.state(server(1)).children("/l/queue", None, 9);
     let entry = format!("/l/queue/{}", entries[0]);
     for write in [

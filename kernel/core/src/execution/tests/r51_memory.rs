@@ -1,18 +1,12 @@
 //! Rule R51: the state and the replies to reads have limits in bytes.
 
-use folkmoot_proto::client::{
-    ClientFrame, NodeKind, Operation, Query, Read, ReadRefusal, ServerFrame, TreeOperation,
-};
+use folkmoot_proto::RequestId;
+use folkmoot_proto::client::{NodeKind, Operation, ReadRefusal, ServerFrame, TreeOperation};
 use folkmoot_proto::reply::Reply;
-use folkmoot_proto::{ReadId, RequestId};
 
-use super::clients::{Client, create, invoke};
+use super::clients::{Client, create, create_sized, get, invoke};
 use super::cluster::{Cluster, assert_same_state, server};
 use crate::state::View;
-
-fn value(path: &str, bytes: usize) -> Operation {
-    TreeOperation::create(path, vec![7; bytes], NodeKind::PERSISTENT).into()
-}
 
 fn size(cluster: &Cluster) -> u64 {
     cluster.state(server(1)).counters().bytes
@@ -34,15 +28,14 @@ fn is_full(reply: Reply) -> bool {
 
 #[test]
 fn r51_growth_is_refused_until_nodes_are_deleted() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     let room = size(&cluster) + 25_000;
     limit(&mut cluster, room);
     let mut call = |operation| call(&mut cluster, &mut client, operation);
     let set = |bytes| TreeOperation::set("/a", vec![1; bytes], None);
-    call(value("/a", 10_000)).expect("created");
-    call(value("/b", 10_000)).expect("created");
-    assert!(is_full(call(value("/c", 10_000))));
+    call(create_sized("/a", 10_000)).expect("created");
+    call(create_sized("/b", 10_000)).expect("created");
+    assert!(is_full(call(create_sized("/c", 10_000))));
     assert!(is_full(call(set(20_000).into())));
     assert!(is_full(call(Operation::Multi(vec![set(20_000)]))));
     let larger = TreeOperation::create("/c", vec![1; 20_000], NodeKind::PERSISTENT);
@@ -50,7 +43,7 @@ fn r51_growth_is_refused_until_nodes_are_deleted() {
     assert!(is_full(call(replace)));
     call(set(10_000).into()).expect("no growth");
     call(TreeOperation::delete("/b", None).into()).expect("deleted");
-    call(value("/c", 10_000)).expect("created");
+    call(create_sized("/c", 10_000)).expect("created");
     assert_same_state(&cluster);
 }
 
@@ -79,13 +72,12 @@ fn r51_a_state_beyond_its_limit_still_releases_locks_and_keeps_sessions() {
 
 #[test]
 fn r51_the_size_follows_the_content_and_is_the_same_everywhere() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     let delete = || TreeOperation::delete("/a", None).into();
     call(&mut cluster, &mut client, create("/a")).expect("created");
     call(&mut cluster, &mut client, delete()).expect("deleted");
     let empty = size(&cluster);
-    call(&mut cluster, &mut client, value("/a", 50_000)).expect("created");
+    call(&mut cluster, &mut client, create_sized("/a", 50_000)).expect("created");
     assert!((50_000..51_000).contains(&(size(&cluster) - empty)));
     cluster.replace_machine(server(3));
     cluster.run();
@@ -96,8 +88,7 @@ fn r51_the_size_follows_the_content_and_is_the_same_everywhere() {
 
 #[test]
 fn r51_sessions_keep_few_replies_once_the_excess_is_used() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     limit(&mut cluster, 0);
     let mut others: Vec<_> = (0..10).map(|_| cluster.open(server(1))).collect();
     for other in &mut others {
@@ -113,19 +104,11 @@ fn r51_sessions_keep_few_replies_once_the_excess_is_used() {
 /// Reads that wait for one write become ready together, and each would copy the value.
 #[test]
 fn r51_a_burst_of_large_reads_is_refused_in_part() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     cluster.server(server(1)).execution.cx.config.read_bytes_max = 25_000;
-    let after = cluster.send(&mut client, value("/a", 10_000));
+    let after = cluster.send(&mut client, create_sized("/a", 10_000));
     for id in 1..=5 {
-        let path = "/a".to_owned();
-        let read = Read {
-            id: ReadId(id),
-            after,
-            linearizable: false,
-            query: Query::Get { path },
-        };
-        cluster.frame(server(1), client.stream, ClientFrame::Read(read));
+        cluster.frame(server(1), client.stream, get(id, "/a", after, false));
     }
     cluster.run();
     let refusals = cluster

@@ -124,12 +124,12 @@ impl Schedule {
                 self.cluster.pass_ms(millis);
             }
             20 => {
-                let walker = self.any_walker();
-                self.move_on(walker);
+                let index = self.any_walker();
+                self.move_on(index);
             }
             _ => {
-                let walker = self.any_walker();
-                self.ask_something(walker);
+                let index = self.any_walker();
+                self.ask_something(index);
             }
         }
         if self.below(3) > 0 {
@@ -142,9 +142,9 @@ impl Schedule {
         usize::try_from(self.below(CLIENTS as u64)).expect("a small number")
     }
 
-    fn ask_something(&mut self, walker: usize) {
+    fn ask_something(&mut self, index: usize) {
         let choice = self.below(12);
-        let of = &mut self.walkers[walker];
+        let walker = &mut self.walkers[index];
         let operation = match choice {
             0..=2 => TreeOperation::create(
                 "/n",
@@ -160,61 +160,61 @@ impl Schedule {
             7 | 8 => invoke("/m", "add"),
             9 => invoke("/m", "reject"),
             10 => Operation::AcknowledgeCompletions {
-                tickets: core::mem::take(&mut of.unacknowledged),
+                tickets: core::mem::take(&mut walker.unacknowledged),
             },
-            _ => match of.waiting.pop() {
+            _ => match walker.waiting.pop() {
                 Some(request) => Operation::CancelWait { request },
                 None => Operation::Sync,
             },
         };
-        if of.pending.len() < 12 && !of.over {
-            of.pending.push_back(operation);
+        if walker.pending.len() < 12 && !walker.over {
+            walker.pending.push_back(operation);
         }
-        self.send_pending(walker);
+        self.send_pending(index);
     }
 
-    fn send_pending(&mut self, walker: usize) {
-        let of = &mut self.walkers[walker];
-        let (Some(stream), true) = (of.stream, of.attached) else {
+    fn send_pending(&mut self, index: usize) {
+        let walker = &mut self.walkers[index];
+        let (Some(stream), true) = (walker.stream, walker.attached) else {
             return;
         };
-        while let Some(operation) = usize::try_from(of.to_send.0 - of.answered.0 - 1)
+        while let Some(operation) = usize::try_from(walker.to_send.0 - walker.answered.0 - 1)
             .ok()
-            .and_then(|place| of.pending.get(place))
+            .and_then(|place| walker.pending.get(place))
         {
             let request = Request {
-                id: of.to_send,
-                acked_up_to: of.answered,
+                id: walker.to_send,
+                acked_up_to: walker.answered,
                 guards: Vec::new(),
                 operation: operation.clone(),
             };
-            of.to_send = of.to_send.next();
+            walker.to_send = walker.to_send.next();
             self.cluster
-                .frame(of.at, stream, ClientFrame::Request(request));
+                .frame(walker.at, stream, ClientFrame::Request(request));
         }
     }
 
     /// Moves a client to any server, on a new stream.
-    fn move_on(&mut self, walker: usize) {
+    fn move_on(&mut self, index: usize) {
         let (at, stream) = (self.any_server(), self.cluster.new_stream());
-        let of = &mut self.walkers[walker];
-        if of.over {
+        let walker = &mut self.walkers[index];
+        if walker.over {
             return;
         }
-        if let Some(old) = of.stream {
-            self.cluster.close_by_client(of.at, old);
+        if let Some(old) = walker.stream {
+            self.cluster.close_by_client(walker.at, old);
         }
-        let of = &mut self.walkers[walker];
-        (of.at, of.stream, of.attached) = (at, Some(stream), false);
-        let frame = match of.session {
+        let walker = &mut self.walkers[index];
+        (walker.at, walker.stream, walker.attached) = (at, Some(stream), false);
+        let frame = match walker.session {
             None => ClientFrame::Open {
-                secret: of.secret,
+                secret: walker.secret,
                 timeout_ms: 250_000,
             },
             Some(session) => ClientFrame::Resume {
                 session,
-                secret: of.secret,
-                last_seen: of.last_seen,
+                secret: walker.secret,
+                last_seen: walker.last_seen,
             },
         };
         self.cluster.frame(at, stream, frame);
@@ -222,22 +222,22 @@ impl Schedule {
 
     /// Handles all frames that clients have received.
     fn look_around(&mut self) {
-        for walker in 0..CLIENTS {
-            let Some(stream) = self.walkers[walker].stream else {
+        for index in 0..CLIENTS {
+            let Some(stream) = self.walkers[index].stream else {
                 continue;
             };
             for frame in self.cluster.frames_of(stream) {
-                self.handle_frame(walker, frame);
+                self.handle_frame(index, frame);
             }
             if self.cluster.closed.contains(&stream) {
-                self.walkers[walker].stream = None;
-                self.walkers[walker].attached = false;
+                self.walkers[index].stream = None;
+                self.walkers[index].attached = false;
             }
         }
     }
 
-    fn handle_frame(&mut self, walker: usize, frame: ServerFrame) {
-        let of = &mut self.walkers[walker];
+    fn handle_frame(&mut self, index: usize, frame: ServerFrame) {
+        let walker = &mut self.walkers[index];
         match frame {
             ServerFrame::Attached {
                 session,
@@ -246,65 +246,65 @@ impl Schedule {
                 zxid,
                 ..
             } => {
-                assert!(of.session.is_none_or(|known| known == session));
-                assert!(zxid >= of.last_seen, "the server is behind its client");
-                assert!(last_id >= of.answered);
-                of.session = Some(session);
-                of.epoch = epoch;
-                of.attached = true;
-                of.to_send = of.answered.next();
-                of.last_seen = zxid;
-                let (at, stream) = (of.at, of.stream.expect("an attached stream"));
+                assert!(walker.session.is_none_or(|known| known == session));
+                assert!(zxid >= walker.last_seen, "the server is behind its client");
+                assert!(last_id >= walker.answered);
+                walker.session = Some(session);
+                walker.epoch = epoch;
+                walker.attached = true;
+                walker.to_send = walker.answered.next();
+                walker.last_seen = zxid;
+                let (at, stream) = (walker.at, walker.stream.expect("an attached stream"));
                 self.cluster.frame(at, stream, ClientFrame::WatchesResumed);
-                self.send_pending(walker);
+                self.send_pending(index);
             }
-            ServerFrame::Reply { id, zxid, reply } => self.replied(walker, id, zxid, reply),
+            ServerFrame::Reply { id, zxid, reply } => self.replied(index, id, zxid, reply),
             ServerFrame::Completion {
                 ticket, zxid, id, ..
             } => {
-                of.last_seen = of.last_seen.max(zxid);
-                of.waiting.retain(|waiting| *waiting != id);
-                of.unacknowledged.push(ticket);
+                walker.last_seen = walker.last_seen.max(zxid);
+                walker.waiting.retain(|waiting| *waiting != id);
+                walker.unacknowledged.push(ticket);
             }
             ServerFrame::Rewind { next } => {
-                of.to_send = of.to_send.min(next).max(of.answered.next());
-                self.send_pending(walker);
+                walker.to_send = walker.to_send.min(next).max(walker.answered.next());
+                self.send_pending(index);
             }
             ServerFrame::NotAdmitted { id, .. } => {
-                of.to_send = of.to_send.min(id).max(of.answered.next());
+                walker.to_send = walker.to_send.min(id).max(walker.answered.next());
             }
-            ServerFrame::SessionEnded { .. } => of.over = true,
+            ServerFrame::SessionEnded { .. } => walker.over = true,
             ServerFrame::AttachRefused(reason) => {
                 let is_over = reason == folkmoot_proto::client::AttachRefused::UnknownSession;
-                assert!(!is_over, "session {:?} was not ended", of.session);
+                assert!(!is_over, "session {:?} was not ended", walker.session);
             }
             ServerFrame::Closing { .. } => {}
             other => panic!("{other:?}"),
         }
     }
 
-    fn replied(&mut self, walker: usize, id: RequestId, zxid: Zxid, reply: Reply) {
-        let of = &mut self.walkers[walker];
-        let session = of.session.expect("a session");
+    fn replied(&mut self, index: usize, id: RequestId, zxid: Zxid, reply: Reply) {
+        let walker = &mut self.walkers[index];
+        let session = walker.session.expect("a session");
         let known = self
             .outcomes
             .entry((session, id))
             .or_insert((zxid, reply.clone()));
         assert_eq!(*known, (zxid, reply.clone()), "request {id} of {session}");
-        of.last_seen = of.last_seen.max(zxid);
-        if id <= of.answered {
+        walker.last_seen = walker.last_seen.max(zxid);
+        if id <= walker.answered {
             return;
         }
         assert_eq!(
             id,
-            of.answered.next(),
+            walker.answered.next(),
             "the replies of session {session} are out of order"
         );
-        let operation = of.pending.pop_front().expect("a request that was sent");
-        of.answered = id;
-        of.to_send = of.to_send.max(id.next());
+        let operation = walker.pending.pop_front().expect("a request that was sent");
+        walker.answered = id;
+        walker.to_send = walker.to_send.max(id.next());
         match (&operation, &reply) {
-            (_, Ok(Outcome::Waiting(_))) => of.waiting.push(id),
+            (_, Ok(Outcome::Waiting(_))) => walker.waiting.push(id),
             (Operation::Invoke { operation, .. }, Ok(Outcome::Invoked(total)))
                 if operation == "add" =>
             {
@@ -329,11 +329,11 @@ impl Schedule {
         self.cluster.elect(server(1 + seed % 3));
         self.cluster.answer_barriers();
         for _ in 0..60 {
-            for walker in 0..CLIENTS {
-                if self.walkers[walker].stream.is_none() {
-                    self.move_on(walker);
+            for index in 0..CLIENTS {
+                if self.walkers[index].stream.is_none() {
+                    self.move_on(index);
                 }
-                self.send_pending(walker);
+                self.send_pending(index);
             }
             self.cluster.pass_ms(500);
             self.look_around();
@@ -351,13 +351,13 @@ impl Schedule {
         );
         let leader = self.cluster.leader.expect("a leader");
         let led = format!("{leader} {:?}", self.cluster.frontends());
-        for of in &self.walkers {
+        for walker in &self.walkers {
             assert!(
-                of.pending.is_empty(),
-                "seed {seed}: {of:?} is not answered\n{:?}\n{:?}",
+                walker.pending.is_empty(),
+                "seed {seed}: {walker:?} is not answered\n{:?}\n{:?}",
                 self.cluster
-                    .state(of.at)
-                    .session(of.session.unwrap_or_default()),
+                    .state(walker.at)
+                    .session(walker.session.unwrap_or_default()),
                 led,
             );
         }

@@ -3,17 +3,17 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use folkmoot_proto::client::{
-    ClientFrame, NodeKind, Operation, Query, Read, ReadOutcome, ReadRefusal, RecordingEnd,
-    RecordingPart, ServerFrame, TreeOperation,
+    NodeKind, Operation, Query, ReadOutcome, ReadRefusal, RecordingEnd, RecordingPart, ServerFrame,
+    TreeOperation,
 };
 use folkmoot_proto::limits::{Limits, MULTI_OPERATIONS_MAX};
-use folkmoot_proto::{Digest, ReadId, RequestId, SessionId, Ticket};
+use folkmoot_proto::{Digest, RequestId, SessionId, Ticket};
 use rand_core::{Rng, SeedableRng};
 use rand_pcg::Pcg64;
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::clients::{Client, create, create_ephemeral, invoke};
+use super::clients::{Client, create, create_ephemeral, invoke, local_read};
 use super::cluster::{Cluster, server};
 use super::plugins::{TestPlugins, rejection};
 use crate::inspection::{BadRecording, replay};
@@ -130,18 +130,13 @@ impl Reader {
     /// Sends a read of the next part. The reply can follow later.
     fn ask(&mut self, cluster: &mut Cluster, mount: &str) {
         self.reads += 1;
-        let read = Read {
-            id: ReadId(self.reads),
-            after: RequestId::ZERO,
-            linearizable: false,
-            query: Query::Recording(Box::new(RecordingPart {
-                mount: mount.to_owned(),
-                recording: self.number,
-                from: self.bytes.len() as u64,
-            })),
+        let part = RecordingPart {
+            mount: mount.to_owned(),
+            recording: self.number,
+            from: self.bytes.len() as u64,
         };
-        let (server, stream) = (self.client.server, self.client.stream);
-        cluster.frame(server, stream, ClientFrame::Read(read));
+        let read = local_read(self.reads, Query::Recording(Box::new(part)));
+        cluster.frame(self.client.server, self.client.stream, read);
     }
 
     /// Returns the number of bytes in the reply, or the reason of a refusal.
@@ -180,12 +175,7 @@ fn replay_with(recording: &[u8], name: &str) -> Result<Value, BadRecording> {
 }
 
 fn set(path: &str, data: String) -> Operation {
-    TreeOperation::Set {
-        path: path.to_owned(),
-        data: data.into_bytes(),
-        expected: None,
-    }
-    .into()
+    TreeOperation::set(path, data, None).into()
 }
 
 /// Returns a random request that matters to the mount `/c`.
@@ -201,11 +191,7 @@ fn any_operation(dice: &mut Pcg64) -> Operation {
         0 => create_ephemeral(&format!("{place}/e{number}")),
         1 => create(&format!("{place}/p{number}")),
         2 => set(&format!("{place}/p{number}"), number.to_string()),
-        3 => TreeOperation::Delete {
-            path: format!("{place}/p{number}"),
-            expected: None,
-        }
-        .into(),
+        3 => TreeOperation::delete(format!("{place}/p{number}"), None).into(),
         4 => set("/c", number.to_string()),
         5 => Operation::CloseSession,
         6 if number == 0 => Operation::Mount {
@@ -299,8 +285,7 @@ fn a_replay_of_the_same_recipe_has_no_differences() {
 
 /// Records three calls of `memory`.
 fn record_three_calls() -> Vec<u8> {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(1));
     cluster.install_and_mount(&mut client, "memory", "/m");
     let mut reader = Reader::new(cluster.open(server(3)));
     let before = cluster.last_zxid();
@@ -377,8 +362,7 @@ fn an_interrupted_recording_is_valid_up_to_its_last_item() {
 
 #[test]
 fn a_recording_ends_with_a_reason() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(1));
     cluster.install_and_mount(&mut client, "memory", "/m");
     let mut first = Reader::new(cluster.open(server(2)));
     let mut second = Reader::new(cluster.open(server(3)));
@@ -403,8 +387,7 @@ fn a_recording_ends_with_a_reason() {
     let _ = cluster.call(&mut first.client, Operation::CloseSession);
     assert!(second.read(&mut cluster, "/m").is_ok());
     second.ask(&mut cluster, "/m");
-    cluster.elect(server(3));
-    cluster.run();
+    cluster.change_leader(server(3));
     assert_eq!(second.receive(&mut cluster), Err(ReadRefusal::NoLeader));
     let changed = ended(RecordingEnd::LeaderChanged);
     assert_eq!(second.read(&mut cluster, "/m"), changed);
@@ -413,8 +396,7 @@ fn a_recording_ends_with_a_reason() {
 /// A client has at most one recording at a time. Reads of a former one cannot continue or end it.
 #[test]
 fn recordings_of_one_session_are_not_mixed() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(1));
     cluster.install_and_mount(&mut client, "memory", "/m");
     cluster.install_and_mount(&mut client, "hostile", "/other");
     let mut reader = Reader::new(cluster.open(server(2)));
@@ -437,9 +419,7 @@ fn recordings_of_one_session_are_not_mixed() {
 /// The leader answers one read in 10 ms, however many a client of its own server sends.
 #[test]
 fn r7_reads_of_recordings_use_a_tenth_of_the_time() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    cluster.install_and_mount(&mut client, "memory", "/m");
+    let (mut cluster, _) = Cluster::with_mount("memory", "/m");
     let mut reader = Reader::new(cluster.open(server(1)));
     for _ in 0..100 {
         reader.ask(&mut cluster, "/m");
@@ -470,8 +450,7 @@ fn r7_reads_of_recordings_use_a_tenth_of_the_time() {
 /// A new child changes its parent, whose value is not recorded again.
 #[test]
 fn a_new_child_of_a_large_node_adds_little_to_a_recording() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     let _ = cluster.call(&mut client, create("/c"));
     cluster.install_and_mount(&mut client, "census", "/c");
     let _ = cluster.call(&mut client, set("/c", "x".repeat(100_000)));
@@ -514,9 +493,7 @@ fn a_forged_recording_is_refused() {
 /// A client that has ended its recording reads until it has all calls so far.
 #[test]
 fn a_read_reports_whether_more_calls_are_waiting() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
-    cluster.install_and_mount(&mut client, "memory", "/m");
+    let (mut cluster, mut client) = Cluster::with_mount("memory", "/m");
     let mut reader = Reader::new(cluster.open(server(1)));
     while reader.read(&mut cluster, "/m").expect("the state") > 0 {}
     let _ = cluster.call(&mut client, set("/m", "x".repeat(600_000)));

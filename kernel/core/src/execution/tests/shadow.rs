@@ -2,11 +2,11 @@
 //! `r43_detectors/shadow.rs` have the tests for policies.
 
 use folkmoot_proto::client::{Operation, ServerFrame};
-use folkmoot_proto::reply::{Outcome, Refusal, Reply};
+use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{Digest, ServerId};
 use serde_json::Value;
 
-use super::clients::{Client, invoke};
+use super::clients::{Client, completed, invoke};
 use super::cluster::{Cluster, server};
 use crate::state::View;
 
@@ -22,20 +22,11 @@ pub(super) fn shadow(subject: &str, candidate: &str) -> Operation {
 
 /// Creates a cluster with a mount of `memory` at `/m` and of `hostile` at `/h`, and two clients.
 fn start() -> (Cluster, Client, Client) {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(1));
     cluster.install_and_mount(&mut client, "memory", "/m");
     cluster.install_and_mount(&mut client, "hostile", "/h");
     let author = cluster.open(server(2));
     (cluster, client, author)
-}
-
-fn completion(cluster: &mut Cluster, client: &Client) -> Option<Reply> {
-    match cluster.next_frame(client) {
-        Some(ServerFrame::Completion { reply, .. }) => Some(reply),
-        None => None,
-        other => panic!("no completion: {other:?}"),
-    }
 }
 
 /// Returns the report that a client has received, perhaps among other frames.
@@ -54,15 +45,14 @@ pub(super) fn report(cluster: &mut Cluster, client: &Client) -> Value {
 #[test]
 fn a_shadow_has_no_effect_and_reports_differences() {
     let (mut cluster, mut client, mut author) = start();
-    let begun = cluster.call(&mut author, shadow("/h", "memory"));
-    assert_matches!(begun, Ok(Outcome::Waiting(_)));
+    cluster.call_waiting(&mut author, shadow("/h", "memory"));
     let rejected = cluster.call(&mut client, invoke("/h", "add"));
     assert_matches!(&rejected, Err(Refusal::Rejected { code, .. }) if code == "unknown-operation");
     assert!(cluster.state(LEADER).node("/h/total").is_none());
     cluster
         .call(&mut client, invoke("/m", "add"))
         .expect("a call of another mount");
-    assert_eq!(completion(&mut cluster, &author), None);
+    assert_eq!(cluster.next_frame(&author), None);
 
     cluster.pass_ms(1_000);
     let report = report(&mut cluster, &author);
@@ -96,9 +86,7 @@ fn r7_a_candidate_uses_a_tenth_of_the_time() {
     // The first call is compared, and another one after ten times as long.
     for pass_ms in [0, 99, 1, 0] {
         cluster.pass_ms(pass_ms);
-        cluster
-            .call(&mut client, invoke("/m", "add"))
-            .expect("a total");
+        cluster.call_ok(&mut client, invoke("/m", "add"));
     }
     cluster.pass_ms(900);
     let report = report(&mut cluster, &author);
@@ -114,8 +102,7 @@ fn there_is_one_shadow_at_a_time() {
     // It ends when nobody waits for its report.
     let closed = cluster.call(&mut author, Operation::CloseSession);
     assert_eq!(closed, Ok(Outcome::SessionClosed));
-    let second = cluster.call(&mut client, shadow("/h", "memory"));
-    assert_matches!(second, Ok(Outcome::Waiting(_)));
+    cluster.call_waiting(&mut client, shadow("/h", "memory"));
 }
 
 #[test]
@@ -142,9 +129,8 @@ fn a_shadow_ends_with_the_term_of_its_leader() {
     let (mut cluster, _, mut author) = start();
     let _ = cluster.call(&mut author, shadow("/m", "memory"));
     cluster.pass_ms(100);
-    assert_eq!(completion(&mut cluster, &author), None);
-    cluster.elect(server(3));
-    cluster.run();
-    let ended = completion(&mut cluster, &author);
-    assert_eq!(ended, Some(Err(Refusal::DeadlineExceeded)));
+    assert_eq!(cluster.next_frame(&author), None);
+    cluster.change_leader(server(3));
+    let ended = completed(cluster.next_frame(&author));
+    assert_eq!(ended, Err(Refusal::DeadlineExceeded));
 }

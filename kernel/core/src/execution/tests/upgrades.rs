@@ -5,7 +5,7 @@ use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::reply::{NodeChanges, Outcome, Refusal};
 use folkmoot_proto::{Digest, MountId};
 
-use super::clients::{self, Client, invoke};
+use super::clients::{self, Client, invoke, upload_chunk};
 use super::cluster::{Cluster, Proposals, assert_same_state, server};
 use crate::state::{Key, View};
 
@@ -16,14 +16,12 @@ fn mount(digest: Digest, config: &[u8]) -> Operation {
 /// Returns a cluster with these components, whose names end with their state versions. The first
 /// one is mounted at `/h`.
 fn with_versions(names: &[&str]) -> (Cluster, Client, Vec<Digest>) {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     let digests = names
         .iter()
         .map(|name| cluster.install(&mut client, name))
         .collect::<Vec<_>>();
-    let first = mount(digests[0], b"");
-    assert_eq!(cluster.call(&mut client, first), Ok(Outcome::Mounted));
+    cluster.mount(&mut client, "/h", digests[0]);
     (cluster, client, digests)
 }
 
@@ -41,29 +39,22 @@ fn mounted(cluster: &Cluster) -> Digest {
         .digest
 }
 
+/// Returns the state version that the last migration started from, and the mounted component.
+fn migration(cluster: &Cluster) -> (Option<u8>, Digest) {
+    (migrated_from(cluster), mounted(cluster))
+}
+
 #[test]
 fn upgrades_and_downgrades_migrate_in_their_transaction() {
     let (mut cluster, mut client, digests) = with_versions(&["hostile-1", "hostile-2"]);
     assert_eq!(migrated_from(&cluster), None);
     let entries = cluster.log.len();
-    assert_eq!(
-        cluster.call(&mut client, mount(digests[1], b"")),
-        Ok(Outcome::Mounted)
-    );
+    cluster.mount(&mut client, "/h", digests[1]);
     // One for the upgrade, and one for the event about it.
     assert_eq!(cluster.log.len(), entries + 2);
-    assert_eq!(
-        (migrated_from(&cluster), mounted(&cluster)),
-        (Some(1), digests[1])
-    );
-    assert_eq!(
-        cluster.call(&mut client, mount(digests[0], b"")),
-        Ok(Outcome::Mounted)
-    );
-    assert_eq!(
-        (migrated_from(&cluster), mounted(&cluster)),
-        (Some(2), digests[0])
-    );
+    assert_eq!(migration(&cluster), (Some(1), digests[1]));
+    cluster.mount(&mut client, "/h", digests[0]);
+    assert_eq!(migration(&cluster), (Some(2), digests[0]));
     assert_same_state(&cluster);
 }
 
@@ -74,10 +65,7 @@ fn a_migration_that_is_refused_or_faults_leaves_the_mount_as_it_was() {
     assert_matches!(rejected, Err(Refusal::Rejected { .. }));
     let faulted = cluster.call(&mut client, mount(digests[1], b"trap"));
     assert_matches!(faulted, Err(Refusal::PluginFault { .. }));
-    assert_eq!(
-        (migrated_from(&cluster), mounted(&cluster)),
-        (None, digests[0])
-    );
+    assert_eq!(migration(&cluster), (None, digests[0]));
     let called = cluster.call(&mut client, invoke("/h", "write"));
     assert_matches!(called, Ok(Outcome::Invoked(_)));
 }
@@ -86,21 +74,13 @@ fn a_migration_that_is_refused_or_faults_leaves_the_mount_as_it_was() {
 #[test]
 fn a_newer_component_converts_its_nodes_back() {
     let (mut cluster, mut client, digests) = with_versions(&["hostile-1", "hostile-back-2"]);
-    let newer = cluster.call(&mut client, mount(digests[1], b""));
-    assert_eq!(newer, Ok(Outcome::Mounted));
+    cluster.mount(&mut client, "/h", digests[1]);
     // The older component rejects its configuration after the nodes were converted back.
     let refused = cluster.call(&mut client, mount(digests[0], b"reject"));
     assert_matches!(refused, Err(Refusal::Rejected { .. }));
-    assert_eq!(
-        (migrated_from(&cluster), mounted(&cluster)),
-        (Some(1), digests[1])
-    );
-    let older = cluster.call(&mut client, mount(digests[0], b""));
-    assert_eq!(older, Ok(Outcome::Mounted));
-    assert_eq!(
-        (migrated_from(&cluster), mounted(&cluster)),
-        (Some(2), digests[0])
-    );
+    assert_eq!(migration(&cluster), (Some(1), digests[1]));
+    cluster.mount(&mut client, "/h", digests[0]);
+    assert_eq!(migration(&cluster), (Some(2), digests[0]));
     let by_newer = [1, 2, 2].map(|from| (digests[1], from));
     assert_eq!(cluster.server(server(1)).plugins.migrations, by_newer);
     assert_same_state(&cluster);
@@ -133,14 +113,8 @@ fn r14_a_checked_mount_leaves_no_trace() {
 #[test]
 fn a_component_of_the_same_state_version_migrates_nothing() {
     let (mut cluster, mut client, digests) = with_versions(&["hostile-1", "hostile-b-1"]);
-    assert_eq!(
-        cluster.call(&mut client, mount(digests[1], b"")),
-        Ok(Outcome::Mounted)
-    );
-    assert_eq!(
-        (migrated_from(&cluster), mounted(&cluster)),
-        (None, digests[1])
-    );
+    cluster.mount(&mut client, "/h", digests[1]);
+    assert_eq!(migration(&cluster), (None, digests[1]));
 }
 
 #[test]
@@ -176,15 +150,9 @@ fn r12_a_changed_mount_gets_an_event() {
 #[test]
 fn waits_and_timers_survive_an_upgrade() {
     let (mut cluster, mut client, digests) = with_versions(&["hostile-1", "hostile-2"]);
-    let waits = cluster.call(&mut client, invoke("/h", "wait"));
-    assert_matches!(waits, Ok(Outcome::Waiting(_)));
-    cluster
-        .call(&mut client, invoke("/h", "timer"))
-        .expect("set");
-    assert_eq!(
-        cluster.call(&mut client, mount(digests[1], b"")),
-        Ok(Outcome::Mounted)
-    );
+    cluster.call_waiting(&mut client, invoke("/h", "wait"));
+    cluster.call_ok(&mut client, invoke("/h", "timer"));
+    cluster.mount(&mut client, "/h", digests[1]);
     let mount = cluster.state(server(1)).mount_at("/h").expect("a mount").id;
     assert_eq!(cluster.state(server(1)).waits_of_mount(mount).len(), 1);
     cluster.pass_ms(1000);
@@ -201,10 +169,7 @@ fn r31_a_component_can_be_removed_once_no_mount_needs_it() {
     let remove = |digest| Operation::RemoveComponent { digest };
     let used = cluster.call(&mut client, remove(digests[0]));
     assert_matches!(used, Err(Refusal::ComponentInUse { .. }));
-    assert_eq!(
-        cluster.call(&mut client, mount(digests[1], b"")),
-        Ok(Outcome::Mounted)
-    );
+    cluster.mount(&mut client, "/h", digests[1]);
     let removed = cluster.call(&mut client, remove(digests[0]));
     assert_eq!(removed, Ok(Outcome::ComponentRemoved));
     let again = cluster.call(&mut client, remove(digests[0]));
@@ -214,10 +179,7 @@ fn r31_a_component_can_be_removed_once_no_mount_needs_it() {
     assert_eq!(state.counters().component_bytes, 9);
     assert_same_state(&cluster);
     let digest = cluster.install(&mut client, "hostile-1");
-    assert_eq!(
-        cluster.call(&mut client, mount(digest, b"")),
-        Ok(Outcome::Mounted)
-    );
+    cluster.mount(&mut client, "/h", digest);
 }
 
 /// The leader searches only the mounts that have events, however many there are.
@@ -234,9 +196,7 @@ fn r12_only_mounts_with_events_are_searched() {
             });
         queues
     };
-    cluster
-        .call(&mut client, invoke("/h", "timer"))
-        .expect("set");
+    cluster.call_ok(&mut client, invoke("/h", "timer"));
     cluster.server(server(1)).plugins.faults_left = 1;
     cluster.pass_ms(520);
     assert_eq!(queues(&cluster), 1);
@@ -248,19 +208,12 @@ fn r12_only_mounts_with_events_are_searched() {
 /// The digest of an upload is not verified where requests are executed, but by its examination.
 #[test]
 fn r7_the_examination_verifies_the_digest_of_an_upload() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     let digest = Digest([9; 32]);
-    let chunk = Operation::UploadChunk {
-        digest,
-        size: 5,
-        offset: 0,
-        data: b"other".to_vec(),
-    };
+    let chunk = upload_chunk(digest, 5, 0, b"other".to_vec());
     assert_eq!(cluster.call(&mut client, chunk), Ok(Outcome::ChunkStored));
     let name = "other".to_owned();
-    let waiting = cluster.call(&mut client, Operation::Install { digest, name });
-    assert_matches!(waiting, Ok(Outcome::Waiting(_)));
+    cluster.call_waiting(&mut client, Operation::Install { digest, name });
     assert!(cluster.state(server(1)).component(digest).is_none());
     assert!(cluster.state(server(1)).upload(digest).is_none());
 }
@@ -285,16 +238,7 @@ fn a_mount_does_not_inherit_the_health_of_a_discarded_one() {
     cluster.proposed.clear();
     // The batches behind it are refused as well.
     for _ in 0..8 {
-        let term = folkmoot_proto::Term(2);
-        let last_appended = folkmoot_proto::LogIndex(cluster.log.len() as u64);
-        cluster.consensus(
-            server(1),
-            crate::consensus::ConsensusEvent::ProposeRefused {
-                reason: crate::consensus::ProposeRefused::Full,
-                term,
-                last_appended,
-            },
-        );
+        cluster.refuse(crate::consensus::ProposeRefused::Full);
     }
     cluster.run();
     cluster.proposals = Proposals::Commit;

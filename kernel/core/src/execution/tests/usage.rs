@@ -9,8 +9,7 @@ use crate::state::View;
 
 #[test]
 fn the_leader_counts_the_calls_of_each_mount() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(2));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     cluster.install_and_mount(&mut client, "memory", "/m");
     cluster.install_and_mount(&mut client, "hostile", "/h");
     cluster.server(server(1)).plugins.micros = 5;
@@ -48,8 +47,7 @@ fn the_leader_counts_the_calls_of_each_mount() {
 
 #[test]
 fn the_figures_of_the_last_mount_end_with_it() {
-    let mut cluster = Cluster::new(3);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(3, server(1));
     cluster.install_and_mount(&mut client, "memory", "/m");
     let _ = cluster.call(&mut client, invoke("/m", "add"));
     cluster.pass_ms(100);

@@ -46,8 +46,7 @@ fn sequence(reply: Reply) -> Option<u32> {
 /// it: it does not have the number of the request.
 #[test]
 fn r10_the_result_of_a_call_is_kept_until_it_is_acknowledged() {
-    let mut cluster = Cluster::new(3);
-    let mut operator = cluster.open(server(1));
+    let (mut cluster, mut operator) = Cluster::with_client(3, server(1));
     cluster.install_and_mount(&mut operator, "lock", "/lock");
     let mut client = cluster.open(server(2));
     let call = |identities: &[Identity]| {
@@ -96,21 +95,17 @@ fn r10_the_result_of_a_call_is_kept_until_it_is_acknowledged() {
         }],
         version: None,
     };
-    cluster.call(&mut moved, write(&[], list)).unwrap();
+    cluster.call_ok(&mut moved, write(&[], list));
     let forbidden = cluster.call(&mut moved, call(&[]));
     let path = "/lock".to_owned();
     assert_eq!(forbidden, Err(Refusal::Forbidden { path }));
-    cluster
-        .call(&mut moved, invoke("/lock", "release"))
-        .unwrap();
-    let permitted = cluster.call(&mut moved, call(&[ann()]));
-    assert_matches!(permitted, Ok(Outcome::Waiting(_)));
+    cluster.call_ok(&mut moved, invoke("/lock", "release"));
+    cluster.call_waiting(&mut moved, call(&[ann()]));
 }
 
 #[test]
 fn a_copy_cannot_change_the_kernels_own_nodes() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     let path = "/folkmoot".to_owned();
     let count = WriteOperation::CountChildren { path, children: 1 };
     for operation in [count, WriteOperation::Copy(node("/folkmoot"))] {
@@ -121,10 +116,9 @@ fn a_copy_cannot_change_the_kernels_own_nodes() {
 
 #[test]
 fn a_sequence_number_counts_all_children_that_the_parent_has_had() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     for path in ["/q", "/q/other", "/q/gone"] {
-        cluster.call(&mut client, create(path)).unwrap();
+        cluster.call_ok(&mut client, create(path));
     }
     let sequential = |cluster: &mut Cluster, client: &mut _| {
         let new = NewNode {
@@ -138,15 +132,14 @@ fn a_sequence_number_counts_all_children_that_the_parent_has_had() {
         path: "/q/gone".to_owned(),
         version: None,
     };
-    cluster.call(&mut client, write(&[], delete)).unwrap();
+    cluster.call_ok(&mut client, write(&[], delete));
     assert_eq!(sequential(&mut cluster, &mut client), Some(3));
     assert!(cluster.state(server(1)).node("/q/n-0000000003").is_some());
 }
 
 #[test]
 fn containers_without_children_and_old_nodes_are_deleted() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     let lives = [
         ("/container", Life::Container),
         ("/fresh", Life::Container),
@@ -156,11 +149,9 @@ fn containers_without_children_and_old_nodes_are_deleted() {
     for (path, life) in lives {
         let new = NewNode { life, ..node(path) };
         let created = write(&[], WriteOperation::Create(new));
-        cluster.call(&mut client, created).unwrap();
+        cluster.call_ok(&mut client, created);
     }
-    cluster
-        .call(&mut client, create("/container/child"))
-        .unwrap();
+    cluster.call_ok(&mut client, create("/container/child"));
     cluster.pass_ms(61_000);
     cluster.run();
     let exists = |cluster: &Cluster, path: &str| cluster.state(server(1)).node(path).is_some();
@@ -172,7 +163,7 @@ fn containers_without_children_and_old_nodes_are_deleted() {
         version: None,
     };
     let mut client = cluster.open(server(1));
-    cluster.call(&mut client, write(&[], delete)).unwrap();
+    cluster.call_ok(&mut client, write(&[], delete));
     cluster.pass_ms(61_000);
     cluster.run();
     assert!(!exists(&cluster, "/container"));

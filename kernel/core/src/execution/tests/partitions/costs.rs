@@ -3,7 +3,7 @@
 
 use folkmoot_proto::RequestId;
 use folkmoot_proto::client::{NodeKind, NotAdmitted, Operation, ServerFrame, TreeOperation};
-use folkmoot_proto::group::{GroupOperation, MemberSpec};
+use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::limits::{
     Limits, MAP_PARTITIONS_MAX, MAP_PERMITS_MAX, MULTI_OPERATIONS_MAX, PARTITIONS_MAX,
     PERMIT_MEMBERS_MAX, PERMIT_MS_MAX, SESSION_MEMBERSHIPS_MAX, TXN_BYTES_MIN,
@@ -11,22 +11,15 @@ use folkmoot_proto::limits::{
 use folkmoot_proto::partition::{Layout, MapConfig, MapOperation, PartitionId};
 use folkmoot_proto::reply::{Outcome, Refusal};
 
-use crate::execution::tests::clients::{Client, create, replies};
+use crate::execution::tests::clients::{Client, create, join_at, of_map, of_member, replies};
 use crate::execution::tests::cluster::{Cluster, Proposals, server};
 use crate::state::View;
 
 const LARGEST: u32 = MAP_PARTITIONS_MAX as u32;
 
-fn map(group: &str, operation: MapOperation) -> Operation {
-    Operation::Map {
-        group: group.to_owned(),
-        operation,
-    }
-}
-
 fn create_map(group: &str, partitions: u32) -> Operation {
     let (config, layout) = (MapConfig::default(), Layout::Ranges(partitions));
-    map(group, MapOperation::Create { config, layout })
+    of_map(group, MapOperation::Create { config, layout })
 }
 
 fn touched(cluster: &mut Cluster) -> u64 {
@@ -42,7 +35,7 @@ fn r7_a_large_map_ends_the_step_and_fills_the_overlay() {
     cluster.proposals = Proposals::Hold;
     for (group, client) in &mut clients {
         cluster.send(client, create_map(group, LARGEST));
-        cluster.send(client, map(group, MapOperation::Remove));
+        cluster.send(client, of_map(group, MapOperation::Remove));
     }
     cluster.turn_after(0, server(1));
     assert_eq!(executed(&mut cluster), 1, "in one step");
@@ -56,15 +49,13 @@ fn r7_a_large_map_ends_the_step_and_fills_the_overlay() {
 /// client's request comes after the first of them, and not after all.
 #[test]
 fn r7_requests_on_large_maps_do_not_delay_other_clients() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     let mut other = cluster.open(server(1));
     for _ in 0..100 {
         cluster.send(&mut client, create_map("g", LARGEST));
-        cluster.send(&mut client, map("g", MapOperation::Remove));
+        cluster.send(&mut client, of_map("g", MapOperation::Remove));
     }
-    cluster.send(&mut other, create("/b"));
-    cluster.run();
+    cluster.submit(&mut other, create("/b"));
     assert_eq!(replies(&cluster.frames(&other)).len(), 1);
     let frames = cluster.frames(&client);
     assert_eq!(replies(&frames).len(), 1, "only the first one is executed");
@@ -74,7 +65,7 @@ fn r7_requests_on_large_maps_do_not_delay_other_clients() {
     };
     assert!(frames.iter().any(overloaded), "the client must try again");
     cluster.pass_ms(5_000);
-    let removed = cluster.call_again(&mut at_next(client, 2), map("g", MapOperation::Remove));
+    let removed = cluster.call_again(&mut at_next(client, 2), of_map("g", MapOperation::Remove));
     assert_eq!(removed, Ok(Outcome::MapChanged));
 }
 
@@ -82,21 +73,18 @@ fn r7_requests_on_large_maps_do_not_delay_other_clients() {
 /// kernel's own plan takes only 60 bytes, and causes one.
 #[test]
 fn r7_a_pause_follows_only_a_small_expensive_request() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     let ephemeral = |number: usize| {
         TreeOperation::create(format!("/n{number}"), vec![7; 1_000], NodeKind::EPHEMERAL)
     };
     let operations = (0..MULTI_OPERATIONS_MAX).map(ephemeral).collect();
     cluster.send(&mut client, Operation::Multi(operations));
-    cluster.send(&mut client, create_map("g", 16 * 1024));
-    cluster.run();
+    cluster.submit(&mut client, create_map("g", 16 * 1024));
     assert_eq!(replies(&cluster.frames(&client)).len(), 2);
     cluster.pass_ms(1_000);
-    let plan = || map("g", MapOperation::Plan { policy: None });
+    let plan = || of_map("g", MapOperation::Plan { policy: None });
     cluster.send(&mut client, plan());
-    cluster.send(&mut client, plan());
-    cluster.run();
+    cluster.submit(&mut client, plan());
     assert_eq!(replies(&cluster.frames(&client)).len(), 1);
 }
 
@@ -122,7 +110,7 @@ fn r5_the_partitions_of_all_maps_share_a_limit() {
     let refused = cluster.call(&mut client, create_map("h", 1));
     let actual = limit + 1;
     assert_eq!(refused, Err(Refusal::TooManyPartitions { limit, actual }));
-    let removed = cluster.call(&mut client, map("g0", MapOperation::Remove));
+    let removed = cluster.call(&mut client, of_map("g0", MapOperation::Remove));
     assert_eq!(removed, Ok(Outcome::MapChanged));
     let mut client = cluster.open(server(1));
     let created = cluster.call(&mut client, create_map("h", 1));
@@ -137,8 +125,7 @@ fn r5_the_partitions_of_all_maps_share_a_limit() {
 /// time.
 #[test]
 fn r7_freezing_a_map_does_not_examine_all_partitions() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     let partitions = 10_000;
     let created = cluster.call(&mut client, create_map("g", partitions));
     assert_eq!(created, Ok(Outcome::MapChanged));
@@ -146,7 +133,7 @@ fn r7_freezing_a_map_does_not_examine_all_partitions() {
     let before = touched(&mut cluster);
     for number in 0..20 {
         let frozen = number % 2 == 0;
-        let changed = cluster.call(&mut client, map("g", MapOperation::Freeze { frozen }));
+        let changed = cluster.call(&mut client, of_map("g", MapOperation::Freeze { frozen }));
         assert_eq!(changed, Ok(Outcome::MapChanged));
     }
     let keys = touched(&mut cluster) - before;
@@ -159,8 +146,7 @@ fn r7_freezing_a_map_does_not_examine_all_partitions() {
 /// The log gets the name of the member that joins, and not those of all others again.
 #[test]
 fn r5_a_member_that_joins_a_large_group_does_not_log_all_names() {
-    let mut cluster = Cluster::new(1);
-    let mut client = cluster.open(server(1));
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     let created = cluster.call(&mut client, create_map("g", 1));
     assert_eq!(created, Ok(Outcome::MapChanged));
     let mut bytes = Vec::new();
@@ -169,12 +155,9 @@ fn r5_a_member_that_joins_a_large_group_does_not_log_all_names() {
             client = cluster.open(server(1));
         }
         let before = cluster.log.len();
-        let join = GroupOperation::Join {
-            spec: MemberSpec::at("a"),
-            predecessor: None,
-        };
+        let join = join_at("a", None);
         let name = format!("{}{number:03}", "n".repeat(100));
-        let joined = cluster.call(&mut client, of_group(&name, join));
+        let joined = cluster.call(&mut client, of_member("g", &name, join));
         assert_eq!(joined, Ok(Outcome::GroupChanged));
         bytes.push(cluster.log[before].payload.len());
     }
@@ -202,11 +185,8 @@ fn r42_permits_leave_room_for_the_steps_of_their_map() {
         let mut worker = cluster.open_for(server(1), 300_000);
         for place in 0..SESSION_MEMBERSHIPS_MAX {
             let name = format!("w{number}-{place}");
-            let join = GroupOperation::Join {
-                spec: MemberSpec::at("a"),
-                predecessor: None,
-            };
-            let joined = cluster.call(&mut worker, of_group(&name, join));
+            let join = join_at("a", None);
+            let joined = cluster.call(&mut worker, of_member("g", &name, join));
             assert_eq!(joined, Ok(Outcome::GroupChanged));
             names.push(name);
         }
@@ -218,10 +198,8 @@ fn r42_permits_leave_room_for_the_steps_of_their_map() {
         ..MapConfig::default()
     };
     let layout = Layout::Ranges(1);
-    let created = cluster.call(
-        &mut admin,
-        map("g", MapOperation::Create { config, layout }),
-    );
+    let operation = of_map("g", MapOperation::Create { config, layout });
+    let created = cluster.call(&mut admin, operation);
     assert_eq!(created, Ok(Outcome::MapChanged));
     cluster.pass_ms(1_000);
     let first = owner(&cluster);
@@ -230,27 +208,17 @@ fn r42_permits_leave_room_for_the_steps_of_their_map() {
     for _ in 0..MAP_PERMITS_MAX {
         let members = members.clone();
         let ttl_ms = PERMIT_MS_MAX;
-        let permitted = cluster.call(
-            &mut admin,
-            map("g", MapOperation::Permit { members, ttl_ms }),
-        );
+        let operation = of_map("g", MapOperation::Permit { members, ttl_ms });
+        let permitted = cluster.call(&mut admin, operation);
         assert_matches!(permitted, Ok(Outcome::Permitted { .. }));
     }
     let place = names.iter().position(|name| *name == first);
     let worker = place.expect("a name") / SESSION_MEMBERSHIPS_MAX;
-    let leave = of_group(&first, GroupOperation::Leave);
+    let leave = of_member("g", &first, GroupOperation::Leave);
     let left = cluster.call(&mut workers[worker], leave);
     assert_eq!(left, Ok(Outcome::GroupChanged));
     cluster.pass_ms(3_000);
     assert_ne!(owner(&cluster), first);
-}
-
-fn of_group(name: &str, operation: GroupOperation) -> Operation {
-    Operation::Group {
-        group: "g".to_owned(),
-        member: name.to_owned(),
-        operation,
-    }
 }
 
 /// Returns the owner of the map's first partition.

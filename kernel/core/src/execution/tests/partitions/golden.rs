@@ -7,6 +7,7 @@ use folkmoot_proto::client::Operation;
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{Digest, RequestId, zookeeper};
 
+use super::super::clients::upload_chunk;
 use super::*;
 use crate::execution::tests::clients::{create, create_ephemeral, invoke};
 use crate::log::{decode_state_meta, encode_state_meta};
@@ -46,12 +47,7 @@ fn state_with_every_record() -> State {
     cluster.raise_feature_level();
     let process = ClientProcess::new(Some("host".to_owned()), 7, Some("job".to_owned()));
     let mut client = cluster.open_as(process.at("127.0.0.1:9".parse().expect("an address")));
-    let upload = Operation::UploadChunk {
-        digest: Digest([9; 32]),
-        size: 4,
-        offset: 0,
-        data: vec![1; 4],
-    };
+    let upload = upload_chunk(Digest([9; 32]), 4, 0, vec![1; 4]);
     for operation in [
         create("/a"),
         create_ephemeral("/a/b"),

@@ -8,18 +8,16 @@ use folkmoot_proto::partition::{MapOperation, PartitionId, PartitionLoad};
 use folkmoot_proto::{ServerId, Zxid};
 
 use super::super::cluster::server;
+use super::super::policies::{table, trapped};
 use super::plans::{
     assign, everything_to_the_first, keeps_all, planned_by, plans_for, strings, u32s, with_policy,
 };
 use super::{GROUP, Shards, config};
-use crate::policy::{Cells, PolicyAnswer, PolicyCall, PolicyCallId, PolicyFailure, Table};
+use crate::policy::{Cells, PolicyAnswer, PolicyCall, PolicyCallId, Table};
 
 /// Returns the load and age of each partition in a question, if it has these columns.
 fn shown(call: &PolicyCall) -> Option<Vec<(f64, u64)>> {
-    let mut tables = call.tables.iter().flatten();
-    let table = tables
-        .find(|table| table.name == "partitions")
-        .expect("a table");
+    let table = table(call, "partitions");
     match (table.column("load"), table.column("load-age")) {
         (Some(Cells::F64s(loads)), Some(Cells::U64s(ages))) => {
             assert_eq!(
@@ -61,8 +59,7 @@ impl Shards {
         let worker = self.workers.get(name).expect("a worker").clone();
         let group = group.to_owned();
         let frame = ClientFrame::Loads { group, loads };
-        self.cluster.frame(worker.server, worker.stream, frame);
-        self.cluster.run();
+        self.cluster.tell(&worker, frame);
     }
 
     pub(super) fn send_load(&mut self, name: &str, partition: u32, token: Zxid, load: u64) {
@@ -90,7 +87,7 @@ impl Shards {
     /// Same as [`Shards::next_question`], with the id of the question.
     fn next_call(&mut self, within_ms: u64) -> Option<(u64, (ServerId, PolicyCallId), PolicyCall)> {
         for passed in (0..=within_ms).step_by(100) {
-            if let Some((at, id, call)) = self.questions().pop() {
+            if let Some((at, id, call)) = self.cluster.questions().pop() {
                 return Some((passed, (at, id), call));
             }
             self.pass(100);
@@ -104,8 +101,8 @@ impl Shards {
         within_ms: u64,
         policy: impl Fn(&PolicyCall) -> PolicyAnswer,
     ) -> Option<(u64, PolicyCall)> {
-        let (passed, asked, call) = self.next_call(within_ms)?;
-        self.answer(asked, policy(&call));
+        let (passed, (at, id), call) = self.next_call(within_ms)?;
+        self.cluster.answer(at, id, policy(&call));
         Some((passed, call))
     }
 }
@@ -185,7 +182,7 @@ fn a_new_leader_has_no_loads_until_they_are_reported() {
     shards.measure(0, 3);
     let (_, call) = shards.answer_next(15_000, keeps_all).expect("a question");
     assert_eq!(shown(&call).expect("loads")[0].0, 3.0);
-    shards.elect(server(2));
+    shards.cluster.change_leader(server(2));
     let (_, call) = shards.answer_next(1_000, keeps_all).expect("a question");
     assert_eq!((trigger(&call), shown(&call)), ("request", None));
     shards.measure(0, 4);
@@ -246,10 +243,10 @@ fn a_policy_that_moves_for_new_loads_is_not_at_fault() {
     let mut shards = settled(1, 2);
     shards.measure(0, 1);
     // Other loads arrive while the policy plans.
-    let (_, asked, call) = shards.next_call(15_000).expect("a question");
+    let (_, (at, id), call) = shards.next_call(15_000).expect("a question");
     let plan = by_load(&call);
     shards.measure(0, 2);
-    shards.answer(asked, plan);
+    shards.cluster.answer(at, id, plan);
     shards.pass(1_000);
     assert_eq!(shards.owner_name(0).as_deref(), Some("b"));
     assert_eq!(shards.next_question(5_000), None, "there are new loads");
@@ -281,8 +278,7 @@ fn a_policy_that_keeps_moving_for_the_same_loads_is_no_longer_asked() {
     };
     assert!(shards.answer_next(15_000, elsewhere).is_some());
     shards.answer_all(elsewhere);
-    let breaker = shards.map().1.breaker.expect("an open breaker");
-    assert!(breaker.contains("keeps moving partitions"), "{breaker}");
+    shards.assert_breaker("keeps moving partitions");
     shards.measure(0, 2);
     assert_eq!(
         shards.next_question(30_000),
@@ -336,12 +332,8 @@ fn a_policy_can_ask_to_be_called_again_within_limits() {
 fn a_policy_that_keeps_faulting_on_loads_is_no_longer_asked() {
     let mut shards = settled(1, 1);
     shards.measure(0, 1);
-    let fault = || PolicyFailure::Fault {
-        kind: "trap".to_owned(),
-        message: "it trapped".to_owned(),
-    };
-    assert!(shards.answer_next(15_000, |_| Err(fault())).is_some());
-    shards.answer_all(|_| Err(fault()));
+    assert!(shards.answer_next(15_000, |_| Err(trapped())).is_some());
+    shards.answer_all(|_| Err(trapped()));
     assert!(shards.map().1.breaker.is_some());
     shards.measure(0, 2);
     assert_eq!(shards.next_question(30_000), None);

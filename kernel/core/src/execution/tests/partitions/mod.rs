@@ -16,16 +16,15 @@ use folkmoot_proto::client::Operation;
 use folkmoot_proto::group::{GroupOperation, MemberSpec};
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::partition::{
-    Assignment, Layout, MapConfig, MapOperation, MapRecord, MovePhase, Owner, PartitionId,
+    Assignment, Layout, MapConfig, MapOperation, MapRecord, Move, MovePhase, Owner, PartitionId,
     PartitionRecord, PartitionReport,
 };
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
-use folkmoot_proto::{MapId, ServerId, Zxid};
+use folkmoot_proto::{MapId, Zxid};
 
-use super::clients::Client;
+use super::clients::{Client, of_map, of_member};
 use super::cluster::{Cluster, server};
-use crate::execution::ExecutionAction;
-use crate::policy::{PolicyAnswer, PolicyCall, PolicyCallId};
+use crate::policy::{PolicyAnswer, PolicyCall};
 use crate::state::View;
 
 const GROUP: &str = "shards";
@@ -49,10 +48,19 @@ fn config() -> MapConfig {
 }
 
 fn map_operation(operation: MapOperation) -> Operation {
-    Operation::Map {
-        group: GROUP.to_owned(),
-        operation,
+    of_map(GROUP, operation)
+}
+
+fn move_to(partition: u32, names: &[&str]) -> MapOperation {
+    MapOperation::Move {
+        partition: PartitionId(partition),
+        members: names.iter().map(|&name| name.to_owned()).collect(),
     }
+}
+
+/// Returns the other one of the workers `a` and `b`.
+fn other_than(name: &str) -> &'static str {
+    if name == "a" { "b" } else { "a" }
 }
 
 impl Shards {
@@ -60,6 +68,13 @@ impl Shards {
     fn new(config: MapConfig, partitions: u32, workers: usize) -> Self {
         let mut shards = Self::without_map(workers);
         shards.create(config, partitions);
+        shards
+    }
+
+    /// Same as [`Shards::new`], half a second later.
+    fn running(config: MapConfig, partitions: u32, workers: usize) -> Self {
+        let mut shards = Self::new(config, partitions, workers);
+        shards.pass(500);
         shards
     }
 
@@ -93,6 +108,23 @@ impl Shards {
         self.cluster.call(&mut self.admin, map_operation(operation))
     }
 
+    /// Sends an operator's request.
+    fn call(&mut self, operation: Operation) -> Reply {
+        self.cluster.call(&mut self.admin, operation)
+    }
+
+    #[track_caller]
+    fn assert_refused(&mut self, operation: MapOperation, code: &str) {
+        let reply = self.ask(operation);
+        assert!(refused_as(&reply, code), "{reply:?}");
+    }
+
+    #[track_caller]
+    fn assert_breaker(&self, reason: &str) {
+        let breaker = self.map().1.breaker.expect("an open breaker");
+        assert!(breaker.contains(reason), "{breaker}");
+    }
+
     fn label(&mut self, partitions: &[u32], label: &str) -> Reply {
         self.ask(MapOperation::Label {
             partitions: partitions.iter().copied().map(PartitionId).collect(),
@@ -101,11 +133,7 @@ impl Shards {
     }
 
     fn group(&mut self, name: &str, operation: GroupOperation) -> Reply {
-        let group = Operation::Group {
-            group: GROUP.to_owned(),
-            member: name.to_owned(),
-            operation,
-        };
+        let group = of_member(GROUP, name, operation);
         match self.workers.get_mut(name) {
             Some(worker) => self.cluster.call_again(worker, group),
             None => self.cluster.call(&mut self.admin, group),
@@ -114,11 +142,7 @@ impl Shards {
 
     /// Sends an operator's request about a member.
     fn ask_group(&mut self, name: &str, operation: GroupOperation) -> Reply {
-        let group = Operation::Group {
-            group: GROUP.to_owned(),
-            member: name.to_owned(),
-            operation,
-        };
+        let group = of_member(GROUP, name, operation);
         self.cluster.call(&mut self.admin, group)
     }
 
@@ -197,22 +221,22 @@ impl Shards {
     /// Returns the reports that a worker should send.
     fn due_reports(&self, name: &str) -> Vec<PartitionReport> {
         let (map, record) = self.map();
-        let number = record.members.iter().position(|of| of == name);
+        let number = record.members.iter().position(|member| member == name);
         let number = u32::try_from(number.expect("a number")).expect("few members");
-        let is_me = |of: folkmoot_proto::partition::MemberIndex| of.0 == number;
+        let is_me = |member: folkmoot_proto::partition::MemberIndex| member.0 == number;
         let view = self.view();
         let mut due = Vec::new();
         for partition in view.moving(map) {
-            let of = self.assignment(partition);
-            let movement = of.movement.as_ref().expect("it moves");
-            let unready = of.replicas.iter().any(|it| is_me(it.member) && !it.ready);
-            if unready {
+            let assignment = self.assignment(partition);
+            let movement = assignment.movement.as_ref().expect("it moves");
+            let mut replicas = assignment.replicas.iter();
+            if replicas.any(|it| is_me(it.member) && !it.ready) {
                 due.push(PartitionReport::Ready {
                     partition,
                     movement: movement.id,
                 });
             }
-            if let Some(owner) = of.owner
+            if let Some(owner) = assignment.owner
                 && movement.phase == MovePhase::Revoking
                 && is_me(owner.member)
             {
@@ -258,6 +282,19 @@ impl Shards {
         self.partition(partition).assignment
     }
 
+    /// Returns the members that have a replica of the first partition, by their numbers.
+    fn replicas(&self) -> Vec<u32> {
+        let replicas = self.assignment(PartitionId(0)).replicas.into_iter();
+        let mut members: Vec<u32> = replicas.map(|replica| replica.member.0).collect();
+        members.sort_unstable();
+        members
+    }
+
+    fn movement(&self, partition: u32) -> Move {
+        let assignment = self.assignment(PartitionId(partition));
+        assignment.movement.expect("a move")
+    }
+
     /// Returns the owner of a partition and its name, if the owner is valid.
     fn owner(&self, partition: u32) -> Option<(String, Owner)> {
         let owner = self.assignment(PartitionId(partition)).owner?;
@@ -290,32 +327,11 @@ impl Shards {
         self.counts().values().sum()
     }
 
-    fn elect(&mut self, id: ServerId) {
-        self.cluster.elect(id);
-        self.cluster.run();
-    }
-
-    /// Returns the questions to policies since the last call.
-    fn questions(&mut self) -> Vec<(ServerId, PolicyCallId, PolicyCall)> {
-        let others = core::mem::take(&mut self.cluster.others);
-        let question = |(id, action)| match action {
-            ExecutionAction::AskPolicy { id: call, call: of } => Some((id, call, *of)),
-            _ => None,
-        };
-        others.into_iter().filter_map(question).collect()
-    }
-
-    fn answer(&mut self, (at, id): (ServerId, PolicyCallId), answer: PolicyAnswer) {
-        let now = self.cluster.now();
-        let execution = &mut self.cluster.server(at).execution;
-        execution.handle_policy(now, id, answer);
-    }
-
     /// Answers the waiting questions, and returns their number.
     fn answer_waiting(&mut self, mut policy: impl FnMut(&PolicyCall) -> PolicyAnswer) -> usize {
-        let questions = self.questions();
+        let questions = self.cluster.questions();
         for (at, id, call) in &questions {
-            self.answer((*at, *id), policy(call));
+            self.cluster.answer(*at, *id, policy(call));
         }
         questions.len()
     }

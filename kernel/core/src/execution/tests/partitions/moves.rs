@@ -8,17 +8,10 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::reply::{Outcome, Refusal};
 
-use super::super::clients::create;
+use super::super::clients::{create, join_at, of_member};
 use super::super::cluster::{Proposals, assert_same_state, server};
-use super::{GROUP, Shards, config, refused_as};
+use super::{GROUP, Shards, config, move_to, other_than, refused_as};
 use crate::state::View;
-
-fn move_to(partition: u32, names: &[&str]) -> MapOperation {
-    MapOperation::Move {
-        partition: PartitionId(partition),
-        members: names.iter().map(|&name| name.to_owned()).collect(),
-    }
-}
 
 /// Returns two workers and one partition. Its owner `a` has been asked to release it, and does not
 /// respond.
@@ -27,8 +20,7 @@ fn revoking() -> Shards {
 }
 
 fn revoking_with(config: MapConfig) -> Shards {
-    let mut shards = Shards::new(config, 1, 1);
-    shards.pass(500);
+    let mut shards = Shards::running(config, 1, 1);
     assert_eq!(shards.owner_name(0).as_deref(), Some("a"));
     shards.join("b");
     shards.obedient = false;
@@ -77,8 +69,7 @@ pub(in crate::execution::tests) fn r33_a_write_of_a_former_owner_is_refused() {
 
 #[test]
 pub(in crate::execution::tests) fn r34_a_returning_member_gets_its_partitions_with_new_tokens() {
-    let mut shards = Shards::new(config(), 4, 2);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 4, 2);
     let mine: Vec<u32> = (0..4)
         .filter(|it| shards.owner_name(*it).as_deref() == Some("a"))
         .collect();
@@ -104,15 +95,11 @@ pub(in crate::execution::tests) fn r34_a_returning_member_gets_its_partitions_wi
 /// A member whose session was closed by another process may rely on its lease for one timeout.
 #[test]
 fn r34_partitions_wait_for_the_lease_of_a_member_that_was_taken_over() {
-    let mut shards = Shards::new(config(), 1, 1);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 1, 1);
     let paused = shards.workers.remove("a").expect("a worker");
     let successor = shards.cluster.open(server(3));
     shards.workers.insert("a".to_owned(), successor);
-    let join = GroupOperation::Join {
-        spec: folkmoot_proto::group::MemberSpec::at("a"),
-        predecessor: Some(paused.secret),
-    };
+    let join = join_at("a", Some(paused.secret));
     assert_eq!(shards.group("a", join), Ok(Outcome::GroupChanged));
     shards.pass(9_000);
     assert_eq!(
@@ -129,28 +116,18 @@ fn r34_partitions_wait_for_the_lease_of_a_member_that_was_taken_over() {
 /// since.
 #[test]
 fn r34_a_fence_counts_from_its_execution() {
-    let mut shards = Shards::new(config(), 1, 1);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 1, 1);
     let paused = shards.workers.remove("a").expect("a worker");
     let mut successor = shards.cluster.open(server(3));
     let mut admin = shards.admin.clone();
     shards.cluster.proposals = Proposals::Hold;
     // As many batches as can be in flight, and one that stays open.
     for path in ["/one", "/two", "/three"] {
-        shards.cluster.send(&mut admin, create(path));
-        shards.cluster.run();
+        shards.cluster.submit(&mut admin, create(path));
     }
     shards.cluster.pass_ms(4_000);
-    let join = folkmoot_proto::client::Operation::Group {
-        group: GROUP.to_owned(),
-        member: "a".to_owned(),
-        operation: GroupOperation::Join {
-            spec: folkmoot_proto::group::MemberSpec::at("a"),
-            predecessor: Some(paused.secret),
-        },
-    };
-    shards.cluster.send(&mut successor, join);
-    shards.cluster.run();
+    let join = of_member(GROUP, "a", join_at("a", Some(paused.secret)));
+    shards.cluster.submit(&mut successor, join);
     shards.cluster.proposals = Proposals::Commit;
     shards.cluster.take_all();
     shards.cluster.run();
@@ -185,10 +162,7 @@ fn r34_a_takeover_fences_all_memberships_of_the_session() {
     }
     shards.workers.insert("a".to_owned(), both);
     for name in ["a", "b"] {
-        let join = GroupOperation::Join {
-            spec: folkmoot_proto::group::MemberSpec::at(name),
-            predecessor: None,
-        };
+        let join = join_at(name, None);
         if name == "b" {
             let one = shards.workers.remove("a").expect("a worker");
             shards.workers.insert("b".to_owned(), one);
@@ -205,10 +179,7 @@ fn r34_a_takeover_fences_all_memberships_of_the_session() {
         let successor = shards.cluster.open_for(server(3), 2_000);
         let known = core::mem::replace(&mut secret, successor.secret);
         shards.workers.insert("a".to_owned(), successor);
-        let join = GroupOperation::Join {
-            spec: folkmoot_proto::group::MemberSpec::at("a"),
-            predecessor: Some(known),
-        };
+        let join = join_at("a", Some(known));
         assert_eq!(shards.group("a", join), Ok(Outcome::GroupChanged));
     }
     shards.pass(9_000);
@@ -220,10 +191,7 @@ fn r34_a_takeover_fences_all_memberships_of_the_session() {
     let forgotten = shards.ask_group("b", GroupOperation::Forget);
     assert!(refused_as(&forgotten, "bad-member"), "{forgotten:?}");
     shards.pass(2_000);
-    assert_eq!(
-        shards.counts().into_iter().collect::<Vec<_>>(),
-        [("a".to_owned(), 2)]
-    );
+    assert_eq!(shards.counts(), [("a".to_owned(), 2)].into());
 }
 
 #[test]
@@ -234,14 +202,14 @@ pub(in crate::execution::tests) fn r35_an_owner_loses_a_partition_by_force_only_
         ..config()
     });
     shards.pass(6_000);
-    shards.elect(server(2));
+    shards.cluster.change_leader(server(2));
     shards.pass(7_000);
     assert_eq!(
         shards.owner_name(0).as_deref(),
         Some("a"),
         "late, but its lease continues"
     );
-    let movement = shards.assignment(PartitionId(0)).movement.expect("a move");
+    let movement = shards.movement(0);
     assert_eq!(movement.phase, MovePhase::Revoking);
     shards.pass(4_000);
     let (name, owner) = shards.owner(0).expect("an owner");
@@ -267,11 +235,7 @@ fn r35_an_owner_whose_session_ends_is_replaced_immediately() {
 #[test]
 pub(in crate::execution::tests) fn r36_reports_about_an_older_move_are_ignored() {
     let mut shards = revoking();
-    let first = shards
-        .assignment(PartitionId(0))
-        .movement
-        .expect("a move")
-        .id;
+    let first = shards.movement(0).id;
     let token = shards.token(0);
     // The target has failed. When the owner releases the partition, it gets it back with a new
     // token.
@@ -299,23 +263,15 @@ pub(in crate::execution::tests) fn r36_a_move_that_revokes_cannot_be_cancelled()
     let cancel = MapOperation::CancelMove {
         partition: PartitionId(0),
     };
-    let refused = shards.ask(cancel);
-    assert!(refused_as(&refused, "partition-busy"), "{refused:?}");
-    assert_eq!(
-        shards
-            .assignment(PartitionId(0))
-            .movement
-            .map(|it| it.phase),
-        Some(MovePhase::Revoking)
-    );
+    shards.assert_refused(cancel, "partition-busy");
+    assert_eq!(shards.movement(0).phase, MovePhase::Revoking);
 }
 
 #[test]
 fn a_move_that_prepares_is_cancelled() {
-    let mut shards = Shards::new(MapConfig::default(), 1, 2);
-    shards.pass(500);
+    let mut shards = Shards::running(MapConfig::default(), 1, 2);
     let (name, owner) = shards.owner(0).expect("an owner");
-    let other = if name == "a" { "b" } else { "a" };
+    let other = other_than(&name);
     shards.obedient = false;
     assert_eq!(shards.ask(move_to(0, &[other])), Ok(Outcome::MapChanged));
     let cancel = MapOperation::CancelMove {
@@ -329,12 +285,11 @@ fn a_move_that_prepares_is_cancelled() {
 
 #[test]
 pub(in crate::execution::tests) fn r38_a_member_that_returns_in_time_gets_the_same_partitions() {
-    let mut shards = Shards::new(config(), 6, 3);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 6, 3);
     let before: Vec<_> = (0..6).map(|it| shards.owner_name(it)).collect();
     shards.close("b");
     // A new leader also finds it offline, and moves nothing.
-    shards.elect(server(2));
+    shards.cluster.change_leader(server(2));
     shards.pass(20_000);
     assert_eq!(shards.owned(), 4, "no other member has its partitions");
     shards.join("b");
@@ -345,8 +300,7 @@ pub(in crate::execution::tests) fn r38_a_member_that_returns_in_time_gets_the_sa
 
 #[test]
 fn r38_a_member_that_stays_away_is_replaced() {
-    let mut shards = Shards::new(config(), 6, 3);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 6, 3);
     shards.close("b");
     shards.pass(31_000);
     assert_eq!(shards.owned(), 6);
@@ -356,8 +310,7 @@ fn r38_a_member_that_stays_away_is_replaced() {
 /// Steps in an overlay that is discarded are taken again (rule R3).
 #[test]
 fn r03_a_refused_step_is_taken_again() {
-    let mut shards = Shards::new(config(), 6, 3);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 6, 3);
     shards.close("b");
     shards.pass(29_000);
     assert_eq!(shards.owned(), 4);
@@ -391,8 +344,7 @@ fn r38_a_ready_replica_is_promoted_immediately() {
 
 #[test]
 fn a_draining_member_loses_its_partitions() {
-    let mut shards = Shards::new(config(), 6, 3);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 6, 3);
     let drain = GroupOperation::Drain { drain: true };
     assert_eq!(shards.group("a", drain), Ok(Outcome::GroupChanged));
     shards.pass(1_000);
@@ -403,8 +355,7 @@ fn a_draining_member_loses_its_partitions() {
 
 #[test]
 pub(in crate::execution::tests) fn r39_the_parts_of_a_split_have_new_tokens() {
-    let mut shards = Shards::new(config(), 2, 2);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 2, 2);
     let (name, former) = shards.owner(0).expect("an owner");
     let layout = shards.map().1.layout;
     let split = MapOperation::Split {
@@ -439,7 +390,7 @@ pub(in crate::execution::tests) fn r39_the_parts_of_a_split_have_new_tokens() {
     );
     // A partition that is moving is not split.
     shards.obedient = false;
-    let other = if name == "a" { "b" } else { "a" };
+    let other = other_than(&name);
     assert!(shards.ask(move_to(2, &[other])).is_ok());
     let refused = shards.ask(MapOperation::Split {
         partition: PartitionId(2),
@@ -471,10 +422,9 @@ pub(in crate::execution::tests) fn r40_only_a_replica_that_has_caught_up_is_prom
 
 #[test]
 fn a_move_whose_replica_does_not_catch_up_is_cancelled() {
-    let mut shards = Shards::new(MapConfig::default(), 1, 2);
-    shards.pass(500);
+    let mut shards = Shards::running(MapConfig::default(), 1, 2);
     let (name, owner) = shards.owner(0).expect("an owner");
-    let other = if name == "a" { "b" } else { "a" };
+    let other = other_than(&name);
     shards.obedient = false;
     assert!(shards.ask(move_to(0, &[other])).is_ok());
     shards.pass(61_000);
@@ -486,17 +436,16 @@ fn a_move_whose_replica_does_not_catch_up_is_cancelled() {
 /// others.
 #[test]
 fn r40_a_returning_member_that_does_not_catch_up_is_replaced() {
-    let mut shards = Shards::new(MapConfig::default(), 1, 2);
-    shards.pass(500);
+    let mut shards = Shards::running(MapConfig::default(), 1, 2);
     let (name, _) = shards.owner(0).expect("an owner");
     shards.close(&name);
     shards.obedient = false;
     shards.join(&name);
     shards.pass(1_000);
-    let movement = shards.assignment(PartitionId(0)).movement.expect("a move");
+    let movement = shards.movement(0);
     assert_eq!(movement.reason, MoveReason::Rejoin);
     shards.pass(60_500);
-    let movement = shards.assignment(PartitionId(0)).movement.expect("a move");
+    let movement = shards.movement(0);
     assert_eq!(movement.reason, MoveReason::Recovery);
     shards.obedient = true;
     shards.pass(500);
@@ -512,38 +461,27 @@ fn r38_a_replica_on_an_offline_member_keeps_its_place() {
     };
     let mut shards = Shards::new(replicas, 1, 3);
     shards.pass(1_000);
-    let replicas_of = |shards: &Shards| {
-        let mut members: Vec<_> = shards
-            .assignment(PartitionId(0))
-            .replicas
-            .iter()
-            .map(|replica| replica.member)
-            .collect();
-        members.sort_unstable();
-        members
-    };
-    let before = replicas_of(&shards);
+    let before = shards.replicas();
     let (owner, _) = shards.owner(0).expect("an owner");
     let (_, record) = shards.map();
-    let name = |member: &folkmoot_proto::partition::MemberIndex| &record.members[member.0 as usize];
+    let name = |member: &u32| &record.members[*member as usize];
     let follower = before.iter().map(name).find(|name| **name != owner);
     let follower = follower.expect("a follower").clone();
     shards.close(&follower);
     shards.pass(5_000);
-    assert_eq!(replicas_of(&shards), before);
+    assert_eq!(shards.replicas(), before);
     shards.join(&follower);
     shards.pass(1_000);
-    assert_eq!(replicas_of(&shards), before);
+    assert_eq!(shards.replicas(), before);
 }
 
 /// A partition that is pinned to a draining member waits, and causes no further questions
 /// meanwhile.
 #[test]
 fn a_pin_to_a_draining_member_causes_no_endless_planning() {
-    let mut shards = Shards::new(config(), 1, 2);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 1, 2);
     let (owner, _) = shards.owner(0).expect("an owner");
-    let other = if owner == "a" { "b" } else { "a" };
+    let other = other_than(&owner);
     let drain = GroupOperation::Drain { drain: true };
     assert!(shards.group(other, drain).is_ok());
     let pin = MapOperation::Change {
@@ -597,14 +535,10 @@ pub(in crate::execution::tests) fn r42_two_permits_are_counted_together() {
 #[test]
 fn moves_survive_a_change_of_leader() {
     let mut shards = revoking();
-    let before = shards
-        .assignment(PartitionId(0))
-        .movement
-        .expect("a move")
-        .id;
-    shards.elect(server(3));
+    let before = shards.movement(0).id;
+    shards.cluster.change_leader(server(3));
     shards.pass(500);
-    let movement = shards.assignment(PartitionId(0)).movement.expect("a move");
+    let movement = shards.movement(0);
     assert_eq!(movement.id, before, "the same move continues");
     shards.obedient = true;
     shards.pass(500);
@@ -614,14 +548,10 @@ fn moves_survive_a_change_of_leader() {
 
 #[test]
 fn requests_about_a_map_are_checked() {
-    let mut shards = Shards::new(config(), 2, 2);
-    shards.pass(500);
-    let unknown = shards.ask(move_to(0, &["nobody"]));
-    assert!(refused_as(&unknown, "unknown-member"), "{unknown:?}");
-    let too_many = shards.ask(move_to(0, &["a", "b"]));
-    assert!(refused_as(&too_many, "bad-map"), "{too_many:?}");
-    let missing = shards.ask(move_to(9, &["a"]));
-    assert!(refused_as(&missing, "unknown-partition"), "{missing:?}");
+    let mut shards = Shards::running(config(), 2, 2);
+    shards.assert_refused(move_to(0, &["nobody"]), "unknown-member");
+    shards.assert_refused(move_to(0, &["a", "b"]), "bad-map");
+    shards.assert_refused(move_to(9, &["a"]), "unknown-partition");
     let again = shards.ask(MapOperation::Create {
         config: config(),
         layout: folkmoot_proto::partition::Layout::Ranges(1),
@@ -636,6 +566,5 @@ fn requests_about_a_map_are_checked() {
         shards.close(name);
     }
     assert_eq!(shards.ask(MapOperation::Remove), Ok(Outcome::MapChanged));
-    let gone = shards.ask(MapOperation::Approve);
-    assert!(refused_as(&gone, "unknown-map"), "{gone:?}");
+    shards.assert_refused(MapOperation::Approve, "unknown-map");
 }

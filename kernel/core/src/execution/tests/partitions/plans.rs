@@ -5,16 +5,31 @@ use std::cell::Cell;
 use folkmoot_proto::Digest;
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::group::GroupOperation;
-use folkmoot_proto::partition::{Layout, MapConfig, MapOperation, PartitionId, PolicyConfig};
+use folkmoot_proto::partition::{Layout, MapConfig, MapOperation, PartitionId};
 use folkmoot_proto::reply::Outcome;
 
+use super::super::clients::of_map;
 use super::super::cluster::server;
+use super::super::policies::{self, policy_config, trapped};
 use super::{Shards, config, refused_as};
-use crate::policy::{Cells, PolicyAnswer, PolicyCall, PolicyFailure, Table};
+use crate::policy::{Cells, PolicyAnswer, PolicyCall, Table};
 
 /// Returns a group whose map has a policy. The test answers in place of the policy.
 pub(super) fn with_policy(config: MapConfig, partitions: u32, workers: usize) -> Shards {
     plans_for(Shards::without_map(workers), config, partitions)
+}
+
+/// Same as [`with_policy`], once the policy has answered all questions.
+pub(super) fn following(
+    policy: impl FnMut(&PolicyCall) -> PolicyAnswer,
+    config: MapConfig,
+    partitions: u32,
+    workers: usize,
+) -> Shards {
+    let mut shards = with_policy(config, partitions, workers);
+    shards.pass(200);
+    shards.answer_all(policy);
+    shards
 }
 
 pub(super) fn plans_for(shards: Shards, config: MapConfig, partitions: u32) -> Shards {
@@ -28,40 +43,25 @@ pub(super) fn planned_by(
     partitions: u32,
 ) -> Shards {
     let digest = shards.cluster.install(&mut shards.admin, component);
-    let policy = Some(PolicyConfig {
-        digest,
-        configuration: String::new(),
-    });
+    let policy = Some(policy_config(digest, ""));
     shards.create(MapConfig { policy, ..config }, partitions);
     shards
 }
 
-fn column<'a>(call: &'a PolicyCall, table: &str, column: &str) -> &'a Cells {
-    let mut tables = call.tables.iter().flatten();
-    let table = tables.find(|of| of.name == table).expect("a table");
-    table.column(column).expect("a column")
+pub(super) fn strings<'a>(call: &'a PolicyCall, table: &str, column: &str) -> &'a [String] {
+    policies::strings(policies::table(call, table), column)
 }
 
-pub(super) fn strings<'a>(call: &'a PolicyCall, table: &str, of: &str) -> &'a [String] {
-    match column(call, table, of) {
-        Cells::Strings(cells) => cells,
-        other => panic!("{other:?}"),
-    }
-}
-
-pub(super) fn u32s<'a>(call: &'a PolicyCall, table: &str, of: &str) -> &'a [u32] {
-    match column(call, table, of) {
-        Cells::U32s(cells) => cells,
-        other => panic!("{other:?}"),
-    }
+pub(super) fn u32s<'a>(call: &'a PolicyCall, table: &str, column: &str) -> &'a [u32] {
+    policies::u32s(policies::table(call, table), column)
 }
 
 /// Returns a plan that assigns partitions to members, both by their rows.
 pub(super) fn assign(rows: &[(u32, &[u32])]) -> Vec<Table> {
     let mut offsets = vec![0];
     let mut members = Vec::new();
-    for (_, of) in rows {
-        members.extend_from_slice(of);
+    for (_, targets) in rows {
+        members.extend_from_slice(targets);
         offsets.push(u32::try_from(members.len()).expect("few"));
     }
     let table = Table::new("assign", rows.len())
@@ -81,13 +81,15 @@ pub(super) fn everything_to_the_first(call: &PolicyCall) -> PolicyAnswer {
         .iter()
         .position(|live| *live == 1)
         .expect("a live member");
-    let first = [u32::try_from(first).expect("few")];
+    everything_to(u32::try_from(first).expect("few"), call)
+}
+
+/// Assigns all partitions to the member in this row.
+fn everything_to(member: u32, call: &PolicyCall) -> PolicyAnswer {
+    let to = [member];
     let partitions = u32s(call, "partitions", "replicas").len();
-    let rows: Vec<(u32, &[u32])> = (0..)
-        .take(partitions)
-        .map(|row| (row, first.as_slice()))
-        .collect();
-    Ok(assign(&rows))
+    let rows = (0..).take(partitions).map(|row| (row, to.as_slice()));
+    Ok(assign(&rows.collect::<Vec<_>>()))
 }
 
 pub(super) fn keeps_all(_: &PolicyCall) -> PolicyAnswer {
@@ -104,18 +106,13 @@ fn a_policy_sees_members_and_partitions_and_gives_targets() {
         everything_to_the_first(call)
     });
     assert!(asked >= 1);
-    assert_eq!(
-        shards.counts().into_iter().collect::<Vec<_>>(),
-        [("a".to_owned(), 4)]
-    );
+    assert_eq!(shards.counts(), [("a".to_owned(), 4)].into());
     assert_eq!(shards.map().1.breaker, None);
 }
 
 #[test]
 fn a_policy_sees_labels_and_plans_again_when_they_change() {
-    let mut shards = with_policy(config(), 3, 2);
-    shards.pass(200);
-    shards.answer_all(everything_to_the_first);
+    let mut shards = following(everything_to_the_first, config(), 3, 2);
     let changed = Ok(Outcome::MapChanged);
     assert_eq!(shards.label(&[0, 2], "acme/eu"), changed);
     let mut labels = Vec::new();
@@ -135,20 +132,18 @@ fn a_policy_sees_labels_and_plans_again_when_they_change() {
 
 #[test]
 pub(in crate::execution::tests) fn r37_a_plan_for_a_state_that_has_changed_moves_nothing() {
-    let mut shards = with_policy(config(), 2, 3);
-    shards.pass(200);
-    shards.answer_all(everything_to_the_first);
+    let mut shards = following(everything_to_the_first, config(), 2, 3);
     let drain = GroupOperation::Drain { drain: true };
     assert!(shards.group("a", drain).is_ok());
     shards.pass(200);
-    let questions = shards.questions();
-    let (at, id, call) = questions.into_iter().next_back().expect("a question");
+    let (at, id, call) = shards.cluster.questions().pop().expect("a question");
     assert_eq!(u32s(&call, "members", "intent"), [2, 0, 0]);
     // While the policy plans, its target fails and returns in another incarnation.
     shards.close("b");
     shards.join("b");
     let token = shards.token(0);
-    shards.answer((at, id), Ok(assign(&[(0, &[1]), (1, &[2])])));
+    let plan = Ok(assign(&[(0, &[1]), (1, &[2])]));
+    shards.cluster.answer(at, id, plan);
     shards.pass(100);
     assert_eq!(shards.token(0), token, "the planned incarnation has ended");
     assert_eq!(
@@ -166,15 +161,13 @@ fn r38_no_plan_moves_the_partitions_of_an_offline_member() {
         min_residence_ms: 5_000,
         ..config()
     };
-    let mut shards = with_policy(resident, 2, 2);
-    shards.pass(200);
-    shards.answer_all(everything_to_the_first);
+    let mut shards = following(everything_to_the_first, resident, 2, 2);
     shards.join("c");
     shards.pass(200);
-    let questions = shards.questions();
-    let (at, id, _) = questions.into_iter().next_back().expect("a question");
+    let (at, id, _) = shards.cluster.questions().pop().expect("a question");
     // The plan was made while `a` was alive. It is offline when the plan could be carried out.
-    shards.answer((at, id), Ok(assign(&[(0, &[1]), (1, &[2])])));
+    let plan = Ok(assign(&[(0, &[1]), (1, &[2])]));
+    shards.cluster.answer(at, id, plan);
     shards.pass(500);
     assert_eq!(
         shards.owner_name(0).as_deref(),
@@ -187,10 +180,7 @@ fn r38_no_plan_moves_the_partitions_of_an_offline_member() {
     assert_eq!(shards.owned(), 0, "the partitions wait");
     shards.join("a");
     shards.answer_all(keeps_all);
-    assert_eq!(
-        shards.counts().into_iter().collect::<Vec<_>>(),
-        [("a".to_owned(), 2)]
-    );
+    assert_eq!(shards.counts(), [("a".to_owned(), 2)].into());
 }
 
 /// Rule R19: a question about a large map is gathered over several turns, and includes the changes
@@ -204,28 +194,31 @@ fn r19_a_question_is_gathered_over_turns_and_restarts_after_a_change() {
     assert_eq!(shards.answer_waiting(keeps_all), 1);
     shards.join("c");
     shards.cluster.turn_after(150, server(1));
-    assert_eq!(shards.questions().len(), 0, "it takes more than one turn");
+    let asked = shards.cluster.questions().len();
+    assert_eq!(asked, 0, "it takes more than one turn");
     assert_eq!(
         shards.ask_group("b", GroupOperation::Drain { drain: true }),
         Ok(Outcome::GroupChanged)
     );
-    let questions = shards.questions();
+    let questions = shards.cluster.questions();
     let [(.., question)] = questions.as_slice() else {
         panic!("{} questions", questions.len());
     };
     assert_eq!(strings(question, "members", "name"), ["a", "b", "c"]);
     assert_eq!(u32s(question, "members", "intent"), [0, 2, 0]);
     let ids = Cells::U64s((0..u64::from(partitions)).collect());
-    assert!(*column(question, "partitions", "id") == ids, "each once");
+    let partitions = policies::table(question, "partitions");
+    assert!(partitions.column("id") == Some(&ids), "each once");
 }
 
 #[test]
 fn r37_an_answer_to_a_former_leader_does_nothing() {
     let mut shards = with_policy(config(), 2, 2);
     shards.pass(200);
-    let (at, id, call) = shards.questions().pop().expect("a question");
-    shards.elect(server(2));
-    shards.answer((at, id), everything_to_the_first(&call));
+    let (at, id, call) = shards.cluster.questions().pop().expect("a question");
+    shards.cluster.change_leader(server(2));
+    let plan = everything_to_the_first(&call);
+    shards.cluster.answer(at, id, plan);
     shards.pass(100);
     assert_eq!(shards.owned(), 0);
 }
@@ -273,12 +266,7 @@ fn a_map_accepts_only_installed_rebalancers() {
     let mut shards = with_policy(config(), 4, 2);
     let recipe = shards.cluster.install(&mut shards.admin, "hostile-1");
     let before = shards.map().1;
-    let choice = |digest| {
-        Some(PolicyConfig {
-            digest,
-            configuration: String::new(),
-        })
-    };
+    let choice = |digest| Some(policy_config(digest, ""));
     for (digest, code) in [
         (recipe, "wrong-world"),
         (Digest([7; 32]), "unknown-component"),
@@ -294,18 +282,14 @@ fn a_map_accepts_only_installed_rebalancers() {
             policy: choice(digest),
         };
         for operation in [configure, preview] {
-            let refused = shards.ask(operation);
-            assert!(refused_as(&refused, code), "{refused:?}");
+            shards.assert_refused(operation, code);
         }
         let create = MapOperation::Create {
             config,
             layout: Layout::Ranges(4),
         };
-        let elsewhere = Operation::Map {
-            group: "others".to_owned(),
-            operation: create,
-        };
-        let refused = shards.cluster.call(&mut shards.admin, elsewhere);
+        let elsewhere = of_map("others", create);
+        let refused = shards.call(elsewhere);
         assert!(refused_as(&refused, code), "{refused:?}");
     }
     assert_eq!(shards.map().1, before);
@@ -316,13 +300,13 @@ fn r31_a_component_stays_while_a_map_uses_it() {
     let mut shards = with_policy(config(), 4, 2);
     let digest = shards.map().1.config.policy.expect("a policy").digest;
     let remove = || Operation::RemoveComponent { digest };
-    let used = shards.cluster.call(&mut shards.admin, remove());
+    let used = shards.call(remove());
     assert!(refused_as(&used, "component-in-use"), "{used:?}");
     let text = used.expect_err("a refusal").to_string();
     assert!(text.contains("the partition map of shards"), "{text}");
     let without = MapOperation::Configure { config: config() };
     assert_eq!(shards.ask(without), Ok(Outcome::MapChanged));
-    let removed = shards.cluster.call(&mut shards.admin, remove());
+    let removed = shards.call(remove());
     assert_eq!(removed, Ok(Outcome::ComponentRemoved));
 }
 
@@ -330,14 +314,9 @@ fn r31_a_component_stays_while_a_map_uses_it() {
 fn a_policy_that_keeps_faulting_is_no_longer_asked() {
     let mut shards = with_policy(config(), 4, 2);
     shards.pass(200);
-    let fault = || PolicyFailure::Fault {
-        kind: "trap".to_owned(),
-        message: "it trapped".to_owned(),
-    };
-    let asked = shards.answer_all(|_| Err(fault()));
+    let asked = shards.answer_all(|_| Err(trapped()));
     assert_eq!((asked, shards.owned()), (3, 4));
-    let breaker = shards.map().1.breaker.expect("an open breaker");
-    assert!(breaker.contains("it trapped"), "{breaker}");
+    shards.assert_breaker("it trapped");
     // An operator approves the policy again.
     assert!(shards.ask(MapOperation::Approve).is_ok());
     shards.pass(500);
@@ -374,30 +353,27 @@ fn moves_back_and_forth(config: MapConfig) {
         Ok(assign(&rows))
     });
     assert!(asked <= 4, "asked {asked} times");
-    let breaker = shards.map().1.breaker.expect("an open breaker");
-    assert!(breaker.contains("keeps moving partitions"), "{breaker}");
+    shards.assert_breaker("keeps moving partitions");
     assert_eq!(shards.owned(), 4);
 }
 
 /// An operator cancels a move of the plan. The policy plans it again, which is not a fault.
 #[test]
 fn a_policy_can_repeat_a_move_that_an_operator_cancelled() {
-    let mut shards = with_policy(MapConfig::default(), 1, 1);
-    shards.pass(200);
-    shards.answer_all(everything_to_the_first);
+    let mut shards = following(everything_to_the_first, MapConfig::default(), 1, 1);
     assert_eq!(shards.owner_name(0).as_deref(), Some("a"));
     shards.obedient = false;
     shards.join("b");
     let to_the_second = |_: &PolicyCall| Ok(assign(&[(0, &[1])]));
     shards.answer_all(to_the_second);
-    let movement = shards.assignment(PartitionId(0)).movement.expect("a move");
+    let movement = shards.movement(0);
     let cancel = MapOperation::CancelMove {
         partition: PartitionId(0),
     };
     assert_eq!(shards.ask(cancel), Ok(Outcome::MapChanged));
     shards.answer_all(to_the_second);
     assert_eq!(shards.map().1.breaker, None);
-    let again = shards.assignment(PartitionId(0)).movement.expect("a move");
+    let again = shards.movement(0);
     assert!(again.id > movement.id);
 }
 
@@ -407,10 +383,7 @@ fn a_first_plan_that_moves_much_waits_for_approval() {
     shards.pass(1_000);
     let before = shards.counts();
     let digest = shards.cluster.install(&mut shards.admin, "rebalancer-1");
-    let policy = Some(PolicyConfig {
-        digest,
-        configuration: String::new(),
-    });
+    let policy = Some(policy_config(digest, ""));
     let swap = MapOperation::Configure {
         config: MapConfig { policy, ..config() },
     };
@@ -435,19 +408,8 @@ pub(in crate::execution::tests) fn r37_the_budget_limits_the_moves_of_a_plan() {
     };
     let mut shards = with_policy(few, 12, 2);
     shards.pass(200);
-    let to = Cell::new(0_u32);
-    let policy = |to: u32| {
-        move |call: &PolicyCall| {
-            let partitions = u32s(call, "partitions", "replicas").len();
-            let to = [to];
-            let rows: Vec<(u32, &[u32])> = (0..)
-                .take(partitions)
-                .map(|row| (row, to.as_slice()))
-                .collect();
-            Ok(assign(&rows))
-        }
-    };
-    shards.answer_all(policy(to.get()));
+    let policy = |to: u32| move |call: &PolicyCall| everything_to(to, call);
+    shards.answer_all(policy(0));
     assert_eq!(
         shards.counts().get("a"),
         Some(&12),
@@ -460,7 +422,7 @@ pub(in crate::execution::tests) fn r37_the_budget_limits_the_moves_of_a_plan() {
     shards.pass(1_000);
     assert_eq!(count(&mut shards), 4);
     // A new leader has the same budget.
-    shards.elect(server(2));
+    shards.cluster.change_leader(server(2));
     shards.pass(200);
     shards.answer_waiting(policy(1));
     shards.pass(1_000);
@@ -526,7 +488,7 @@ fn nothing_moves_when_nothing_changed_and_when_the_leader_changes() {
     shards.answer_all(sticky);
     let tokens: Vec<_> = (0..8).map(|it| shards.token(it)).collect();
     for leader in [2, 3, 1] {
-        shards.elect(server(leader));
+        shards.cluster.change_leader(server(leader));
         shards.pass(1_000);
         shards.answer_all(sticky);
     }
@@ -536,8 +498,7 @@ fn nothing_moves_when_nothing_changed_and_when_the_leader_changes() {
 
 #[test]
 pub(in crate::execution::tests) fn r41_a_suspect_member_gets_no_new_partitions_and_keeps_its_own() {
-    let mut shards = Shards::new(config(), 4, 2);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 4, 2);
     let report = GroupOperation::Report {
         healthy: false,
         restart_delay_ms: None,

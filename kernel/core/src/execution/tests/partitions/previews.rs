@@ -4,23 +4,21 @@ use folkmoot_proto::Digest;
 use folkmoot_proto::client::{Operation, ServerFrame};
 use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::limits::Limits;
-use folkmoot_proto::partition::{MapConfig, MapOperation, PolicyConfig};
+use folkmoot_proto::partition::{MapConfig, MapOperation};
 use folkmoot_proto::reply::Outcome;
 
 use super::super::cluster::server;
+use super::super::policies::policy_config;
 use super::plans::everything_to_the_first;
 use super::{Shards, config};
 use crate::policy::{Cells, PolicyCall, Table};
 use crate::state::View;
 
-/// Returns a request for the plan that an installed policy would make.
-fn preview_by(digest: Digest) -> MapOperation {
-    MapOperation::Plan {
-        policy: Some(PolicyConfig {
-            digest,
-            configuration: String::new(),
-        }),
-    }
+/// Requests the plan that an installed policy would make. The request waits for the policy.
+fn preview_by(shards: &mut Shards, digest: Digest) {
+    let policy = Some(policy_config(digest, ""));
+    let waiting = shards.ask(MapOperation::Plan { policy });
+    assert_matches!(waiting, Ok(Outcome::Waiting(_)));
 }
 
 #[test]
@@ -29,8 +27,7 @@ fn a_preview_without_a_policy_shows_the_kernels_own_plan() {
         balance_per_minute: 0,
         ..config()
     };
-    let mut shards = Shards::new(slow, 4, 2);
-    shards.pass(500);
+    let mut shards = Shards::running(slow, 4, 2);
     let plan = |shards: &mut Shards| match shards.ask(MapOperation::Plan { policy: None }) {
         Ok(Outcome::Planned(text)) => {
             serde_json::from_str::<serde_json::Value>(&text).expect("JSON")
@@ -58,16 +55,13 @@ fn a_preview_without_a_policy_shows_the_kernels_own_plan() {
 
 #[test]
 fn a_preview_shows_moves_and_begins_none() {
-    let mut shards = Shards::new(config(), 4, 2);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 4, 2);
     let digest = shards.cluster.install(&mut shards.admin, "rebalancer-1");
     let before = shards.counts();
-    let plan = preview_by(digest);
-    let waiting = shards.ask(plan);
-    assert_matches!(waiting, Ok(Outcome::Waiting(_)));
+    preview_by(&mut shards, digest);
     // The leader that was asked fails, and the next one asks again.
-    shards.questions();
-    shards.elect(server(2));
+    shards.cluster.questions();
+    shards.cluster.change_leader(server(2));
     shards.pass(100);
     let with_score = |call: &PolicyCall| {
         let score = Table::new("scores", 1)
@@ -106,9 +100,7 @@ fn a_preview_of_a_large_map_fits_a_transaction() {
     shards.create(config(), 10_000);
     shards.pass(500);
     let digest = shards.cluster.install(&mut shards.admin, "rebalancer-1");
-    let plan = preview_by(digest);
-    let waits = shards.ask(plan);
-    assert_matches!(waits, Ok(Outcome::Waiting(_)));
+    preview_by(&mut shards, digest);
     assert_eq!(shards.answer_waiting(everything_to_the_first), 1);
     shards.cluster.run();
     shards.pass(1_000);
@@ -126,21 +118,17 @@ fn a_preview_of_a_large_map_fits_a_transaction() {
 /// The questions of cancelled requests do not accumulate, and are not all sent to the policy.
 #[test]
 fn cancelled_previews_do_not_accumulate() {
-    let mut shards = Shards::new(config(), 64, 2);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 64, 2);
     let digest = shards.cluster.install(&mut shards.admin, "rebalancer-1");
-    shards.questions();
+    shards.cluster.questions();
     for _ in 0..300 {
         let request = shards.admin.next;
-        let plan = preview_by(digest);
-        let waits = shards.ask(plan);
-        assert_matches!(waits, Ok(Outcome::Waiting(_)));
+        preview_by(&mut shards, digest);
         let cancel = Operation::CancelWait { request };
-        shards.cluster.send(&mut shards.admin, cancel);
-        shards.cluster.run();
+        shards.cluster.submit(&mut shards.admin, cancel);
         shards.cluster.frames(&shards.admin.clone());
     }
-    let asked = shards.questions().len();
+    let asked = shards.cluster.questions().len();
     assert_eq!(asked, 4, "only the questions in progress");
 }
 
@@ -160,9 +148,7 @@ fn a_session_with_large_completions_can_be_resumed() {
     let digest = shards.cluster.install(&mut shards.admin, "rebalancer-1");
     let previews = 8;
     for _ in 0..previews {
-        let plan = preview_by(digest);
-        let waits = shards.ask(plan);
-        assert_matches!(waits, Ok(Outcome::Waiting(_)));
+        preview_by(&mut shards, digest);
     }
     assert_eq!(shards.answer_all(everything_to_the_first), previews);
     let admin = shards.admin.clone();
@@ -171,8 +157,7 @@ fn a_session_with_large_completions_can_be_resumed() {
     let (kept, max) = (session.completion_bytes, 64 * 1024);
     assert!(kept > 2 * max, "{kept}");
     for at in [2, 3, 1] {
-        let stream = shards.cluster.ask_resume(&admin, server(at));
-        shards.cluster.run();
+        let stream = shards.cluster.try_resume(&admin, server(at));
         assert!(
             !shards.cluster.closed.contains(&stream),
             "at {at}: {:?}",

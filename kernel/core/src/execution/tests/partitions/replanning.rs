@@ -4,21 +4,14 @@
 use std::collections::BTreeSet;
 
 use folkmoot_proto::group::GroupOperation;
-use folkmoot_proto::partition::{MapConfig, MapOperation, PartitionId};
+use folkmoot_proto::partition::{MapConfig, PartitionId};
 use folkmoot_proto::reply::Outcome;
 
-use super::Shards;
-use super::plans::{assign, everything_to_the_first, keeps_all, u32s, with_policy};
+use super::plans::{assign, everything_to_the_first, following, keeps_all, u32s, with_policy};
+use super::{Shards, move_to, other_than};
 use crate::policy::{Cells, PolicyAnswer, PolicyCall, Table};
 
 const FIRST: PartitionId = PartitionId(0);
-
-fn replicas(shards: &Shards) -> Vec<u32> {
-    let replicas = shards.assignment(FIRST).replicas.into_iter();
-    let mut members: Vec<u32> = replicas.map(|replica| replica.member.0).collect();
-    members.sort_unstable();
-    members
-}
 
 fn two_replicas() -> MapConfig {
     MapConfig {
@@ -72,7 +65,7 @@ fn a_member_that_joins_during_a_move_gets_a_replica_afterwards() {
     shards.pass(500);
     shards.obedient = true;
     shards.pass(10_000);
-    assert_eq!(replicas(&shards), [0, 1]);
+    assert_eq!(shards.replicas(), [0, 1]);
 }
 
 /// `c` takes over from `a`, which drains, while `b` is offline. The offline delay of `b` ends
@@ -86,7 +79,7 @@ fn an_offline_member_is_replaced_after_a_move_that_outlasts_its_delay() {
     shards.pass(500);
     let owner = shards.owner_name(0).expect("an owner");
     shards.obedient = false;
-    shards.close(if owner == "a" { "b" } else { "a" });
+    shards.close(other_than(&owner));
     shards.pass(200);
     let drain = GroupOperation::Drain { drain: true };
     assert!(shards.ask_group(&owner, drain).is_ok());
@@ -94,16 +87,14 @@ fn an_offline_member_is_replaced_after_a_move_that_outlasts_its_delay() {
     assert!(shards.assignment(FIRST).movement.is_some());
     shards.obedient = true;
     shards.pass(10_000);
-    assert_eq!(replicas(&shards), [2, 3]);
+    assert_eq!(shards.replicas(), [2, 3]);
 }
 
 /// The same with a policy, which is not at fault.
 #[test]
 fn a_policy_can_replace_an_offline_member_after_its_delay() {
-    let mut shards = with_policy(two_replicas(), 1, 4);
-    shards.pass(200);
-    shards.answer_all(keeps_two);
-    assert_eq!(replicas(&shards), [0, 1]);
+    let mut shards = following(keeps_two, two_replicas(), 1, 4);
+    assert_eq!(shards.replicas(), [0, 1]);
     shards.obedient = false;
     shards.close("b");
     let drain = GroupOperation::Drain { drain: true };
@@ -117,7 +108,7 @@ fn a_policy_can_replace_an_offline_member_after_its_delay() {
     shards.obedient = true;
     shards.answer_all(keeps_two);
     assert_eq!(shards.map().1.breaker, None);
-    assert_eq!(replicas(&shards), [2, 3]);
+    assert_eq!(shards.replicas(), [2, 3]);
 }
 
 /// The policy assigns only two of three replicas, and one of their members never returns.
@@ -127,14 +118,12 @@ fn the_end_of_an_offline_delay_counts_even_if_replicas_are_missing() {
         replicas: 3,
         ..two_replicas()
     };
-    let mut shards = with_policy(config, 1, 3);
-    shards.pass(200);
-    shards.answer_all(keeps_two);
+    let mut shards = following(keeps_two, config, 1, 3);
     shards.close("b");
     shards.answer_all(keeps_two);
     shards.pass(4_000);
     shards.answer_all(keeps_two);
-    assert_eq!(replicas(&shards), [0, 2]);
+    assert_eq!(shards.replicas(), [0, 2]);
 }
 
 /// A planned move to a single target is cancelled. An operator's later move to the same target is
@@ -156,15 +145,12 @@ fn a_cancelled_move_does_not_prevent_later_questions() {
     shards.pass(3_100);
     assert!(shards.assignment(FIRST).movement.is_none());
     shards.answer_all(keeps_all);
-    let to_c = MapOperation::Move {
-        partition: FIRST,
-        members: vec!["c".to_owned()],
-    };
+    let to_c = move_to(0, &["c"]);
     shards.obedient = true;
     assert_eq!(shards.ask(to_c), Ok(Outcome::MapChanged));
     // One question follows the operator's move, and one is about the missing replica.
     let asked = shards.answer_all(keeps_all);
-    assert_eq!(replicas(&shards), [2]);
+    assert_eq!(shards.replicas(), [2]);
     assert!(asked > 1, "the policy is not asked for the other replica");
 }
 
@@ -177,9 +163,7 @@ fn moves_to_the_newest(second_too: bool, answers_late: bool) {
         let second = if second_too && newest == 2 { 2 } else { 0 };
         Ok(assign(&[(0, &[newest]), (1, &[second]), (2, &[0])]))
     };
-    let mut shards = with_policy(one_replica(), 3, 1);
-    shards.pass(200);
-    shards.answer_all(policy);
+    let mut shards = following(policy, one_replica(), 3, 1);
     shards.obedient = false;
     shards.join("b");
     shards.answer_all(policy);
@@ -187,12 +171,12 @@ fn moves_to_the_newest(second_too: bool, answers_late: bool) {
     shards.join("c");
     if answers_late {
         shards.pass(200);
-        let questions = shards.questions();
+        let questions = shards.cluster.questions();
         shards.obedient = true;
         shards.pass(100);
         assert!(shards.assignment(FIRST).movement.is_none());
         for (at, id, call) in questions {
-            shards.answer((at, id), policy(&call));
+            shards.cluster.answer(at, id, policy(&call));
         }
     }
     shards.answer_all(policy);
@@ -227,10 +211,7 @@ fn drains_while_it_is_moved_to(reports: bool) {
     shards.join("b");
     shards.pass(1_000);
     shards.obedient = false;
-    let to_b = MapOperation::Move {
-        partition: FIRST,
-        members: vec!["b".to_owned()],
-    };
+    let to_b = move_to(0, &["b"]);
     assert_eq!(shards.ask(to_b), Ok(Outcome::MapChanged));
     let drain = GroupOperation::Drain { drain: true };
     assert!(shards.ask_group("b", drain).is_ok());
@@ -271,32 +252,25 @@ fn a_policy_that_keeps_moving_partitions_is_caught_even_if_it_asks_for_calls() {
         shards.answer_waiting(policy);
         shards.pass(100);
     }
-    let breaker = shards.map().1.breaker.expect("an open breaker");
-    assert!(breaker.contains("keeps moving partitions"), "{breaker}");
+    shards.assert_breaker("keeps moving partitions");
 }
 
 /// An operator keeps moving the second partition, and the policy is asked after each move. It moves
 /// the first partition every time.
 #[test]
 fn a_policy_that_keeps_moving_partitions_is_caught_before_its_plan_completes() {
-    let mut shards = with_policy(one_replica(), 2, 3);
-    shards.pass(200);
-    shards.answer_all(everything_to_the_first);
+    let mut shards = following(everything_to_the_first, one_replica(), 2, 3);
     let mut tokens = BTreeSet::from([shards.token(0)]);
     for turn in 1..10 {
         let to = [turn % 3];
         let name = ["a", "b", "c"][to[0] as usize];
-        let by_hand = MapOperation::Move {
-            partition: PartitionId(1),
-            members: vec![name.to_owned()],
-        };
+        let by_hand = move_to(1, &[name]);
         assert_eq!(shards.ask(by_hand), Ok(Outcome::MapChanged));
         shards.pass(200);
         shards.answer_waiting(|_| Ok(assign(&[(0, &to)])));
         shards.pass(200);
         tokens.insert(shards.token(0));
     }
-    let breaker = shards.map().1.breaker.expect("an open breaker");
-    assert!(breaker.contains("partition 0"), "{breaker}");
+    shards.assert_breaker("partition 0");
     assert_eq!(tokens.len(), 3, "two moves are allowed");
 }

@@ -5,7 +5,7 @@ use folkmoot_proto::reply::Outcome;
 use serde_json::{Value, json};
 
 use super::super::shadow::{report, shadow};
-use super::plans::{assign, everything_to_the_first, keeps_all, with_policy};
+use super::plans::{assign, everything_to_the_first, following, keeps_all};
 use super::{GROUP, Shards, config};
 use crate::policy::{PolicyAnswer, PolicyCall, PolicyFailure};
 
@@ -14,10 +14,8 @@ const CANDIDATE: &str = "rebalancer-1";
 /// Begins to compare the candidate for a second.
 fn begin(shards: &mut Shards) {
     shards.cluster.install(&mut shards.admin, CANDIDATE);
-    shards.questions();
-    let begun = shards
-        .cluster
-        .call(&mut shards.admin, shadow(GROUP, CANDIDATE));
+    shards.cluster.questions();
+    let begun = shards.call(shadow(GROUP, CANDIDATE));
     assert_matches!(begun, Ok(Outcome::Waiting(_)));
 }
 
@@ -40,9 +38,7 @@ fn moves_the_first(to: u32) -> impl Fn(&PolicyCall) -> PolicyAnswer {
 
 #[test]
 fn a_quiet_map_is_compared_once() {
-    let mut shards = with_policy(config(), 4, 2);
-    shards.pass(200);
-    shards.answer_all(everything_to_the_first);
+    let mut shards = following(everything_to_the_first, config(), 4, 2);
     let before = shards.counts();
     begin(&mut shards);
     shards.answer_all(moves_the_first(1));
@@ -65,9 +61,7 @@ fn a_quiet_map_is_compared_once() {
 /// answers.
 #[test]
 fn a_plan_is_compared_after_its_moves() {
-    let mut shards = with_policy(config(), 4, 2);
-    shards.pass(200);
-    shards.answer_all(everything_to_the_first);
+    let mut shards = following(everything_to_the_first, config(), 4, 2);
     begin(&mut shards);
     // The first comparison takes no time, so that no pause follows.
     while shards.answer_waiting(keeps_all) > 0 {
@@ -93,8 +87,7 @@ fn a_plan_is_compared_after_its_moves() {
 
 #[test]
 fn a_map_without_a_policy_is_compared_with_the_kernels_plan() {
-    let mut shards = Shards::new(config(), 4, 2);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 4, 2);
     begin(&mut shards);
     let asked = shards.answer_all(moves_the_first(1));
     assert_eq!(asked, 1, "only the candidate");
@@ -105,8 +98,7 @@ fn a_map_without_a_policy_is_compared_with_the_kernels_plan() {
 
 #[test]
 fn a_plan_that_would_be_refused_is_reported() {
-    let mut shards = Shards::new(config(), 4, 2);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 4, 2);
     begin(&mut shards);
     shards.answer_all(|_| Ok(assign(&[(0, &[1, 1])])));
     let report = end(&mut shards);
@@ -119,8 +111,7 @@ fn a_plan_that_would_be_refused_is_reported() {
 
 #[test]
 fn r7_comparisons_use_a_tenth_of_the_time() {
-    let mut shards = Shards::new(config(), 4, 2);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 4, 2);
     begin(&mut shards);
     for label in ["a", "b", "c", "d", "e"] {
         assert_eq!(shards.label(&[0], label), Ok(Outcome::MapChanged));
@@ -133,8 +124,7 @@ fn r7_comparisons_use_a_tenth_of_the_time() {
 
 #[test]
 fn r7_a_policy_that_is_not_ready_uses_a_tenth_of_the_time() {
-    let mut shards = Shards::new(config(), 4, 2);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 4, 2);
     begin(&mut shards);
     let mut asked = 0;
     for _ in 0..5 {

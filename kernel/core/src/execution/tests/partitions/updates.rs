@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use folkmoot_proto::client::{ClientFrame, ControlReply, Operation, ServerFrame};
+use folkmoot_proto::client::{ClientFrame, ControlReply, ServerFrame};
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::partition::{
     FullBody, Layout, MapConfig, MapDetail, MapOperation, MapUpdate, PartitionId, RoutingBody,
 };
 use folkmoot_proto::{Zxid, reply::Outcome};
 
-use super::super::clients::Client;
+use super::super::clients::{Client, of_map};
 use super::super::cluster::server;
-use super::{GROUP, Shards, config};
+use super::{GROUP, Shards, config, move_to, other_than};
 
 const OTHER: &str = "later";
 
@@ -30,8 +30,7 @@ fn watch_of(
         detail,
         since,
     };
-    shards.cluster.frame(client.server, client.stream, watch);
-    shards.cluster.run();
+    shards.cluster.tell(client, watch);
 }
 
 fn updates(frames: &[ServerFrame]) -> Vec<MapUpdate> {
@@ -46,17 +45,9 @@ fn routing(update: &MapUpdate) -> RoutingBody {
     RoutingBody::from_compact(&update.body).expect("a body")
 }
 
-fn move_to(partition: u32, name: &str) -> MapOperation {
-    MapOperation::Move {
-        partition: PartitionId(partition),
-        members: vec![name.to_owned()],
-    }
-}
-
 #[test]
 fn a_router_gets_the_map_and_then_its_changes() {
-    let mut shards = Shards::new(config(), 3, 2);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 3, 2);
     let router = shards.cluster.open(server(3));
     watch(&mut shards, &router, MapDetail::Routing, None);
     let first = updates(&shards.cluster.frames(&router));
@@ -66,12 +57,8 @@ fn a_router_gets_the_map_and_then_its_changes() {
     assert_eq!((body.partitions.len(), body.members.len()), (3, 2));
     assert!(body.partitions.iter().all(|it| it.key.is_some()));
     assert_eq!(body.layout, shards.map().1.layout);
-    let other = if shards.owner_name(1).as_deref() == Some("a") {
-        "b"
-    } else {
-        "a"
-    };
-    assert!(shards.ask(move_to(1, other)).is_ok());
+    let other = other_than(&shards.owner_name(1).expect("an owner"));
+    assert!(shards.ask(move_to(1, &[other])).is_ok());
     shards.pass(100);
     let deltas = updates(&shards.cluster.frames(&router));
     let mut base = first[0].through;
@@ -117,8 +104,7 @@ fn a_router_gets_at_most_8_bytes_for_each_partition_of_a_lost_member() {
 
 #[test]
 fn an_update_comes_before_the_reply_that_reflects_it() {
-    let mut shards = Shards::new(config(), 1, 1);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 1, 1);
     let admin = shards.admin.clone();
     shards.admin = shards.cluster.resume(&admin, server(3));
     let admin = shards.admin.clone();
@@ -126,8 +112,7 @@ fn an_update_comes_before_the_reply_that_reflects_it() {
     shards.cluster.frames(&admin);
     let freeze = super::map_operation(MapOperation::Freeze { frozen: true });
     let mut admin = admin;
-    shards.cluster.send(&mut admin, freeze);
-    shards.cluster.run();
+    shards.cluster.submit(&mut admin, freeze);
     let frames = shards.cluster.frames(&admin);
     let update = frames
         .iter()
@@ -144,18 +129,13 @@ fn an_update_comes_before_the_reply_that_reflects_it() {
 
 #[test]
 fn a_client_resumes_from_its_last_position() {
-    let mut shards = Shards::new(config(), 4, 2);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 4, 2);
     let router = shards.cluster.open(server(3));
     watch(&mut shards, &router, MapDetail::Routing, None);
     let has = updates(&shards.cluster.frames(&router))[0].through;
     shards.cluster.close_by_client(router.server, router.stream);
-    let other = if shards.owner_name(2).as_deref() == Some("a") {
-        "b"
-    } else {
-        "a"
-    };
-    assert!(shards.ask(move_to(2, other)).is_ok());
+    let other = other_than(&shards.owner_name(2).expect("an owner"));
+    assert!(shards.ask(move_to(2, &[other])).is_ok());
     shards.pass(5_000);
     // It returns at another server, which was restarted in the meantime.
     shards.cluster.replace_machine(server(2));
@@ -172,12 +152,7 @@ fn a_client_resumes_from_its_last_position() {
     let split = MapOperation::Split {
         partition: PartitionId(0),
     };
-    assert!(
-        shards
-            .cluster
-            .call(&mut shards.admin, super::map_operation(split))
-            .is_ok()
-    );
+    assert!(shards.call(super::map_operation(split)).is_ok());
     let received = updates(&shards.cluster.frames(&again));
     assert_eq!(received.last().map(|update| update.base), Some(None));
     assert_eq!(
@@ -190,8 +165,7 @@ fn a_client_resumes_from_its_last_position() {
 
 #[test]
 fn a_large_map_comes_in_parts() {
-    let mut shards = Shards::new(config(), 10_000, 0);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 10_000, 0);
     let router = shards.cluster.open(server(3));
     watch(&mut shards, &router, MapDetail::Full, None);
     let parts = updates(&shards.cluster.frames(&router));
@@ -210,11 +184,8 @@ fn a_large_map_comes_in_parts() {
 }
 
 fn ask_other(shards: &mut Shards, operation: MapOperation) {
-    let operation = Operation::Map {
-        group: OTHER.to_owned(),
-        operation,
-    };
-    let asked = shards.cluster.call(&mut shards.admin, operation);
+    let operation = of_map(OTHER, operation);
+    let asked = shards.call(operation);
     assert_eq!(asked, Ok(Outcome::MapChanged));
 }
 
@@ -259,25 +230,21 @@ fn the_removal_of_a_map_is_sent_after_a_restart() {
 
 /// Returns the position in the last acknowledgement of a client's heartbeats.
 fn position(shards: &Shards, client: &Client) -> Option<Option<Zxid>> {
-    let of =
-        |(_, connection, reply): &(_, crate::execution::ConnectionId, ControlReply)| match reply {
-            ControlReply::HeartbeatAck { sessions, .. } if connection.0 == client.stream.0 => {
-                let of = sessions
-                    .iter()
-                    .find(|(session, _)| *session == client.session);
-                of.map(|(_, position)| *position)
-            }
-            _ => None,
-        };
-    shards.cluster.controls.iter().filter_map(of).next_back()
+    let mut controls = shards.cluster.controls.iter().rev();
+    controls.find_map(|(_, connection, reply)| match reply {
+        ControlReply::HeartbeatAck { sessions, .. } if connection.0 == client.stream.0 => {
+            let own = sessions.iter().find(|(id, _)| *id == client.session);
+            own.map(|(_, position)| *position)
+        }
+        _ => None,
+    })
 }
 
 /// Rule R35: the revoke is held up on its stream, while heartbeats continue.
 #[test]
 pub(in crate::execution::tests) fn r35_a_lease_continues_only_with_the_updates_that_its_client_received()
  {
-    let mut shards = Shards::new(config(), 1, 1);
-    shards.pass(500);
+    let mut shards = Shards::running(config(), 1, 1);
     shards.join("b");
     let owner = shards.workers["a"].clone();
     shards.pass(500);
@@ -296,7 +263,7 @@ pub(in crate::execution::tests) fn r35_a_lease_continues_only_with_the_updates_t
     // Its server does not receive the revoke, so that its acknowledgements extend no lease.
     shards.obedient = false;
     shards.cluster.server(server(2)).lags = true;
-    assert!(shards.ask(move_to(0, "b")).is_ok());
+    assert!(shards.ask(move_to(0, &["b"])).is_ok());
     shards.pass(500);
     assert_eq!(position(&shards, &owner), Some(None));
     shards.cluster.server(server(2)).lags = false;
@@ -311,7 +278,7 @@ pub(in crate::execution::tests) fn r35_a_lease_continues_only_with_the_updates_t
         Some(Some(revoked)),
         "once the revoke has arrived"
     );
-    let movement = shards.assignment(PartitionId(0)).movement.expect("a move");
+    let movement = shards.movement(0);
     assert!(revoked >= movement.id);
 }
 
@@ -375,7 +342,7 @@ fn r35_the_leases_of_a_quiet_map_continue_while_another_changes() {
     }
     let elsewhere = |shards: &mut Shards, path| {
         let node = super::super::clients::create(path);
-        assert!(shards.cluster.call(&mut shards.admin, node).is_ok());
+        assert!(shards.call(node).is_ok());
     };
     // A routing watch of the same session does not advance an owner's copies.
     elsewhere(&mut shards, "/elsewhere");
@@ -400,8 +367,7 @@ fn r35_the_leases_of_a_quiet_map_continue_while_another_changes() {
         group: OTHER.to_owned(),
         detail: MapDetail::Full,
     };
-    shards.cluster.frame(owner.server, owner.stream, unwatch);
-    shards.cluster.run();
+    shards.cluster.tell(&owner, unwatch);
     copies.take(&mut shards, &owner);
     copies.0.remove(OTHER);
     shards.pass(500);

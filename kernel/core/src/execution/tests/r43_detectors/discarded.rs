@@ -53,7 +53,7 @@ fn a_discarded_session_is_not_a_subject() {
     };
     let ghosts: Vec<_> = ghosts
         .into_iter()
-        .filter(|of| of.key != admin.session.0)
+        .filter(|row| row.key != admin.session.0)
         .collect();
     assert!(ghosts.is_empty(), "asked {asked} times: {ghosts:?}");
 }
@@ -67,10 +67,7 @@ fn a_discarded_choice_has_no_effect() {
     let _silent = watched.open(200_000);
     let choose = |configuration: &str| Operation::SetDetector {
         group: String::new(),
-        choice: Some(PolicyConfig {
-            digest: watched.digest,
-            configuration: configuration.to_owned(),
-        }),
+        choice: Some(policy_config(watched.digest, configuration)),
     };
     let (one, two) = (choose("one"), choose("two"));
     watched.cluster.proposals = Proposals::Hold;
@@ -110,8 +107,7 @@ fn a_held_session_survives_a_discarded_overlay() {
         assert!(watched.lives(&client), "it is held");
         let admin = watched.admin.clone();
         watched.cluster.proposals = Proposals::Hold;
-        watched.cluster.send_as(&admin, admin.next, create("/x"));
-        watched.cluster.run();
+        watched.cluster.submit_as(&admin, admin.next, create("/x"));
         watched.cluster.proposals = Proposals::Commit;
         watched.cluster.refuse_one();
         for _ in 0..40 {
@@ -138,8 +134,7 @@ fn a_lost_withdrawal_of_a_suspicion_is_repeated() {
         group: String::new(),
         choice: None,
     };
-    watched.cluster.send_as(&admin, admin.next, choose);
-    watched.cluster.run();
+    watched.cluster.submit_as(&admin, admin.next, choose);
     watched.cluster.commit_one();
     watched.cluster.pass_ms(300);
     assert!(

@@ -63,24 +63,24 @@ fn a_detector_sees_classes_zones_and_the_observer() {
     assert_eq!(u32s(zones, "population"), [0, 1]);
     assert_eq!(u32s(zones, "expired"), [1, 0]);
     let observer = table(&question.call, "observer");
-    let of = |column: &str| u64s(observer, column)[0];
-    assert!(of("stall-ms") >= 5_000 && of("since-stall-ms") <= 200);
-    assert!(of("lag-ms") >= 4_950);
+    let observed = |column: &str| u64s(observer, column)[0];
+    assert!(observed("stall-ms") >= 5_000 && observed("since-stall-ms") <= 200);
+    assert!(observed("lag-ms") >= 4_950);
     assert!(
-        (1_000..2_000).contains(&of("since-elected-ms")),
+        (1_000..2_000).contains(&observed("since-elected-ms")),
         "a stall does not count"
     );
     assert!(
-        question.subjects().iter().all(|of| of.silent_ms < 2_000),
+        question.subjects().iter().all(|row| row.silent_ms < 2_000),
         "nor as silence of sessions"
     );
 }
 
 /// Returns a cell of a session's row.
-fn cell(call: &PolicyCall, of: &Client, column: &str) -> f64 {
+fn cell(call: &PolicyCall, client: &Client, column: &str) -> f64 {
     let subjects = table(call, "subjects");
     let mut keys = u64s(subjects, "key").iter();
-    let row = keys.position(|key| *key == of.session.0);
+    let row = keys.position(|key| *key == client.session.0);
     let row = row.expect("a row of its own");
     match subjects.column(column) {
         Some(Cells::U32s(cells)) => f64::from(cells[row]),
@@ -106,25 +106,18 @@ fn detectors_see_the_connection_and_age_of_a_session() {
     let former = client.clone();
     let client = watched.cluster.resume(&client, server(3));
     watched.beat(&client);
-    watched
-        .cluster
-        .close_by_client(former.server, former.stream);
-    watched.cluster.run();
+    watched.close_stream(&former);
     let question = watched.next_question();
     watched.answer(&question, no_verdicts(&question.call));
     assert_eq!(cell(&question.call, &client, "connection"), 1.0);
     watched.beat(&client);
-    watched
-        .cluster
-        .close_by_client(client.server, client.stream);
-    watched.cluster.run();
+    watched.close_stream(&client);
     let question = watched.next_question();
     watched.answer(&question, no_verdicts(&question.call));
     assert_eq!(cell(&question.call, &client, "connection"), 3.0);
     assert!(cell(&question.call, &client, "age-ms") > young);
     // A new leader knows the age of the session, but nothing of its connection.
-    watched.cluster.elect(server(2));
-    watched.cluster.run();
+    watched.cluster.change_leader(server(2));
     let question = watched.next_question();
     assert_eq!(cell(&question.call, &client, "connection"), 0.0);
     assert!(cell(&question.call, &client, "age-ms") > young);
@@ -218,10 +211,7 @@ fn a_touch_from_before_the_end_of_a_stream_does_not_reopen_it() {
     watched.cluster.hold_barriers = true;
     watched.cluster.pass_ms(60);
     watched.beat(&client);
-    watched
-        .cluster
-        .close_by_client(client.server, client.stream);
-    watched.cluster.run();
+    watched.close_stream(&client);
     watched.cluster.hold_barriers = false;
     watched.cluster.answer_barriers();
     watched.cluster.pass_ms(100);
@@ -235,10 +225,7 @@ fn a_new_attachment_opens_the_connection() {
     let mut watched = Watched::new();
     let client = watched.open(4_000);
     watched.beat(&client);
-    watched
-        .cluster
-        .close_by_client(client.server, client.stream);
-    watched.cluster.run();
+    watched.close_stream(&client);
     let client = watched.cluster.resume(&client, server(3));
     let question = watched.next_question();
     assert!(cell(&question.call, &client, "connection") < 2.0);

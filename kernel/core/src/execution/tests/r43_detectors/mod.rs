@@ -5,7 +5,6 @@
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::group::{GroupOperation, MemberRecord, MemberSpec, MemberState};
 use folkmoot_proto::limits::{DETECTORS_MAX, POLICY_CONFIG_BYTES_MAX};
-use folkmoot_proto::partition::PolicyConfig;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::{Digest, ServerId};
 
@@ -16,9 +15,9 @@ mod shadow;
 mod suspicions;
 pub(super) mod verdicts;
 
-use super::clients::Client;
+use super::clients::{Client, of_member};
 use super::cluster::{Cluster, assert_same_state, server};
-use crate::execution::ExecutionAction;
+use super::policies::{policy_config, strings, table, u32s, u64s};
 use crate::policy::{
     Cells, PolicyAnswer, PolicyCall, PolicyCallId, PolicyFailure, PolicyWorld, Table,
 };
@@ -48,32 +47,6 @@ impl Question {
     }
 }
 
-fn table<'a>(call: &'a PolicyCall, name: &str) -> &'a Table {
-    let mut tables = call.tables.iter().flatten();
-    tables.find(|table| table.name == name).expect("a table")
-}
-
-fn u64s<'a>(table: &'a Table, column: &str) -> &'a [u64] {
-    match table.column(column) {
-        Some(Cells::U64s(cells)) => cells,
-        other => panic!("{column}: {other:?}"),
-    }
-}
-
-fn u32s<'a>(table: &'a Table, column: &str) -> &'a [u32] {
-    match table.column(column) {
-        Some(Cells::U32s(cells)) => cells,
-        other => panic!("{column}: {other:?}"),
-    }
-}
-
-fn strings<'a>(table: &'a Table, column: &str) -> &'a [String] {
-    match table.column(column) {
-        Some(Cells::Strings(cells)) => cells,
-        other => panic!("{column}: {other:?}"),
-    }
-}
-
 fn subjects(call: &PolicyCall) -> Vec<Subject> {
     let table = table(call, "subjects");
     let row = |row: usize| Subject {
@@ -92,13 +65,13 @@ fn verdicts(call: &PolicyCall, judge: impl Fn(&Subject) -> Option<(bool, u64)>) 
         .into_iter()
         .filter_map(|subject| Some((subject, judge(&subject)?)))
         .collect();
-    let keys = judged.iter().map(|(of, _)| of.key).collect();
-    let touches = judged.iter().map(|(of, _)| of.touch).collect();
+    let keys = judged.iter().map(|(row, _)| row.key).collect();
+    let touches = judged.iter().map(|(row, _)| row.touch).collect();
     let holds = judged.iter().map(|(_, (_, hold_ms))| *hold_ms).collect();
     let suspect = judged.iter().map(|(_, (suspect, _))| u32::from(*suspect));
     let why = judged
         .iter()
-        .map(|(of, _)| format!("silent for {} ms", of.silent_ms));
+        .map(|(row, _)| format!("silent for {} ms", row.silent_ms));
     let verdicts = Table::new("verdicts", judged.len())
         .with("key", Cells::U64s(keys))
         .with("touch", Cells::U64s(touches))
@@ -128,7 +101,7 @@ fn hold_all(call: &PolicyCall) -> PolicyAnswer {
 
 /// Suspects sessions that are silent for half a second.
 fn suspect_silent(call: &PolicyCall) -> PolicyAnswer {
-    verdicts(call, |of| (of.silent_ms >= 500).then_some((true, 0)))
+    verdicts(call, |row| (row.silent_ms >= 500).then_some((true, 0)))
 }
 
 /// A cluster of three servers with a detector for all sessions.
@@ -159,10 +132,7 @@ impl Watched {
     }
 
     fn choose(&mut self, group: &str, configuration: &str, digest: Option<Digest>) -> Reply {
-        let choice = digest.map(|digest| PolicyConfig {
-            digest,
-            configuration: configuration.to_owned(),
-        });
+        let choice = digest.map(|digest| policy_config(digest, configuration));
         let group = group.to_owned();
         let choose = Operation::SetDetector { group, choice };
         self.cluster.call(&mut self.admin, choose)
@@ -179,17 +149,22 @@ impl Watched {
             zone: format!("z-{id}/rack"),
             ..MemberSpec::at("a:1")
         };
-        let join = Operation::Group {
-            group: group.to_owned(),
-            member: id.to_owned(),
-            operation: GroupOperation::Join {
+        let join = of_member(
+            group,
+            id,
+            GroupOperation::Join {
                 spec,
                 predecessor: None,
             },
-        };
+        );
         let joined = self.cluster.call(&mut client, join);
         assert_eq!(joined, Ok(Outcome::GroupChanged));
         client
+    }
+
+    fn close_stream(&mut self, client: &Client) {
+        self.cluster.close_by_client(client.server, client.stream);
+        self.cluster.run();
     }
 
     fn beat(&mut self, client: &Client) {
@@ -201,16 +176,8 @@ impl Watched {
     /// Lets time pass, and returns the questions of that time, which are not answered.
     fn pass_unanswered(&mut self, millis: u64) -> Vec<Question> {
         self.cluster.pass_ms(millis);
-        let others = core::mem::take(&mut self.cluster.others);
-        let question = |(at, action)| match action {
-            ExecutionAction::AskPolicy { id, call } => Some(Question {
-                at,
-                id,
-                call: *call,
-            }),
-            _ => None,
-        };
-        others.into_iter().filter_map(question).collect()
+        let question = |(at, id, call)| Question { at, id, call };
+        self.cluster.questions().into_iter().map(question).collect()
     }
 
     /// Lets time pass while a policy answers each question immediately. Returns the number of
@@ -238,9 +205,7 @@ impl Watched {
     }
 
     fn answer(&mut self, question: &Question, answer: PolicyAnswer) {
-        let now = self.cluster.now();
-        let asking = &mut self.cluster.server(question.at).execution;
-        asking.handle_policy(now, question.id, answer);
+        self.cluster.answer(question.at, question.id, answer);
         self.cluster.run();
     }
 

@@ -25,10 +25,9 @@ fn compare(
         active(call)
     };
     watched.pass(1_000, answer);
-    let begun = watched
+    watched
         .cluster
-        .call(&mut watched.admin, shadow("g", CANDIDATE));
-    assert_matches!(begun, Ok(Outcome::Waiting(_)));
+        .call_waiting(&mut watched.admin, shadow("g", CANDIDATE));
     watched.pass(1_100, answer);
     assert!(!watched.record("g", "a").suspect, "it has no effect");
     let report = report(&mut watched.cluster, &watched.admin);

@@ -59,8 +59,7 @@ fn r41_a_new_leader_withdraws_suspicions_of_the_former_one() {
     let client = watched.join("g", "a", 3_000);
     watched.pass(1_100, suspect_silent);
     assert!(watched.record("g", "a").suspect);
-    watched.cluster.elect(server(3));
-    watched.cluster.run();
+    watched.cluster.change_leader(server(3));
     watched.pass(400, suspect_silent);
     assert!(
         watched.record("g", "a").suspect,

@@ -141,8 +141,7 @@ pub(in crate::execution::tests) fn r43_a_verdict_for_a_former_leader_is_void() {
     let client = watched.join("g", "a", 2_000);
     let question = watched.next_question();
     let before = touch_of(&question, &client);
-    watched.cluster.elect(server(1));
-    watched.cluster.run();
+    watched.cluster.change_leader(server(1));
     watched.pass_unanswered(150);
     watched.answer(&question, hold_all(&question.call));
     watched.pass_unanswered(300);
@@ -160,8 +159,8 @@ pub(in crate::execution::tests) fn r43_a_verdict_for_a_former_leader_is_void() {
 
 fn touch_of(question: &Question, client: &Client) -> u64 {
     let subjects = question.subjects();
-    let mut of = subjects.iter().filter(|of| of.key == client.session.0);
-    of.next().expect("the session is a subject").touch
+    let own = subjects.iter().find(|row| row.key == client.session.0);
+    own.expect("the session is a subject").touch
 }
 
 #[test]
@@ -200,7 +199,7 @@ fn r43_held_sessions_do_not_delay_others() {
     let last_held = held.last().expect("some").session.0;
     let silent = watched.open(1_100);
     let hold_old =
-        |call: &PolicyCall| verdicts(call, |of| (of.key <= last_held).then_some((true, 500)));
+        |call: &PolicyCall| verdicts(call, |row| (row.key <= last_held).then_some((true, 500)));
     watched.pass(1_300, hold_old);
     assert!(!watched.lives(&silent));
     assert_eq!(watched.sessions(), 1 + held.len());
@@ -216,7 +215,7 @@ fn r43_a_detector_affects_only_its_own_group() {
     let other = watched.join("h", "b", 2_000);
     let question = watched.next_question();
     assert_eq!(question.call.configuration, b"of g");
-    let keys: Vec<u64> = question.subjects().iter().map(|of| of.key).collect();
+    let keys: Vec<u64> = question.subjects().iter().map(|row| row.key).collect();
     assert_eq!(keys, [own.session.0]);
     // The answer also includes the member of another group.
     let both = |call: &PolicyCall| {
@@ -242,11 +241,9 @@ fn r43_a_detector_affects_only_its_own_group() {
     watched.beat(&own);
     let questions = watched.pass_unanswered(800);
     let asked = |configuration: &[u8]| -> Vec<u64> {
-        let mut of = questions
-            .iter()
-            .filter(|of| of.call.configuration == configuration);
-        let question = of.next().expect("a question");
-        question.subjects().iter().map(|of| of.key).collect()
+        let matches = |question: &&Question| question.call.configuration == configuration;
+        let question = questions.iter().find(matches).expect("a question");
+        question.subjects().iter().map(|row| row.key).collect()
     };
     assert_eq!(asked(b"of g"), [own.session.0]);
     assert_eq!(asked(b"of all"), [watched.admin.session.0, other.session.0]);
