@@ -176,7 +176,7 @@ pub enum Action {
     /// it.
     DiscardSnapshot { meta: StateMeta },
     /// The servers have changed, or other ones were committed: see
-    /// [`Consensus::members`](super::Consensus::members).
+    /// [`Consensus::servers`](super::Consensus::servers).
     ServersChanged,
     /// Stop the process: another data directory has taken the place of this one (rule R46).
     Replaced,

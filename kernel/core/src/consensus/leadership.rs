@@ -38,7 +38,7 @@ impl Consensus {
     /// # Errors
     ///
     /// Returns the reason why the change is refused; the log is unchanged.
-    pub fn change_members(
+    pub fn change_servers(
         &mut self,
         now: Tick,
         change: &ServerChange,
@@ -244,14 +244,14 @@ impl Consensus {
 
     /// Returns the servers as of the end of the log.
     #[must_use]
-    pub fn members(&self) -> &Servers {
+    pub fn servers(&self) -> &Servers {
         self.membership.servers()
     }
 
     /// Returns the servers that the last committed entry with servers lists. After a start, there
     /// are none until something is committed.
     #[must_use]
-    pub fn committed_members(&self) -> Option<&Servers> {
+    pub fn committed_servers(&self) -> Option<&Servers> {
         let committed = self.membership.committed(self.commit);
         committed.filter(|committed| !committed.servers.is_empty())
     }

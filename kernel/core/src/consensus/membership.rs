@@ -86,7 +86,7 @@ impl Membership {
             }
             None => configurations.append(LogIndex(1), bootstrap),
         }
-        for entry in &log.members {
+        for entry in &log.servers {
             if let Some(configuration) = Configuration::of_entry(entry).map_err(bad)? {
                 configurations.append(entry.index, configuration);
             }

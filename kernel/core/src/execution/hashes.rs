@@ -33,10 +33,10 @@ impl Hashes {
         let (zxid, hash) = (cx.state().zxid(), cx.state().state_hash());
         let me = cx.server();
         self.add(index, me, (zxid, hash));
-        let members = cx.state().members();
+        let servers = cx.state().servers();
         let servers = match mutation::is_on(Mutation::HashesForVotersOnly) {
-            true => members.voters(),
-            false => members.servers.iter().map(|member| member.id).collect(),
+            true => servers.voters(),
+            false => servers.servers.iter().map(|server| server.id).collect(),
         };
         for to in servers.into_iter().filter(|server| *server != me) {
             cx.send(to, ExecutionMessage::StateHash { index, zxid, hash });
@@ -99,5 +99,5 @@ impl Hashes {
 }
 
 fn voters(cx: &Context) -> Vec<ServerId> {
-    cx.state().members().voters()
+    cx.state().servers().voters()
 }

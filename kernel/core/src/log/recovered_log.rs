@@ -35,7 +35,7 @@ pub struct RecoveredLog {
     /// The last zxid in the log.
     pub last_zxid: Zxid,
     /// The entries after `base` with servers, in order (rule R45).
-    pub members: Vec<Entry>,
+    pub servers: Vec<Entry>,
     /// Set if data below the durable mark was lost: entries up to this index may differ from those
     /// that were acknowledged. The server neither votes nor acknowledges until the log is repaired
     /// (rule R23). Recovery has already raised `term` above every term in which this server may
@@ -69,7 +69,7 @@ impl RecoveredLog {
             term_runs: Vec::new(),
             last_index: LogIndex::ZERO,
             last_zxid: Zxid::ZERO,
-            members: Vec::new(),
+            servers: Vec::new(),
             damaged_up_to: None,
             wiped: false,
             admitted: false,

@@ -80,13 +80,13 @@ impl Log {
         let (base, state_meta, snapshot) = scan.base(current, prepared)?;
         let base_index = base.as_ref().map_or(LogIndex::ZERO, |meta| meta.index);
         let terms = scan.history.after(base_index);
-        let members = scan.history.listings_after(base_index);
+        let servers = scan.history.listings_after(base_index);
         let mut log = scan.into_log(reader)?;
         log.compact(covered);
         let state = state(&log, reader, base, state_meta, terms)?;
         Ok(Recovered {
             log,
-            state: RecoveredLog { members, ..state },
+            state: RecoveredLog { servers, ..state },
             snapshot,
         })
     }
@@ -127,7 +127,7 @@ pub(crate) fn recovered_empty(tail: &Tail) -> RecoveredLog {
         term_runs: Vec::new(),
         last_index: tail.last,
         last_zxid: Zxid::ZERO,
-        members: Vec::new(),
+        servers: Vec::new(),
         damaged_up_to: tail.damaged_up_to,
         wiped: tail.wiped,
         admitted: tail.admitted,

@@ -139,7 +139,7 @@ impl State {
 
     /// Returns the servers of the cluster (rule R45).
     #[must_use]
-    pub fn members(&self) -> &Servers {
+    pub fn servers(&self) -> &Servers {
         &self.servers
     }
 

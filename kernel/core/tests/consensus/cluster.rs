@@ -191,7 +191,7 @@ impl Cluster {
     /// Lets the leader change the servers. An added server starts with an empty disk.
     pub(crate) fn change(&mut self, change: &ServerChange) -> Result<Servers, ChangeRefused> {
         let leader = self.leader().unwrap_or(server(1));
-        let changed = self.input(leader, |machine, now| machine.change_members(now, change));
+        let changed = self.input(leader, |machine, now| machine.change_servers(now, change));
         let listed = changed.ok_or(ChangeRefused::NotLeading { leader: None })??;
         let is_new = !self.nodes.contains_key(&listed.last_id);
         if is_new {
@@ -208,7 +208,7 @@ impl Cluster {
             .leader()
             .and_then(|id| self.nodes[&id].machine.as_ref());
         leader
-            .map(|machine| machine.members().clone())
+            .map(|machine| machine.servers().clone())
             .unwrap_or_default()
     }
 

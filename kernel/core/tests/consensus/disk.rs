@@ -160,7 +160,7 @@ impl Disk {
                 .entries
                 .last()
                 .map_or(base_zxid, |entry| entry.last_zxid),
-            members: listed.cloned().collect(),
+            servers: listed.cloned().collect(),
             damaged_up_to: self.damaged_up_to.filter(|_| !log.repaired),
             wiped: self.wiped,
             admitted: log.admitted,

@@ -104,7 +104,7 @@ pub(crate) fn log(voters: u64, in_term: u64, terms: &[u64]) -> RecoveredLog {
         term_runs,
         last_index: last.index,
         last_zxid: last.last_zxid,
-        members: Vec::new(),
+        servers: Vec::new(),
         damaged_up_to: None,
         wiped: false,
         admitted: true,

@@ -144,11 +144,11 @@ fn r45_changes_wait_for_each_other() {
     let (mut machine, write) = leader(3, &[3]);
     machine.handle_durable(at(1000), write);
     drain(&mut machine);
-    let early = machine.change_members(at(1000), &add());
+    let early = machine.change_servers(at(1000), &add());
     assert_eq!(early, Err(ChangeRefused::InProgress));
     machine.handle_message(at(1001), server(2), append_ok(4, 1, 3));
-    assert!(machine.change_members(at(1001), &add()).is_ok());
-    let second = machine.change_members(at(1001), &add());
+    assert!(machine.change_servers(at(1001), &add()).is_ok());
+    let second = machine.change_servers(at(1001), &add());
     assert_eq!(second, Err(ChangeRefused::InProgress));
 }
 
@@ -156,12 +156,12 @@ fn r45_changes_wait_for_each_other() {
 #[test]
 fn r45_a_truncated_change_is_undone() {
     let mut machine = follower(3, &[3]);
-    let changed = machine.members().changed(&add(), |_| true).unwrap();
+    let changed = machine.servers().changed(&add(), |_| true).unwrap();
     let listing = listing(&changed);
     machine.handle_message(at(0), server(2), append(3, (2, 3), 0, &[listing]));
-    assert_eq!(machine.members(), &changed);
+    assert_eq!(machine.servers(), &changed);
     machine.handle_message(at(1), server(3), append(4, (2, 3), 0, &[no_op(3, 4, 2)]));
-    assert_eq!(machine.members().servers.len(), 3);
+    assert_eq!(machine.servers().servers.len(), 3);
 }
 
 /// The new server receives the log, and an operator transfers the leadership: not to it.
@@ -240,12 +240,12 @@ fn r46_a_wiped_server_joins_again() {
         }
         machine.handle_message(at(now), server(3), join(2));
         if now < 2300 {
-            assert_eq!(machine.members().voters().len(), 3, "it is not silent yet");
+            assert_eq!(machine.servers().voters().len(), 3, "it is not silent yet");
         }
     }
     use ServerRole::{Demoted, Voter};
     let demoted = [(1, Voter), (2, Voter), (3, Demoted)];
-    assert_eq!(roles(machine.members()), demoted);
+    assert_eq!(roles(machine.servers()), demoted);
     assert!(machine.is_replaced(server(3), Incarnation(1)));
     assert!(!machine.is_replaced(server(3), Incarnation(2)));
     assert_eq!(machine.status().role, Role::Leader);
@@ -257,7 +257,7 @@ fn r46_a_server_votes_once_its_entry_is_committed() {
     let mut joining = log(3, 3, &[3]);
     (joining.wiped, joining.admitted) = (true, false);
     let mut machine = recover(1, joining);
-    let mut named = machine.members().clone();
+    let mut named = machine.servers().clone();
     named.servers[0].incarnation = Some(Incarnation(1));
     named.servers[0].role = ServerRole::Learner;
     let listing = listing(&named);
@@ -339,9 +339,9 @@ fn r46_a_former_data_directory_confirms_no_read() {
 fn r21_a_changed_cluster_confirms_nobody() {
     let mut changed = log(3, 3, &[3]);
     let first = recover(1, changed.clone());
-    let named = first.members().clone().named(server(2), Incarnation(9));
+    let named = first.servers().clone().named(server(2), Incarnation(9));
     let listing = listing(&named);
-    changed.members = vec![listing.clone()];
+    changed.servers = vec![listing.clone()];
     changed.recent.push(listing);
     changed.last_index = index(3);
     let mut machine = recover(1, changed);
@@ -490,7 +490,7 @@ fn r45_a_replaced_server_leaves_although_it_was_demoted() {
 fn r45_elections_reads_and_announcements_need_both_majorities() {
     for (first, second) in [(2, 4), (4, 2)] {
         let mut machine = follower(3, &[3]);
-        let mut joint = machine.members().clone();
+        let mut joint = machine.servers().clone();
         for former in [2, 3] {
             let change = ServerChange::Add {
                 peer_address: format!("new{former}:1"),

@@ -23,5 +23,5 @@ fn r45_truncated_servers_are_not_recovered() {
     world.append_entries(&[10]);
     world.settle();
     let recovered = world.recover(&world.disk.crashed(Fate::Process)).unwrap();
-    assert_eq!(recovered.state.members, [kept]);
+    assert_eq!(recovered.state.servers, [kept]);
 }

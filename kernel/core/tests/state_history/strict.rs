@@ -362,7 +362,7 @@ fn a_misplaced_entry_is_an_error() {
     later.kind = EntryKind::Servers;
     later.payload = Servers {
         feature_level: Some(level),
-        ..state.members().clone()
+        ..state.servers().clone()
     }
     .to_bytes()
     .into();

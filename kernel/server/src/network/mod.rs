@@ -283,7 +283,7 @@ impl NetworkThread {
             NetworkEvent::PeerHello(hello, source) => {
                 let PeerHello { from, address, .. } = hello;
                 self.consensus.set_feature_level(from, hello.feature_level);
-                let servers = self.consensus.members();
+                let servers = self.consensus.servers();
                 let is_unknown = servers.get(from).is_none();
                 // Any other server has these servers only while it replays the beginning of the log.
                 if is_unknown && self.founder != Founder::No && !servers.has_changed() {
@@ -420,11 +420,11 @@ impl NetworkThread {
 
     /// Connects to the present servers, and reports them to the clients once they are committed.
     fn servers_changed(&self, state: &mut Loop) {
-        let servers = self.consensus.members();
+        let servers = self.consensus.servers();
         if !servers.servers.is_empty() {
             state.peers.follow(servers);
         }
-        let Some(committed) = self.consensus.committed_members() else {
+        let Some(committed) = self.consensus.committed_servers() else {
             return;
         };
         self.peers_context.set_servers(committed);
@@ -466,7 +466,7 @@ impl NetworkThread {
         {
             return;
         }
-        let mut others = self.consensus.members().voters();
+        let mut others = self.consensus.servers().voters();
         others.retain(|voter| *voter != own && state.peers.version(*voter).is_some());
         if let Some(to) = state.handover.next(&others, now) {
             tracing::warn!(%to, "this server cannot run a plugin, and transfers its leadership");

@@ -22,14 +22,14 @@ impl NetworkThread {
             }
             OperatorRequest::Health => return ControlReply::Health(Box::new(self.server_health())),
             OperatorRequest::Change(change) => {
-                let changed = self.consensus.change_members(now, change);
+                let changed = self.consensus.change_servers(now, change);
                 let changed = changed.map(|servers| servers.last_id);
                 changed.inspect(|_| tracing::info!(?change, "an operator changes the servers"))
             }
             OperatorRequest::Transfer(to) => match self.consensus.status() {
                 status if status.role == Role::Leader => {
                     self.consensus.transfer_leadership(now, *to);
-                    Ok(self.consensus.members().last_id)
+                    Ok(self.consensus.servers().last_id)
                 }
                 ConsensusStatus { leader, .. } => Err(ChangeRefused::NotLeading { leader }),
             },
@@ -41,7 +41,7 @@ impl NetworkThread {
     fn server_health(&self) -> ServerHealth {
         let mut health = ServerHealth::default();
         (health.last_term, health.last_zxid) = self.consensus.log_end();
-        health.feature_level = self.consensus.members().feature_level();
+        health.feature_level = self.consensus.servers().feature_level();
         health.state_bytes = self.services.view.status().state_bytes;
         health.state_bytes_max = self.links.state_limit.bytes();
         health.problems = self.services.problems.list();
@@ -94,7 +94,7 @@ impl NetworkThread {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             members: Some(
                 self.consensus
-                    .members()
+                    .servers()
                     .servers
                     .iter()
                     .map(listed)

@@ -266,7 +266,7 @@ pub(super) fn recovered(damaged: bool) -> RecoveredLog {
         term_runs: vec![(first.index, first.term), (second.index, second.term)],
         last_index: second.index,
         last_zxid: second.last_zxid,
-        members: Vec::new(),
+        servers: Vec::new(),
         recent: vec![first, second],
         damaged_up_to: damaged.then_some(LogIndex(2)),
         wiped: false,

@@ -97,7 +97,7 @@ pub(super) fn an_observer_receives_the_hashes() -> Result<(), String> {
         votes: false,
         replaces: None,
     };
-    let listed = state.members().changed(&observer, |_| true);
+    let listed = state.servers().changed(&observer, |_| true);
     let listed = listed.map_err(|refused| refused.to_string())?;
     let entry = |index, kind, payload| Entry {
         index: LogIndex(index),

@@ -126,7 +126,7 @@ impl Leader {
 
     /// Commits the entry with which all servers begin to use the features of this version.
     pub(super) fn raise_feature_level(&mut self) -> Result<(), String> {
-        let mut listed = self.execution.state().members().clone();
+        let mut listed = self.execution.state().servers().clone();
         listed.feature_level = Some(FEATURE_LEVEL);
         self.commit_entry(EntryKind::Servers, self.last.1, listed.to_bytes().into());
         self.run()

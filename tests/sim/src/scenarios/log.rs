@@ -147,7 +147,7 @@ pub(super) fn truncated_servers_are_not_recovered() -> Result<(), String> {
     log.append(PersistId(1), vec![servers, truncation]);
     written.settle(&mut log)?;
     let recovered = written.recover(None).map_err(|error| error.to_string())?;
-    match recovered.state.members.as_slice() {
+    match recovered.state.servers.as_slice() {
         [] => Ok(()),
         entries => Err(format!("the log still has {entries:?}")),
     }

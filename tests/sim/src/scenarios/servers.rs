@@ -39,8 +39,8 @@ fn entry(listed: &Servers) -> Entry {
 /// Returns a server that starts with these servers at the end of its log.
 fn started(listed: &Servers) -> Result<Machine, String> {
     let mut log: RecoveredLog = recovered(false);
-    log.members = vec![entry(listed)];
-    log.recent.extend(log.members.clone());
+    log.servers = vec![entry(listed)];
+    log.recent.extend(log.servers.clone());
     log.last_index = LogIndex(3);
     Machine::recover(log)
 }
@@ -154,7 +154,7 @@ pub(super) fn a_snapshot_brings_its_servers() -> Result<(), String> {
     follower
         .consensus
         .snapshot_installed(START, meta.term, meta);
-    match follower.consensus.members() {
+    match follower.consensus.servers() {
         found if *found == listed => Ok(()),
         found => Err(format!("after the snapshot, the servers are {found:?}")),
     }
@@ -169,7 +169,7 @@ pub(super) fn a_wiped_voter_is_demoted() -> Result<(), String> {
         leader.receive(3, ConsensusMessage::Join { term, incarnation });
         leader.pass(50);
     }
-    match leader.consensus.members().get(ServerId(3)) {
+    match leader.consensus.servers().get(ServerId(3)) {
         Some(server) if server.role == ServerRole::Demoted => Ok(()),
         server => Err(format!("the server is {server:?}")),
     }
@@ -184,14 +184,14 @@ pub(super) fn changes_wait_for_each_other() -> Result<(), String> {
     };
     let mut leader = Machine::recover(log)?.win()?;
     let change = add_next(&leader);
-    if leader.consensus.change_members(leader.now, &change).is_ok() {
+    if leader.consensus.change_servers(leader.now, &change).is_ok() {
         return Err("a change begins before an entry of the term is committed".to_owned());
     }
     leader.acknowledge(leader.consensus.status().last_index);
-    let first = leader.consensus.change_members(leader.now, &change);
+    let first = leader.consensus.change_servers(leader.now, &change);
     first.map_err(|refused| refused.to_string())?;
     let change = add_next(&leader);
-    match leader.consensus.change_members(leader.now, &change) {
+    match leader.consensus.change_servers(leader.now, &change) {
         Ok(_) => Err("a change begins before the last one is committed".to_owned()),
         Err(_) => Ok(()),
     }
@@ -213,7 +213,7 @@ pub(super) fn features_wait_for_all_servers() -> Result<(), String> {
     }
     leader.acknowledge(leader.consensus.status().last_index);
     leader.pass(50);
-    match leader.consensus.members().feature_level() {
+    match leader.consensus.servers().feature_level() {
         FIRST_FEATURE_LEVEL => Ok(()),
         level => Err(format!("the level is {level}, but server 3 is older")),
     }
@@ -260,20 +260,20 @@ pub(super) fn a_learner_votes_once_it_has_caught_up() -> Result<(), String> {
     for _ in 0..2 {
         let added = leader
             .consensus
-            .change_members(leader.now, &add_next(&leader));
+            .change_servers(leader.now, &add_next(&leader));
         added.map_err(|refused| refused.to_string())?;
         leader.settle();
         leader.acknowledge(leader.consensus.status().last_index);
     }
     leader.pass(50);
-    match leader.consensus.members().is_joint() {
+    match leader.consensus.servers().is_joint() {
         true => Err("servers that have received nothing become voters".to_owned()),
         false => Ok(()),
     }
 }
 
 fn add_next(leader: &Machine) -> ServerChange {
-    let next = leader.consensus.members().last_id.0 + 1;
+    let next = leader.consensus.servers().last_id.0 + 1;
     ServerChange::Add {
         peer_address: format!("server-{next}:1"),
         client_address: format!("server-{next}:2"),

@@ -305,7 +305,7 @@ impl Server {
         let process = self.process.as_mut();
         let consensus = process.and_then(|process| process.consensus.as_mut());
         let refused = ChangeRefused::NotLeading { leader: None };
-        let changed = consensus.ok_or(refused)?.change_members(tick, change);
+        let changed = consensus.ok_or(refused)?.change_servers(tick, change);
         self.wake(ctx, Thread::Network);
         changed
     }

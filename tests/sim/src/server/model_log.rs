@@ -142,7 +142,7 @@ impl ModelLog {
             term_runs,
             last_index: last.map_or(base_index, |entry| entry.index),
             last_zxid: last.map_or(base_zxid, |entry| entry.last_zxid),
-            members: listings.cloned().collect(),
+            servers: listings.cloned().collect(),
             damaged_up_to: None,
             wiped,
             admitted: self.admitted,

@@ -61,7 +61,7 @@ impl Server {
             return Ok(());
         };
         if servers_changed {
-            ctx.checks.counts_by(self.id, consensus.members())?;
+            ctx.checks.counts_by(self.id, consensus.servers())?;
         }
         let is_first = ctx
             .checks
@@ -77,7 +77,7 @@ impl Server {
     fn count_if_joint(&self, ctx: &mut Ctx, event: Event) {
         if self
             .consensus()
-            .is_some_and(|machine| machine.members().is_joint())
+            .is_some_and(|machine| machine.servers().is_joint())
         {
             ctx.seen.count(event);
         }

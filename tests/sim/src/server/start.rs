@@ -172,7 +172,7 @@ impl Server {
         let term = recovered.term;
         let engine = self.load_engine(ctx)?;
         let consensus = self.make_consensus(ctx, recovered)?;
-        ctx.checks.counts_by(self.id, consensus.members())?;
+        ctx.checks.counts_by(self.id, consensus.servers())?;
         self.began = true;
         if let Some(process) = &mut self.process {
             process.checkpointed = applied;

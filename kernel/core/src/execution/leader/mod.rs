@@ -368,7 +368,7 @@ impl Leader {
 
     /// Updates the nodes of the servers once a change of the servers is complete.
     fn publish_servers(&mut self, cx: &mut Context) {
-        let current = cx.state().members();
+        let current = cx.state().servers();
         if self.servers_changed && self.executor.may_execute(cx) && !current.is_joint() {
             self.servers_changed = false;
             let current = current.clone();
@@ -506,7 +506,7 @@ impl Leader {
         }
         self.arm_all(cx);
         self.examinations.examine_sealed(cx);
-        let servers = cx.state().members().servers.iter().map(|server| server.id);
+        let servers = cx.state().servers().servers.iter().map(|server| server.id);
         for server in servers.collect::<Vec<_>>() {
             cx.send_to_frontend(server, FrontendMessage::RewindAll);
         }

@@ -235,17 +235,17 @@ impl Cluster {
     }
 
     /// Commits an entry with other roles for the servers.
-    pub(super) fn change_members(&mut self, members: &Servers) {
-        let payload = members.to_bytes().into();
+    pub(super) fn change_servers(&mut self, servers: &Servers) {
+        let payload = servers.to_bytes().into();
         self.append(EntryKind::Servers, self.last_zxid(), payload);
         self.run();
     }
 
     /// Commits the entry with which all servers begin to use the features of this version.
     pub(super) fn raise_feature_level(&mut self) {
-        self.change_members(&Servers {
+        self.change_servers(&Servers {
             feature_level: Some(crate::state::FEATURE_LEVEL),
-            ..self.state(ServerId(1)).members().clone()
+            ..self.state(ServerId(1)).servers().clone()
         });
     }
 

@@ -168,11 +168,11 @@ pub(super) fn r27_one_different_hash_raises_an_alarm_and_a_majority_stops_the_se
 #[test]
 fn r27_an_observer_with_another_state_stops() {
     let mut cluster = Cluster::new(5);
-    let mut members = cluster.state(server(1)).members().clone();
-    for member in &mut members.servers[3..] {
-        member.role = ServerRole::Observer;
+    let mut servers = cluster.state(server(1)).servers().clone();
+    for record in &mut servers.servers[3..] {
+        record.role = ServerRole::Observer;
     }
-    cluster.change_members(&members);
+    cluster.change_servers(&servers);
     let mut client = cluster.open(server(1));
     let observer = cluster.server(server(4)).execution.state_mut();
     observer.damage();

@@ -27,8 +27,8 @@ impl Cluster {
             .filter(|entry| new.contains(&entry.index))
         {
             for voters in [
-                machine.members().voters(),
-                machine.members().former_voters(),
+                machine.servers().voters(),
+                machine.servers().former_voters(),
             ] {
                 let has_it = |voter: &&ServerId| self.nodes[voter].disk.has(entry);
                 let count = voters.iter().filter(has_it).count();
