@@ -220,10 +220,6 @@ impl SimDisk {
         self.reported.clear();
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.files.is_empty()
-    }
-
     pub(crate) fn set_slow(&mut self, slow: bool) {
         self.slow = slow;
     }

@@ -11,7 +11,6 @@
     clippy::indexing_slicing,
     reason = "the simulator panics on its own bugs, as tests do"
 )]
-#![allow(dead_code, reason = "some accessors and counters have no reader")]
 
 mod ambushes;
 mod carriage;

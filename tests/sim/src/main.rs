@@ -69,9 +69,6 @@ enum Command {
     /// Switch off each rule in turn, search for a check that fails, and write `docs/internals/mutants.md`.
     #[cfg(feature = "mutants")]
     Mutants {
-        /// Search for this mutation only, in this process.
-        #[arg(long, value_parser = mutants::parse)]
-        mutation: Option<folkmoot_core::mutation::Mutation>,
         /// Do not write the page.
         #[arg(long)]
         check: bool,
@@ -144,14 +141,7 @@ fn main() -> ExitCode {
         } => one(seed, &world.options(verbose)),
         Command::Meta { seeds, world } => meta(seeds, &world.options(false)),
         #[cfg(feature = "mutants")]
-        Command::Mutants {
-            mutation,
-            check,
-            names,
-        } => match mutation {
-            Some(mutation) => mutants::one(mutation),
-            None => mutants::all(&names, !check && names.is_empty()),
-        },
+        Command::Mutants { check, names } => mutants::all(&names, !check && names.is_empty()),
     }
 }
 

@@ -1,14 +1,13 @@
-//! `folkmoot-sim mutants`: switches off each rule in a process of its own, searches for a scenario
-//! or a world that notices, and writes the page with the results. A check counts only if it passes
-//! with the rule in place.
+//! `folkmoot-sim mutants`: switches off each rule in turn, searches for a scenario or a world that
+//! notices, and writes the page with the results. A check counts only if it passes with the rule in
+//! place.
 
 use std::fmt::Write as _;
 use std::panic::catch_unwind;
 use std::path::PathBuf;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
 
 use folkmoot_core::mutation::{Mutation, switch_off, switch_on};
 use folkmoot_sim::scenarios::{self, Scenario};
@@ -23,13 +22,10 @@ fn plan(rule: u32) -> &'static [(Layers, u64)] {
     }
 }
 
-/// The longest search for one mutation.
-const TIME_MAX: Duration = Duration::from_secs(900);
-
 /// The check that noticed a mutation, and the number of worlds until then.
 #[derive(Clone, Debug)]
 struct Found {
-    check: String,
+    check: &'static str,
     effort: String,
 }
 
@@ -48,6 +44,8 @@ pub(crate) fn all(only: &[String], writes_page: bool) -> ExitCode {
         |mutation: &Mutation| only.is_empty() || only.iter().any(|name| name == mutation.name());
     let mut mutations: Vec<Mutation> = Mutation::ALL.to_vec();
     mutations.retain(is_wanted);
+    // Failed assertions are findings.
+    std::panic::set_hook(Box::new(|_| {}));
     let rows = look_for(&mutations);
     let missed: Vec<_> = rows
         .iter()
@@ -71,7 +69,7 @@ pub(crate) fn all(only: &[String], writes_page: bool) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Searches for each mutation in a process of its own, a few at a time. Returns the results in the
+/// Searches for each mutation on all cores. Returns the results in the
 /// order of the rules.
 fn look_for(mutations: &[Mutation]) -> Vec<(Mutation, Option<Found>)> {
     let next = AtomicUsize::new(0);
@@ -81,7 +79,7 @@ fn look_for(mutations: &[Mutation]) -> Vec<(Mutation, Option<Found>)> {
         for _ in 0..threads {
             scope.spawn(|| {
                 while let Some(mutation) = mutations.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let found = in_its_own_process(*mutation);
+                    let found = search(*mutation);
                     eprintln!("{:<4} {:<28} {found:?}", mutation.rule(), mutation.name());
                     if let Ok(mut rows) = rows.lock() {
                         rows.push((*mutation, found));
@@ -103,43 +101,40 @@ pub(crate) fn parse(name: &str) -> Result<Mutation, String> {
     found.ok_or_else(|| "docs/internals/mutants.md lists the names of the mutations".to_owned())
 }
 
-/// Searches for one mutation in this process, and prints the first check that fails.
-pub(crate) fn one(mutation: Mutation) -> ExitCode {
+/// Switches a mutation on for this thread, and returns the first check that fails.
+fn search(mutation: Mutation) -> Option<Found> {
     switch_on(mutation);
-    let (of_rule, others): (Vec<_>, Vec<_>) = scenarios::ALL
+    let (own, others): (Vec<_>, Vec<_>) = scenarios::ALL
         .iter()
         .partition(|scenario| scenario.rule == mutation.rule());
-    if by_scenario(&of_rule) {
-        return ExitCode::SUCCESS;
-    }
+    by_scenario(&own)
+        .or_else(|| by_world(mutation))
+        .or_else(|| by_scenario(&others))
+}
+
+fn by_scenario(scenarios: &[&Scenario]) -> Option<Found> {
+    let fails = |scenario: &&&Scenario| !matches!(catch_unwind(scenario.run), Ok(Ok(())));
+    scenarios.iter().find(fails).map(|scenario| Found {
+        check: scenario.name,
+        effort: "scenario".to_owned(),
+    })
+}
+
+fn by_world(mutation: Mutation) -> Option<Found> {
     for (layers, seeds) in plan(rule_number(mutation)) {
         for seed in 0..*seeds {
-            if let Some(Violation { invariant, facts }) = violation(mutation, *layers, seed) {
+            if let Some(Violation { invariant, .. }) = violation(mutation, *layers, seed) {
                 let worlds = match layers {
                     Layers::Consensus => "consensus alone",
                     Layers::Log => "consensus and log",
                     Layers::Whole => "whole cluster",
                 };
-                report(invariant, &format!("{} of {worlds}", seed + 1), &facts);
-                return ExitCode::SUCCESS;
+                let (check, effort) = (invariant, format!("{} of {worlds}", seed + 1));
+                return Some(Found { check, effort });
             }
         }
     }
-    by_scenario(&others);
-    ExitCode::SUCCESS
-}
-
-/// Runs the scenarios until one fails. Prints that one, and returns whether there was any.
-fn by_scenario(scenarios: &[&Scenario]) -> bool {
-    for scenario in scenarios {
-        let outcome = catch_unwind(scenario.run);
-        let outcome = outcome.unwrap_or_else(|_| Err("an assertion failed".to_owned()));
-        if let Err(facts) = outcome {
-            report(scenario.name, "scenario", &facts);
-            return true;
-        }
-    }
-    false
+    None
 }
 
 /// Returns the violation in the world of a seed, unless the same world fails without the mutation,
@@ -156,40 +151,6 @@ fn violation(mutation: Mutation, layers: Layers, seed: u64) -> Option<Violation>
     let without = run_seed(seed, &options).violation;
     switch_on(mutation);
     without.is_none().then_some(violation)
-}
-
-fn report(check: &str, effort: &str, facts: &str) {
-    println!(
-        "found\t{check}\t{effort}\t{}",
-        facts.replace(['\n', '\t'], " ")
-    );
-}
-
-fn in_its_own_process(mutation: Mutation) -> Option<Found> {
-    let started = Instant::now();
-    let program = std::env::current_exe().ok()?;
-    let mut child = Command::new(program)
-        .args(["mutants", "--mutation", mutation.name()])
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .ok()?;
-    while child.try_wait().ok()?.is_none() {
-        if started.elapsed() > TIME_MAX {
-            child.kill().ok()?;
-            child.wait().ok()?;
-            return None;
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    let output = child.wait_with_output().ok()?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let line = text.lines().find(|line| line.starts_with("found\t"))?;
-    let mut fields = line.split('\t').skip(1);
-    Some(Found {
-        check: fields.next()?.to_owned(),
-        effort: fields.next()?.to_owned(),
-    })
 }
 
 fn rule_number(mutation: Mutation) -> u32 {

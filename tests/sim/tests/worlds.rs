@@ -1,10 +1,6 @@
 //! Runs the worlds of many seeds.
 
-#![allow(
-    clippy::expect_used,
-    clippy::panic,
-    reason = "a test fails on anything unexpected"
-)]
+#![cfg(test)]
 
 use std::process::Command;
 
@@ -18,8 +14,15 @@ const WORLD: Options = Options {
     guests: None,
 };
 
+/// Lowers the priority of this test. Otherwise, it starves the compilers of other tests' servers,
+/// which have a low one.
+fn give_way() {
+    rustix::process::nice(19).expect("a lower priority");
+}
+
 /// Runs at least `worlds` worlds, and further ones until each of the events has happened.
 fn run_until_seen(worlds: u64, options: &Options, events: &[Event]) {
+    give_way();
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let (mut seen, mut failures) = (Seen::default(), Vec::new());
     let missing = |seen: &Seen| events.iter().find(|event| seen.of(**event) == 0);
@@ -193,6 +196,7 @@ fn scenarios_hold() {
 
 #[test]
 fn a_scenario_or_a_world_finds_every_mutant() {
+    give_way();
     for number in 1..=50 {
         let rule = format!("R{number}");
         let has_one = Mutation::ALL.iter().any(|mutation| mutation.rule() == rule);

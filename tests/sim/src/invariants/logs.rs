@@ -42,10 +42,6 @@ impl ServerLog {
         LogIndex(self.base.0 + self.entries.len() as u64)
     }
 
-    pub(crate) fn durable(&self) -> LogIndex {
-        self.durable
-    }
-
     pub(crate) fn base(&self) -> LogIndex {
         self.base
     }
@@ -127,10 +123,6 @@ pub(crate) struct Logs {
 impl Logs {
     pub(crate) fn of(&self, server: ServerId) -> Option<&ServerLog> {
         self.logs.get(&server)
-    }
-
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (ServerId, &ServerLog)> {
-        self.logs.iter().map(|(server, log)| (*server, log))
     }
 
     /// Records that a disk loses data. The entries that it had still count as stored, because the

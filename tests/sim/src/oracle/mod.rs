@@ -31,7 +31,6 @@ pub(crate) struct Changed {
 #[derive(Clone, Debug)]
 pub(crate) struct SessionLife {
     pub(crate) secret: SecretHash,
-    pub(crate) timeout_ms: u32,
     pub(crate) epoch: ConnEpoch,
     pub(crate) last_id: RequestId,
     pub(crate) replies: BTreeMap<RequestId, (Zxid, Reply)>,
@@ -159,10 +158,8 @@ impl Oracle {
                 self.delete(place.zxid, path)?;
                 changes.push(changed(path, ChangeKind::Deleted, &[], 0));
             }
-            Effect::OpenSession {
-                secret, timeout_ms, ..
-            } => {
-                self.open_session(place.zxid, *secret, *timeout_ms)?;
+            Effect::OpenSession { secret, .. } => {
+                self.open_session(place.zxid, *secret)?;
             }
             Effect::AttachSession { session, epoch, .. } => {
                 let life = self.open_mut(*session)?;
@@ -262,12 +259,7 @@ impl Oracle {
         Ok(())
     }
 
-    fn open_session(
-        &mut self,
-        zxid: Zxid,
-        secret: SecretHash,
-        timeout_ms: u32,
-    ) -> Result<(), String> {
+    fn open_session(&mut self, zxid: Zxid, secret: SecretHash) -> Result<(), String> {
         let twin = self
             .sessions
             .iter()
@@ -277,7 +269,6 @@ impl Oracle {
         }
         let life = SessionLife {
             secret,
-            timeout_ms,
             epoch: ConnEpoch(1),
             last_id: RequestId::ZERO,
             replies: BTreeMap::new(),

@@ -310,11 +310,6 @@ impl Server {
         changed
     }
 
-    /// Returns whether its data directory was ever emptied.
-    pub(crate) fn was_wiped(&self) -> bool {
-        self.incarnation > 1
-    }
-
     pub(crate) fn is_up(&self) -> bool {
         self.process.is_some()
     }
