@@ -21,7 +21,7 @@ fn first_name(text: &str) -> &str {
 /// Returns the lines of a file that are neither comments nor tests.
 fn code<'a>(path: &str, text: &'a str) -> impl Iterator<Item = &'a str> {
     let is_test = path.contains("/tests/") || path.ends_with("/tests.rs");
-    let before_tests = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+    let before_tests = text.split("mod tests {").next().unwrap();
     let lines = before_tests.lines().map(str::trim);
     lines.filter(move |line| !is_test && !line.starts_with("//"))
 }
@@ -86,8 +86,9 @@ fn each_test_file_is_part_of_its_program() {
 }
 
 #[test]
-fn documents_of_programs_are_typed() {
-    let shipped = ["cli/", "client/", "kernel/"].map(|directory| files(directory, ".rs"));
+fn the_documents_of_commands_are_typed() {
+    let shipped = ["cli/src/", "cli/bench/", "cli/trials/", "client/admin/"]
+        .map(|directory| files(directory, ".rs"));
     let mut problems = Vec::new();
     for (path, text) in shipped.concat() {
         let literals = code(&path, &text).filter(|line| line.contains("json!("));

@@ -1,5 +1,7 @@
 //! The barrier's scenarios, run natively.
 
+#![cfg(test)]
+
 mod scenarios;
 
 use folkmoot_barrier::Barrier;

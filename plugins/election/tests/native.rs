@@ -1,5 +1,7 @@
 //! The election's scenarios, run natively.
 
+#![cfg(test)]
+
 mod scenarios;
 
 use folkmoot_election::Election;

@@ -1,5 +1,7 @@
 //! The latch's scenarios, run natively.
 
+#![cfg(test)]
+
 mod scenarios;
 
 use folkmoot_latch::Latch;

@@ -1,5 +1,7 @@
 //! The lock's scenarios, run natively.
 
+#![cfg(test)]
+
 mod scenarios;
 
 use folkmoot_lock::Lock;

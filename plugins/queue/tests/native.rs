@@ -1,5 +1,7 @@
 //! The queue's scenarios, run natively.
 
+#![cfg(test)]
+
 mod scenarios;
 
 use folkmoot_queue::Queue;

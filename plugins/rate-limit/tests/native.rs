@@ -1,5 +1,7 @@
 //! The scenarios of rate limits, run natively.
 
+#![cfg(test)]
+
 mod scenarios;
 
 use folkmoot_rate_limit::RateLimit;

@@ -1,5 +1,7 @@
 //! The semaphore's scenarios, run natively.
 
+#![cfg(test)]
+
 mod scenarios;
 
 use folkmoot_semaphore::Semaphore;

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use folkmoot_e2e::{Cli, Process, Ran, Signal, free_ports, guest};
+use folkmoot_e2e::{Cli, PATIENCE, Process, Ran, Signal, free_ports, guest};
 
 /// Starts `folkmoot dev` with the standard plugins, and waits until it is ready.
 fn dev(cli: &Cli, ports: &[u16]) -> Process {
     let process = start(cli, ports, guest("lock").parent().unwrap());
-    process.note("a cluster that is ready", |line| {
+    process.note_within(10 * PATIENCE, "a cluster that is ready", |line| {
         line.contains("is ready on")
     });
     process

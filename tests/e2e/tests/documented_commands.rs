@@ -23,7 +23,6 @@ use folkmoot_e2e::{Cli, PATIENCE, Process, Signal, free_ports, guest, program, w
 /// stands for all of them.
 const NOT_RUN: &[(&str, &str, &str)] = &[
     ("", "cargo ", "it builds this repository"),
-    ("", "apt ", "it changes the machine"),
     ("", "pip ", "`.ci/run` installs it"),
     ("", "folkmoot dev", RUNNING),
     ("docs/start/tour.md", "folkmoot plugin dev", PROJECTS),

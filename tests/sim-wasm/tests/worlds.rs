@@ -1,6 +1,6 @@
 //! Simulated worlds with plugins as Wasm.
 
-#![allow(clippy::expect_used, reason = "a test fails on anything unexpected")]
+#![cfg(test)]
 
 use folkmoot_sim::{Event, Layers, Options, Seen, run_seed};
 use folkmoot_sim_wasm::make_guests;

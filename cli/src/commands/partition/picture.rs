@@ -433,12 +433,15 @@ g<1>: 3 partitions, p, version 40, 1.5 s old
         assert!(drawn.contains("g&lt;1&gt;"), "{drawn}");
         assert!(!drawn.contains("g<1>"), "{drawn}");
         assert_eq!(picture.moves[0].arrow, Some((2, 1, 2)));
-        assert!(drawn.contains("<path"), "{drawn}");
-        let (opened, closed) = (
-            drawn.matches("<text").count(),
-            drawn.matches("</text>").count(),
+        assert!(drawn.contains("<polyline"), "{drawn}");
+        let is_closed = |line: &str| line.ends_with("</text>") || line.ends_with("/>");
+        assert!(
+            drawn
+                .lines()
+                .filter(|line| line.contains("<text"))
+                .all(is_closed),
+            "{drawn}"
         );
-        assert_eq!(opened, closed);
         assert!(drawn.ends_with("</svg>\n"));
     }
 

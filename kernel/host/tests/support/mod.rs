@@ -1,11 +1,5 @@
 //! The components of this repository, and the host that runs them.
 
-#![allow(
-    dead_code,
-    clippy::expect_used,
-    reason = "each test binary uses a part of it, in tests"
-)]
-
 pub(crate) mod host;
 
 use std::ops::Range;

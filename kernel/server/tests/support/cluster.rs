@@ -25,7 +25,6 @@ pub(crate) const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
 pub(crate) struct Cluster {
     pub(crate) directory: TempDir,
     pub(crate) authority: Authority,
-    pub(crate) bootstrap: Bootstrap,
     pub(crate) configs: Vec<ServerConfig>,
     pub(crate) checkpoint: CheckpointPolicy,
     running: Vec<Option<Running>>,
@@ -80,7 +79,6 @@ impl Cluster {
         Self {
             directory,
             authority,
-            bootstrap,
             configs,
             checkpoint: CheckpointPolicy::default(),
             running: (0..size).map(|_| None).collect(),

@@ -1,7 +1,5 @@
 //! The behaviour of latches, natively and in WebAssembly.
 
-#![allow(clippy::indexing_slicing, reason = "a scenario is a test")]
-
 use folkmoot_sdk::prelude::*;
 use folkmoot_test_kernel::{Completion, Mount};
 use serde_json::json;

@@ -1,11 +1,5 @@
 //! The behaviour of queues, natively and in WebAssembly.
 
-#![allow(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    reason = "a scenario is a test"
-)]
-
 use folkmoot_sdk::prelude::*;
 use folkmoot_test_kernel::{Completion, Mount};
 use serde_json::{Value, json};
