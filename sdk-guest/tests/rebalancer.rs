@@ -246,6 +246,9 @@ fn invalid_tables_are_rejected() {
 fn a_label_reaches_the_policy_through_the_tables() {
     let tables = TestCluster::new(2, 3).label(1, "acme").input().to_tables();
     let input = Input::from_tables(&tables).unwrap();
-    let labels: Vec<_> = input.partitions().map(|of| of.spec.label.clone()).collect();
+    let labels: Vec<_> = input
+        .partitions()
+        .map(|partition| partition.spec.label.clone())
+        .collect();
     assert_eq!(labels, ["", "acme", ""]);
 }

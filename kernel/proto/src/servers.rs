@@ -323,11 +323,11 @@ impl Servers {
     /// whether a server works. Returns `None` without a majority.
     #[must_use]
     pub fn failures_survived(&self, is_up: impl Fn(ServerId) -> bool) -> Option<u32> {
-        let of = |voters: &[ServerId]| {
+        let spare = |voters: &[ServerId]| {
             let up = voters.iter().filter(|voter| is_up(**voter)).count();
             up.checked_sub(voters.len() / 2 + 1)
         };
-        let survived = of(&self.voters())?.min(of(&self.former_voters())?);
+        let survived = spare(&self.voters())?.min(spare(&self.former_voters())?);
         u32::try_from(survived).ok()
     }
 
@@ -390,7 +390,7 @@ impl Servers {
                         return Err(ChangeRefused::FewerFailures { before, after });
                     }
                 } else {
-                    changed.servers.retain(|of| of.id != *server);
+                    changed.servers.retain(|record| record.id != *server);
                 }
             }
             ServerChange::Move {
@@ -418,7 +418,11 @@ impl Servers {
         if self.known(server)?.role != ServerRole::Voter {
             return Err(ChangeRefused::NotAVoter { server });
         }
-        match self.servers.iter().find(|of| of.replaces == Some(server)) {
+        match self
+            .servers
+            .iter()
+            .find(|record| record.replaces == Some(server))
+        {
             Some(&ServerRecord { id: by, .. }) => {
                 Err(ChangeRefused::AlreadyReplaced { server, by })
             }
@@ -485,7 +489,7 @@ impl Servers {
                     changed.join(learner.id);
                 }
                 Some(former) => {
-                    changed.servers.retain(|of| of.id != former.id);
+                    changed.servers.retain(|record| record.id != former.id);
                     further.push(learner.id);
                 }
                 None => further.push(learner.id),

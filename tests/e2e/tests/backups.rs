@@ -164,7 +164,7 @@ fn any_moment_can_be_restored() {
     }
     let files = files_in(Path::new(&backups)).into_keys();
     let logs: Vec<_> = files
-        .filter(|file| file.extension().is_some_and(|of| of == "log"))
+        .filter(|file| file.extension().is_some_and(|ending| ending == "log"))
         .collect();
     let newest = logs.last().expect("a log");
     let mut damaged = fs::read(newest).expect("a log");
@@ -204,7 +204,7 @@ fn a_server_makes_regular_backups() {
     let cluster_folder = only_entry(&cluster.server_folder(1).join("backups"));
     let files = fs::read_dir(cluster_folder.join("server-1")).expect("a directory");
     let mut files = files.map(|file| file.expect("a file").path());
-    let file = files.find(|file| file.extension().is_some_and(|of| of == "backup"));
+    let file = files.find(|file| file.extension().is_some_and(|ending| ending == "backup"));
     let file = file.expect("a backup");
     let verified = cluster
         .cli()
@@ -277,7 +277,7 @@ fn the_only_server_is_rescued_up_to_the_damage_in_its_log() {
     for segment in files_in(&cluster.data(1).join("log")).into_keys() {
         let mut content = fs::read(&segment).expect("a segment");
         let mut places = content.windows(17).take(1 << 20);
-        if let Some(place) = places.position(|of| of == b"the damaged value") {
+        if let Some(place) = places.position(|bytes| bytes == b"the damaged value") {
             content[place] ^= 1;
             fs::write(segment, content).expect("a segment");
         }

@@ -53,7 +53,8 @@ fn a_server_that_cannot_work_is_not_added() {
 #[test]
 fn a_server_is_replaced_while_the_authority_changes() {
     let (cluster, new) = (Cluster::init(3), Cluster::init(1));
-    let read = |of: &Cluster| fs::read_to_string(of.folder().join("ca.pem")).expect("a file");
+    let read =
+        |cluster: &Cluster| fs::read_to_string(cluster.folder().join("ca.pem")).expect("a file");
     let both = read(&cluster) + &read(&new);
     let folders = (1..=3).map(|id| cluster.server_folder(id));
     for folder in folders.chain([cluster.folder()]) {

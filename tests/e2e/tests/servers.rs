@@ -253,7 +253,8 @@ fn certificates_are_replaced_without_a_restart() {
     let mut cluster = Cluster::start(3);
     let other = Cluster::init(1);
     let authority = other.folder().to_string_lossy().into_owned();
-    let read = |of: &Cluster| fs::read_to_string(of.folder().join("ca.pem")).expect("a file");
+    let read =
+        |cluster: &Cluster| fs::read_to_string(cluster.folder().join("ca.pem")).expect("a file");
     let (former, new) = (read(&cluster), read(&other));
 
     // The servers first trust both authorities, then get new certificates, and then trust one.

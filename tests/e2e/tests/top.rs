@@ -21,15 +21,15 @@ fn the_use_of_each_mount_is_shown() {
         .failed(1, "plugin-fault", "asked to panic");
 
     let once = || cli.ask(&[&TOP[..], &["--once"]].concat());
-    let of = |mount: &str| {
+    let usage_of = |mount: &str| {
         let plugins = once()["plugins"].clone();
         let mut plugins = plugins.as_array().cloned().into_iter().flatten();
         plugins.find(|plugin| plugin["mount"] == mount)
     };
     // The fault came last: figures that contain it contain all calls.
-    let faulty = || of("/hostile").filter(|usage| usage["faults"] == 1);
+    let faulty = || usage_of("/hostile").filter(|usage| usage["faults"] == 1);
     wait_until("the fault", faulty, || once().to_string());
-    let counter = of("/counter").expect("the counter");
+    let counter = usage_of("/counter").expect("the counter");
     assert_eq!(counter["calls"], 3);
     assert_eq!(counter["plugin"], "counter");
     assert_eq!(counter["rejections"], 1);

@@ -228,10 +228,10 @@ fn a_finished_round_leaves_no_nodes(mut mount: Mount) {
 
 fn bad_arguments_are_rejected(mut mount: Mount) {
     let session = mount.open_session();
-    let of = |participants| json!({"name": "a", "participants": participants});
+    let barrier_of = |participants| json!({"name": "a", "participants": participants});
     for (operation, arguments, code) in [
-        ("enter", of(0), "bad-arguments"),
-        ("enter", of(251), "bad-arguments"),
+        ("enter", barrier_of(0), "bad-arguments"),
+        ("enter", barrier_of(251), "bad-arguments"),
         (
             "enter",
             json!({"name": "a//b", "participants": 1}),

@@ -22,7 +22,9 @@ async fn small_server() -> (Cluster, String, Client, Session) {
     cluster.cli().run_ok(&["mount", "add", "/queues", "queue"]);
     let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.process(1).id()));
     let status = status.unwrap();
-    let mut words = status.split_whitespace().skip_while(|of| *of != "VmData:");
+    let mut words = status
+        .split_whitespace()
+        .skip_while(|word| *word != "VmData:");
     let kib = words.nth(1).unwrap().parse::<usize>().unwrap() + SPARE_MIB * 1024;
     let _ = cluster.stop(1);
     cluster.start_server_after(1, &[], &format!("ulimit -d {kib}"));
@@ -55,7 +57,9 @@ async fn r51_nodes_are_refused_before_the_memory_ends() {
         }
     };
     assert!(
-        refused.refusal().is_some_and(|of| of.is_memory_full()),
+        refused
+            .refusal()
+            .is_some_and(|refusal| refusal.is_memory_full()),
         "{refused}"
     );
     assert!(nodes > SPARE_MIB / 10, "only {nodes} nodes");

@@ -159,8 +159,11 @@ impl Client {
     /// Closes connections that are of no use, and gives each session one.
     fn tend_links(&mut self, ctx: &mut Ctx, reach: &Reach) {
         let is_used = |connection| {
-            let mut attachments = self.sessions.iter().filter_map(|of| of.attachment);
-            attachments.any(|of| of.connection == connection)
+            let mut attachments = self
+                .sessions
+                .iter()
+                .filter_map(|session| session.attachment);
+            attachments.any(|attachment| attachment.connection == connection)
         };
         for connection in self.links.useless(ctx.now, is_used) {
             self.cut_link(ctx, connection);
@@ -189,7 +192,7 @@ impl Client {
         for session in &mut self.sessions {
             if session
                 .attachment
-                .is_some_and(|of| of.connection == connection)
+                .is_some_and(|attachment| attachment.connection == connection)
             {
                 session.detach();
             }
@@ -235,7 +238,10 @@ impl Client {
     }
 
     fn replace_sessions(&mut self) {
-        let over = self.sessions.iter().position(|of| of.core.is_over());
+        let over = self
+            .sessions
+            .iter()
+            .position(|session| session.core.is_over());
         if let Some(place) = over
             && self.dice.chance(200)
         {

@@ -292,7 +292,7 @@ impl Server {
     /// Returns whether this server ignores a peer with this data directory (rule R46).
     pub(crate) fn replaced(&self, peer: ServerId, incarnation: Incarnation) -> bool {
         let consensus = self.consensus();
-        consensus.is_some_and(|of| of.is_replaced(peer, incarnation))
+        consensus.is_some_and(|consensus| consensus.is_replaced(peer, incarnation))
     }
 
     /// Changes the servers, as an operator requests it.
@@ -481,8 +481,8 @@ impl Server {
         self.incarnation += 1;
         // Without the marker, a server that has founded its cluster alone would begin another one,
         // until a peer connects and it ends with `data-lost`. This is not simulated.
-        let was_alone =
-            Bootstrap::from_bytes(&self.bootstrap).is_ok_and(|of| of.servers.len() == 1);
+        let was_alone = Bootstrap::from_bytes(&self.bootstrap)
+            .is_ok_and(|bootstrap| bootstrap.servers.len() == 1);
         self.marked = self.is_added || was_alone || self.dice.chance(500);
         self.began = false;
         self.rotted = false;

@@ -66,7 +66,10 @@ impl Server {
         let is_first = ctx
             .checks
             .commits(self.id, consensus.status().commit_index)?;
-        if let Some(leader) = consensus.leader().filter(|of| is_first && *of != self.id) {
+        if let Some(leader) = consensus
+            .leader()
+            .filter(|leader| is_first && *leader != self.id)
+        {
             ctx.seen.count(Event::EarlyCommit);
             self.count_if_joint(ctx, Event::EarlyCommitWhileJoint);
             ctx.ambush(Opening::EarlyCommit { leader });

@@ -62,7 +62,12 @@ impl World {
             return Ok(());
         };
         self.ctx.queue.push(next, Happening::Fault(Fault::Operate));
-        let Some(leader) = self.servers.iter().find(|of| of.leads()).map(|of| of.id) else {
+        let Some(leader) = self
+            .servers
+            .iter()
+            .find(|server| server.leads())
+            .map(|server| server.id)
+        else {
             return Ok(());
         };
         let listed = self.ctx.checks.servers.committed();

@@ -63,7 +63,7 @@ impl Client {
             return release(session, held);
         }
         let is_acquire = |asked: &Asked| matches!(asked.purpose, Purpose::Acquire(_));
-        let mut acquires = session.asked.iter().filter(|(_, of)| is_acquire(of));
+        let mut acquires = session.asked.iter().filter(|(_, asked)| is_acquire(asked));
         if let Some((id, _)) = acquires.next()
             && dice.chance(100)
         {
