@@ -157,9 +157,13 @@ impl<C: Connection> Clients<C> {
             let (path, room) = (Rc::clone(&self.path), Rc::clone(&room));
             let item = Rc::clone(&self.value);
             running.support(async move || {
-                let places = room.acquire_many(batch).await?;
+                // The workers of another run can take these items, and then make no room here.
+                let patience = std::time::Duration::from_secs(1);
+                let places = tokio::time::timeout(patience, room.acquire_many(batch)).await;
                 producer.put(&path, &vec![&*item; batch as usize]).await?;
-                places.forget();
+                if let Ok(places) = places {
+                    places?.forget();
+                }
                 Ok(())
             });
         }
