@@ -51,13 +51,13 @@ pub(super) async fn run(global: &Global, arguments: &Dev) -> Result<(), Failure>
 /// Builds and installs the plugin, now and after every change. Errors are printed, because the next
 /// change can repair them.
 async fn replace_after_changes(global: &Global, arguments: &Dev) -> Result<(), Failure> {
-    let mut sources = Sources::watch(&arguments.project.directory)?;
+    let mut sources = Sources::watch(&arguments.project.directory);
     loop {
         if let Err(failure) = replace(global, arguments).await {
             crate::failure::report(&failure, args::Format::Text);
         }
         note("Waiting for changes. Press Ctrl-C to stop.");
-        sources.changed().await?;
+        sources.changed().await;
     }
 }
 

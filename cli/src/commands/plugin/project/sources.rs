@@ -9,13 +9,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use notify::{Config, ErrorKind, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher as _};
+use notify::{Config, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher as _};
 use tokio::sync::Notify;
-
-use crate::failure::Failure;
+use tokio::time::timeout;
 
 /// The time without events after which an editor or `git` has probably written all of its files.
 const QUIET: Duration = Duration::from_millis(150);
+/// The longest time between two looks. There are no events on network file systems, beyond the
+/// system's limits of watches, or after the project's directory was replaced.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Results and dependencies. The first build creates the lock files, which would cause a second one.
 const NOT_SOURCES: [&str; 7] = [
     "target",
@@ -29,14 +31,14 @@ const NOT_SOURCES: [&str; 7] = [
 
 pub(super) struct Sources {
     project: PathBuf,
-    watcher: RecommendedWatcher,
+    watcher: Option<RecommendedWatcher>,
     event: Arc<Notify>,
     /// The time of each file's last change.
     files: BTreeMap<PathBuf, Option<SystemTime>>,
 }
 
 impl Sources {
-    pub(super) fn watch(project: &Path) -> Result<Self, Failure> {
+    pub(super) fn watch(project: &Path) -> Self {
         let event = Arc::new(Notify::new());
         let sender = Arc::clone(&event);
         // Without reads, because each look would cause the next one.
@@ -44,35 +46,36 @@ impl Sources {
         let watcher = RecommendedWatcher::new(move |_| sender.notify_one(), config);
         let mut sources = Self {
             project: project.to_owned(),
-            watcher: watcher.map_err(cannot_watch)?,
+            watcher: watcher.ok(),
             event,
             files: BTreeMap::new(),
         };
-        sources.look()?;
-        Ok(sources)
+        sources.look();
+        sources
     }
 
     /// Waits until the files differ from those at the previous return, which they may already do.
-    pub(super) async fn changed(&mut self) -> Result<(), Failure> {
+    pub(super) async fn changed(&mut self) {
         loop {
-            self.event.notified().await;
-            while let Ok(()) = tokio::time::timeout(QUIET, self.event.notified()).await {}
-            if self.look()? {
-                return Ok(());
+            let events = async {
+                self.event.notified().await;
+                while timeout(QUIET, self.event.notified()).await.is_ok() {}
+            };
+            let _ = timeout(LOOK_EVERY, events).await;
+            if self.look() {
+                return;
             }
         }
     }
 
     /// Watches all directories with sources, and returns whether their files have changed.
-    fn look(&mut self) -> Result<bool, Failure> {
+    fn look(&mut self) -> bool {
         let before = std::mem::take(&mut self.files);
         let mut directories = vec![self.project.clone()];
         while let Some(directory) = directories.pop() {
             // A recursive watch would include the many directories of a build.
-            if let Err(error) = self.watcher.watch(&directory, RecursiveMode::NonRecursive)
-                && matches!(error.kind, ErrorKind::MaxFilesWatch)
-            {
-                return Err(cannot_watch(error));
+            if let Some(watcher) = &mut self.watcher {
+                let _ = watcher.watch(&directory, RecursiveMode::NonRecursive);
             }
             // A file can disappear while this runs. Its event then causes another look.
             for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -87,14 +90,8 @@ impl Sources {
                 }
             }
         }
-        Ok(self.files != before)
+        self.files != before
     }
-}
-
-fn cannot_watch(error: notify::Error) -> Failure {
-    Failure::configuration(format!(
-        "cannot watch the project's files ({error}): raise the limits in /proc/sys/fs/inotify"
-    ))
 }
 
 /// Returns whether a file is one of those that editors and file managers leave in a directory.
@@ -114,23 +111,28 @@ mod tests {
     async fn sources_change_once_and_the_results_of_a_build_never() {
         let project = tempfile::tempdir().unwrap();
         let path = |name: &str| project.path().join(name);
-        let mut sources = Sources::watch(project.path()).unwrap();
+        let mut sources = Sources::watch(project.path());
         fs::create_dir(path("target")).unwrap();
         for result in ["Cargo.lock", "package-lock.json", "target/stock.wasm"] {
             fs::write(path(result), "").unwrap();
         }
-        assert_eq!(sources.look(), Ok(false));
+        assert!(!sources.look());
 
         // Nothing waits for these events yet, as during a build.
         fs::create_dir(path("src")).unwrap();
         fs::write(path("src/a.rs"), "").unwrap();
         fs::write(path("src/b.rs"), "").unwrap();
-        sources.changed().await.unwrap();
-        assert_eq!(sources.look(), Ok(false));
+        sources.changed().await;
+        assert!(!sources.look());
 
         fs::rename(path("src/b.rs"), path("src/a.rs")).unwrap();
-        sources.changed().await.unwrap();
-        assert_eq!(sources.look(), Ok(false));
+        sources.changed().await;
+        assert!(!sources.look());
+
+        sources.watcher = None;
+        assert_eq!(timeout(2 * QUIET, sources.changed()).await.ok(), None);
+        fs::remove_file(path("src/a.rs")).unwrap();
+        timeout(30 * LOOK_EVERY, sources.changed()).await.unwrap();
     }
 
     #[test]
