@@ -2,6 +2,7 @@
 //! are damaged.
 
 use crate::support;
+use std::ffi::OsString;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -10,24 +11,25 @@ use std::time::Duration;
 
 use crate::support::{component, sandbox};
 use bytes::Bytes;
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::Receiver;
 use folkmoot_host::compile::CompileError;
 use folkmoot_host::{Compiler, Completion, Components, ExamineError, PluginService, Retries};
 use folkmoot_proto::Digest;
 
-fn child() -> Compiler {
+fn compiler(program: &str, arguments: &[&str]) -> Compiler {
     Compiler::Child {
-        program: env!("CARGO_BIN_EXE_folkmoot-compile-component").into(),
-        arguments: Vec::new(),
+        program: program.into(),
+        arguments: arguments.iter().copied().map(OsString::from).collect(),
     }
+}
+
+fn child() -> Compiler {
+    compiler(env!("CARGO_BIN_EXE_folkmoot-compile-component"), &[])
 }
 
 /// A compiler that fails if it is used.
 fn no_compiler() -> Compiler {
-    Compiler::Child {
-        program: "/nowhere/compiler".into(),
-        arguments: Vec::new(),
-    }
+    compiler("/nowhere/compiler", &[])
 }
 
 fn in_directory(compiler: Compiler, directory: &Path) -> Components {
@@ -39,22 +41,27 @@ fn prepare(components: &Components, bytes: &[u8]) -> Result<(), CompileError> {
     prepared.map(|_| ())
 }
 
-/// Starts a service that retries immediately and sends its completions to `done`.
-fn serve(components: Arc<Components>, done: Sender<Completion>) -> PluginService {
+/// Starts a service that retries immediately. Returns it with the receiver of its completions.
+fn serve(components: Arc<Components>) -> (PluginService, Receiver<Completion>) {
+    let (sender, done) = crossbeam_channel::unbounded();
     let retries = Retries {
         pause: Duration::from_millis(1),
         pause_max: Duration::from_millis(2),
     };
-    PluginService::start(components, 1024 * 1024, retries, move |completion| {
+    let service = PluginService::start(components, 1024 * 1024, retries, move |completion| {
         // The receiver exists until the end of the test.
-        let _ = done.send(completion);
-    })
-    .expect("a thread")
+        let _ = sender.send(completion);
+    });
+    (service.expect("a thread"), done)
 }
 
 fn next(done: &Receiver<Completion>) -> Completion {
     done.recv_timeout(Duration::from_secs(60))
         .expect("an answer")
+}
+
+fn file_count(directory: &Path) -> usize {
+    fs::read_dir(directory).expect("a directory").count()
 }
 
 /// Returns the only file in the directory with this extension.
@@ -131,10 +138,7 @@ fn a_removed_component_is_deleted_from_memory_and_disk() {
     prepare(&components, &bytes).expect("it compiles");
     components.forget(Digest::of(&bytes));
     assert!(!components.has(Digest::of(&bytes)));
-    assert_eq!(
-        fs::read_dir(directory.path()).expect("a directory").count(),
-        0
-    );
+    assert_eq!(file_count(directory.path()), 0);
 }
 
 #[test]
@@ -149,11 +153,7 @@ fn a_component_that_does_not_compile_is_refused_with_the_reason() {
         matches!(&error, CompileError::Refused { reason } if !reason.is_empty()),
         "{error}"
     );
-    assert_eq!(
-        fs::read_dir(directory.path()).expect("a directory").count(),
-        0,
-        "nothing is left over"
-    );
+    assert_eq!(file_count(directory.path()), 0, "nothing is left over");
 }
 
 #[test]
@@ -161,20 +161,14 @@ fn failures_of_the_child_process_are_reported() {
     let directory = tempfile::tempdir().expect("a directory");
     let bytes = component("counter");
     for (program, arguments) in [
-        ("/nowhere/compiler", vec![]),
-        (
-            "/bin/sh",
-            vec!["-c".into(), "echo out of luck >&2; exit 7".into()],
-        ),
-        ("/bin/sh", vec!["-c".into(), "kill -9 $$".into()]),
+        ("/nowhere/compiler", &[][..]),
+        ("/bin/sh", &["-c", "echo out of luck >&2; exit 7"]),
+        ("/bin/sh", &["-c", "kill -9 $$"]),
         // It reports success without writing anything.
-        ("/bin/true", vec![]),
+        ("/bin/true", &[]),
     ] {
-        let compiler = Compiler::Child {
-            program: program.into(),
-            arguments,
-        };
-        let error = prepare(&in_directory(compiler, directory.path()), &bytes).expect_err(program);
+        let components = in_directory(compiler(program, arguments), directory.path());
+        let error = prepare(&components, &bytes).expect_err(program);
         assert!(
             matches!(
                 error,
@@ -188,10 +182,7 @@ fn failures_of_the_child_process_are_reported() {
 #[test]
 fn a_compilation_is_stopped() {
     let directory = tempfile::tempdir().expect("a directory");
-    let compiler = Compiler::Child {
-        program: "/bin/sh".into(),
-        arguments: vec!["-c".into(), "exec sleep 60".into()],
-    };
+    let compiler = compiler("/bin/sh", &["-c", "exec sleep 60"]);
     let components = in_directory(compiler, directory.path());
     let bytes = component("counter");
     let error = components
@@ -203,8 +194,7 @@ fn a_compilation_is_stopped() {
 #[test]
 fn the_service_completes_jobs_in_order() {
     let components = Arc::new(Components::in_memory(sandbox()));
-    let (sender, done) = crossbeam_channel::unbounded();
-    let service = serve(Arc::clone(&components), sender);
+    let (service, done) = serve(Arc::clone(&components));
     let counter = Bytes::from(component("counter"));
     let lock = Bytes::from(component("lock"));
     let (counter_digest, lock_digest) = (Digest::of(&counter), Digest::of(&lock));
@@ -239,16 +229,13 @@ fn the_service_completes_jobs_in_order() {
 
 /// Returns a compiler that is killed the first `failures` times. The starts are counted in a file.
 fn killed_at_first(failures: u32, starts: &Path) -> Compiler {
-    let compiler = env!("CARGO_BIN_EXE_folkmoot-compile-component");
+    let real = env!("CARGO_BIN_EXE_folkmoot-compile-component");
     let starts = starts.display();
     let script = format!(
         "echo >> {starts}; [ $(wc -l < {starts}) -gt {failures} ] || kill -9 $$; \
-         exec {compiler} \"$@\""
+         exec {real} \"$@\""
     );
-    Compiler::Child {
-        program: "/bin/sh".into(),
-        arguments: vec!["-c".into(), script.into(), "compiler".into()],
-    }
+    compiler("/bin/sh", &["-c", &script, "compiler"])
 }
 
 fn starts(file: &Path) -> usize {
@@ -264,8 +251,7 @@ fn jobs_are_retried_if_the_machine_is_at_fault() {
     let (counter_digest, lock_digest) = (Digest::of(&counter), Digest::of(&lock));
     let compiler = killed_at_first(3, &count);
     let components = Arc::new(in_directory(compiler, &directory.path().join("compiled")));
-    let (sender, done) = crossbeam_channel::unbounded();
-    let service = serve(Arc::clone(&components), sender);
+    let (service, done) = serve(Arc::clone(&components));
     service.submit_compile(lock_digest, lock);
     service.submit_examine(counter_digest, counter);
     for _ in 0..2 {
@@ -296,8 +282,7 @@ fn an_invalid_component_is_not_retried() {
     let damaged = Bytes::from(support::component_with_invalid_code());
     let compiler = killed_at_first(0, &count);
     let components = Arc::new(in_directory(compiler, &directory.path().join("compiled")));
-    let (sender, done) = crossbeam_channel::unbounded();
-    let service = serve(components, sender);
+    let (service, done) = serve(components);
     service.submit_compile(Digest::of(&damaged), damaged.clone());
     match next(&done) {
         Completion::Compiled { result, .. } => {

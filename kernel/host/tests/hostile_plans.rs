@@ -285,9 +285,7 @@ fn name_of(record: &MapRecord, member: MemberIndex) -> &str {
 #[track_caller]
 fn is_given_up(what: &str, words: &str) {
     let mut shards = Shards::planned_by(what);
-    shards.until("given up", |shards| shards.breaker().is_some());
-    let breaker = shards.breaker().expect("it is open");
-    assert!(breaker.contains(words), "{what}: {breaker}");
+    is_disabled(&mut shards, words);
     assert_eq!(shards.server.policy_calls(), 3, "{what}");
     all_are_owned(&mut shards);
     // The policy is not called after a change either.
@@ -295,6 +293,14 @@ fn is_given_up(what: &str, words: &str) {
     all_are_owned(&mut shards);
     assert_eq!(shards.server.policy_calls(), 3, "{what}");
     shards.replace_policy();
+}
+
+/// Waits until the policy is disabled, with a reason that contains `words`.
+#[track_caller]
+fn is_disabled(shards: &mut Shards, words: &str) {
+    shards.until("disabled", |shards| shards.breaker().is_some());
+    let breaker = shards.breaker().expect("it is open");
+    assert!(breaker.contains(words), "no {words:?} in {breaker}");
 }
 
 #[track_caller]
@@ -350,12 +356,7 @@ fn a_plan_for_a_closed_member_is_refused() {
     let mut shards = Shards::without_map();
     shards.close("b");
     shards.create_map("hostile-policy", "gone");
-    shards.until("given up", |shards| shards.breaker().is_some());
-    let breaker = shards.breaker().expect("it is open");
-    assert!(
-        breaker.contains("b does not accept partitions"),
-        "{breaker}"
-    );
+    is_disabled(&mut shards, "b does not accept partitions");
     all_are_owned(&mut shards);
 }
 
@@ -385,12 +386,7 @@ fn all_partitions_can_be_on_one_member() {
 fn policies_that_never_settle_are_disabled() {
     for what in ["flip-flop", "random"] {
         let mut shards = Shards::planned_by(what);
-        shards.until("found out", |shards| shards.breaker().is_some());
-        let breaker = shards.breaker().expect("it is open");
-        assert!(
-            breaker.contains("keeps moving partitions"),
-            "{what}: {breaker}"
-        );
+        is_disabled(&mut shards, "keeps moving partitions");
         assert!(
             shards.server.policy_calls() <= 3,
             "{what}: {}",

@@ -37,20 +37,20 @@ impl Asked {
     }
 
     fn ask(&mut self, configuration: &str, tables: Vec<Table>) -> PolicyAnswer {
-        self.ask_as(PolicyWorld::Rebalancer, configuration, tables)
+        self.ask_as(PolicyWorld::Rebalancer, configuration, Some(tables))
     }
 
     fn ask_as(
         &mut self,
         world: PolicyWorld,
         configuration: &str,
-        tables: Vec<Table>,
+        tables: Option<Vec<Table>>,
     ) -> PolicyAnswer {
         self.policies.ask(PolicyCall {
             world,
             digest: self.digest,
             configuration: configuration.as_bytes().to_vec(),
-            tables: Some(tables),
+            tables,
             for_operator: false,
         })
     }
@@ -215,7 +215,7 @@ fn a_component_that_is_not_compiled_is_not_ready() {
 #[test]
 fn a_component_of_another_world_is_not_run() {
     let mut asked = Asked::of("hostile-policy");
-    let answer = asked.ask_as(PolicyWorld::FailureDetector, "", Vec::new());
+    let answer = asked.ask_as(PolicyWorld::FailureDetector, "", Some(Vec::new()));
     fails_with(
         answer,
         "contract",
@@ -244,16 +244,7 @@ fn a_call_ends_when_stop_is_set() {
 #[test]
 fn a_policy_can_be_configured_without_a_call() {
     let mut asked = Asked::of("hostile-policy");
-    let mut configure = |configuration: &str| {
-        let call = PolicyCall {
-            world: PolicyWorld::Rebalancer,
-            digest: asked.digest,
-            configuration: configuration.as_bytes().to_vec(),
-            tables: None,
-            for_operator: false,
-        };
-        asked.policies.ask(call)
-    };
+    let mut configure = |text: &str| asked.ask_as(PolicyWorld::Rebalancer, text, None);
     // The policy would panic if its function `plan` were called.
     assert_eq!(configure("panic"), Ok(Vec::new()));
     fails_with(configure("configured-forever"), "timeout", "time limit");
