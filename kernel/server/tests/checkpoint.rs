@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use crate::support::client::{Client, eventually, within};
+use crate::support::client::{assert_same_state, eventually, within};
 use crate::support::cluster::Cluster;
-use folkmoot_proto::client::ServerStatus;
 use folkmoot_server::CheckpointPolicy;
 
 /// Takes a checkpoint whenever the conditions are checked.
@@ -24,20 +23,6 @@ fn log_files(cluster: &Cluster, index: usize) -> Vec<std::ffi::OsString> {
         .collect();
     names.sort();
     names
-}
-
-/// Waits until both servers have applied the same transactions.
-async fn agree(one: &mut Client, other: &mut Client) -> (ServerStatus, ServerStatus) {
-    within(async {
-        loop {
-            let (one, other) = (one.status().await, other.status().await);
-            if one.applied_zxid == other.applied_zxid {
-                return (one, other);
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    })
-    .await
 }
 
 /// Rule R26: the checkpoint and the end of the log contain the whole state after old segments were
@@ -120,8 +105,7 @@ async fn r25_a_server_that_was_down_too_long_receives_a_snapshot() {
     let mut cluster = Cluster::new(3);
     cluster.checkpoint = OFTEN;
     cluster.start_all();
-    let mut client = cluster.connect(0).await;
-    let leader = usize::try_from(client.leader().await.0 - 1).expect("small");
+    let leader = cluster.leader().await;
     let down = (leader + 1) % 3;
     cluster.stop(down);
 
@@ -143,12 +127,9 @@ async fn r25_a_server_that_was_down_too_long_receives_a_snapshot() {
     })
     .await;
 
-    cluster
-        .start(down)
-        .expect("it starts with its old data directory");
+    cluster.restart(down);
     let mut back = cluster.connect(down).await;
-    let (here, there) = agree(&mut back, &mut on_leader).await;
-    assert_eq!(here.state_hash, there.state_hash);
+    assert_same_state(&mut back, &mut on_leader).await;
     let mut session = back.resume(&session).await;
     assert!(session.get_resuming(&back, "/n0").await.is_some());
     session.create("/through-it", b"1").await;
@@ -156,6 +137,5 @@ async fn r25_a_server_that_was_down_too_long_receives_a_snapshot() {
     cluster.stop(down);
     cluster.start(down).expect("it starts from the snapshot");
     let mut back = cluster.connect(down).await;
-    let (here, there) = agree(&mut back, &mut on_leader).await;
-    assert_eq!(here.state_hash, there.state_hash);
+    assert_same_state(&mut back, &mut on_leader).await;
 }

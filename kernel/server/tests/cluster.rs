@@ -1,6 +1,6 @@
 //! The servers of a cluster, from the point of view of their clients.
 
-use crate::support::client::{eventually, within};
+use crate::support::client::{assert_same_state, eventually};
 use crate::support::cluster::Cluster;
 
 #[tokio::test]
@@ -30,15 +30,13 @@ async fn three_servers_serve_clients_and_keep_acknowledged_writes() {
 #[tokio::test]
 async fn a_session_survives_a_failover_and_the_leader_returns() {
     let mut cluster = Cluster::started(3);
-    let mut client = cluster.connect(0).await;
-    let leader = client.leader().await;
-    let leader_index = usize::try_from(leader.0 - 1).expect("small");
-    let others: Vec<usize> = (0..3).filter(|index| *index != leader_index).collect();
+    let leader = cluster.leader().await;
+    let others: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
 
-    let on_leader = cluster.connect(leader_index).await;
+    let on_leader = cluster.connect(leader).await;
     let mut session = on_leader.session().await;
     session.create("/before", b"1").await;
-    cluster.stop(leader_index);
+    cluster.stop(leader);
 
     let elsewhere = cluster.connect(others[0]).await;
     let mut session = elsewhere.resume(&session).await;
@@ -46,24 +44,13 @@ async fn a_session_survives_a_failover_and_the_leader_returns() {
     assert_eq!(before.as_deref(), Some(&b"1"[..]));
     session.create_resuming(&elsewhere, "/after", b"2").await;
 
-    cluster
-        .start(leader_index)
-        .expect("it starts with its old data directory");
+    cluster.restart(leader);
     cluster.stop(others[1]);
-    let mut back = cluster.connect(leader_index).await;
+    let mut back = cluster.connect(leader).await;
     let mut session = back.resume(&session).await;
     let after = session.get_resuming(&back, "/after").await;
     assert_eq!(after.as_deref(), Some(&b"2"[..]));
-    let status = within(async {
-        loop {
-            let (here, there) = (back.status().await, status_of(&cluster, others[0]).await);
-            if here.applied_zxid == there.applied_zxid {
-                return (here, there);
-            }
-        }
-    })
-    .await;
-    assert_eq!(status.0.state_hash, status.1.state_hash);
+    assert_same_state(&mut back, &mut cluster.connect(others[0]).await).await;
 }
 
 /// Rule R21: a server that was reinstalled has lost the entries that it had acknowledged. It does
@@ -72,8 +59,7 @@ async fn a_session_survives_a_failover_and_the_leader_returns() {
 #[tokio::test]
 async fn r21_a_rebuilt_server_elects_nobody() {
     let mut cluster = Cluster::started(3);
-    let mut client = cluster.connect(0).await;
-    let leader = usize::try_from(client.leader().await.0 - 1).expect("small");
+    let leader = cluster.leader().await;
     let (rebuilt, behind) = ((leader + 1) % 3, (leader + 2) % 3);
     let on_leader = cluster.connect(leader).await;
     let mut session = on_leader.session().await;
@@ -84,21 +70,15 @@ async fn r21_a_rebuilt_server_elects_nobody() {
     cluster.rebuild(rebuilt);
     cluster.stop(leader);
 
-    cluster
-        .start(rebuilt)
-        .expect("it starts with an empty data directory");
-    cluster
-        .start(behind)
-        .expect("it starts with its old data directory");
+    cluster.restart(rebuilt);
+    cluster.restart(behind);
     // A candidate has waited for a leader in vain, and has requested the other server's vote.
     for (index, role) in [(rebuilt, "recovering"), (behind, "candidate")] {
         eventually(async || status_of(&cluster, index).await.role == role).await;
     }
     assert_eq!(status_of(&cluster, behind).await.leader, None);
 
-    cluster
-        .start(leader)
-        .expect("it starts with its old data directory");
+    cluster.restart(leader);
     let client = cluster.connect(behind).await;
     let mut session = client.resume(&session).await;
     let value = session.get_resuming(&client, "/acknowledged").await;

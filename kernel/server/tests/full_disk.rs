@@ -167,8 +167,7 @@ async fn writes_continue_while_a_majority_has_room() {
         return;
     }
     let (cluster, disks) = cluster(3);
-    let mut client = cluster.connect(0).await;
-    let leader = usize::try_from(client.leader().await.0 - 1).expect("small");
+    let leader = cluster.leader().await;
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     disks[leader].fill();
     let mut with_room = cluster.connect(others[0]).await;

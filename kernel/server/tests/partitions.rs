@@ -111,6 +111,16 @@ async fn config(session: &Session, policy: &str, configuration: &str) -> MapConf
     }
 }
 
+/// Creates the map with this policy, and watches it.
+async fn create_map(admin: &Session, policy: &str, settings: &str) -> (PartitionMap, MapChanges) {
+    let map = PartitionMap::new(admin, GROUP);
+    let config = config(admin, policy, settings).await;
+    let created = map.create(config, Layout::Ranges(PARTITIONS));
+    within(created).await.expect("created");
+    let changes = within(map.watch()).await.expect("a watch");
+    (map, changes)
+}
+
 /// Follows the map until `done` returns true.
 async fn until(changes: &mut MapChanges, done: impl Fn(&MapView) -> bool) -> MapView {
     loop {
@@ -157,11 +167,7 @@ async fn a_policy_plans_a_map_and_can_be_replaced() {
         let session = connect(&cluster, place % 3).await;
         workers.insert(name, work(&session, name, &served).await);
     }
-    let map = PartitionMap::new(&admin, GROUP);
-    let sticky = config(&admin, "policies/sticky-balanced", "").await;
-    let created = map.create(sticky.clone(), Layout::Ranges(PARTITIONS));
-    within(created).await.expect("created");
-    let mut changes = within(map.watch()).await.expect("a watch");
+    let (map, mut changes) = create_map(&admin, "policies/sticky-balanced", "").await;
     let view = until(&mut changes, |view| owners(view).is_some()).await;
     let balanced = owners(&view).expect("all are owned");
     let even: BTreeSet<usize> = counts(&balanced).into_values().collect();
@@ -211,11 +217,7 @@ async fn r37_a_looping_policy_does_not_block_writes() {
     let served = Served::default();
     let session = connect(&cluster, 0).await;
     let _worker = work(&session, "a", &served).await;
-    let map = PartitionMap::new(&admin, GROUP);
-    let spins = config(&admin, "for-tests/hostile-policy", "spin").await;
-    let created = map.create(spins, Layout::Ranges(PARTITIONS));
-    within(created).await.expect("created");
-    let mut changes = within(map.watch()).await.expect("a watch");
+    let (map, mut changes) = create_map(&admin, "for-tests/hostile-policy", "spin").await;
 
     // Until the policy times out, no partition has an owner, but writes continue.
     within(admin.create("/written", "", NodeKind::PERSISTENT))
@@ -253,11 +255,7 @@ async fn a_policy_is_compiled_again_after_its_code_is_lost() {
     let served = Served::default();
     let session = connect(&cluster, 0).await;
     let _first = work(&session, "a", &served).await;
-    let map = PartitionMap::new(&admin, GROUP);
-    let sticky = config(&admin, "policies/sticky-balanced", "").await;
-    let created = map.create(sticky, Layout::Ranges(PARTITIONS));
-    within(created).await.expect("created");
-    let mut changes = within(map.watch()).await.expect("a watch");
+    let (_map, mut changes) = create_map(&admin, "policies/sticky-balanced", "").await;
     until(&mut changes, |view| owners(view).is_some()).await;
 
     cluster.stop(0);

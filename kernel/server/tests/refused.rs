@@ -10,7 +10,7 @@ use folkmoot_proto::client::{ClientFrame, ControlRequest, Query, Read};
 use folkmoot_proto::handshake::{Protocol, SERVER_NAME, Version, server_name};
 use folkmoot_proto::{ClusterId, ReadId, RequestId, ServerId, frame};
 use folkmoot_server::StartError;
-use folkmoot_server::tls::CertificateError;
+use folkmoot_server::tls::CertificateError::{self, Key, NotThisServer, NotTrusted};
 use quinn::ConnectionError;
 
 /// Waits until the server closes the connection, and returns its reason.
@@ -290,6 +290,14 @@ fn a_data_directory_of_another_cluster_or_server_is_refused() {
     ours.start(0).expect("the data directory is unchanged");
 }
 
+#[track_caller]
+fn certificate_error(cluster: &mut Cluster, index: usize) -> CertificateError {
+    match cluster.start(index) {
+        Err(StartError::Certificate(error)) => error,
+        other => panic!("not refused for its certificate: {other:?}"),
+    }
+}
+
 #[test]
 fn certificates_are_checked_before_files_are_created() {
     let mut cluster = Cluster::new(3);
@@ -304,29 +312,14 @@ fn certificates_are_checked_before_files_are_created() {
 
     cluster.configs[0].tls.certificate = other;
     cluster.configs[0].tls.key = other_key.clone();
-    let error = cluster.start(0).expect_err("server 2's");
-    assert!(
-        matches!(
-            error,
-            StartError::Certificate(CertificateError::NotThisServer { .. })
-        ),
-        "{error}"
-    );
+    let error = certificate_error(&mut cluster, 0);
+    assert!(matches!(error, NotThisServer { .. }), "{error}");
     cluster.configs[0].tls.certificate = strange.clone();
     cluster.configs[0].tls.key = strange_key;
-    let error = cluster.start(0).expect_err("another authority's");
-    assert!(
-        matches!(
-            error,
-            StartError::Certificate(CertificateError::NotTrusted { .. })
-        ),
-        "{error}"
-    );
+    let error = certificate_error(&mut cluster, 0);
+    assert!(matches!(error, NotTrusted { .. }), "{error}");
     cluster.configs[2].tls.key = other_key;
-    let error = cluster.start(2).expect_err("another key");
-    assert!(
-        matches!(error, StartError::Certificate(CertificateError::Key { .. })),
-        "{error}"
-    );
+    let error = certificate_error(&mut cluster, 2);
+    assert!(matches!(error, Key { .. }), "{error}");
     assert!(!cluster.configs[0].data.exists());
 }

@@ -145,56 +145,38 @@ impl Client {
 
     /// Waits until the server has a leader.
     pub(crate) async fn leader(&mut self) -> ServerId {
-        within(async {
-            loop {
-                if let Some(leader) = self.status().await.leader {
-                    return leader;
-                }
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        })
-        .await
+        found(async || self.status().await.leader).await
     }
 
     /// Opens a session. Tries again until the server has a leader.
     pub(crate) async fn session(&self) -> Session {
-        within(async {
-            loop {
-                let secret = SessionSecret(secret_bytes());
-                let mut frames = Frames::open(&self.connection).await;
-                frames
-                    .session(&ClientFrame::Open {
-                        secret,
-                        // This client sends no heartbeats, also while a slow step of its test runs.
-                        timeout_ms: 60_000,
-                    })
-                    .await;
-                if let Some(ServerFrame::Attached { session, .. }) = frames.server_frame().await {
-                    return Session {
-                        id: session,
-                        secret,
-                        frames,
-                        last: RequestId::ZERO,
-                        reads: 0,
-                    };
-                }
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
+        found(async || {
+            let secret = SessionSecret(secret_bytes());
+            let mut frames = Frames::open(&self.connection).await;
+            frames
+                .session(&ClientFrame::Open {
+                    secret,
+                    // This client sends no heartbeats, also while a slow step of its test runs.
+                    timeout_ms: 60_000,
+                })
+                .await;
+            let ServerFrame::Attached { session, .. } = frames.server_frame().await? else {
+                return None;
+            };
+            Some(Session {
+                id: session,
+                secret,
+                frames,
+                last: RequestId::ZERO,
+                reads: 0,
+            })
         })
         .await
     }
 
     /// Resumes a session on this connection. Tries again until the server has a leader.
     pub(crate) async fn resume(&self, former: &Session) -> Session {
-        within(async {
-            loop {
-                if let Ok(session) = self.try_resume(former).await {
-                    return session;
-                }
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        })
-        .await
+        found(async || self.try_resume(former).await.ok()).await
     }
 
     /// Fails if the attachment is refused, or if a later one closes the stream immediately.
@@ -365,12 +347,30 @@ pub(crate) async fn within<T>(future: impl Future<Output = T>) -> T {
 
 /// Checks a condition again and again until it holds, and panics after [`PATIENCE`].
 pub(crate) async fn eventually(mut holds: impl AsyncFnMut() -> bool) {
+    found(async || holds().await.then_some(())).await;
+}
+
+/// Calls `look` again and again until it returns a result, and panics after [`PATIENCE`].
+async fn found<T>(mut look: impl AsyncFnMut() -> Option<T>) -> T {
     within(async {
-        while !holds().await {
+        loop {
+            if let Some(found) = look().await {
+                return found;
+            }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     })
+    .await
+}
+
+/// Waits until both servers have applied the same transactions, and compares their states.
+pub(crate) async fn assert_same_state(one: &mut Client, other: &mut Client) {
+    let (here, there) = found(async || {
+        let (here, there) = (one.status().await, other.status().await);
+        (here.applied_zxid == there.applied_zxid).then_some((here, there))
+    })
     .await;
+    assert_eq!(here.state_hash, there.state_hash);
 }
 
 /// Returns new bytes each time, because every session needs its own secret.

@@ -126,6 +126,12 @@ impl Cluster {
         Ok(())
     }
 
+    /// Starts the server at `index`, which must succeed.
+    #[track_caller]
+    pub(crate) fn restart(&mut self, index: usize) {
+        self.start(index).expect("the server starts again");
+    }
+
     /// Stops the server at `index`, and waits until it has ended.
     pub(crate) fn stop(&mut self, index: usize) {
         let running = self.running[index].take().expect("the server runs");
@@ -152,6 +158,12 @@ impl Cluster {
         let identity = self.authority.client();
         let endpoint = endpoint(&self.authority.pem(), &identity, Protocol::Client);
         Client::connect(&endpoint, self.client_address(index)).await
+    }
+
+    /// Waits for a leader, and returns its index.
+    pub(crate) async fn leader(&self) -> usize {
+        let leader = self.connect(0).await.leader().await;
+        usize::try_from(leader.0 - 1).expect("small")
     }
 
     pub(crate) fn client_address(&self, index: usize) -> SocketAddr {
