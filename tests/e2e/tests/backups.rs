@@ -6,7 +6,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use chrono::DateTime;
-use folkmoot_e2e::{Cli, Cluster, wait_until};
+use folkmoot_e2e::{Cli, Cluster, Ran, wait_until};
+
+use crate::support::wait_for_archive;
 
 /// Creates a node, and returns its zxid.
 fn next_zxid(cli: &Cli) -> u64 {
@@ -103,6 +105,12 @@ fn keep_backups(cluster: &Cluster, server: u64) -> String {
     folder.to_string_lossy().into_owned()
 }
 
+/// Runs `folkmoot restore` for a cluster that is never started.
+fn restore_files(cli: &Cli, backup: &str, out: &str, options: &[&str]) -> Ran {
+    let new = ["--servers", "1=127.0.0.1:1/2", "--out", out];
+    cli.run(&[&["restore", backup], &new[..], options].concat())
+}
+
 /// Restores a cluster of one server, and returns how many numbered nodes it has.
 fn restored_nodes(backups: &str, options: &[&str]) -> usize {
     let folder = tempfile::tempdir().expect("a temporary directory");
@@ -118,13 +126,8 @@ fn any_moment_can_be_restored() {
     let backups = keep_backups(&cluster, 2);
     let mut cluster = cluster.start_all();
     let cli = cluster.cli();
-    let archived = || {
-        let verified = cli.run(&["backup", "verify", &backups]);
-        let verified: serde_json::Value = serde_json::from_str(&verified.stdout).ok()?;
-        verified["zxid"].as_u64()
-    };
     // Only the log contains what follows.
-    wait_until("the first backup", archived, String::new);
+    wait_for_archive(&cli, &backups, 0);
     let mut created = Vec::new();
     for number in 0..30 {
         let path = format!("/n-{number}");
@@ -138,8 +141,7 @@ fn any_moment_can_be_restored() {
     }
     let number = |node: usize, field: &str| created[node][field].as_u64().expect("a number");
     let last = number(29, "czxid");
-    let complete = || archived().filter(|zxid| *zxid >= last);
-    wait_until("the last entry", complete, || format!("{:?}", archived()));
+    wait_for_archive(&cli, &backups, last);
     for id in 1..=3 {
         cluster.kill(id);
     }
@@ -152,10 +154,7 @@ fn any_moment_can_be_restored() {
     let time = time.to_rfc3339();
     assert_eq!(restored_nodes(&backups, &["--to-time", &time]), 15);
 
-    let restore = |options: &[&str]| {
-        let new = ["--servers", "1=127.0.0.1:1/2", "--out", "other"];
-        cli.run(&[&["restore", &backups], &new[..], options].concat())
-    };
+    let restore = |options: &[&str]| restore_files(&cli, &backups, "other", options);
     for beyond in [
         ["--to-zxid", "999999999"],
         ["--to-time", "2100-01-01T00:00:00Z"],
@@ -164,7 +163,7 @@ fn any_moment_can_be_restored() {
     }
     let files = files_in(Path::new(&backups)).into_keys();
     let logs: Vec<_> = files
-        .filter(|file| file.extension().is_some_and(|ending| ending == "log"))
+        .filter(|file| file.extension().is_some_and(|found| found == "log"))
         .collect();
     let newest = logs.last().expect("a log");
     let mut damaged = fs::read(newest).expect("a log");
@@ -204,7 +203,7 @@ fn a_server_makes_regular_backups() {
     let cluster_folder = only_entry(&cluster.server_folder(1).join("backups"));
     let files = fs::read_dir(cluster_folder.join("server-1")).expect("a directory");
     let mut files = files.map(|file| file.expect("a file").path());
-    let file = files.find(|file| file.extension().is_some_and(|ending| ending == "backup"));
+    let file = files.find(|file| file.extension().is_some_and(|found| found == "backup"));
     let file = file.expect("a backup");
     let verified = cluster
         .cli()
@@ -219,16 +218,7 @@ fn a_server_makes_regular_backups() {
     // A place that has lost its files gets another backup.
     fs::rename(&backups, backups.with_extension("lost")).expect("a directory");
     let zxid = next_zxid(&cluster.cli());
-    let verify = || {
-        cluster
-            .cli()
-            .run(&["backup", "verify", &backups.to_string_lossy()])
-    };
-    let archived = || {
-        let verified: serde_json::Value = serde_json::from_str(&verify().stdout).ok()?;
-        (verified["zxid"].as_u64()? >= zxid).then_some(())
-    };
-    wait_until("another backup", archived, || verify().to_string());
+    wait_for_archive(&cluster.cli(), &backups.to_string_lossy(), zxid);
 }
 
 /// A cluster that has lost its majority continues as a new one, with the data of one server.
@@ -243,12 +233,8 @@ fn the_data_of_one_server_is_rescued() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let path = folder.path().join("rescued.backup");
     let path = path.to_string_lossy().into_owned();
-    let config = former.server_folder(2).join("server.toml");
-    let config = config.to_string_lossy();
-    let cli = former.cli();
     let before = files_in(&former.server_folder(2));
-    let rescued = cli.run(&["backup", "rescue", "--config", &config, &path]);
-    let rescued = rescued.succeeded();
+    let rescued = rescue(&former, 2, &path).succeeded();
     assert!(rescued.stderr.contains("may never have been"), "{rescued}");
     assert!(rescued.json()["last_term"].as_u64() > Some(0), "{rescued}");
     assert_eq!(files_in(&former.server_folder(2)), before);
@@ -258,10 +244,9 @@ fn the_data_of_one_server_is_rescued() {
     assert_eq!(restored.cli().value("/kept"), "value");
 }
 
-fn rescue(cluster: &Cluster) -> folkmoot_e2e::Ran {
-    let config = cluster.server_folder(1).join("server.toml");
-    let config = config.to_string_lossy();
-    let rescue = ["backup", "rescue", "--config", &config, "rescued.backup"];
+fn rescue(cluster: &Cluster, server: u64, file: &str) -> Ran {
+    let config = cluster.config(server).display().to_string();
+    let rescue = ["backup", "rescue", "--config", &config, file];
     cluster.cli().run(&rescue)
 }
 
@@ -272,7 +257,7 @@ fn the_only_server_is_rescued_up_to_the_damage_in_its_log() {
     let kept = create("/kept", "value");
     let lost = create("/lost", "the damaged value");
     create("/later", "value");
-    rescue(&cluster).failed(2, "configuration", "in use");
+    rescue(&cluster, 1, "rescued.backup").failed(2, "configuration", "in use");
     cluster.kill(1);
     for segment in files_in(&cluster.data(1).join("log")).into_keys() {
         let mut content = fs::read(&segment).expect("a segment");
@@ -282,7 +267,7 @@ fn the_only_server_is_rescued_up_to_the_damage_in_its_log() {
             fs::write(segment, content).expect("a segment");
         }
     }
-    let rescued = rescue(&cluster).succeeded();
+    let rescued = rescue(&cluster, 1, "rescued.backup").succeeded();
     assert!(rescued.stderr.contains("the log is damaged"), "{rescued}");
     assert!((kept..lost).contains(&rescued.json()["zxid"].as_u64()));
 }
@@ -339,7 +324,8 @@ fn a_restored_server_never_begins_without_its_state() {
     let cluster = Cluster::restore_with(folder, 1, &path, &["--segment-bytes", "8388608"]);
     let state = cluster.server_folder(1).join("restored.backup");
     let content = fs::read(&state).expect("the state");
-    assert!(rescue(&cluster).succeeded().json()["zxid"].as_u64() > Some(1 << 36));
+    let rescued = rescue(&cluster, 1, "rescued.backup").succeeded();
+    assert!(rescued.json()["zxid"].as_u64() > Some(1 << 36));
     let refused = |reason: &str| {
         let ended = cluster.run_server(1).end();
         let is_named = ended.stderr.contains("restored.backup") && ended.stderr.contains(reason);
@@ -371,15 +357,7 @@ fn r47_each_restore_begins_beyond_the_earlier_ones() {
     let (folder, path) = small_backup();
     let cli = Cli::at_home(folder.path());
     let restore = |file: &str, out: &str, options: &[&str]| {
-        let command = [
-            "restore",
-            file,
-            "--servers",
-            "1=127.0.0.1:1/2",
-            "--out",
-            out,
-        ];
-        let restored = cli.ask(&[&command[..], options].concat());
+        let restored = restore_files(&cli, file, out, options).succeeded().json();
         restored["zxid"].as_u64().expect("a zxid")
     };
     let future = 1_u64 << 52;

@@ -8,6 +8,8 @@ use std::thread::JoinHandle;
 use folkmoot_e2e::{Cli, Cluster, Process, Ran, Signal, wait_until};
 use serde_json::Value;
 
+use crate::support::stat;
+
 /// Creates one node after the other until it is stopped.
 struct Writer {
     stop: Arc<AtomicBool>,
@@ -82,10 +84,7 @@ fn no_acknowledged_write_is_lost_when_the_leader_is_killed() {
     cli.run_ok(&["create", "/writes"]);
     let leader = cluster.leader();
     // Watch through the leader, so that the watch must resume on another server.
-    let watcher = cluster
-        .cli_of(leader)
-        .start(&["watch", "/writes", "--children"]);
-    watcher.note("the start of the watch", |line| line.contains("watching"));
+    let watcher = watch_writes(&cluster.cli_of(leader));
     let writers: Vec<_> = ["a", "b"]
         .map(|name| Writer::start(cli.clone(), name))
         .into();
@@ -141,9 +140,7 @@ fn a_rolling_restart_disturbs_no_client() {
     let mut cluster = Cluster::start(3);
     let cli = cluster.cli();
     cli.run_ok(&["create", "/writes"]);
-    let watcher = cluster.cli_of(cluster.leader());
-    let watcher = watcher.start(&["watch", "/writes", "--children"]);
-    watcher.note("the start of the watch", |line| line.contains("watching"));
+    let watcher = watch_writes(&cluster.cli_of(cluster.leader()));
     let writer = Writer::start(cli.clone(), "a");
     writer.wait_for_more(5);
     for server in 1..=3 {
@@ -158,6 +155,12 @@ fn a_rolling_restart_disturbs_no_client() {
     assert_eq!((written.unsent, written.unknown.len()), (0, 0));
     cli.run_ok(&["delete", "/writes/a-0"]);
     assert_eq!(watched(watcher, "/writes/a-0"), written.acknowledged);
+}
+
+fn watch_writes(cli: &Cli) -> Process {
+    let watcher = cli.start(&["watch", "/writes", "--children"]);
+    watcher.note("the start of the watch", |line| line.contains("watching"));
+    watcher
 }
 
 /// Returns the names of the nodes whose creation a watch has delivered, up to the deletion of
@@ -285,24 +288,12 @@ fn a_lock_is_held_for_a_command_and_no_longer() {
     an_expired_session_loses_its_nodes_and_locks(&cluster);
 }
 
-/// Returns the state of a process from `/proc`, such as `T` for stopped, or none if it has exited.
-fn state(process: u32) -> Option<String> {
-    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    let (_, behind_name) = stat.rsplit_once(')')?;
-    Some(behind_name.split_whitespace().next()?.to_owned())
-}
-
+/// Waits for one of these states of a process, such as `T` for stopped, or none if it has exited.
 fn wait_for_state(process: u32, wanted: &[Option<&str>]) {
-    wait_until(
-        "the state of a process",
-        || wanted.contains(&state(process).as_deref()).then_some(()),
-        || {
-            format!(
-                "process {process} is in {:?}, not {wanted:?}",
-                state(process)
-            )
-        },
-    );
+    let state = || stat(process, 0);
+    let is_wanted = || wanted.contains(&state().as_deref()).then_some(());
+    let describe = || format!("process {process} is in {:?}, not {wanted:?}", state());
+    wait_until("the state of a process", is_wanted, describe);
 }
 
 /// A command must not run on when `folkmoot lock` cannot renew the lock.

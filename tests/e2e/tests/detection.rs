@@ -1,8 +1,8 @@
 //! A standard failure detector of a group, with processes that stop sending heartbeats.
 
-use folkmoot_e2e::{Cli, Cluster, Process, Signal, wait_until};
+use folkmoot_e2e::{Cli, Cluster, Process, Signal};
 
-use crate::support::idle_member;
+use crate::support::{cli_without, idle_member, wait_for_member};
 
 /// Joins a member whose session does not expire during this test.
 fn member(cli: &Cli, id: &str) -> Process {
@@ -10,21 +10,7 @@ fn member(cli: &Cli, id: &str) -> Process {
 }
 
 fn wait_for_state(cli: &Cli, id: &str, expected: &str) {
-    wait_until(
-        "a member's state",
-        || {
-            let members = cli.ask(&["member", "list", "workers"]);
-            let mut members = members.as_array().expect("a list").iter();
-            let member = members.find(|member| member["id"] == id)?;
-            (member["state"] == expected).then_some(())
-        },
-        || {
-            format!(
-                "{expected}; last seen: {}",
-                cli.ask(&["member", "list", "workers"])
-            )
-        },
-    );
+    wait_for_member(cli, id, |member| member["state"] == expected);
 }
 
 #[test]
@@ -62,7 +48,7 @@ fn a_silent_member_is_suspected_before_its_session_expires() {
     silent.signal(Signal::STOP);
     let leader = cluster.leader();
     cluster.kill(leader);
-    let cli = cluster.cli_of(if leader == 1 { 2 } else { 1 });
+    let cli = cli_without(&cluster, leader);
     wait_for_state(&cli, "w2", "suspect");
     silent.signal(Signal::CONT);
     wait_for_state(&cli, "w2", "alive");

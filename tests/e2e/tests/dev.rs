@@ -2,30 +2,17 @@
 
 use std::path::Path;
 
-use folkmoot_e2e::{Cli, PATIENCE, Process, Ran, Signal, free_ports, guest};
+use folkmoot_e2e::{Cli, Process, Ran, Signal, free_ports, guest};
+
+use crate::support::{start_dev, wait_until_ready};
 
 /// Starts `folkmoot dev` with the standard plugins, and waits until it is ready.
 fn dev(cli: &Cli, ports: &[u16]) -> Process {
-    let process = start(cli, ports, guest("lock").parent().unwrap());
-    process.note_within(10 * PATIENCE, "a cluster that is ready", |line| {
-        line.contains("is ready on")
-    });
-    process
+    wait_until_ready(start(cli, ports, guest("lock").parent().unwrap()))
 }
 
 fn start(cli: &Cli, ports: &[u16], plugins: &Path) -> Process {
-    let plugins = plugins.to_string_lossy();
-    let (peer, client) = (ports[0].to_string(), ports[1].to_string());
-    let all = [
-        "dev",
-        "--plugins",
-        &plugins,
-        "--peer-port",
-        &peer,
-        "--client-port",
-        &client,
-    ];
-    Process::start(&mut cli.command(&all))
+    start_dev(cli, ports, &["--plugins", &plugins.to_string_lossy()])
 }
 
 fn interrupt(mut process: Process) -> Ran {
@@ -98,8 +85,7 @@ fn dev_grows_into_a_cluster() {
     let ports = free_ports(6);
     let plugins = tempfile::tempdir().unwrap();
     std::fs::copy(guest("counter"), plugins.path().join("counter.wasm")).unwrap();
-    let first = start(&cli, &ports, plugins.path());
-    first.note("its start", |line| line.contains("is ready on"));
+    let first = wait_until_ready(start(&cli, &ports, plugins.path()));
     cli.run_ok(&["create", "/kept", "1"]);
     let joined = [2, 3].map(|id| {
         let address = format!("127.0.0.1:{}/{}", ports[2 * id - 2], ports[2 * id - 1]);

@@ -9,23 +9,10 @@ use folkmoot_client::{
 use folkmoot_e2e::{Cli, Cluster, PATIENCE, Process, Signal, wait_until};
 use serde_json::{Value, json};
 
-use crate::support::{client_config, runtime};
+use crate::support::{client_config, cluster_with, runtime, words};
 
 /// A job that prints `runs`, and `stopped` after it has handled SIGTERM.
 const JOB: &str = "trap 'echo stopped | tee -a order; exit' TERM; echo runs; sleep 600 & wait";
-
-fn cluster_with(recipes: &[(&str, &str)]) -> Cluster {
-    let cluster = Cluster::start(1);
-    for (plugin, mount) in recipes {
-        let digest = folkmoot_e2e::guest(plugin);
-        let installed = cluster
-            .cli()
-            .ask(&["plugin", "install", &digest.to_string_lossy()]);
-        let digest = installed["digest"].as_str().unwrap();
-        cluster.cli().run_ok(&["mount", "add", mount, digest]);
-    }
-    cluster
-}
 
 /// Runs a test with two sessions that have this timeout.
 fn with_sessions<T: Future<Output = ()>>(
@@ -229,14 +216,8 @@ fn a_holder_stops_before_the_deadline_of_its_grant() {
 fn a_queue_with_slashes_in_its_name_keeps_its_dead_letters() {
     let cluster = cluster_with(&[("queue", "/queues")]);
     let cli = cluster.cli();
-    cli.run_ok(&[
-        "mount",
-        "add",
-        "/queues",
-        "queue",
-        "--config",
-        r#"{"deliveries_max": 1}"#,
-    ]);
+    let mount = r#"mount add /queues queue --config {"deliveries_max":1}"#;
+    cli.run_ok(&words(mount));
     with_sessions(&cluster, PATIENCE, async |one, _| {
         let queue = Queue::new(&one, "/queues", "mail/eu");
         queue.put(&7).await.unwrap();

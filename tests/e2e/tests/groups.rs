@@ -1,9 +1,9 @@
 //! Members of a group, each of them a process, and their states as seen by other clients.
 
-use folkmoot_e2e::{Cli, Cluster, Process, Signal, wait_until};
+use folkmoot_e2e::{Cli, Cluster, Process, Signal};
 use serde_json::Value;
 
-use crate::support::{idle_member, start_script};
+use crate::support::{cli_without, idle_member, start_script, wait_for_member};
 
 /// Joins a member that prints its environment and sleeps.
 fn worker(cli: &Cli, id: &str, zone: &str, timeout: &str) -> Process {
@@ -18,24 +18,9 @@ fn worker(cli: &Cli, id: &str, zone: &str, timeout: &str) -> Process {
     process
 }
 
-/// Returns the state of a member and its reason, as seen by another client.
-fn state(cli: &Cli, id: &str) -> (String, String) {
-    let members = cli.ask(&["member", "list", "workers"]);
-    let members = members.as_array().expect("a list");
-    let member = members.iter().find(|member| member["id"] == id);
-    let text = |field: &str| member.map_or("", |member| member[field].as_str().unwrap_or(""));
-    (text("state").to_owned(), text("why").to_owned())
-}
-
-fn wait_for_state(cli: &Cli, id: &str, is: (&str, &str)) {
-    wait_until(
-        "a member's state",
-        || {
-            let (state, why) = state(cli, id);
-            ((state.as_str(), why.as_str()) == is).then_some(())
-        },
-        || format!("{:?}", cli.ask(&["member", "list", "workers"])),
-    );
+fn wait_until_gone(cli: &Cli, id: &str, why: &str) {
+    let is_gone = |member: &Value| member["state"] == "gone" && member["why"] == why;
+    wait_for_member(cli, id, is_gone);
 }
 
 /// Waits until a watch reports this state of a member.
@@ -70,31 +55,24 @@ fn changes_of_members_are_visible_to_all_clients() {
     let leader = cluster.leader();
     cluster.kill(leader);
     killed.kill();
-    wait_for_state(
-        &cluster_cli(&cluster, leader),
-        "w1",
-        ("gone", "session-expired"),
-    );
+    wait_until_gone(&cli_without(&cluster, leader), "w1", "session-expired");
     cluster.start_server(leader);
     cluster.leader_of(3);
 
     stopped.signal(Signal::TERM);
     let ended = stopped.end();
     assert_eq!(ended.code, Some(128 + 15), "{ended}");
-    wait_for_state(&cli, "w2", ("gone", "session-closed"));
+    wait_until_gone(&cli, "w2", "session-closed");
     cli.run_ok(&["member", "remove", "workers", "w2"]);
-    assert_eq!(state(&cli, "w2"), (String::new(), String::new()));
+    let members = cli.ask(&["member", "list", "workers"]);
+    let is_kept = |member: &Value| member["id"] == "w2";
+    assert!(!members.as_array().unwrap().iter().any(is_kept));
     cli.run(&["member", "undrain", "workers", "w2"]).failed(
         1,
         "unknown-member",
         "has no member w2",
     );
     cluster.wait_for_agreement();
-}
-
-/// Returns a client of a server other than `dead`.
-fn cluster_cli(cluster: &Cluster, dead: u64) -> Cli {
-    cluster.cli_of(if dead == 1 { 2 } else { 1 })
 }
 
 #[test]
@@ -129,6 +107,6 @@ fn a_restart_is_announced_when_the_command_ends() {
     assert_eq!(member()["restart_delay_ms"], Value::Null, "{}", member());
     worker.signal(Signal::TERM);
     assert_eq!(worker.end().code, Some(128 + 15));
-    wait_for_state(&cli, "w1", ("gone", "session-closed"));
+    wait_until_gone(&cli, "w1", "session-closed");
     assert_eq!(member()["restart_delay_ms"], 3_600_000, "{}", member());
 }

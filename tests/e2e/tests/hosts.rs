@@ -7,6 +7,8 @@ use std::time::Duration;
 use folkmoot_client::{Client, ContextChoice};
 use folkmoot_e2e::{Cluster, Process, Signal, program, wait_until};
 
+use crate::support::rebuild_files;
+
 /// Runs a command without the capabilities with which root ignores the modes of files.
 fn unprivileged() -> &'static [&'static str] {
     match rustix::process::geteuid().is_root() {
@@ -200,13 +202,7 @@ fn a_server_is_rebuilt_behind_a_link() {
     cli.run_ok(&["cluster", "upgrade-check"]);
     cluster.kill(3);
     cluster.leader_of(2);
-    let config = cluster.config(3);
-    cli.run_ok(&[
-        "rebuild",
-        "--config",
-        config.to_str().unwrap(),
-        "--only-files",
-    ]);
+    rebuild_files(&cluster, 3);
     assert!(!disk.join("identity.json").exists());
     cluster.start_server(3);
     assert!(cluster.data(3).is_symlink() && disk.join("identity.json").exists());

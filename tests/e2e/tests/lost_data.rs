@@ -5,6 +5,8 @@ use std::process::Command;
 
 use folkmoot_e2e::{Cluster, Process};
 
+use crate::support::rebuild_files;
+
 fn copy(from: &std::path::Path, to: &std::path::Path) {
     let _ = Process::start(Command::new("cp").arg("-a").args([from, to]))
         .end()
@@ -65,13 +67,7 @@ fn r52_a_data_directory_that_was_rolled_back_does_not_vote() {
     let notes = status().stderr;
     assert!(notes.contains("[copied-data"), "{notes}");
 
-    let config = cluster.config(id);
-    cli.run_ok(&[
-        "rebuild",
-        "--config",
-        config.to_str().unwrap(),
-        "--only-files",
-    ]);
+    rebuild_files(&cluster, id);
     cluster.start_server(id);
     let server = cluster.process(id);
     server.note("its vote", |line| line.contains("is now: voter"));

@@ -6,7 +6,7 @@ use folkmoot_client::{Client, Group, MemberSpec, Refusal, WriteError};
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, guest, wait_until};
 use serde_json::Value;
 
-use crate::support::{client_config, idle_member, runtime, words};
+use crate::support::{cli_without, client_config, idle_member, runtime, words};
 
 /// Joins a member that does not use the partition API. Its partitions are taken by force.
 fn member(cli: &Cli, id: &str, zone: &str, timeout: &str) -> Process {
@@ -69,6 +69,12 @@ fn wait_for_owner(cli: &Cli, partition: u64, member: &str) {
     );
 }
 
+/// Asserts that `partition ARGUMENTS` fails with this exit code, error code and message.
+fn assert_refused(cli: &Cli, arguments: &str, (exit, code): (i32, &str), says: &str) {
+    let ran = cli.run(&words(&format!("partition {arguments}")));
+    ran.failed(exit, code, says);
+}
+
 const CREATE: &str =
     "partition create workers --ranges 12 --readiness false --offline-delay 0.5 --revoke-timeout 0";
 
@@ -112,7 +118,7 @@ fn partitions_move_when_members_join_drain_and_fail() {
     let leader = cluster.leader();
     cluster.kill(leader);
     cluster.leader_of(2);
-    let other = cluster.cli_of(if leader == 1 { 2 } else { 1 });
+    let other = cli_without(&cluster, leader);
     assert_eq!(owners(&map(&other)), before);
     cluster.start_server(leader);
     cluster.leader_of(3);
@@ -127,11 +133,8 @@ fn partitions_move_when_members_join_drain_and_fail() {
 
     let watcher = cli.start(&["partition", "map", "workers", "--watch"]);
     cli.run_ok(&["partition", "move", "workers", "5", "w2"]);
-    cli.run(&["partition", "cancel", "workers", "5"]).failed(
-        1,
-        "partition-busy",
-        "can no longer be cancelled",
-    );
+    let too_late = "can no longer be cancelled";
+    assert_refused(&cli, "cancel workers 5", (1, "partition-busy"), too_late);
     wait_for_owner(&cli, 5, "w2");
     watcher.document("the move", |map| {
         let row = map["partitions"].as_array()?.get(5)?;
@@ -139,8 +142,7 @@ fn partitions_move_when_members_join_drain_and_fail() {
     });
 
     // The map can be removed only after its members are gone.
-    cli.run(&["partition", "remove", "workers"])
-        .failed(1, "bad-map", "is alive");
+    assert_refused(&cli, "remove workers", (1, "bad-map"), "is alive");
     for mut process in [drained, stays] {
         process.signal(Signal::TERM);
         let _ = process.end();
@@ -181,20 +183,12 @@ fn operators_freeze_pin_and_configure_partitions() {
     cli.run(&["partition", "move", "workers", "2", other(2)])
         .failed(1, "partition-busy", "pinned");
     // A pin must not contradict the allowed members.
-    cli.run(&["partition", "set", "workers", "2", "--allow", other(2)])
-        .failed(
-            1,
-            "bad-map",
-            "pinned to a member that is not allowed to have it",
-        );
+    let contradiction = "pinned to a member that is not allowed to have it";
+    let allow = format!("set workers 2 --allow {}", other(2));
+    assert_refused(&cli, &allow, (1, "bad-map"), contradiction);
     cli.run_ok(&["partition", "pin", "workers", "2"]);
     cli.run_ok(&["partition", "set", "workers", "2", "--allow", "w1,w2"]);
-    cli.run(&["partition", "pin", "workers", "2", "--to", "w9"])
-        .failed(
-            1,
-            "bad-map",
-            "pinned to a member that is not allowed to have it",
-        );
+    assert_refused(&cli, "pin workers 2 --to w9", (1, "bad-map"), contradiction);
     cli.run_ok(&["partition", "set", "workers", "2", "--allow-all"]);
 
     // Weights of 0, at the limit, and above the limit.
@@ -224,11 +218,8 @@ fn operators_freeze_pin_and_configure_partitions() {
     let explained = cli.ask(&["partition", "explain", "workers", "12"]);
     assert_ne!(explained["partition"]["owner"]["token"], token);
     assert_eq!(explained["partition"]["why"], "split");
-    cli.run(&["partition", "explain", "workers", "4"]).failed(
-        1,
-        "unknown-partition",
-        "no partition 4",
-    );
+    let unknown = (1, "unknown-partition");
+    assert_refused(&cli, "explain workers 4", unknown, "no partition 4");
 
     // Options that are not given keep their values.
     cli.run_ok(&words("partition configure workers --min-residence 1.5"));
@@ -237,17 +228,11 @@ fn operators_freeze_pin_and_configure_partitions() {
     assert_eq!(config["revoke_timeout_ms"], 0);
 
     let file = cluster.folder().join("map.svg");
-    let svg = file.to_string_lossy();
-    let text = [
-        "partition",
-        "map",
-        "workers",
-        "--output",
-        "text",
-        "--svg",
-        &svg,
-    ];
-    let drawn = Process::start(&mut cli.command(&text)).end().succeeded();
+    let draw = |file: &str| {
+        let mut command = cli.command(&words("partition map workers --output text --svg"));
+        Process::start(command.arg(file)).end()
+    };
+    let drawn = draw(&file.to_string_lossy()).succeeded();
     assert!(
         drawn.stdout.contains("workers: 13 partitions, no policy"),
         "{drawn}"
@@ -255,9 +240,7 @@ fn operators_freeze_pin_and_configure_partitions() {
     assert!(drawn.stdout.contains("w1      alive"), "{drawn}");
     let picture = std::fs::read_to_string(&file).unwrap();
     assert!(picture.starts_with("<svg ") && picture.ends_with("</svg>\n"));
-    let mut absent = text;
-    absent[6] = "/nowhere/map.svg";
-    let refused = Process::start(&mut cli.command(&absent)).end();
+    let refused = draw("/nowhere/map.svg");
     assert_eq!(refused.code, Some(2), "{refused}");
 }
 
@@ -296,20 +279,13 @@ fn an_authors_component_is_judged_without_a_cluster() {
 fn invalid_partition_commands_are_refused_with_a_code() {
     let cluster = Cluster::start(1);
     let cli = cluster.cli();
-    let refused = |arguments: &str, (exit, code): (i32, &str), says: &str| {
-        cli.run(&words(&format!("partition {arguments}")))
-            .failed(exit, code, says);
-    };
+    let refused = |arguments: &str, error, says: &str| assert_refused(&cli, arguments, error, says);
     let bad_map = (1, "bad-map");
     for of_none in [
         "map g",
         "explain g 0",
         "route g key",
         "configure g --replicas 2",
-    ] {
-        refused(of_none, (1, "unknown-map"), "g has no partition map");
-    }
-    for of_none in [
         "move g 0 w1",
         "cancel g 0",
         "freeze g",

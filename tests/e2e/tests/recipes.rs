@@ -5,19 +5,15 @@ use std::time::Duration;
 use folkmoot_client::{
     Barrier, CallError, Client, Latch, Multi, NodeKind, PutOptions, Queue, RateLimit, Session,
 };
-use folkmoot_e2e::Cluster;
 
-use crate::support::{client_config, runtime};
+use crate::support::{client_config, cluster_with, runtime};
 
 /// Runs a test with two sessions in a cluster with this plugin.
 fn with_plugin<T: Future<Output = ()>>(
     (plugin, mount): (&str, &str),
     test: impl FnOnce(Session, Session) -> T,
 ) {
-    let cluster = Cluster::start(1);
-    let cli = cluster.cli();
-    cli.install(plugin);
-    cli.run_ok(&["mount", "add", mount, plugin]);
+    let cluster = cluster_with(&[(plugin, mount)]);
     runtime().block_on(async {
         let client = Client::connect(client_config(&cluster)).await.unwrap();
         let one = client.open_session().await.unwrap();
@@ -30,10 +26,8 @@ fn with_plugin<T: Future<Output = ()>>(
 #[test]
 fn a_queue_delivers_items_until_they_are_acknowledged() {
     with_plugin(("queue", "/queues"), async |one, two| {
-        let (producer, worker) = (
-            Queue::new(&one, "/queues", "mail"),
-            Queue::new(&two, "/queues", "mail"),
-        );
+        let producer = Queue::new(&one, "/queues", "mail");
+        let worker = Queue::new(&two, "/queues", "mail");
         let nobody = worker.try_take_for(Duration::ZERO).await.unwrap();
         assert!(nobody.is_none());
         let nobody = worker.try_take_for(Duration::from_millis(10)).await;
@@ -84,10 +78,8 @@ fn a_queue_delivers_items_until_they_are_acknowledged() {
 #[test]
 fn a_latch_releases_those_who_wait() {
     with_plugin(("latch", "/latches"), async |one, two| {
-        let (owner, other) = (
-            Latch::new(&one, "/latches", "go"),
-            Latch::new(&two, "/latches", "go"),
-        );
+        let owner = Latch::new(&one, "/latches", "go");
+        let other = Latch::new(&two, "/latches", "go");
         assert_eq!(owner.close(2).await, Ok(2));
         assert_eq!(other.wait_for(Duration::ZERO).await, Ok(false));
         assert_eq!(other.wait_for(Duration::from_millis(10)).await, Ok(false));
@@ -104,10 +96,8 @@ fn a_latch_releases_those_who_wait() {
 #[test]
 fn participants_enter_and_leave_a_barrier_together() {
     with_plugin(("barrier", "/barriers"), async |one, two| {
-        let (first, second) = (
-            Barrier::new(&one, "/barriers", "phase"),
-            Barrier::new(&two, "/barriers", "phase"),
-        );
+        let first = Barrier::new(&one, "/barriers", "phase");
+        let second = Barrier::new(&two, "/barriers", "phase");
         for _ in 0..2 {
             let (first, second) = tokio::join!(first.enter(2), second.enter(2));
             let (first, second) = (first.unwrap(), second.unwrap());
@@ -127,10 +117,8 @@ fn participants_enter_and_leave_a_barrier_together() {
 fn a_rate_limit_tells_when_to_try_again() {
     with_plugin(("rate-limit", "/rate-limits"), async |one, two| {
         // By default, a bucket gets and contains ten permits per second.
-        let (first, second) = (
-            RateLimit::new(&one, "/rate-limits", "api"),
-            RateLimit::new(&two, "/rate-limits", "api"),
-        );
+        let first = RateLimit::new(&one, "/rate-limits", "api");
+        let second = RateLimit::new(&two, "/rate-limits", "api");
         first.take(10).await.unwrap();
         let later = second.try_take(10).await.unwrap().unwrap_err();
         assert!(later <= Duration::from_secs(1), "{later:?}");

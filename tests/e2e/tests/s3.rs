@@ -8,6 +8,8 @@ use folkmoot_e2e::{Cli, Cluster, Process, wait_until};
 use folkmoot_test_s3::Link;
 use tempfile::TempDir;
 
+use crate::support::wait_for_archive;
+
 const REGULAR: &str = "s3://backups/regular";
 const SINGLE: &str = "s3://backups/today.backup";
 
@@ -46,8 +48,7 @@ impl Setting {
     }
 
     fn start(&self) -> Process {
-        let config = self.cluster.server_folder(1).join("server.toml");
-        let config = config.to_string_lossy();
+        let config = self.cluster.config(1).display().to_string();
         let server = self.cli.start(&["server", "--config", &config]);
         self.cluster.leader();
         server
@@ -61,15 +62,6 @@ impl Setting {
         let set = ["set", path, "--file", &file.to_string_lossy()];
         self.cli.ask(&set)["zxid"].as_u64().expect("a zxid")
     }
-
-    fn wait_for_archive(&self, zxid: u64) {
-        let verify = || self.cli.run(&["backup", "verify", REGULAR]);
-        let archived = || {
-            let verified: serde_json::Value = serde_json::from_str(&verify().stdout).ok()?;
-            (verified["zxid"].as_u64()? >= zxid).then_some(())
-        };
-        wait_until("the archived write", archived, || verify().to_string());
-    }
 }
 
 /// Object stores contain backups and the log between them, like directories.
@@ -79,10 +71,10 @@ fn the_log_is_uploaded_less_than_three_times_and_restored() {
     let setting = Setting::new().keep_backups();
     let _server = setting.start();
     // Only the log contains what follows. It is large enough for a merge.
-    setting.wait_for_archive(0);
+    wait_for_archive(&setting.cli, REGULAR, 0);
     let write = |number| setting.write(&format!("/n-{number}"), BYTES);
     let zxids: Vec<_> = (0..25).map(write).collect();
-    setting.wait_for_archive(zxids[24]);
+    wait_for_archive(&setting.cli, REGULAR, zxids[24]);
     let uploaded = || setting.link.uploaded.load(Ordering::Relaxed);
     let merged = || (uploaded() > 25 * BYTES + (4 << 20)).then_some(());
     wait_until("a merge", merged, || uploaded().to_string());
@@ -106,7 +98,7 @@ fn a_store_that_refuses_writes_does_not_stop_the_server() {
     assert!(warning.contains("AccessDenied"), "{warning}");
     let zxid = setting.write("/alive", 1);
     setting.link.refuses_writes.store(false, Ordering::Relaxed);
-    setting.wait_for_archive(zxid);
+    wait_for_archive(&setting.cli, REGULAR, zxid);
 }
 
 #[test]

@@ -7,6 +7,8 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use folkmoot_e2e::{Address, Cluster, PATIENCE, Ran, Signal, free_ports, wait_until};
 use serde_json::Value;
 
+use crate::support::rebuild_files;
+
 /// A single server grows without losing its data, and its clients learn of the new servers.
 #[test]
 fn r45_one_server_becomes_three_and_then_five() {
@@ -80,9 +82,7 @@ fn a_server_is_rebuilt_without_being_started() {
     cli.run_ok(&["cluster", "upgrade-check"]);
     cluster.kill(3);
     cluster.leader_of(2);
-    let config = cluster.server_folder(3).join("server.toml");
-    let config = config.to_string_lossy();
-    cli.run_ok(&["rebuild", "--config", &config, "--only-files"]);
+    rebuild_files(&cluster, 3);
     assert!(!cluster.data(3).join("identity.json").exists());
     let entries = fs::read_dir(cluster.data(3)).expect("a directory");
     let mut paths = entries.map(|entry| entry.expect("an entry").path());
@@ -253,8 +253,7 @@ fn certificates_are_replaced_without_a_restart() {
     let mut cluster = Cluster::start(3);
     let other = Cluster::init(1);
     let authority = other.folder().to_string_lossy().into_owned();
-    let read =
-        |cluster: &Cluster| fs::read_to_string(cluster.folder().join("ca.pem")).expect("a file");
+    let read = |owner: &Cluster| fs::read_to_string(owner.folder().join("ca.pem")).expect("a file");
     let (former, new) = (read(&cluster), read(&other));
 
     // The servers first trust both authorities, then get new certificates, and then trust one.

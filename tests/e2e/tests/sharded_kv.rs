@@ -3,7 +3,7 @@
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, wait_until};
 use serde_json::Value;
 
-use crate::support::words;
+use crate::support::{cli_without, words};
 
 fn worker(cli: &Cli, id: &str, zone: &str, timeout: &str) -> Process {
     let mut arguments = vec!["worker", "--id", id, "--zone", zone];
@@ -60,20 +60,16 @@ fn no_acknowledged_write_is_lost_and_no_read_is_wrong_while_shards_move() {
     cli.run_ok(&words(
         "partition create shards --ranges 12 --offline-delay 0.5",
     ));
+    let each_owns =
+        |ids: &[&str], count| ids.iter().all(|id| settled_with(&cli, id).len() == count);
     wait_for(&cli, "four partitions each", || {
-        ["w1", "w2", "w3"]
-            .iter()
-            .all(|id| settled_with(&cli, id).len() == 4)
+        each_owns(&["w1", "w2", "w3"], 4)
     });
     let mut counter = Process::start_waiting(&mut cli.command_of("sharded-kv", &["count"]));
     count_more(&counter, 48);
 
     killed.kill();
-    wait_for(&cli, "new owners", || {
-        ["w2", "w3"]
-            .iter()
-            .all(|id| settled_with(&cli, id).len() == 6)
-    });
+    wait_for(&cli, "new owners", || each_owns(&["w2", "w3"], 6));
     count_more(&counter, 48);
 
     // Add a worker, and move shards to it from live owners.
@@ -85,7 +81,7 @@ fn no_acknowledged_write_is_lost_and_no_read_is_wrong_while_shards_move() {
     let leader = cluster.leader();
     cluster.kill(leader);
     cluster.leader_of(2);
-    let other = cluster.cli_of(if leader == 1 { 2 } else { 1 });
+    let other = cli_without(&cluster, leader);
     wait_for(&other, "the shards of the new worker", || {
         settled_with(&other, "w4").len() == 6
     });

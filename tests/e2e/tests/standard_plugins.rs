@@ -6,7 +6,7 @@ use folkmoot_client::{Client, Counter};
 use folkmoot_e2e::{Cli, Cluster, PATIENCE, Process, Ran, Signal, free_ports, guest};
 use serde_json::{Value, json};
 
-use crate::support::{client_config, words};
+use crate::support::{client_config, start_dev, wait_until_ready, words};
 
 const REMEDY: &str = "run `folkmoot plugin install --standard`";
 
@@ -35,14 +35,7 @@ fn mount(cli: &Cli, path: &str) -> Value {
 
 /// Starts `folkmoot dev`, and waits until it is ready.
 fn dev(cli: &Cli, options: &[&str]) -> Process {
-    let ports = free_ports(2);
-    let command = format!("dev --peer-port {} --client-port {}", ports[0], ports[1]);
-    let server = Process::start(cli.command(&words(&command)).args(options));
-    // A busy machine needs long to compile all plugins.
-    server.note_within(10 * PATIENCE, "its start", |line| {
-        line.contains("is ready on")
-    });
-    server
+    wait_until_ready(start_dev(cli, &free_ports(2), options))
 }
 
 #[test]
@@ -150,14 +143,8 @@ fn a_rival_keeps_its_node_and_its_mount() {
     let hold = cli.start(&words(r#"hold /semaphores acquire {"name":"a"} -- true"#));
     installs(&hold);
     let config = r#"{"permits": 3}"#;
-    cli.run_ok(&[
-        "mount",
-        "add",
-        "/semaphores",
-        "semaphore",
-        "--config",
-        config,
-    ]);
+    let add = words("mount add /semaphores semaphore --config");
+    cli.run_ok(&[&add[..], &[config]].concat());
     let _ = hold.end().succeeded();
     assert_eq!(mount(&cli, "/semaphores")["config"], config);
 }

@@ -1,7 +1,8 @@
 //! Set-up that several tests share.
 
 use folkmoot_client::{ClientConfig, ContextChoice};
-use folkmoot_e2e::{Cli, Cluster, Process};
+use folkmoot_e2e::{Cli, Cluster, PATIENCE, Process, guest, wait_until};
+use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
 /// Splits a command line whose arguments contain no spaces.
@@ -20,6 +21,67 @@ pub(crate) fn idle_member(cli: &Cli, arguments: &str) -> Process {
     let process = start_script(cli, &join, "echo joined; exec sleep 1000");
     process.line("a member that has joined", |line| line == "joined");
     process
+}
+
+/// Starts `folkmoot dev` with the first two ports, for peers and for clients.
+pub(crate) fn start_dev(cli: &Cli, ports: &[u16], options: &[&str]) -> Process {
+    let command = format!("dev --peer-port {} --client-port {}", ports[0], ports[1]);
+    Process::start(cli.command(&words(&command)).args(options))
+}
+
+pub(crate) fn wait_until_ready(dev: Process) -> Process {
+    // A busy machine needs long to compile all plugins.
+    let is_ready = |line: &str| line.contains("is ready on");
+    dev.note_within(10 * PATIENCE, "a cluster that is ready", is_ready);
+    dev
+}
+
+/// Starts a cluster of one server, and mounts each of these guests at its path.
+pub(crate) fn cluster_with(recipes: &[(&str, &str)]) -> Cluster {
+    let cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    for (plugin, mount) in recipes {
+        let installed = cli.ask(&["plugin", "install", &guest(plugin).to_string_lossy()]);
+        cli.run_ok(&["mount", "add", mount, installed["digest"].as_str().unwrap()]);
+    }
+    cluster
+}
+
+/// Returns a client of a server other than `dead`.
+pub(crate) fn cli_without(cluster: &Cluster, dead: u64) -> Cli {
+    cluster.cli_of(if dead == 1 { 2 } else { 1 })
+}
+
+/// Gives a stopped server new files, without starting it.
+pub(crate) fn rebuild_files(cluster: &Cluster, server: u64) {
+    let config = cluster.config(server).display().to_string();
+    let rebuild = ["rebuild", "--config", &config, "--only-files"];
+    cluster.cli().run_ok(&rebuild);
+}
+
+/// Waits until the backups at a place contain this zxid.
+pub(crate) fn wait_for_archive(cli: &Cli, place: &str, zxid: u64) {
+    let verify = || cli.run(&["backup", "verify", place]);
+    let archived = || {
+        let verified: Value = serde_json::from_str(&verify().stdout).ok()?;
+        (verified["zxid"].as_u64()? >= zxid).then_some(())
+    };
+    wait_until("the archived write", archived, || verify().to_string());
+}
+
+/// Waits until the entry of a member in the list of the group `workers` meets a condition.
+pub(crate) fn wait_for_member(cli: &Cli, id: &str, is: impl Fn(&Value) -> bool) {
+    let list = || cli.ask(&["member", "list", "workers"]);
+    let is_it = |member: &Value| member["id"] == id && is(member);
+    let found = || list().as_array()?.iter().position(is_it);
+    wait_until("a member's state", found, || format!("{id} in {}", list()));
+}
+
+/// Returns a field of `/proc/ID/stat` after the name, or none if the process is gone.
+pub(crate) fn stat(process: u32, field: usize) -> Option<String> {
+    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+    let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
+    fields.nth(field).map(str::to_owned)
 }
 
 /// Returns the configuration with which the client library connects to a cluster.

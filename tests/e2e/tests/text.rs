@@ -6,6 +6,8 @@ use std::path::Path;
 use folkmoot_e2e::{Cli, Cluster, Process, guest, wait_until};
 use serde_json::json;
 
+use crate::support::words;
+
 /// A colour, a line of its own, another direction of the text, and markup.
 const HOSTILE: &str = "\u{1b}[31m\nforged\u{9b}\u{202e}<b>";
 /// The part of it that names and paths can contain.
@@ -154,14 +156,7 @@ fn empty_variables_are_not_set_and_durations_have_units() {
 fn a_time_without_a_zone_is_local_time() {
     let home = tempfile::tempdir().expect("a temporary directory");
     let cli = Cli::at_home(home.path()).with("TZ", "CET-1CEST,M3.5.0,M10.5.0/3");
-    let restore = [
-        "restore",
-        ".",
-        "--servers",
-        "1=127.0.0.1:1/2",
-        "--out",
-        "new",
-    ];
+    let restore = words("restore . --servers 1=127.0.0.1:1/2 --out new");
     let at = |time| cli.run(&[&restore[..], &["--to-time", time]].concat());
     let read = at("2026-12-24 18:00");
     assert!(read.stderr.contains("2026-12-24T17:00:00Z"), "{read}");

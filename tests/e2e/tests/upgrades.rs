@@ -1,14 +1,14 @@
 //! Upgrades of a mount, and the way back.
 
-use folkmoot_e2e::{Cluster, guest};
+use folkmoot_e2e::guest;
 use serde_json::json;
+
+use crate::support::cluster_with;
 
 #[test]
 fn a_mount_is_upgraded_and_goes_back() {
-    let cluster = Cluster::start(1);
+    let cluster = cluster_with(&[("counter", "/counter")]);
     let cli = cluster.cli();
-    cli.install("counter");
-    cli.run_ok(&["mount", "add", "/counter", "counter"]);
     let add = || cli.ask(&["call", "/counter", "add", r#"{"amount": 1}"#]);
     assert_eq!(add(), json!({"total": 1}));
     let standard = cli.ask(&["plugin", "list"])[0].clone();
@@ -52,10 +52,8 @@ fn a_mount_is_upgraded_and_goes_back() {
 
 #[test]
 fn an_upgrade_without_a_way_back_needs_a_flag() {
-    let cluster = Cluster::start(1);
+    let cluster = cluster_with(&[("counter", "/counter")]);
     let cli = cluster.cli();
-    cli.install("counter");
-    cli.run_ok(&["mount", "add", "/counter", "counter"]);
     // The same component, with a description that does not declare the way back.
     let mut component = std::fs::read(guest("for-tests/next-counter")).expect("a component");
     let field = b"migrates_back_to";

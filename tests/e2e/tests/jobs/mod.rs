@@ -14,6 +14,8 @@ use std::process::Command;
 use folkmoot_e2e::{Cli, Cluster, Process, Signal, program, wait_until};
 use rustix::process::{Pid, kill_process, kill_process_group};
 
+use crate::support::{cluster_with, stat};
+
 /// The beginning of a job whose processes all inherit a lock on the file `alive`. The kernel frees
 /// it when the last one has ended, whatever their ids are.
 const MARK: &str = "exec 9>>alive; flock --shared 9";
@@ -30,10 +32,8 @@ struct Site {
 
 impl Site {
     fn start() -> Self {
-        let cluster = Cluster::start(1);
+        let cluster = cluster_with(&[("lock", "/locks")]);
         let cli = cluster.cli();
-        cli.install("lock");
-        cli.run_ok(&["mount", "add", "/locks", "lock"]);
         Self { cluster, cli }
     }
 
@@ -115,13 +115,6 @@ fn sees(process: &Process, text: &str) {
 fn id_of(process: &Process, name: &str) -> u32 {
     let id = |line: &str| line.split_once(&format!("{name}="))?.1.trim().parse().ok();
     id(&process.line(name, |line| id(line).is_some())).unwrap()
-}
-
-/// Returns a field of `/proc/ID/stat` after the name, or none if the process is gone.
-fn stat(process: u32, field: usize) -> Option<String> {
-    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
-    fields.nth(field).map(str::to_owned)
 }
 
 fn parent_of(process: u32) -> u32 {

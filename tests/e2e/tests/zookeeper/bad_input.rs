@@ -139,10 +139,8 @@ fn a_client_that_reads_no_replies_delays_only_itself() {
     // A connection with unread replies is closed after a third of its timeout (rule R44).
     let (_cluster, gateways) = start(1, "timeout_min_ms = 180_000\ntimeout_max_ms = 180_000");
     let (mut other, mut flooder) = (session(&gateways[0]), session(&gateways[0]));
-    let large = body().text("/large").text([0; BYTES]);
-    other
-        .ask(CREATE, large.acl("world", "anyone").int(0))
-        .unwrap();
+    let large = body().node_with("/large", &[0; BYTES], 0);
+    other.ask(CREATE, large).unwrap();
     let read = |path: &str| body().text(path).flag(false);
     for _ in 0..READS {
         flooder.send(GET_DATA, read("/large"));
@@ -194,11 +192,8 @@ fn the_costs_of_one_request_are_limited() {
     client.ask(MULTI_READ, reads(1024)).unwrap();
     assert_eq!(client.ask(MULTI_READ, reads(1025)), Err(BAD_ARGUMENTS));
 
-    let large = body()
-        .text("/large")
-        .text([0; 500_000])
-        .acl("world", "anyone");
-    client.ask(CREATE, large.int(0)).unwrap();
+    let large = body().node_with("/large", &[0; 500_000], 0);
+    client.ask(CREATE, large).unwrap();
     let read = |reads: Body, _| reads.part(GET_DATA).text("/large").flag(false);
     client.send(MULTI_READ, (0..9).fold(body(), read).end());
     assert!(client.receive().is_none());

@@ -4,9 +4,10 @@
 use std::io::Write as _;
 use std::net::TcpStream;
 
-use folkmoot_client::{Client, ContextChoice, NodeKind, Queue, Session};
+use folkmoot_client::{Client, NodeKind, Queue, Session};
 use folkmoot_e2e::{Cluster, PATIENCE};
 
+use crate::support::client_config;
 use crate::zookeeper::start;
 use crate::zookeeper::wire::{Connection, EXISTS, GET_DATA, NEW, body, dial};
 
@@ -28,12 +29,8 @@ async fn small_server() -> (Cluster, String, Client, Session) {
     let kib = words.nth(1).unwrap().parse::<usize>().unwrap() + SPARE_MIB * 1024;
     let _ = cluster.stop(1);
     cluster.start_server_after(1, &[], &format!("ulimit -d {kib}"));
-    let context = ContextChoice {
-        context: Some(cluster.folder().join("context.toml")),
-        ..ContextChoice::default()
-    };
     // The tests block the thread that sends the heartbeats.
-    let config = context.resolve().unwrap().session_timeout(5 * PATIENCE);
+    let config = client_config(&cluster).session_timeout(5 * PATIENCE);
     let client = Client::connect(config).await.unwrap();
     let session = client.open_session().await.unwrap();
     (cluster, gateways.remove(0), client, session)
@@ -57,9 +54,7 @@ async fn r51_nodes_are_refused_before_the_memory_ends() {
         }
     };
     assert!(
-        refused
-            .refusal()
-            .is_some_and(|refusal| refusal.is_memory_full()),
+        refused.refusal().is_some_and(|why| why.is_memory_full()),
         "{refused}"
     );
     assert!(nodes > SPARE_MIB / 10, "only {nodes} nodes");

@@ -10,13 +10,15 @@ mod watches;
 
 use std::time::Duration;
 
-use folkmoot_client::{Change, ChangeKind, Client, ContextChoice, NodeKind, WatchOptions};
+use folkmoot_client::{Change, ChangeKind, Client, NodeKind, WatchOptions};
 use folkmoot_e2e::zookeeper as wire;
-use folkmoot_e2e::{Cli, Cluster, PATIENCE, Process, Signal, free_ports};
+use folkmoot_e2e::{Cli, Cluster, PATIENCE, Signal, free_ports};
 use zookeeper_client::{
     Acls, AddWatchMode, CreateMode, CreateOptions, Error, EventType, LockPrefix, PersistentWatcher,
     SessionState,
 };
+
+use crate::support::{client_config, runtime, start_dev};
 
 type ZooKeeper = zookeeper_client::Client;
 
@@ -42,11 +44,7 @@ fn start(servers: usize, settings: &str) -> (Cluster, Vec<String>) {
 /// Runs a test with a cluster and the addresses of its gateways.
 fn with_gateways(servers: usize, test: impl AsyncFnOnce(&mut Cluster, &[String])) {
     let (mut cluster, gateways) = start(servers, "");
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
-    runtime.block_on(async {
+    runtime().block_on(async {
         let test = test(&mut cluster, &gateways);
         tokio::time::timeout(2 * PATIENCE, test).await.unwrap();
     });
@@ -56,19 +54,11 @@ async fn connect(gateway: &str) -> ZooKeeper {
     ZooKeeper::connect(gateway).await.unwrap()
 }
 
-async fn connect_natively(cluster: &Cluster) -> Client {
-    let choice = ContextChoice {
-        context: Some(cluster.folder().join("context.toml")),
-        ..ContextChoice::default()
-    };
-    Client::connect(choice.resolve().unwrap()).await.unwrap()
-}
-
 #[test]
 fn both_kinds_of_clients_see_the_same_nodes() {
     with_gateways(1, async |cluster, gateways| {
         let zookeeper = connect(&gateways[0]).await;
-        let client = connect_natively(cluster).await;
+        let client = Client::connect(client_config(cluster)).await.unwrap();
         let session = client.open_session().await.unwrap();
 
         let (created, _) = zookeeper.create("/app", b"1", &PERSISTENT).await.unwrap();
@@ -104,7 +94,7 @@ fn a_native_watch_delivers_the_write_of_a_zookeeper_client() {
     with_gateways(1, async |cluster, gateways| {
         let zookeeper = connect(&gateways[0]).await;
         zookeeper.create("/app", b"1", &PERSISTENT).await.unwrap();
-        let client = connect_natively(cluster).await;
+        let client = Client::connect(client_config(cluster)).await.unwrap();
         let session = client.open_session().await.unwrap();
         let options = WatchOptions::node("/zk/app").with_data();
         let mut watch = session.watch(options).await.unwrap();
@@ -131,12 +121,7 @@ fn dev_serves_zookeepers_clients() {
     let cli = Cli::at_home(home.path());
     let ports = free_ports(3);
     let gateway = format!("127.0.0.1:{}", ports[2]);
-    let mut dev = Process::start(&mut cli.command(&[
-        "dev",
-        &format!("--peer-port={}", ports[0]),
-        &format!("--client-port={}", ports[1]),
-        &format!("--zookeeper={gateway}"),
-    ]));
+    let mut dev = start_dev(&cli, &ports, &["--zookeeper", &gateway]);
     dev.note("the address of the gateway", |line| {
         line.contains(&format!("can connect to {gateway}"))
     });
@@ -144,8 +129,7 @@ fn dev_serves_zookeepers_clients() {
     client.ask(CREATE, body().node("/app", 0)).unwrap();
     let config = body().text("/app/config").text("42").acl("world", "anyone");
     client.ask(CREATE, config.int(0)).unwrap();
-    let get = Process::start(&mut cli.command(&["get", "/zk/app/config"]));
-    assert_eq!(get.end().succeeded().stdout, "42");
+    assert_eq!(cli.text(&["get", "/zk/app/config"]), "42");
     dev.signal(Signal::INT);
     let _ = dev.end().succeeded();
 }
