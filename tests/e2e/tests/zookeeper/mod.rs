@@ -121,7 +121,7 @@ fn dev_serves_zookeepers_clients() {
     let cli = Cli::at_home(home.path());
     let ports = free_ports(3);
     let gateway = format!("127.0.0.1:{}", ports[2]);
-    let mut dev = start_dev(&cli, &ports, &["--zookeeper", &gateway]);
+    let mut dev = start_dev(&cli, &ports, &[&format!("--zookeeper={gateway}")]);
     dev.note("the address of the gateway", |line| {
         line.contains(&format!("can connect to {gateway}"))
     });
