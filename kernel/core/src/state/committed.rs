@@ -164,7 +164,7 @@ impl State {
     }
 
     /// Returns the names of a node's children that are after `after`, in order.
-    pub(super) fn child_names(
+    pub(crate) fn child_names(
         &self,
         path: &str,
         after: Option<&str>,
@@ -174,7 +174,7 @@ impl State {
         children.into_iter().flatten().map(|id| self.tree.name(id))
     }
 
-    /// Returns the number of nodes below a node. This takes some 50 ms for a million.
+    /// Returns the number of nodes below a node.
     pub(crate) fn count_below(&self, path: &str) -> u64 {
         let id = self.tree.find(path);
         id.map_or(0, |id| self.tree.count_below(id))

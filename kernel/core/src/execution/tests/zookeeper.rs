@@ -170,3 +170,21 @@ fn containers_without_children_and_old_nodes_are_deleted() {
     assert!(exists(&cluster, "/long"));
     assert_eq!(replies(&cluster.frames(&client)), []);
 }
+
+#[test]
+fn the_number_of_nodes_below_a_node_follows_changes_and_snapshots() {
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
+    for path in ["/a", "/a/b", "/a/b/c", "/a/b/d", "/a/e", "/ab"] {
+        cluster.call_ok(&mut client, create(path));
+    }
+    let counts = |cluster: &Cluster| {
+        ["/a", "/a/b", "/a/e", "/ab"].map(|path| cluster.state(server(1)).count_below(path))
+    };
+    assert_eq!(counts(&cluster), [4, 2, 0, 0]);
+    let (path, version) = ("/a/b/c".to_owned(), None);
+    let delete = write(&[], WriteOperation::Delete { path, version });
+    cluster.call_ok(&mut client, delete);
+    assert_eq!(counts(&cluster), [3, 1, 0, 0]);
+    cluster.replace_machine(server(1));
+    assert_eq!(counts(&cluster), [3, 1, 0, 0]);
+}

@@ -90,6 +90,8 @@ struct DirectoryExtra {
     /// The number of children in the node's record. It is updated after the child was added or
     /// removed.
     count: u64,
+    /// The number of nodes below this one.
+    below: u64,
     children: Children,
 }
 
@@ -265,6 +267,7 @@ impl Tree {
         let mut children = core::mem::take(&mut directory.children);
         children.insert(name.as_bytes(), id, |id| self.slot(id).name());
         self.directory_of(parent).children = children;
+        self.count_in_ancestors(parent, 1);
         id
     }
 
@@ -368,6 +371,7 @@ impl Tree {
         let mut children = core::mem::take(&mut self.directory_of(parent).children);
         children.remove(self.slot(id).name(), |id| self.slot(id).name());
         self.directory_of(parent).children = children;
+        self.count_in_ancestors(parent, -1);
         if let Some(row) = self.extras.get_mut(extra as usize) {
             *row = Extra::Free;
             self.free_extras.push(extra);
@@ -450,17 +454,22 @@ impl Tree {
 
     /// Returns the number of nodes below a node.
     pub(super) fn count_below(&self, id: NodeId) -> u64 {
-        let mut below = 0;
-        let mut directories = vec![id];
-        while let Some(directory) = directories.pop() {
-            for child in self.children_after(directory, None) {
-                below += 1;
-                if self.children(child).is_some() {
-                    directories.push(child);
-                }
-            }
+        match self.extra(self.slot(id)) {
+            Some(Extra::Directory(directory)) => directory.below,
+            _ => 0,
         }
-        below
+    }
+
+    /// Counts a child that was added to a node, or removed from it.
+    fn count_in_ancestors(&mut self, mut id: NodeId, change: i64) {
+        loop {
+            let directory = self.directory_of(id);
+            directory.below = directory.below.strict_add_signed(change);
+            if id == ROOT {
+                return;
+            }
+            id = self.slot(id).parent;
+        }
     }
 
     /// Marks a node to be written by the next checkpoint. Returns false if it was already marked.
@@ -627,6 +636,7 @@ fn directory_mut<'a>(
             cversion: 0,
             sequence: 0,
             count: 0,
+            below: 0,
             children: Children::default(),
         };
         slot.extra = add_extra(extras, free, Extra::Directory(Box::new(directory)));
