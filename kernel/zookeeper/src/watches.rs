@@ -4,7 +4,6 @@
 //! to its read passes, so that the changes behind it are exactly those that the client has not seen.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::iter::successors;
 
 use folkmoot_core::execution::StreamId;
 use folkmoot_core::state::NodeChange;
@@ -28,6 +27,15 @@ impl Kinds {
     /// Delivers changes of the node and of all nodes below it until it is removed.
     pub(crate) const RECURSIVE: Self = Self(8);
     pub(crate) const ALL: Self = Self(15);
+    /// The distance to the bits of one-shot watches that a hidden change has spent. As in ZooKeeper,
+    /// these deliver no event any more. They still count as watches, because their end would reveal
+    /// the change of a node that the client may not read.
+    const SPENT_SHIFT: u8 = 4;
+
+    /// Returns the bits that one-shot watches among these have once they are spent.
+    fn spent(self) -> Self {
+        Self((self.0 & Self::DATA.and(Self::CHILDREN).0) << Self::SPENT_SHIFT)
+    }
 
     pub(crate) fn and(self, others: Self) -> Self {
         Self(self.0 | others.0)
@@ -35,6 +43,10 @@ impl Kinds {
 
     fn without(self, others: Self) -> Self {
         Self(self.0 & !others.0)
+    }
+
+    fn among(self, others: Self) -> Self {
+        Self(self.0 & others.0)
     }
 
     fn has(self, others: Self) -> bool {
@@ -48,6 +60,17 @@ pub(crate) enum EventKind {
     Deleted = 2,
     DataChanged = 3,
     ChildrenChanged = 4,
+}
+
+impl EventKind {
+    /// Returns the one-shot watches that end with this event.
+    fn ends(self) -> Kinds {
+        match self {
+            Self::Created | Self::DataChanged => Kinds::DATA,
+            Self::Deleted => Kinds::DATA.and(Kinds::CHILDREN),
+            Self::ChildrenChanged => Kinds::CHILDREN,
+        }
+    }
 }
 
 /// An event for a client. The path is that of the kernel.
@@ -64,8 +87,9 @@ pub(crate) struct Watches {
     of_client: BTreeMap<StreamId, Watched>,
     /// The estimated memory of all watches.
     bytes: usize,
-    /// The number of recursive watches. Without them, no ancestors are looked up.
-    recursive: usize,
+    /// The number of recursive watches by the length of their paths. Only ancestors of these lengths
+    /// are looked up: for all of them, the time would be quadratic in the depth of a path.
+    recursive: BTreeMap<usize, usize>,
 }
 
 /// The paths that a client watches.
@@ -112,12 +136,12 @@ impl Watches {
 
     /// Returns whether the client has a watch of one of these kinds.
     pub(crate) fn has(&self, client: StreamId, path: &str, kinds: Kinds) -> bool {
-        self.kinds(client, path).has(kinds)
+        self.kinds(client, path).has(kinds.and(kinds.spent()))
     }
 
     pub(crate) fn remove(&mut self, client: StreamId, path: &str, kinds: Kinds) {
         let before = self.kinds(client, path);
-        self.put(client, path, before.without(kinds));
+        self.put(client, path, before.without(kinds.and(kinds.spent())));
     }
 
     /// Removes all watches of a client.
@@ -137,8 +161,17 @@ impl Watches {
 
     fn put(&mut self, client: StreamId, path: &str, kinds: Kinds) {
         let before = self.kinds(client, path);
-        self.recursive += usize::from(kinds.has(Kinds::RECURSIVE));
-        self.recursive -= usize::from(before.has(Kinds::RECURSIVE));
+        if kinds == before {
+            return;
+        }
+        if kinds.has(Kinds::RECURSIVE) != before.has(Kinds::RECURSIVE) {
+            let count = self.recursive.entry(path.len()).or_default();
+            *count += usize::from(kinds.has(Kinds::RECURSIVE));
+            *count -= usize::from(before.has(Kinds::RECURSIVE));
+            if *count == 0 {
+                self.recursive.remove(&path.len());
+            }
+        }
         if kinds != Kinds::default() {
             let watchers = self.by_path.entry(path.to_owned()).or_default();
             watchers.insert(client, kinds);
@@ -166,16 +199,23 @@ impl Watches {
         }
     }
 
+    /// Returns the ancestors of a node that can have a recursive watch.
+    fn ancestors<'a>(&self, path: &'a str) -> impl Iterator<Item = &'a str> {
+        let lengths = self.recursive.range(..path.len());
+        lengths.filter_map(|(length, _)| {
+            let (ancestor, rest) = path.split_at_checked(*length)?;
+            (!ancestor.is_empty() && rest.starts_with('/')).then_some(ancestor)
+        })
+    }
+
     /// Returns whether a change can have an event. It can return true for one that has none.
     pub(crate) fn is_watched(&self, change: &NodeChange) -> bool {
-        let levels = match change.kind {
-            _ if self.by_path.is_empty() => return false,
-            _ if self.recursive > 0 => usize::MAX,
-            ChangeKind::Created | ChangeKind::Deleted => 2,
-            ChangeKind::Set => 1,
-        };
-        let upwards = successors(Some(change.path.as_str()), |path| Some(split_last(path)?.0));
-        { upwards.take(levels) }.any(|path| self.by_path.contains_key(path))
+        let path = change.path.as_str();
+        let is_watched = |path| self.by_path.contains_key(path);
+        !self.by_path.is_empty()
+            && (is_watched(path)
+                || changed_parent(change).is_some_and(is_watched)
+                || self.ancestors(path).any(is_watched))
     }
 
     /// Returns the events of a change, and ends the watches that deliver only one. `may_read` tells
@@ -190,72 +230,62 @@ impl Watches {
         if !self.is_watched(change) {
             return events;
         }
-        let acls = change.acls.as_deref();
-        let (kind, ends) = match change.kind {
-            ChangeKind::Created => (EventKind::Created, Kinds::DATA),
-            ChangeKind::Set => (EventKind::DataChanged, Kinds::DATA),
-            ChangeKind::Deleted => (EventKind::Deleted, Kinds::DATA.and(Kinds::CHILDREN)),
+        let (path, acls) = (change.path.as_str(), change.acls.as_deref());
+        let kind = match change.kind {
+            ChangeKind::Created => EventKind::Created,
+            ChangeKind::Set => EventKind::DataChanged,
+            ChangeKind::Deleted => EventKind::Deleted,
         };
-        let kinds = ends.and(Kinds::PERSISTENT).and(Kinds::RECURSIVE);
-        let watching = self.take(&change.path, kinds, ends);
-        let watching =
-            watching.filter(|client| acls.is_none_or(|acls| may_read(*client, &acls.node)));
-        let mut clients: BTreeSet<StreamId> = watching.collect();
-        let mut below = change.path.as_str();
-        while self.recursive > 0
-            && let Some((parent, _)) = split_last(below)
-        {
-            let watching = self.take(parent, Kinds::RECURSIVE, Kinds::default());
-            clients.extend(
-                watching.filter(|client| acls.is_none_or(|acls| may_read(*client, &acls.node))),
-            );
-            below = parent;
+        let kinds = kind.ends().and(Kinds::PERSISTENT).and(Kinds::RECURSIVE);
+        let mut clients: BTreeSet<StreamId> = self.watching(path, kinds).collect();
+        for ancestor in self.ancestors(path) {
+            clients.extend(self.watching(ancestor, Kinds::RECURSIVE));
         }
-        let event = |client, kind, path: &str| Event {
-            client,
-            kind,
-            path: path.to_owned(),
-        };
-        events.extend(
-            clients
-                .into_iter()
-                .map(|client| event(client, kind, &change.path)),
-        );
-        if change.kind != ChangeKind::Set
-            && let Some((parent, _)) = split_last(&change.path)
-        {
-            let watching = self.take(
-                parent,
-                Kinds::CHILDREN.and(Kinds::PERSISTENT),
-                Kinds::CHILDREN,
-            );
-            let watching =
-                watching.filter(|client| acls.is_none_or(|acls| may_read(*client, &acls.parent)));
+        for client in clients {
+            let is_visible = acls.is_none_or(|acls| may_read(client, &acls.node));
+            events.extend(self.trigger(client, kind, path, is_visible));
+        }
+        if let Some(parent) = changed_parent(change) {
             let kind = EventKind::ChildrenChanged;
-            events.extend(watching.map(|client| event(client, kind, parent)));
+            let clients = self.watching(parent, kind.ends().and(Kinds::PERSISTENT));
+            for client in clients.collect::<Vec<_>>() {
+                let is_visible = acls.is_none_or(|acls| may_read(client, &acls.parent));
+                events.extend(self.trigger(client, kind, parent, is_visible));
+            }
         }
         events
     }
 
-    /// Returns the clients with a watch of these kinds at a path, and removes the kinds `ends`.
-    fn take(
-        &mut self,
-        path: &str,
-        kinds: Kinds,
-        ends: Kinds,
-    ) -> impl Iterator<Item = StreamId> + use<> {
+    /// Returns the clients with a watch of these kinds at a path.
+    fn watching(&self, path: &str, kinds: Kinds) -> impl Iterator<Item = StreamId> {
         let watchers = self.by_path.get(path).into_iter().flatten();
-        let found: Vec<_> = watchers
-            .filter(|(_, watched)| watched.has(kinds))
-            .map(|(client, watched)| (*client, watched.has(ends)))
-            .collect();
-        for (client, ends_now) in &found {
-            if *ends_now {
-                self.remove(*client, path, ends);
-            }
-        }
-        found.into_iter().map(|(client, _)| client)
+        watchers.filter_map(move |(client, watched)| watched.has(kinds).then_some(*client))
     }
+
+    /// Ends or spends the one-shot watches of a client, and returns its event if it gets one.
+    fn trigger(
+        &mut self,
+        client: StreamId,
+        kind: EventKind,
+        path: &str,
+        is_visible: bool,
+    ) -> Option<Event> {
+        if !is_visible {
+            let before = self.kinds(client, path);
+            let ended = before.among(kind.ends());
+            self.put(client, path, before.without(ended).and(ended.spent()));
+            return None;
+        }
+        self.remove(client, path, kind.ends());
+        let path = path.to_owned();
+        Some(Event { client, kind, path })
+    }
+}
+
+/// Returns the node whose children a change has changed.
+fn changed_parent(change: &NodeChange) -> Option<&str> {
+    let parent = split_last(&change.path).map(|(parent, _)| parent);
+    parent.filter(|_| change.kind != ChangeKind::Set)
 }
 
 #[cfg(test)]
@@ -301,8 +331,20 @@ mod tests {
         assert_eq!(events, expected);
         assert_eq!(watches.counts().watches, 1);
         watches.forget(BOB);
-        assert_eq!((watches.bytes, watches.recursive), (0, 0));
+        assert_eq!((watches.bytes, watches.recursive.len()), (0, 0));
         assert!(watches.by_path.is_empty());
+    }
+
+    #[test]
+    fn only_ancestors_of_the_lengths_of_recursive_watches_are_looked_up() {
+        let mut watches = Watches::default();
+        let path = |depth| format!("/zk{}", "/d".repeat(depth));
+        watches.add(ANN, &path(3000), Kinds::RECURSIVE);
+        watches.add(BOB, "/zk/dd", Kinds::RECURSIVE);
+        watches.add(BOB, "", Kinds::RECURSIVE);
+        assert_eq!(watches.ancestors(&path(4000)).count(), 1);
+        let events = fired(&mut watches, &path(4000), ChangeKind::Set);
+        assert_eq!(events, [(1, EventKind::DataChanged, path(4000))]);
     }
 
     #[test]

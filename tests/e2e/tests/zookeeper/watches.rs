@@ -213,3 +213,38 @@ fn a_check_finds_a_watch_of_its_kind_and_keeps_it() {
     expect(&mut watcher, &[(CHANGED, "/node")]);
     assert_eq!(check(&mut watcher), [Some(NO_WATCHER); 3]);
 }
+
+#[test]
+fn checking_and_removing_watches_reveal_no_change_of_an_unreadable_node() {
+    const ANY: i32 = 3;
+    let (_cluster, gateways) = start(1, "");
+    let (mut watcher, mut owner) = (session(&gateways[0]), session(&gateways[0]));
+    log_in(&mut owner);
+    create(&mut owner, "/app");
+    let paths = ["/app/same", "/app/set", "/app/parent", "/app/deleted"];
+    for path in paths {
+        create_private(&mut owner, path);
+    }
+    let absent = ["/app/created"];
+    let resumed = watches(owner.zxid, &[&paths, &absent, &paths]);
+    watcher.ask(SET_WATCHES, resumed).unwrap();
+    set(&mut owner, "/app/set");
+    create_private(&mut owner, "/app/parent/child");
+    delete(&mut owner, "/app/deleted");
+    create_private(&mut owner, "/app/created");
+
+    // As in ZooKeeper, a watch that has met a hidden change delivers no later one.
+    let open = body().text("/app/set").acl("world", "anyone").int(-1);
+    owner.ask(SET_ACL, open).unwrap();
+    set(&mut owner, "/app/set");
+    expect(&mut watcher, &[]);
+
+    for path in paths.iter().chain(&absent) {
+        let mut ask = |operation, kind| watcher.ask(operation, body().text(path).int(kind)).err();
+        let of_children = absent.contains(path).then_some(NO_WATCHER);
+        let checked = [1, 2].map(|kind| ask(CHECK_WATCHES, kind));
+        assert_eq!(checked, [of_children, None], "{path}");
+        let removed = [ANY; 2].map(|kind| ask(REMOVE_WATCHES, kind));
+        assert_eq!(removed, [None, Some(NO_WATCHER)], "{path}");
+    }
+}
