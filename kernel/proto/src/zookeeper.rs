@@ -83,7 +83,8 @@ impl Identities {
     }
 
     /// Returns the size of the variable parts.
-    pub(crate) fn bytes(&self) -> usize {
+    #[must_use]
+    pub fn bytes(&self) -> usize {
         let bytes = |of: &Identity| 16 + of.scheme.len() + of.id.len();
         self.iter().map(bytes).sum()
     }
@@ -175,6 +176,14 @@ pub struct AclEntry {
     /// See [`permission`].
     pub permissions: u32,
     pub identity: Identity,
+}
+
+impl AclEntry {
+    /// Returns the size in a request or a reply.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        16 + self.identity.scheme.len() + self.identity.id.len()
+    }
 }
 
 /// Returns whether a client with these identities has a permission. An empty list is open to
@@ -278,10 +287,7 @@ impl WriteOperation {
     /// Returns the size of the variable parts.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        let acl_bytes = |acl: &[AclEntry]| -> usize {
-            let texts = |entry: &AclEntry| entry.identity.scheme.len() + entry.identity.id.len();
-            acl.iter().map(|entry| 16 + texts(entry)).sum()
-        };
+        let acl_bytes = |acl: &[AclEntry]| acl.iter().map(AclEntry::bytes).sum::<usize>();
         match self {
             Self::Create(new) | Self::Copy(new) => {
                 new.path.len() + new.data.as_ref().map_or(0, Vec::len) + acl_bytes(&new.acl)

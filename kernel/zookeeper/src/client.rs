@@ -1,12 +1,12 @@
 //! One client: the session behind its connection, and its requests in their order.
 //!
-//! ZooKeeper answers the requests of a connection one after the other. The kernel does the same,
-//! except that a read which waits for an earlier write could also see a later one. Therefore, writes
-//! wait for such reads.
+//! ZooKeeper answers the requests of a connection one after the other. Here, several writes or
+//! several reads can be under way, but not both: a read must see earlier writes, and no later ones.
 
 mod attachment;
 mod calls;
 mod local;
+mod output;
 mod read_only;
 mod reads;
 mod writes;
@@ -21,11 +21,13 @@ use folkmoot_proto::zookeeper::{self, Identities};
 use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, Tick, Ticket};
 
 use self::attachment::session_identity;
-use self::reads::ReadsUnderWay;
+use self::reads::{Reading, ReadsUnderWay};
+use crate::backlog::Backlog;
 use crate::errors;
 use crate::jute::{Malformed, Reader};
 use crate::lease::{Due, Lease};
-use crate::records::{self, Call, Change, Hello, Local, Request};
+use crate::records::{self, Call, Change, Hello, Local, Purpose, Request};
+use crate::turns::Turn;
 use crate::words::Connection;
 use crate::{Action, Shared};
 
@@ -38,9 +40,6 @@ const ATTACH_MS: u64 = 2000;
 const RETRY_MS: u64 = 50;
 /// The number of writes without a reply. The kernel keeps at least four times as many replies.
 const WRITES_MAX: usize = 1024;
-/// The number of reads without a reply, unless they belong to one request. The kernel lets no more
-/// than 1,024 wait for a write.
-const READS_MAX: usize = 1000;
 
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -71,11 +70,8 @@ pub(crate) struct Client {
     postponed: Vec<CallResult>,
     /// The size of the requests without a reply.
     outstanding_bytes: usize,
-    /// The number of reads under way.
-    reads: usize,
-    /// The number of those that wait for a write.
-    late_reads: usize,
-    last_read: ReadId,
+    reading: Reading,
+    backlog: Backlog,
     /// The write that shows whether requests of an earlier connection are left, and a text that only
     /// its own reply contains.
     probe: Option<(RequestId, String)>,
@@ -105,6 +101,16 @@ struct UnderWay {
     /// The request to the kernel, if it is a write.
     write: RequestId,
     reply: Option<Answer>,
+}
+
+impl UnderWay {
+    /// Takes the reply if the kernel has provided it.
+    fn take_answer(&mut self, zxid: u64) -> Option<Answer> {
+        match &mut self.kind {
+            Kind::Reads(reads) => reads.take_answer(zxid),
+            _ => self.reply.take(),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -172,9 +178,8 @@ impl Client {
             results: BTreeMap::new(),
             postponed: Vec::new(),
             outstanding_bytes: 0,
-            reads: 0,
-            late_reads: 0,
-            last_read: ReadId::ZERO,
+            reading: Reading::default(),
+            backlog: Backlog::default(),
             probe: None,
             root_read: None,
             read_again: None,
@@ -191,6 +196,16 @@ impl Client {
     pub(crate) fn outstanding(&self) -> (usize, usize) {
         let count = self.waiting.len() + self.under_way.len();
         (count, self.outstanding_bytes + self.lease.held_bytes())
+    }
+
+    /// Returns the size of the replies and events that have not left the gateway.
+    pub(crate) fn kept_bytes(&self) -> usize {
+        self.backlog.kept() + self.lease.held_bytes()
+    }
+
+    /// Returns whether large replies are being read or written for the client.
+    pub(crate) fn has_large_reads(&self) -> bool {
+        self.reading.is_held_up() || self.backlog.has_large()
     }
 
     /// Describes the connection for operators.
@@ -229,7 +244,8 @@ impl Client {
             Phase::Open => self.lease.timeout(),
         };
         let again = self.writes.again.map(|(at, _)| at);
-        [phase, again, self.read_again].into_iter().flatten().min()
+        let times = [phase, again, self.read_again, self.reading.timeout()];
+        times.into_iter().flatten().min()
     }
 
     pub(crate) fn handle_timeout(&mut self, now: Tick, cx: &mut Shared) {
@@ -253,6 +269,7 @@ impl Client {
             },
             Phase::New | Phase::Attaching(..) => {}
         }
+        self.review_turn(now, cx);
         if let Some((at, from)) = self.writes.again
             && at <= now
         {
@@ -308,7 +325,11 @@ impl Client {
     fn proceed(&mut self, now: Tick, cx: &mut Shared) {
         loop {
             self.answer(now, cx);
-            if self.phase != Phase::Open || self.is_blocked() {
+            if self.phase != Phase::Open {
+                return;
+            }
+            self.review_turn(now, cx);
+            if self.is_blocked() {
                 return;
             }
             let Some((xid, bytes, request)) = self.waiting.pop_front() else {
@@ -332,10 +353,9 @@ impl Client {
         {
             let ready = match &next.kind {
                 Kind::Local(local) => Some(self.answer_local(local, cx)),
-                Kind::Reads(reads) => reads.answer(cx.zxid),
                 _ => None,
             };
-            let ready = ready.or_else(|| self.under_way.front_mut()?.reply.take());
+            let ready = ready.or_else(|| self.under_way.front_mut()?.take_answer(cx.zxid));
             let Some(Answer { zxid, error, body }) = ready else {
                 return;
             };
@@ -351,11 +371,17 @@ impl Client {
                 Kind::Local(Local::Ping) => records::PING,
                 _ => done.xid,
             };
-            self.send(now, records::reply(xid, zxid, error, &body), cx);
-            if matches!(
+            let is_last = matches!(
                 done.kind,
                 Kind::Close | Kind::Local(Local::Close | Local::Unknown)
-            ) {
+            );
+            match done.kind {
+                Kind::Reads(reads) if reads.purpose == Purpose::Several && error == 0 => {
+                    self.send_several(now, (xid, zxid), reads, cx);
+                }
+                _ => self.send(now, records::reply(xid, zxid, error, &body), cx),
+            }
+            if is_last {
                 self.close(cx);
             }
         }
@@ -366,18 +392,20 @@ impl Client {
         let is_alone = match self.under_way.back().map(|last| &last.kind) {
             // The next request may be about a node that the call creates.
             Some(Kind::Close | Kind::Call(_) | Kind::RefusedCall(..)) => true,
-            Some(Kind::Reads(reads)) => reads.is_alone,
+            // Later reads must see what it has waited for.
+            Some(Kind::Reads(reads)) => reads.purpose == Purpose::Sync,
             _ => false,
         };
         is_alone
+            || !self.backlog.is_empty()
             || match self.waiting.front() {
                 Some((.., Request::Write(_) | Request::Call(_) | Request::Close)) => {
-                    self.late_reads > 0 || self.writes.unanswered.len() >= WRITES_MAX
+                    !self.reading.is_idle() || self.writes.unanswered.len() >= WRITES_MAX
                 }
                 Some((.., Request::Reads(reads))) => {
-                    let is_busy = self.reads > 0 || !self.writes.unanswered.is_empty();
-                    (reads.is_alone() && !self.under_way.is_empty())
-                        || (is_busy && self.reads + reads.items.len() > READS_MAX)
+                    (reads.purpose == Purpose::Sync && !self.under_way.is_empty())
+                        || !self.writes.unanswered.is_empty()
+                        || self.reading.is_held_up()
                 }
                 _ => false,
             }
@@ -491,31 +519,6 @@ impl Client {
         }
     }
 
-    /// Sends bytes to the client, now or after the next confirmation of its session.
-    pub(crate) fn send(&mut self, now: Tick, bytes: Vec<u8>, cx: &mut Shared) {
-        let client = self.id;
-        if self.phase == Phase::Ended {
-            return;
-        }
-        self.sent += 1;
-        cx.sent += 1;
-        let permitted = match self.is_read_only {
-            true => Some(bytes),
-            false => self.lease.pass(now, bytes),
-        };
-        if let Some(bytes) = permitted {
-            cx.act(Action::Send { client, bytes });
-        }
-    }
-
-    /// Handles the acknowledgement of a touch that was sent at `sent`.
-    pub(crate) fn confirm(&mut self, now: Tick, sent: Tick, cx: &mut Shared) {
-        let (client, bytes) = (self.id, self.lease.confirm(now, sent));
-        if self.phase != Phase::Ended && !bytes.is_empty() {
-            cx.act(Action::Send { client, bytes });
-        }
-    }
-
     fn to_kernel(&self, frame: ClientFrame, cx: &mut Shared) {
         cx.act(Action::Event(ClientEvent::Frame {
             connection: cx.config.connection,
@@ -529,6 +532,7 @@ impl Client {
         if self.phase != Phase::Ended {
             self.phase = Phase::Ended;
             cx.watches.forget(self.id);
+            self.change_turn(Turn::None, cx);
             cx.act(Action::Close { client: self.id });
         }
     }

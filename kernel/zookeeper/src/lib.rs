@@ -8,6 +8,7 @@
 //! - `jute`: the encoding. `records`: requests and replies. `errors`: error codes.
 //! - `client`: the session of one connection, and the order of its requests.
 //! - `lease`: when something may be sent to a client. `watches`: the table of watches.
+//! - `turns` and `backlog`: large reads, which wait until there is room for their replies.
 //! - `acl`: identities, and access control lists.
 //! - [`words`]: the commands with four letters, such as `srvr`.
 //!
@@ -16,6 +17,7 @@
 //! [`ROOT`](folkmoot_proto::zookeeper::ROOT).
 
 mod acl;
+mod backlog;
 mod client;
 mod errors;
 mod jute;
@@ -23,6 +25,7 @@ mod lease;
 mod records;
 #[cfg(test)]
 mod tests;
+mod turns;
 mod watches;
 pub mod words;
 
@@ -39,6 +42,7 @@ use folkmoot_proto::{ServerId, SessionId, Tick, Zxid};
 use self::client::Client;
 use self::lease::Lease;
 pub use self::records::kernel_path;
+use self::turns::{Turn, Turns};
 use self::watches::Watches;
 use self::words::Status;
 
@@ -51,6 +55,8 @@ const TOUCHES_MAX: usize = 256;
 /// The time without a leader after which read-only sessions are offered, in milliseconds. An ordinary
 /// election is over by then.
 const READ_ONLY_AFTER_MS: u64 = 2000;
+/// The steps in which [`Action::Keeps`] reports sizes.
+const KEPT_BYTES_STEP: usize = 64 * 1024;
 
 /// The default of [`GatewayConfig::timeouts_ms`]: 2 and 20 ticks, as in ZooKeeper.
 pub const TIMEOUTS_MS: (u32, u32) = (4000, 40_000);
@@ -72,6 +78,8 @@ pub struct GatewayConfig {
     pub read_only_mode: bool,
     /// The memory for watches. Beyond it, the client that uses the most is disconnected.
     pub watch_bytes_max: usize,
+    /// The size of the different values and names that one `multiRead` can read.
+    pub reply_bytes_max: usize,
 }
 
 impl GatewayConfig {
@@ -84,6 +92,7 @@ impl GatewayConfig {
             super_digest: None,
             read_only_mode: false,
             watch_bytes_max: WATCH_BYTES_MAX,
+            reply_bytes_max: 128 * 1024 * 1024,
         }
     }
 
@@ -105,8 +114,10 @@ impl GatewayConfig {
     reason = "each request is an event, which a box would slow down"
 )]
 pub enum Action {
-    /// Send bytes to a client.
+    /// Send bytes to a client, and report the progress to [`Gateway::written`].
     Send { client: StreamId, bytes: Vec<u8> },
+    /// Count about this many bytes among the buffers of a client, until the next such action.
+    Keeps { client: StreamId, bytes: usize },
     /// Close a client's connection after the bytes before have been sent, and call
     /// [`Gateway::disconnected`].
     Close { client: StreamId },
@@ -115,9 +126,14 @@ pub enum Action {
     Silence { client: StreamId },
     /// Pass an event to execution.
     Event(ClientEvent),
-    /// Warn the operator that a client was disconnected because of
-    /// [`GatewayConfig::watch_bytes_max`].
-    TooManyWatches { address: SocketAddr },
+    /// Warn the operator that a client has met a limit. ZooKeeper's error codes cannot tell the
+    /// client which one.
+    Refused {
+        address: SocketAddr,
+        /// The kind of the limit.
+        limit: &'static str,
+        reason: String,
+    },
 }
 
 /// What the clients share.
@@ -125,6 +141,7 @@ pub enum Action {
 pub(crate) struct Shared {
     config: GatewayConfig,
     watches: Watches,
+    turns: Turns,
     /// The last transaction that the kernel has reported.
     zxid: u64,
     leader: Option<ServerId>,
@@ -177,6 +194,7 @@ impl Gateway {
             shared: Shared {
                 config,
                 watches: Watches::default(),
+                turns: Turns::default(),
                 zxid: 0,
                 leader: None,
                 leader_changed: now,
@@ -223,6 +241,28 @@ impl Gateway {
                 client.close(shared);
             }
         });
+        self.note_heard(now, id);
+    }
+
+    /// Records that bytes of [`Action::Send`] were written to the connection of a client.
+    pub fn written(&mut self, now: Tick, id: StreamId, bytes: usize) {
+        let mut is_heard = false;
+        self.with_client(id, |client, shared| {
+            is_heard = client.written(now, bytes, shared);
+        });
+        if is_heard {
+            self.note_heard(now, id);
+        }
+    }
+
+    /// Returns whether large replies are being read or written for a client, which can take long.
+    #[must_use]
+    pub fn has_large_reads(&self, id: StreamId) -> bool {
+        let client = self.clients.get(&id);
+        client.is_some_and(|client| client.has_large_reads())
+    }
+
+    fn note_heard(&mut self, now: Tick, id: StreamId) {
         if let Some(client) = self.clients.get(&id).filter(|client| !client.is_read_only) {
             let is_urgent = client.is_urgent(now);
             self.heard.insert(id);
@@ -242,10 +282,11 @@ impl Gateway {
     pub fn disconnected(&mut self, id: StreamId) {
         self.shared.watches.forget(id);
         self.heard.remove(&id);
-        if let Some(client) = self.clients.remove(&id) {
+        if let Some(mut client) = self.clients.remove(&id) {
             if let Some(due) = client.timeout() {
                 self.due.remove(&(due, id));
             }
+            client.change_turn(Turn::None, &mut self.shared);
             if let Some((session, _)) = client.session()
                 && self.by_session.get(&session) == Some(&id)
             {
@@ -383,6 +424,9 @@ impl Gateway {
 
     /// Returns the next action.
     pub fn poll_action(&mut self) -> Option<Action> {
+        while let Some(id) = self.shared.turns.next(self.shared.config.reply_bytes_max) {
+            self.with_client(id, Client::take_turn);
+        }
         self.shared.actions.pop_front()
     }
 
@@ -440,8 +484,13 @@ impl Gateway {
         let Some(client) = self.clients.get_mut(&id) else {
             return;
         };
-        let before = client.timeout();
+        let kept = |client: &Client| client.kept_bytes() / KEPT_BYTES_STEP * KEPT_BYTES_STEP;
+        let (before, kept_before) = (client.timeout(), kept(client));
         body(client, &mut self.shared);
+        if kept(client) != kept_before {
+            let bytes = kept(client);
+            self.shared.act(Action::Keeps { client: id, bytes });
+        }
         let after = client.timeout();
         if before != after {
             if let Some(before) = before {
@@ -471,8 +520,12 @@ impl Gateway {
         if let Some((.., id)) = largest {
             self.shared.watches.forget(id);
             self.with_client(id, |client, shared| {
-                let address = client.address;
-                shared.act(Action::TooManyWatches { address });
+                let reason = format!(
+                    "the watches of all clients need more than {} bytes, so the one with the most \
+                     is disconnected: let it watch fewer nodes, or raise `watch_bytes_max`",
+                    shared.config.watch_bytes_max
+                );
+                client.report("watches", reason, shared);
                 client.close(shared);
             });
         }

@@ -13,8 +13,8 @@ use crate::watches::Kinds;
 
 use self::replies::framed;
 pub(crate) use self::replies::{
-    event, missed, reply, result, write_called, write_end, write_error, write_found, write_refused,
-    write_results,
+    event, header, missed, reply, result, write_called, write_end, write_error, write_found,
+    write_refused, write_results,
 };
 
 /// The id of pings.
@@ -34,9 +34,6 @@ pub(crate) const OWN: [&str; 4] = [
 ];
 /// Ends the operations and results of a `multi`.
 const END: i32 = -1;
-/// The number of reads in a `multiRead`, as for the writes in a `multi`. The kernel gets no more
-/// reads of a `setWatches` at a time.
-pub(crate) const MULTI_READS_MAX: usize = 1024;
 
 mod operation {
     pub(super) const CREATE: i32 = 1;
@@ -158,16 +155,6 @@ pub(crate) struct Call {
 pub(crate) struct Reads {
     pub(crate) purpose: Purpose,
     pub(crate) items: Vec<Item>,
-}
-
-impl Reads {
-    /// Returns whether no other request of the client may be under way meanwhile. Reads behind a
-    /// `sync` must see what it has waited for, and the others take long.
-    pub(crate) fn is_alone(&self) -> bool {
-        self.purpose == Purpose::Sync
-            || self.items.len() > MULTI_READS_MAX
-            || matches!(&self.items[..], [item] if item.kind == ReadKind::CountBelow)
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -326,9 +313,6 @@ pub(crate) fn read_request(
                     watch: Kinds::default(),
                     with_stat: false,
                 });
-            }
-            if items.len() > MULTI_READS_MAX {
-                return Ok(Request::Local(Local::Fails(errors::BAD_ARGUMENTS)));
             }
             let purpose = Purpose::Several;
             Request::Reads(Reads { purpose, items })

@@ -18,12 +18,14 @@ const CLIENT: StreamId = StreamId(2);
 fn sent(gateway: &mut Gateway) -> (Vec<Request>, usize) {
     let (mut requests, mut reads) = (Vec::new(), 0);
     while let Some(action) = gateway.poll_action() {
-        if let Action::Event(ClientEvent::Frame { frame, .. }) = action {
-            match frame {
+        match action {
+            Action::Event(ClientEvent::Frame { frame, .. }) => match frame {
                 ClientFrame::Request(request) => requests.push(request),
                 ClientFrame::Read(_) => reads += 1,
                 _ => {}
-            }
+            },
+            Action::Event(ClientEvent::Reads(at_once)) => reads += at_once.reads.len(),
+            _ => {}
         }
     }
     (requests, reads)
@@ -122,8 +124,8 @@ fn greeted(read_only_mode: bool, now: Tick) -> Gateway {
     gateway
 }
 
-#[test]
-fn a_sync_shares_only_a_barrier_that_is_requested_after_its_arrival() {
+/// Returns a gateway that serves one client.
+fn serving() -> Gateway {
     let mut gateway = greeted(false, NOW);
     let attached = ServerFrame::Attached {
         session: SessionId(7),
@@ -135,6 +137,12 @@ fn a_sync_shares_only_a_barrier_that_is_requested_after_its_arrival() {
     from_kernel(&mut gateway, NOW, attached);
     from_kernel(&mut gateway, NOW, found(1));
     sent(&mut gateway);
+    gateway
+}
+
+#[test]
+fn a_sync_shares_only_a_barrier_that_is_requested_after_its_arrival() {
+    let mut gateway = serving();
     let sync = [0, 0, 0, 1, 0, 0, 0, 9, 0, 0, 0, 1, b'/'];
     for _ in 0..4 {
         gateway.received(NOW, CLIENT, &sync, || [0; 16]);
@@ -175,4 +183,62 @@ fn a_read_only_session_needs_the_setting_and_ends_with_silence() {
         gateway.poll_action(),
         Some(Action::Close { client: CLIENT })
     );
+}
+
+const GET_DATA: [u8; 14] = [0, 0, 0, 1, 0, 0, 0, 4, 0, 0, 0, 1, b'/', 0];
+const SET_DATA: [u8; 21] = *b"\0\0\0\x02\0\0\0\x05\0\0\0\x01/\0\0\0\0\0\0\0\0";
+
+fn value(read: u64, bytes: Option<usize>) -> ServerFrame {
+    let found = |bytes| Box::new(Found::Data(Some(vec![0; bytes]), AclStat::default()));
+    let outcome = bytes.map(|bytes| ReadOutcome::ZooKeeper(found(bytes)));
+    ServerFrame::ReadReply {
+        id: ReadId(read),
+        zxid: Zxid(22),
+        result: outcome.ok_or(ReadRefusal::TooManyReads),
+    }
+}
+
+#[test]
+fn a_large_read_waits_for_its_client_and_is_overtaken_by_nothing() {
+    const LARGE: usize = 1_000_000;
+    let mut gateway = serving();
+    let counts = |gateway: &mut Gateway| {
+        let (writes, reads) = sent(gateway);
+        (writes.len(), reads, gateway.outstanding(CLIENT).0)
+    };
+    for request in [&GET_DATA[..], &GET_DATA, &SET_DATA] {
+        gateway.received(NOW, CLIENT, request, || [0; 16]);
+    }
+    assert_eq!(counts(&mut gateway), (0, 2, 3));
+
+    // The second reply is older than the first one will be.
+    from_kernel(&mut gateway, NOW, value(2, None));
+    from_kernel(&mut gateway, NOW, value(3, Some(1)));
+    assert_eq!(counts(&mut gateway), (0, 2, 3));
+    from_kernel(&mut gateway, NOW, value(4, Some(LARGE)));
+    from_kernel(&mut gateway, NOW, value(5, None));
+    assert_eq!(counts(&mut gateway), (0, 0, 2));
+
+    gateway.written(NOW, CLIENT, LARGE);
+    assert_eq!(counts(&mut gateway), (0, 1, 2));
+    from_kernel(&mut gateway, NOW, value(6, Some(LARGE)));
+    assert_eq!(counts(&mut gateway), (1, 0, 1));
+}
+
+/// Its pings can wait behind its requests, and its session would expire.
+#[test]
+fn a_client_that_receives_a_large_reply_keeps_its_session() {
+    let is_heard_after = |replies: &[(u64, Option<usize>)]| {
+        let mut gateway = serving();
+        gateway.received(NOW, CLIENT, &GET_DATA, || [0; 16]);
+        for (read, bytes) in replies {
+            from_kernel(&mut gateway, NOW, value(*read, *bytes));
+            sent(&mut gateway);
+        }
+        let later = NOW.plus_millis(1000);
+        gateway.written(later, CLIENT, 100);
+        gateway.clients[&CLIENT].heard == later
+    };
+    assert!(is_heard_after(&[(2, None), (3, Some(1_000_000))]));
+    assert!(!is_heard_after(&[(2, Some(1000))]));
 }

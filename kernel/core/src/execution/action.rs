@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use folkmoot_proto::client::{ClientFrame, ControlReply, PluginUsage, Query, ServerFrame};
+use folkmoot_proto::client::{ClientFrame, ControlReply, PluginUsage, ServerFrame};
 use folkmoot_proto::peer::{ExecutionMessage, ReadContext};
 use folkmoot_proto::record::StateMeta;
+use folkmoot_proto::zookeeper;
 use folkmoot_proto::{ConnEpoch, Digest, LogIndex, ReadId, ServerId, SessionId, Tick, Zxid};
 
 use super::ListenerId;
@@ -74,6 +75,23 @@ impl ExecutionConfig {
     }
 }
 
+/// Reads that are answered immediately and in order, from one applied state, also without a leader.
+/// The first one that exceeds the limits is refused with `TooManyReads`, and those after it get no
+/// reply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReadsAtOnce {
+    pub stream: StreamId,
+    /// Zero if the stream has no session.
+    pub session: SessionId,
+    /// The id of the first read. The others have the next ones.
+    pub first: ReadId,
+    pub reads: Vec<zookeeper::Read>,
+    /// Bytes of values and names in all replies.
+    pub bytes_max: usize,
+    /// Bytes of values and names after which no further read begins.
+    pub bytes_target: usize,
+}
+
 /// Events from the clients of this server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientEvent {
@@ -83,13 +101,8 @@ pub enum ClientEvent {
         stream: StreamId,
         frame: ClientFrame,
     },
-    /// A read on a stream that has no session. It is answered immediately from the applied state,
-    /// also without a leader. A listing ends with its first page: continue it with another read.
-    ReadWithoutSession {
-        stream: StreamId,
-        id: ReadId,
-        query: Query,
-    },
+    /// Reads of a ZooKeeper client.
+    Reads(ReadsAtOnce),
     /// The stream ended. Its session stays open.
     StreamClosed {
         stream: StreamId,

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use folkmoot_proto::client::{ReadOutcome, ReadRefusal, ServerFrame};
 use folkmoot_proto::peer::{ExecutionMessage, FrontendMessage, LeaderMessage, ReadContext};
-use folkmoot_proto::zookeeper::Found;
+use folkmoot_proto::zookeeper::{AclEntry, Found};
 use folkmoot_proto::{Digest, LogIndex, Now, ReadId, RequestId, ServerId, SessionId, Tick};
 
 use super::room::Room;
@@ -295,7 +295,7 @@ impl Context {
 }
 
 /// Returns the bytes of the values and names that a read has copied.
-fn read_bytes(outcome: &ReadOutcome) -> usize {
+pub(super) fn read_bytes(outcome: &ReadOutcome) -> usize {
     let of_names =
         |names: &[String]| size_of_val(names) + names.iter().map(String::len).sum::<usize>();
     match outcome {
@@ -304,7 +304,8 @@ fn read_bytes(outcome: &ReadOutcome) -> usize {
         ReadOutcome::ZooKeeper(found) => match &**found {
             Found::Data(data, _) => data.as_ref().map_or(0, Vec::len),
             Found::Children(names, _) | Found::Paths(names) => of_names(names),
-            Found::Stat(_) | Found::Acl { .. } | Found::Count(_) => 0,
+            Found::Acl { acl, .. } => acl.iter().map(AclEntry::bytes).sum(),
+            Found::Stat(_) | Found::Count(_) => 0,
         },
         ReadOutcome::Sessions(sessions) => size_of_val(&**sessions),
         ReadOutcome::Exists(_) | ReadOutcome::Recording { .. } => 0,

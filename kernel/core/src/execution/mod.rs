@@ -37,7 +37,7 @@ use crate::transaction::components;
 
 pub use action::{
     ClientEvent, ConnectionId, ExecutionAction, ExecutionConfig, ExecutionStatus, Progress,
-    StreamId,
+    ReadsAtOnce, StreamId,
 };
 pub use listener::{ListenerId, Recipient};
 pub use watch::Watches;

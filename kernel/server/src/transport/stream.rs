@@ -20,6 +20,8 @@ use crate::threads::lock;
 const UNFINISHED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum bytes of one read from a stream: a full receive window of many small frames.
 const READ_BYTES: usize = 256 * 1024;
+/// Maximum bytes of one write to a TCP connection.
+const PART_BYTES: usize = 128 * 1024;
 
 /// The reason a stream delivers no further frames.
 #[derive(Debug, thiserror::Error)]
@@ -275,21 +277,25 @@ impl Outgoing {
         Ok(())
     }
 
-    /// The same for a TCP connection.
+    /// The same for a TCP connection. Calls `written` with the length of each part, so that a slow
+    /// client shows its progress.
     pub(crate) async fn write_to(
         &self,
         stream: &mut (impl AsyncWrite + Unpin),
-        written: impl Fn(),
+        written: impl Fn(usize),
     ) -> io::Result<()> {
         while let Some(bytes) = self.take().await {
-            let mut result = stream.write_all(&bytes).await;
-            if result.is_ok() {
-                // TLS keeps some bytes until then.
-                result = stream.flush().await;
+            let mut left = bytes.len();
+            for part in bytes.chunks(PART_BYTES) {
+                stream.write_all(part).await?;
+                left -= part.len();
+                if left == 0 {
+                    // TLS keeps some bytes until then.
+                    stream.flush().await?;
+                    self.wrote(bytes.len());
+                }
+                written(part.len());
             }
-            self.wrote(bytes.len());
-            written();
-            result?;
         }
         stream.shutdown().await
     }

@@ -12,8 +12,7 @@ use super::calls::hex;
 use super::{ATTACH_MS, Client, Kind, Phase, RETRY_MS, UnderWay};
 use crate::Shared;
 use crate::lease::Lease;
-use crate::records::{Hello, Item, OWN, Purpose, RESULTS, kernel_path};
-use crate::watches::Kinds;
+use crate::records::{Hello, OWN, RESULTS, kernel_path};
 
 impl Client {
     pub(super) fn attach(
@@ -70,15 +69,14 @@ impl Client {
 
     /// Asks whether ZooKeeper's root and the gateway's own nodes exist. The last one is created last.
     pub(super) fn find_root(&mut self, cx: &mut Shared) {
-        let id = self.next_read();
+        let id = self.reading.next_ids(1);
         self.root_read = Some(id);
-        let item = Item {
+        let read = zookeeper::Read {
+            identities: self.identities.clone(),
             path: kernel_path(RESULTS),
             kind: ReadKind::Stat,
-            watch: Kinds::default(),
-            with_stat: false,
         };
-        self.read(id, &item, Purpose::One, cx);
+        self.read(id, vec![read], (usize::MAX, 0), cx);
     }
 
     pub(super) fn handle_root(

@@ -1,105 +1,187 @@
 //! Reads, and the watches that their replies arm.
+//!
+//! The kernel answers reads in their order. If it refuses one because of its size, all later ones are
+//! repeated with it, so that none sees an older state. [`crate::turns`] decides when.
 
-use folkmoot_core::execution::ClientEvent;
+use std::collections::BTreeMap;
+
+use folkmoot_core::execution::{ClientEvent, ReadsAtOnce};
 use folkmoot_proto::client::{ClientFrame, Query, Read, ReadOutcome, ReadRefusal};
 use folkmoot_proto::zookeeper::{self, Found, ReadKind};
-use folkmoot_proto::{ReadId, Tick};
+use folkmoot_proto::{ReadId, SessionId, Tick};
 
-use super::{Answer, Client, Kind, RETRY_MS};
+use super::{Answer, Client, Kind, Phase, RETRY_MS, UnderWay};
 use crate::jute::Write as _;
-use crate::records::{self, Item, Local, MULTI_READS_MAX, Purpose, Reads, Request, client_path};
+use crate::records::{self, Item, Local, Purpose, Reads, Request, client_path};
+use crate::turns::{READING_BYTES_MAX, Turn};
 use crate::watches::{Event, Kinds};
 use crate::{Action, Shared, errors};
 
-/// The size of the reply to a `multiRead` at which the connection is closed. ZooKeeper's Java client
-/// does the same at a quarter of it.
-const MULTI_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The least and the most that a request can read without a turn. The more requests are under way,
+/// the less each one gets.
+const SMALL_BYTES: (usize, usize) = (2 * 1024, 64 * 1024);
+/// The size of the replies after which a turn ends.
+const TURN_BYTES: usize = 256 * 1024;
+/// The size of the paths after which no further request joins a turn. They are copied for each turn.
+const TURN_PATH_BYTES: usize = 16 * 1024;
+/// The least that a turn is expected to read: a value of the usual maximum size.
+const EXPECTED_BYTES_MIN: usize = 1024 * 1024;
+/// The time for which the replies of a turn keep others waiting, in milliseconds.
+const WRITING_MS: u64 = 500;
 
-/// The reads of one request. They have consecutive ids.
-#[derive(Debug)]
-pub(super) struct ReadsUnderWay {
-    purpose: Purpose,
-    /// See [`Reads::is_alone`].
-    pub(super) is_alone: bool,
-    /// Whether they wait for a write.
-    is_late: bool,
-    first: ReadId,
-    items: Vec<ReadUnderWay>,
-    unanswered: usize,
-    /// The size of the results so far.
-    bytes: usize,
+/// The reads of a client.
+#[derive(Debug, Default)]
+pub(super) struct Reading {
+    last: ReadId,
+    /// The number of requests whose reads the kernel has.
+    sent: usize,
+    /// The number of requests that wait for a turn. They come after the others.
+    postponed: usize,
+    turn: Turn,
+    /// The size of the replies in the present turn, or in the last one.
+    turn_bytes: usize,
 }
 
+impl Reading {
+    pub(super) fn is_idle(&self) -> bool {
+        self.sent == 0 && self.postponed == 0
+    }
+
+    pub(super) fn needs_turn(&self) -> bool {
+        self.postponed > 0
+    }
+
+    /// Returns whether further reads must wait for those of a turn.
+    pub(super) fn is_held_up(&self) -> bool {
+        self.needs_turn() || matches!(self.turn, Turn::Reading { .. })
+    }
+
+    /// Returns when [`Client::review_turn`] must be called.
+    pub(super) fn timeout(&self) -> Option<Tick> {
+        match self.turn {
+            Turn::Writing { until, .. } => Some(until),
+            _ => None,
+        }
+    }
+
+    /// Returns the first of `count` new ids.
+    pub(super) fn next_ids(&mut self, count: usize) -> ReadId {
+        let first = self.last.next();
+        self.last.0 += count as u64;
+        first
+    }
+}
+
+/// The reads of one request.
 #[derive(Debug)]
-struct ReadUnderWay {
-    item: Item,
-    /// The part of the reply, or the error.
-    result: Option<Result<Vec<u8>, i32>>,
+pub(super) struct ReadsUnderWay {
+    pub(super) purpose: Purpose,
+    /// The id of the first read, unless they wait for a turn. The others have the next ones.
+    first: Option<ReadId>,
+    /// A `multiRead` has each of its reads once.
+    items: Vec<Item>,
+    /// The positions in `items` of the reads of a `multiRead`.
+    order: Vec<usize>,
+    /// For each item so far, its part of the reply.
+    parts: Vec<Vec<u8>>,
+    /// The error of the whole request.
+    error: i32,
 }
 
 impl ReadsUnderWay {
-    /// Returns the reply, if all reads are answered.
-    pub(super) fn answer(&self, zxid: u64) -> Option<Answer> {
-        if self.unanswered > 0 {
-            return None;
+    fn new(Reads { purpose, mut items }: Reads) -> Self {
+        let mut order = Vec::new();
+        if purpose == Purpose::Several {
+            let mut positions = BTreeMap::new();
+            items.retain(|item| {
+                let next = positions.len();
+                let read = (item.path.clone(), item.kind == ReadKind::Data);
+                let position = *positions.entry(read).or_insert(next);
+                order.push(position);
+                position == next
+            });
         }
-        let mut body = Vec::new();
-        let mut error = 0;
-        for read in &self.items {
-            match read.result.as_ref()? {
-                Ok(part) => body.extend_from_slice(part),
-                Err(code) if self.purpose == Purpose::Several => {
-                    records::write_error(*code, &mut body);
-                }
-                Err(code) => error = *code,
-            }
+        Self {
+            purpose,
+            first: None,
+            items,
+            order,
+            parts: Vec::new(),
+            error: 0,
         }
-        if self.purpose == Purpose::Several {
-            records::write_end(&mut body);
-        }
-        Some(Answer { zxid, error, body })
     }
 
-    /// Returns the position of a read that has no answer yet.
-    fn position(&self, id: ReadId) -> Option<usize> {
-        let position = usize::try_from(id.0.checked_sub(self.first.0)?).ok()?;
-        self.items
-            .get(position)?
-            .result
-            .is_none()
-            .then_some(position)
+    fn is_complete(&self) -> bool {
+        self.parts.len() == self.items.len() || self.error != 0
+    }
+
+    /// Takes the reply if it is complete. The results of a `multiRead` are left for
+    /// [`Client::send_several`].
+    pub(super) fn take_answer(&mut self, zxid: u64) -> Option<Answer> {
+        self.is_complete().then(|| Answer {
+            zxid,
+            error: self.error,
+            body: match self.purpose {
+                Purpose::Several => Vec::new(),
+                _ => self.parts.pop().unwrap_or_default(),
+            },
+        })
+    }
+
+    /// Returns the id of the read whose reply is next.
+    fn expected(&self) -> Option<ReadId> {
+        Some(ReadId(self.first?.0 + self.parts.len() as u64))
+    }
+}
+
+/// Returns the requests that wait for replies to reads.
+fn incomplete<'a>(
+    under_way: impl IntoIterator<Item = &'a mut UnderWay>,
+) -> impl Iterator<Item = &'a mut ReadsUnderWay> {
+    let kinds = under_way.into_iter().map(|request| &mut request.kind);
+    kinds.filter_map(|kind| match kind {
+        Kind::Reads(reads) if !reads.is_complete() => Some(reads),
+        _ => None,
+    })
+}
+
+/// Returns the kernel's read for an item.
+fn query(identities: &zookeeper::Identities, item: &Item, purpose: Purpose) -> zookeeper::Read {
+    zookeeper::Read {
+        identities: identities.clone(),
+        path: item.path.clone(),
+        kind: match purpose {
+            // A missed event needs the same permission as any other.
+            Purpose::SetWatches(_) => ReadKind::Exists,
+            Purpose::One | Purpose::Several | Purpose::Sync => item.kind,
+        },
     }
 }
 
 impl Client {
-    pub(super) fn next_read(&mut self) -> ReadId {
-        self.last_read = self.last_read.next();
-        self.last_read
-    }
-
     /// Sends the reads of a request to the kernel.
     pub(super) fn begin_reads(&mut self, reads: Reads, cx: &mut Shared) -> ReadsUnderWay {
+        let mut reads = ReadsUnderWay::new(reads);
+        if reads.is_complete() {
+            return reads;
+        }
+        let first = self.reading.next_ids(reads.items.len());
+        reads.first = Some(first);
+        self.reading.sent += 1;
         if reads.purpose == Purpose::Sync {
             self.cover_waiting_syncs();
+            self.sync(&reads, cx);
+            return reads;
         }
-        let (count, first) = (reads.items.len(), self.last_read.next());
-        let is_late = !self.writes.unanswered.is_empty();
-        self.reads += count;
-        self.late_reads += if is_late { count } else { 0 };
-        self.last_read.0 += count as u64;
-        for (id, item) in (first.0..).zip(&reads.items).take(MULTI_READS_MAX) {
-            self.read(ReadId(id), item, reads.purpose, cx);
-        }
-        let unanswered = |item| ReadUnderWay { item, result: None };
-        ReadsUnderWay {
-            purpose: reads.purpose,
-            is_alone: reads.is_alone(),
-            is_late,
-            first,
-            items: reads.items.into_iter().map(unanswered).collect(),
-            unanswered: count,
-            bytes: 0,
-        }
+        let (least, most) = SMALL_BYTES;
+        let bytes_max = match self.backlog.is_behind() {
+            true => least,
+            false => least.max(most / self.reading.sent),
+        };
+        let queries = reads.items.iter();
+        let queries = queries.map(|item| query(&self.identities, item, reads.purpose));
+        self.read(first, queries.collect(), (usize::MAX, bytes_max), cx);
+        reads
     }
 
     /// Lets the `sync` that begins now stand for those that wait behind it. They have arrived before
@@ -117,39 +199,147 @@ impl Client {
 
     /// Repeats a `sync` that was refused. Nothing else is under way besides it.
     pub(super) fn repeat_sync(&self, cx: &mut Shared) {
-        if let Some(Kind::Reads(sync)) = self.under_way.front().map(|first| &first.kind)
-            && let Some(read) = sync.items.first()
-        {
-            self.read(sync.first, &read.item, Purpose::Sync, cx);
+        if let Some(Kind::Reads(sync)) = self.under_way.front().map(|first| &first.kind) {
+            self.sync(sync, cx);
         }
     }
 
-    pub(super) fn read(&self, id: ReadId, item: &Item, purpose: Purpose, cx: &mut Shared) {
-        let query = Query::ZooKeeper(Box::new(zookeeper::Read {
-            identities: self.identities.clone(),
-            path: item.path.clone(),
-            kind: match purpose {
-                Purpose::Sync => ReadKind::Stat,
-                // A missed event needs the same permission as any other.
-                Purpose::SetWatches(_) => ReadKind::Exists,
-                Purpose::One | Purpose::Several => item.kind,
-            },
-        }));
-        if self.is_read_only {
-            let stream = self.id;
-            return cx.act(Action::Event(ClientEvent::ReadWithoutSession {
-                stream,
+    fn sync(&self, sync: &ReadsUnderWay, cx: &mut Shared) {
+        if let (Some(id), Some(item)) = (sync.first, sync.items.first()) {
+            let read = Read {
                 id,
-                query,
-            }));
+                after: self.writes.last,
+                linearizable: true,
+                query: Query::ZooKeeper(Box::new(query(&self.identities, item, sync.purpose))),
+            };
+            self.to_kernel(ClientFrame::Read(read), cx);
         }
-        let read = Read {
-            id,
-            after: self.writes.last,
-            linearizable: purpose == Purpose::Sync,
-            query,
+    }
+
+    pub(super) fn read(
+        &self,
+        first: ReadId,
+        reads: Vec<zookeeper::Read>,
+        (bytes_target, bytes_max): (usize, usize),
+        cx: &mut Shared,
+    ) {
+        cx.act(Action::Event(ClientEvent::Reads(ReadsAtOnce {
+            stream: self.id,
+            session: self.session.map_or(SessionId::ZERO, |(session, _)| session),
+            first,
+            reads,
+            bytes_max,
+            bytes_target,
+        })));
+    }
+
+    /// Repeats the next postponed requests: one with several reads, or several with one read.
+    pub(crate) fn take_turn(&mut self, cx: &mut Shared) {
+        if self.phase != Phase::Open {
+            return;
+        }
+        let first = self.reading.last.next();
+        let (mut queries, mut path_bytes) = (Vec::new(), 0);
+        let mut limits = (TURN_BYTES, usize::MAX);
+        let mut bytes = core::mem::take(&mut self.reading.turn_bytes).max(EXPECTED_BYTES_MIN);
+        for reads in incomplete(&mut self.under_way) {
+            let is_one = reads.purpose == Purpose::One;
+            if !queries.is_empty() && (!is_one || path_bytes >= TURN_PATH_BYTES) {
+                break;
+            }
+            reads.first = Some(self.reading.next_ids(reads.items.len()));
+            self.reading.postponed -= 1;
+            self.reading.sent += 1;
+            for item in &reads.items {
+                path_bytes += item.path.len();
+                queries.push(query(&self.identities, item, reads.purpose));
+            }
+            if !is_one {
+                limits = (usize::MAX, cx.config.reply_bytes_max);
+                bytes = READING_BYTES_MAX;
+                break;
+            }
+        }
+        self.change_turn(Turn::Reading { bytes }, cx);
+        self.read(first, queries, limits, cx);
+    }
+
+    /// Moves the client's turn on, as far as its reads and its connection permit.
+    pub(super) fn review_turn(&mut self, now: Tick, cx: &mut Shared) {
+        if matches!(self.reading.turn, Turn::Reading { .. }) && self.reading.sent == 0 {
+            let (bytes, until) = (self.reading.turn_bytes, now.plus_millis(WRITING_MS));
+            self.backlog.note_large();
+            self.change_turn(Turn::Writing { bytes, until }, cx);
+        }
+        let is_behind = self.backlog.is_behind();
+        if matches!(self.reading.turn, Turn::Writing { until, .. } if !is_behind || until <= now) {
+            self.change_turn(Turn::None, cx);
+        }
+        if self.reading.turn == Turn::None && self.reading.needs_turn() && !is_behind {
+            self.change_turn(Turn::Wanted, cx);
+        }
+    }
+
+    pub(crate) fn change_turn(&mut self, to: Turn, cx: &mut Shared) {
+        cx.turns.change(self.id, &mut self.reading.turn, to);
+    }
+
+    /// Handles the refusal of the next read because of its size.
+    fn postpone(&mut self, cx: &mut Shared) {
+        let had_turn = matches!(self.reading.turn, Turn::Reading { .. });
+        let next = incomplete(&mut self.under_way).next();
+        if had_turn && next.is_some_and(|reads| reads.purpose == Purpose::Several) {
+            return self.refuse_several(cx);
+        }
+        let requests = incomplete(&mut self.under_way);
+        for reads in requests.take_while(|reads| reads.first.is_some()) {
+            reads.first = None;
+            reads.parts = Vec::new();
+        }
+        self.reading.postponed += core::mem::take(&mut self.reading.sent);
+    }
+
+    /// Refuses the `multiRead` that has had the turn.
+    fn refuse_several(&mut self, cx: &mut Shared) {
+        if let Some(reads) = incomplete(&mut self.under_way).next() {
+            reads.error = errors::BAD_ARGUMENTS;
+        }
+        self.reading.sent -= 1;
+        let reason = format!(
+            "the different nodes of a multiRead have more than {} bytes, a quarter of the budget \
+             for buffers: read fewer at a time, or raise `memory.buffer_bytes_max`",
+            cx.config.reply_bytes_max
+        );
+        self.report("multi-read", reason, cx);
+    }
+
+    /// Sends the reply to a `multiRead`, whose results can repeat each other.
+    pub(super) fn send_several(
+        &mut self,
+        now: Tick,
+        (xid, zxid): (i32, u64),
+        reads: ReadsUnderWay,
+        cx: &mut Shared,
+    ) {
+        let (mut parts, mut order) = (reads.parts, reads.order);
+        let mut end = Vec::new();
+        records::write_end(&mut end);
+        order.push(parts.len());
+        parts.push(end);
+        let lengths = order.iter().filter_map(|position| parts.get(*position));
+        let length = lengths.map(Vec::len).sum();
+        let Some(header) = records::header(xid, zxid, length) else {
+            let reason = format!(
+                "the reply to a multiRead would have {length} bytes, and ZooKeeper's protocol \
+                 permits 2 GiB: read fewer nodes at a time"
+            );
+            self.report("multi-read", reason, cx);
+            let reply = records::reply(xid, zxid, errors::BAD_ARGUMENTS, &[]);
+            return self.send(now, reply, cx);
         };
-        self.to_kernel(ClientFrame::Read(read), cx);
+        let order = core::iter::once(parts.len()).chain(order);
+        parts.push(header);
+        self.send_parts(now, parts, order, cx);
     }
 
     pub(super) fn handle_read(
@@ -159,17 +349,12 @@ impl Client {
         result: Result<ReadOutcome, ReadRefusal>,
         cx: &mut Shared,
     ) {
-        let found = self
-            .under_way
-            .iter_mut()
-            .find_map(|request| match &mut request.kind {
-                Kind::Reads(reads) => Some((reads.position(id)?, reads)),
-                _ => None,
-            });
-        let Some((position, reads)) = found else {
+        let next = incomplete(&mut self.under_way).next();
+        // Other replies belong to reads that were postponed since.
+        let Some(reads) = next.filter(|reads| reads.expected() == Some(id)) else {
             return;
         };
-        let (purpose, Some(read)) = (reads.purpose, reads.items.get_mut(position)) else {
+        let (purpose, Some(item)) = (reads.purpose, reads.items.get(reads.parts.len())) else {
             return;
         };
         let found = match result {
@@ -177,14 +362,11 @@ impl Client {
                 self.read_again = Some(now.plus_millis(RETRY_MS));
                 return;
             }
+            Err(ReadRefusal::TooManyReads) => return self.postpone(cx),
             Err(refusal) => Err(errors::of_read_refusal(&refusal)),
             Ok(ReadOutcome::ZooKeeper(found)) => Ok(*found),
             Ok(_) => Err(errors::RUNTIME_INCONSISTENCY),
         };
-        reads.unanswered -= 1;
-        self.reads -= 1;
-        self.late_reads -= usize::from(reads.is_late);
-        let item = &read.item;
         let mut event = None;
         let result = match (purpose, found) {
             (Purpose::Sync, _) => {
@@ -229,15 +411,19 @@ impl Client {
                 })
             }
         };
-        reads.bytes += result.as_ref().map_or(0, Vec::len);
-        read.result = Some(result);
-        if purpose == Purpose::Several && reads.bytes > MULTI_BYTES_MAX {
-            return self.close(cx);
+        let part = result.unwrap_or_else(|code| {
+            let mut part = Vec::new();
+            match purpose {
+                Purpose::Several => records::write_error(code, &mut part),
+                _ => reads.error = code,
+            }
+            part
+        });
+        if matches!(self.reading.turn, Turn::Reading { .. }) {
+            self.reading.turn_bytes += part.len();
         }
-        if let Some(later) = reads.items.get(position + MULTI_READS_MAX) {
-            let item = later.item.clone();
-            self.read(ReadId(id.0 + MULTI_READS_MAX as u64), &item, purpose, cx);
-        }
+        reads.parts.push(part);
+        self.reading.sent -= usize::from(reads.is_complete());
         if let Some(event) = event {
             self.send(now, records::event(&event), cx);
         }

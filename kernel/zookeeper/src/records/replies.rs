@@ -25,6 +25,14 @@ pub(crate) fn reply(xid: i32, zxid: u64, error: i32, body: &[u8]) -> Vec<u8> {
     reply
 }
 
+/// Returns the beginning of a successful reply, or `None` if no frame can hold its body.
+pub(crate) fn header(xid: i32, zxid: u64, body_bytes: usize) -> Option<Vec<u8>> {
+    let length = i32::try_from(HEADER_BYTES + body_bytes).ok()?;
+    let mut header = reply(xid, zxid, 0, &[]);
+    *header.first_chunk_mut()? = length.to_be_bytes();
+    Some(header)
+}
+
 pub(crate) fn event(event: &Event) -> Vec<u8> {
     const CONNECTED: i32 = 3;
     let mut body = Vec::new();
@@ -150,6 +158,7 @@ pub(crate) fn write_found(item: &Item, is_one: bool, found: &Found, out: &mut Ve
     match found {
         Found::Stat(stat) => write_stat(stat, out),
         Found::Data(data, stat) => {
+            out.reserve(4 + data.as_ref().map_or(0, Vec::len) + STAT_BYTES);
             out.buffer(data.as_deref());
             write_stat(stat, out);
         }

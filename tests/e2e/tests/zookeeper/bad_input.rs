@@ -182,35 +182,3 @@ fn a_long_access_control_list_is_refused_and_not_shortened() {
     let stored = client.ask(GET_ACL, body().text("/full")).unwrap();
     assert!(stored.0.starts_with(&acl(body(), 100).0));
 }
-
-#[test]
-fn the_costs_of_one_request_are_limited() {
-    let (_cluster, gateways) = start(1, "");
-    let mut client = session(&gateways[0]);
-    let read = |reads: Body, _| reads.part(GET_DATA).text("/").flag(false);
-    let reads = |count| (0..count).fold(body(), read).end();
-    client.ask(MULTI_READ, reads(1024)).unwrap();
-    assert_eq!(client.ask(MULTI_READ, reads(1025)), Err(BAD_ARGUMENTS));
-
-    let large = body().node_with("/large", &[0; 500_000], 0);
-    client.ask(CREATE, large).unwrap();
-    let read = |reads: Body, _| reads.part(GET_DATA).text("/large").flag(false);
-    client.send(MULTI_READ, (0..9).fold(body(), read).end());
-    assert!(client.receive().is_none());
-
-    let long_name = body().int(0).text("digest").text([b'a'; 1025]);
-    assert_eq!(session(&gateways[0]).ask(AUTH, long_name), Err(AUTH_FAILED));
-}
-
-#[test]
-fn a_timeout_beyond_the_limit_of_the_cluster_is_shortened() {
-    let (_cluster, gateways) = start(1, "timeout_max_ms = 60_000_000");
-    let hello = Hello {
-        timeout_ms: 600_000,
-        ..NEW
-    };
-    let mut client = Connection::open(dial(&gateways[0]), hello).unwrap();
-    // The kernel's timeout is a tenth longer, and at most 300 s.
-    assert_eq!(client.hello.timeout_ms, 272_727);
-    client.ask(CREATE, body().node("/node", 0)).unwrap();
-}

@@ -2,6 +2,8 @@
 
 mod bad_input;
 mod failover;
+mod large_reads;
+mod limits;
 mod memory;
 mod rare_requests;
 mod read_only;

@@ -2,11 +2,11 @@
 
 use std::net::Ipv4Addr;
 
-use folkmoot_core::execution::{ClientEvent, ConnectionId, ExecutionAction, ListenerId, StreamId};
-use folkmoot_core::state::NodeChange;
-use folkmoot_proto::client::{
-    ChangeKind, ClientFrame, ControlReply, Query, Read, ReadOutcome, ServerFrame,
+use folkmoot_core::execution::{
+    ClientEvent, ConnectionId, ExecutionAction, ListenerId, ReadsAtOnce, StreamId,
 };
+use folkmoot_core::state::NodeChange;
+use folkmoot_proto::client::{ChangeKind, ControlReply, ReadOutcome, ServerFrame};
 use folkmoot_proto::zookeeper::{AclStat, Found};
 use folkmoot_proto::{ConnEpoch, RequestId, SessionId, Tick, Zxid};
 use folkmoot_zookeeper::{Action, Gateway, GatewayConfig};
@@ -72,15 +72,7 @@ impl Connected {
             match action {
                 Action::Send { bytes, .. } => self.sent.extend(bytes),
                 Action::Event(ClientEvent::Heartbeat { sequence, .. }) => self.touch = sequence,
-                Action::Event(ClientEvent::Frame {
-                    frame:
-                        ClientFrame::Read(Read {
-                            id,
-                            query: Query::ZooKeeper(_),
-                            ..
-                        }),
-                    ..
-                }) => {
+                Action::Event(ClientEvent::Reads(ReadsAtOnce { first: id, .. })) => {
                     let found = Found::Stat(AclStat::default());
                     let result = Ok(ReadOutcome::ZooKeeper(Box::new(found)));
                     let zxid = Zxid(7);

@@ -67,15 +67,21 @@ impl Server {
             }
         }
         gateway.handle_timeout(now);
-        let actions: Vec<_> = std::iter::from_fn(|| gateway.poll_action()).collect();
+        let mut actions = Vec::new();
+        while let Some(action) = gateway.poll_action() {
+            if let Action::Send { client, bytes } = &action {
+                gateway.written(now, *client, bytes.len());
+            }
+            actions.push(action);
+        }
         let due = gateway.poll_timeout();
         for action in actions {
             match action {
                 Action::Send { client, bytes } => ctx.send_to_visitor(client, Some(bytes)),
                 Action::Close { client } => ctx.send_to_visitor(client, None),
                 // Nothing waits to be sent.
-                Action::Silence { .. } => {}
-                Action::TooManyWatches { .. } => panic!("simulated clients have few watches"),
+                Action::Silence { .. } | Action::Keeps { .. } => {}
+                Action::Refused { reason, .. } => panic!("a client has met a limit: {reason}"),
                 Action::Event(event) => {
                     self.give_execution(ctx, ToExecution::Input(ExecutionInput::Client(event)));
                 }

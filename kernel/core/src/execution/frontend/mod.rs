@@ -105,9 +105,7 @@ impl Frontend {
                 stream,
                 frame,
             } => self.handle_frame(cx, connection, stream, frame),
-            ClientEvent::ReadWithoutSession { stream, id, query } => {
-                self.read_without_session(cx, stream, id, query);
-            }
+            ClientEvent::Reads(reads) => zookeeper::answer(cx, reads),
             ClientEvent::StreamClosed { stream, by_client } => {
                 self.stream_closed(cx, stream, by_client);
             }

@@ -251,19 +251,6 @@ impl Frontend {
         cx.send_read(stream, read.id, result);
     }
 
-    pub(super) fn read_without_session(
-        &mut self,
-        cx: &mut Context,
-        stream: StreamId,
-        id: ReadId,
-        query: Query,
-    ) {
-        let result = self.query(cx, (stream, id), SessionId::ZERO, query);
-        // Only a session can request the next page.
-        self.listings.forget(cx, stream);
-        cx.send_read(stream, id, result);
-    }
-
     /// Returns whether the request that a read follows is executed, or never will be.
     fn is_executed(&self, cx: &Context, waiting: &Waiting) -> bool {
         let session = cx.state().session(waiting.session);
@@ -311,7 +298,7 @@ impl Frontend {
                 self.listings.list(cx, stream, id, &path, after, limit)
             }
             Query::Sessions(query) => Ok(ReadOutcome::Sessions(sessions::list(state, *query))),
-            Query::ZooKeeper(read) => zookeeper::find(cx, session, *read),
+            Query::ZooKeeper(read) => zookeeper::find(cx, session, *read, usize::MAX),
             Query::Recording(_) => Err(ReadRefusal::NoLeader),
         }
     }

@@ -1,60 +1,134 @@
 //! Reads of ZooKeeper's clients, which check the access control lists.
 
-use folkmoot_proto::client::{ReadOutcome, ReadRefusal};
-use folkmoot_proto::zookeeper::{Found, Read, ReadKind, permission, permits};
-use folkmoot_proto::{NodePath, SessionId};
+use core::ops::ControlFlow;
 
-use crate::execution::context::Context;
-use crate::state::View;
+use folkmoot_proto::client::{ReadOutcome, ReadRefusal};
+use folkmoot_proto::zookeeper::{AclEntry, Found, Read, ReadKind, permission, permits};
+use folkmoot_proto::{NodePath, ReadId, SessionId};
+
+use crate::execution::ReadsAtOnce;
+use crate::execution::context::{Context, read_bytes};
+use crate::state::{Key, PathKey, View};
 use crate::transaction::zookeeper::acl_stat;
 
-/// Answers a read from the applied state.
+/// Finding a node, or checking an entry of its access control list, counts like copying this many
+/// bytes. Reads without values thus end a turn, too.
+const LOOKUP_BYTES: usize = 128;
+
+/// Answers reads in their order, as far as their limits permit.
+pub(super) fn answer(cx: &mut Context, reads: ReadsAtOnce) {
+    let mut bytes = 0;
+    for (id, read) in (reads.first.0..).zip(reads.reads) {
+        let result = match bytes < reads.bytes_target {
+            true => find(cx, reads.session, read, reads.bytes_max - bytes),
+            false => Err(ReadRefusal::TooManyReads),
+        };
+        let is_last = matches!(result, Err(ReadRefusal::TooManyReads));
+        bytes += result.as_ref().map_or(0, read_bytes);
+        cx.send_read(reads.stream, ReadId(id), result);
+        if is_last {
+            return;
+        }
+    }
+}
+
+/// Answers a read from the applied state. Refuses it if the reply would have more than `bytes_max`
+/// bytes of values and names, and copies no more than that.
 pub(super) fn find(
-    cx: &Context,
+    cx: &mut Context,
     session: SessionId,
     read: Read,
+    bytes_max: usize,
 ) -> Result<ReadOutcome, ReadRefusal> {
     let Read {
         identities,
         path,
         kind,
     } = read;
-    let state = cx.state();
+    cx.read_bytes += LOOKUP_BYTES;
+    let mut room = Room(bytes_max);
     if kind == ReadKind::Ephemerals {
-        let mut paths = state.ephemerals(session);
-        paths.retain(|owned| owned.starts_with(&path));
-        return Ok(found(Found::Paths(paths)));
+        return ephemerals(cx.state(), session, &path, room).map(found);
     }
     // ZooKeeper looks up any text, and finds nothing at an invalid path.
-    let node = NodePath::check(&path).ok().and_then(|()| state.node(&path));
-    let (Some(node), Some(stat)) = (node, acl_stat(state, &path)) else {
+    if NodePath::check(&path).is_err() {
+        return Err(ReadRefusal::NoNode { path });
+    }
+    let entries = cx.state().acl(&path).len();
+    cx.read_bytes += entries * LOOKUP_BYTES;
+    let state = cx.state();
+    let (Some(node), Some(stat)) = (state.node(&path), acl_stat(state, &path)) else {
         return Err(ReadRefusal::NoNode { path });
     };
     let acl = state.acl(&path);
-    let is_admin = permits(acl, &identities, permission::ADMIN);
-    let is_permitted = match kind {
-        ReadKind::Stat => true,
-        ReadKind::Acl => is_admin || permits(acl, &identities, permission::READ),
-        _ => permits(acl, &identities, permission::READ),
-    };
-    if !is_permitted {
+    let is_admin = kind == ReadKind::Acl && permits(acl, &identities, permission::ADMIN);
+    if kind != ReadKind::Stat && !is_admin && !permits(acl, &identities, permission::READ) {
         return Err(ReadRefusal::Forbidden { path });
     }
     Ok(found(match kind {
         ReadKind::Stat | ReadKind::Exists | ReadKind::Ephemerals => Found::Stat(stat),
         ReadKind::Data => {
+            room.take(node.data.len())?;
             let is_null = node.data.is_empty()
                 && state.attributes(&path).is_some_and(|stored| stored.is_null);
             Found::Data((!is_null).then(|| node.data.to_vec()), stat)
         }
-        ReadKind::Acl => Found::Acl {
-            acl: acl.to_vec(),
-            stat,
-            is_admin,
-        },
+        ReadKind::Acl => {
+            room.take(acl.iter().map(AclEntry::bytes).sum())?;
+            Found::Acl {
+                acl: acl.to_vec(),
+                stat,
+                is_admin,
+            }
+        }
         ReadKind::CountBelow => Found::Count(state.count_below(&path)),
-        ReadKind::Children => Found::Children(state.children(&path, None, usize::MAX), stat),
+        ReadKind::Children => {
+            let names = state.child_names(&path, None).map(|name| room.copy(name));
+            Found::Children(names.collect::<Result<_, _>>()?, stat)
+        }
     }))
+}
+
+/// Finds the ephemeral nodes of a session whose paths begin with `prefix`. Their keys are adjacent.
+fn ephemerals(
+    state: &impl View,
+    session: SessionId,
+    prefix: &str,
+    mut room: Room,
+) -> Result<Found, ReadRefusal> {
+    let mut paths = Vec::new();
+    let mut copied = Ok(());
+    let from = Key::EphemeralOf(session, PathKey::new(prefix));
+    state.scan(&from, &mut |key, _| {
+        match key {
+            Key::EphemeralOf(owner, path)
+                if *owner == session && path.as_str().starts_with(prefix) =>
+            {
+                copied = room.copy(path.as_str()).map(|path| paths.push(path));
+            }
+            _ => return ControlFlow::Break(()),
+        }
+        match copied {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(_) => ControlFlow::Break(()),
+        }
+    });
+    copied.map(|()| Found::Paths(paths))
+}
+
+/// The bytes that a reply can still get, as [`read_bytes`] counts them.
+struct Room(usize);
+
+impl Room {
+    fn take(&mut self, bytes: usize) -> Result<(), ReadRefusal> {
+        self.0 = self.0.checked_sub(bytes).ok_or(ReadRefusal::TooManyReads)?;
+        Ok(())
+    }
+
+    fn copy(&mut self, name: &str) -> Result<String, ReadRefusal> {
+        self.take(size_of::<String>() + name.len())?;
+        Ok(name.to_owned())
+    }
 }
 
 fn found(found: Found) -> ReadOutcome {

@@ -1,11 +1,12 @@
 //! Subscriptions of listeners, and reads without a session.
 
-use folkmoot_proto::ReadId;
-use folkmoot_proto::client::{Query, ReadOutcome, ServerFrame};
+use folkmoot_proto::client::{ReadRefusal, ServerFrame};
+use folkmoot_proto::zookeeper::{Identities, Read, ReadKind};
+use folkmoot_proto::{ReadId, SessionId};
 
 use super::clients::create;
 use super::cluster::{Cluster, server};
-use crate::execution::{ClientEvent, ExecutionAction, ListenerId};
+use crate::execution::{ClientEvent, ExecutionAction, ListenerId, ReadsAtOnce};
 
 #[test]
 fn each_listener_gets_the_changes_of_its_subtree() {
@@ -33,18 +34,40 @@ fn each_listener_gets_the_changes_of_its_subtree() {
 }
 
 #[test]
-fn a_read_without_a_session_needs_no_leader() {
+fn reads_without_a_session_need_no_leader_and_end_at_their_limits() {
     let (mut cluster, mut client) = Cluster::with_client(3, server(1));
-    cluster.call_ok(&mut client, create("/a"));
+    for path in ["/a", "/a/b"] {
+        cluster.call_ok(&mut client, create(path));
+    }
     cluster.depose();
-    let (stream, now) = (cluster.new_stream(), cluster.now());
-    let (id, query) = (ReadId(1), Query::Exists { path: "/a".into() });
-    let execution = &mut cluster.server(server(2)).execution;
-    execution.handle_client(now, ClientEvent::ReadWithoutSession { stream, id, query });
-    cluster.run();
-    let frames = cluster.frames_of(stream);
-    let [ServerFrame::ReadReply { result, .. }] = &frames[..] else {
-        panic!("not one reply: {frames:?}");
+    let mut refusals = |bytes_max, bytes_target| {
+        let (stream, now) = (cluster.new_stream(), cluster.now());
+        let read = Read {
+            identities: Identities::default(),
+            path: "/a".to_owned(),
+            kind: ReadKind::Children,
+        };
+        let reads = ClientEvent::Reads(ReadsAtOnce {
+            stream,
+            session: SessionId::ZERO,
+            first: ReadId(1),
+            reads: vec![read; 3],
+            bytes_max,
+            bytes_target,
+        });
+        let execution = &mut cluster.server(server(2)).execution;
+        execution.handle_client(now, reads);
+        cluster.run();
+        let frames = cluster.frames_of(stream).into_iter();
+        let refusals = frames.map(|frame| match frame {
+            ServerFrame::ReadReply { result, .. } => result.err(),
+            other => panic!("not a reply: {other:?}"),
+        });
+        refusals.collect::<Vec<_>>()
     };
-    assert!(matches!(result, Ok(ReadOutcome::Exists(Some(_)))));
+    let (one, refused) = (size_of::<String>() + 1, || Some(ReadRefusal::TooManyReads));
+    assert_eq!(refusals(3 * one, usize::MAX), [None, None, None]);
+    assert_eq!(refusals(3 * one - 1, usize::MAX), [None, None, refused()]);
+    assert_eq!(refusals(usize::MAX, 1), [None, refused()]);
+    assert_eq!(refusals(0, usize::MAX), [refused()]);
 }

@@ -4,6 +4,7 @@
 //! It has a thread of its own. Execution sends it everything that concerns its clients in one
 //! queue, because the gateway relies on the order of changes and replies.
 
+mod refusals;
 mod sockets;
 #[cfg(test)]
 mod tests;
@@ -39,6 +40,7 @@ use crate::listeners::{Ids, Listener};
 use crate::threads::{Services, lock};
 use crate::transport::stream::Outgoing;
 
+use self::refusals::Refusals;
 pub(crate) use self::sockets::{Bound, bind};
 use self::sockets::{Places, Socket};
 
@@ -59,8 +61,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a connection could not be accepted, usually because of too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// The time between two warnings about refused connections, so that a flood does not fill the log.
-const WARNING_PAUSE: Duration = Duration::from_secs(10);
 
 /// The actions of one turn of execution.
 type Turn = Vec<ExecutionAction>;
@@ -126,6 +126,7 @@ struct State {
     /// The time until which the thread sleeps.
     sleeps_until: Option<Tick>,
     places: Places,
+    refusals: Refusals,
     /// The number of queued turns that were handled.
     turns: u64,
     /// Inputs for execution. They wait until all connections that are ready were read, so that
@@ -139,6 +140,10 @@ impl State {
         for action in turn {
             self.gateway.handle_execution(now, action);
         }
+    }
+
+    fn refused(&mut self, client: SocketAddr, limit: &'static str, reason: &str) {
+        self.refusals.warn(clock::now().tick, client, limit, reason);
     }
 
     /// Carries out the actions of the gateway.
@@ -164,11 +169,16 @@ impl State {
                         connection.silent.notify_one();
                     }
                 }
-                Action::TooManyWatches { address } => tracing::warn!(
-                    client = %address,
-                    "disconnected the ZooKeeper client with the most watches: let it watch fewer \
-                     nodes, or raise `watch_bytes_max`"
-                ),
+                Action::Keeps { client, bytes } => {
+                    if let Some(Connection { kept, .. }) = self.connections.get(&client) {
+                        kept.resize(kept.bytes(), bytes);
+                    }
+                }
+                Action::Refused {
+                    address,
+                    limit,
+                    reason,
+                } => self.refused(address, limit, &reason),
                 Action::Event(event) => self.inputs.push(ExecutionInput::Client(event).into()),
             }
         }
@@ -177,9 +187,12 @@ impl State {
 
 #[derive(Clone)]
 struct Connection {
+    address: SocketAddr,
     outgoing: Outgoing,
     /// The bytes that wait in `outgoing`.
     unread: Meter,
+    /// The bytes for the client that the gateway keeps.
+    kept: Meter,
     /// The bytes of requests that were read, and not yet passed to the gateway.
     unfinished: Meter,
     /// The client was sent something, so that its next requests may be read.
@@ -207,6 +220,7 @@ impl ZooKeeperThread {
                 WATCH_BYTES_MAX => WATCH_BYTES_MAX.min(services.buffers.bytes_max()),
                 configured => configured,
             },
+            reply_bytes_max: services.buffers.bytes_max() / 4,
         };
         let shared = Arc::new(Shared {
             state: Mutex::new(State {
@@ -214,6 +228,7 @@ impl ZooKeeperThread {
                 connections: HashMap::new(),
                 sleeps_until: None,
                 places: Places::new(&config),
+                refusals: Refusals::default(),
                 turns: 0,
                 inputs: Vec::new(),
             }),
@@ -279,19 +294,12 @@ impl Shared {
     }
 
     async fn accept(self: Arc<Self>, socket: TcpListener, tls: Option<TlsAcceptor>) {
-        let mut next_warning = Instant::now();
         loop {
             match socket.accept().await {
                 Ok((stream, address)) => {
-                    if !self.state().places.take(address.ip()) {
-                        if Instant::now() >= next_warning {
-                            next_warning = Instant::now() + WARNING_PAUSE;
-                            tracing::warn!(
-                                from = %address,
-                                "refused a ZooKeeper client, because there are too many: check \
-                                 `connections_per_address_max` and the limit of open files"
-                            );
-                        }
+                    let place = self.state().places.take(address.ip());
+                    if let Err(reason) = place {
+                        self.state().refused(address, "connections", &reason);
                         continue;
                     }
                     // Replies are small, and each client waits for its own.
@@ -375,8 +383,10 @@ impl Shared {
         let account = self.services.buffers.account();
         let unread = Meter::of(&account);
         let connection = Connection {
+            address,
             outgoing: Outgoing::new(unread.clone()),
             unread,
+            kept: Meter::of(&account),
             unfinished: Meter::of(&account),
             sent: Arc::default(),
             closing: Arc::default(),
@@ -393,10 +403,16 @@ impl Shared {
             connection.closing.notified().await;
             tokio::time::sleep(CLOSE_TIMEOUT).await;
         };
+        let written = |bytes| {
+            let mut state = self.state();
+            state.gateway.written(clock::now().tick, id, bytes);
+            self.carry_out(&mut state);
+            connection.sent.notify_one();
+        };
         tokio::select! {
             () = self.read(id, &mut reading, buffer, &connection) => {}
             // It ends when the gateway closes the connection.
-            _ = connection.outgoing.write_to(&mut writing, || connection.sent.notify_one()) => {}
+            _ = connection.outgoing.write_to(&mut writing, written) => {}
             () = closing => {}
             () = account.evicted() => {}
             () = connection.silent.notified() => {}
@@ -427,7 +443,10 @@ impl Shared {
                 };
                 while is_busy(&self.state(), id, connection) {
                     // A client that reads nothing must not keep others waiting.
-                    permit.take_if(|_| connection.unread.bytes() > WAITING_BYTES_MAX);
+                    permit.take_if(|_| {
+                        connection.unread.bytes() > WAITING_BYTES_MAX
+                            || self.state().gateway.has_large_reads(id)
+                    });
                     connection.sent.notified().await;
                 }
                 if is_done {
@@ -472,11 +491,10 @@ impl Shared {
             };
             let length = u32::from_be_bytes(*length) as usize;
             if length > FRAME_BYTES_MAX {
-                tracing::warn!(
-                    client = id.0,
-                    length,
-                    "a ZooKeeper client has sent a frame that is too large"
+                let reason = format!(
+                    "a request has {length} bytes, and at most {FRAME_BYTES_MAX} are allowed"
                 );
+                state.refused(connection.address, "request", &reason);
                 return None;
             }
             let Some(frame) = rest.get(..length) else {

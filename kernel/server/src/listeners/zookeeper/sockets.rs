@@ -82,15 +82,23 @@ impl Places {
         }
     }
 
-    /// Takes a place for a connection. Returns false if there is none.
-    pub(super) fn take(&mut self, address: IpAddr) -> bool {
+    /// Takes a place for a connection, or returns why there is none.
+    pub(super) fn take(&mut self, address: IpAddr) -> Result<(), String> {
         let taken = self.taken.get(&address).copied().unwrap_or_default();
-        let has_room = self.free > 0 && taken < self.per_address_max;
-        if has_room {
-            self.free -= 1;
-            self.taken.insert(address, taken + 1);
+        if self.free == 0 {
+            return Err(format!(
+                "the server has {} connections: add servers, or raise the limit of open files",
+                connections_max()
+            ));
         }
-        has_room
+        if taken >= self.per_address_max {
+            return Err(format!(
+                "its address has {taken} connections: raise `connections_per_address_max`"
+            ));
+        }
+        self.free -= 1;
+        self.taken.insert(address, taken + 1);
+        Ok(())
     }
 
     pub(super) fn release(&mut self, address: IpAddr) {

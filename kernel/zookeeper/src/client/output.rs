@@ -1,0 +1,85 @@
+//! What leaves a client's part of the gateway: bytes for its connection, and warnings.
+
+use folkmoot_proto::Tick;
+
+use super::{Client, Phase};
+use crate::{Action, Shared};
+
+impl Client {
+    /// Sends a frame to the client, after those that wait.
+    pub(crate) fn send(&mut self, now: Tick, bytes: Vec<u8>, cx: &mut Shared) {
+        if self.phase == Phase::Ended {
+            return;
+        }
+        self.sent += 1;
+        cx.sent += 1;
+        if let Some(bytes) = self.backlog.pass(bytes) {
+            self.send_if_confirmed(now, bytes, cx);
+        }
+    }
+
+    /// Sends a frame that consists of the parts at the positions in `order`.
+    pub(super) fn send_parts(
+        &mut self,
+        now: Tick,
+        parts: Vec<Vec<u8>>,
+        order: impl Iterator<Item = usize>,
+        cx: &mut Shared,
+    ) {
+        self.sent += 1;
+        cx.sent += 1;
+        self.backlog.extend(parts, order);
+        self.send_backlog(now, cx);
+    }
+
+    /// Sends as much of the backlog as the connection can take.
+    fn send_backlog(&mut self, now: Tick, cx: &mut Shared) {
+        while self.phase != Phase::Ended
+            && let Some(bytes) = self.backlog.next_piece()
+        {
+            self.send_if_confirmed(now, bytes, cx);
+        }
+    }
+
+    /// Sends bytes now, or after the next confirmation of the session (rule R44).
+    fn send_if_confirmed(&mut self, now: Tick, bytes: Vec<u8>, cx: &mut Shared) {
+        let client = self.id;
+        let permitted = match self.is_read_only {
+            true => Some(bytes),
+            false => self.lease.pass(now, bytes),
+        };
+        if let Some(bytes) = permitted {
+            cx.act(Action::Send { client, bytes });
+        }
+    }
+
+    /// Handles the acknowledgement of a touch that was sent at `sent`.
+    pub(crate) fn confirm(&mut self, now: Tick, sent: Tick, cx: &mut Shared) {
+        let (client, bytes) = (self.id, self.lease.confirm(now, sent));
+        if self.phase != Phase::Ended && !bytes.is_empty() {
+            cx.act(Action::Send { client, bytes });
+        }
+    }
+
+    /// Continues after bytes were written to the connection. Returns whether they count as a sign of
+    /// life: the pings of a client that receives large replies can wait behind its requests.
+    pub(crate) fn written(&mut self, now: Tick, bytes: usize, cx: &mut Shared) -> bool {
+        let is_heard = self.backlog.has_large();
+        if is_heard {
+            self.heard = now;
+        }
+        self.backlog.written(bytes);
+        self.send_backlog(now, cx);
+        self.proceed(now, cx);
+        is_heard
+    }
+
+    /// Tells the operator that the client has met a limit.
+    pub(crate) fn report(&self, limit: &'static str, reason: String, cx: &mut Shared) {
+        cx.act(Action::Refused {
+            address: self.address,
+            limit,
+            reason,
+        });
+    }
+}

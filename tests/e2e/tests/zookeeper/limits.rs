@@ -1,0 +1,1 @@
+//! The limits that a client can meet, and their settings.
