@@ -5,7 +5,7 @@
 //! succeed and trigger the watches of other clients.
 #![no_main]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use bytes::Bytes;
@@ -230,6 +230,8 @@ struct Server {
     open: BTreeSet<StreamId>,
     /// Clients that have not received the answer to their hello.
     new: BTreeSet<StreamId>,
+    /// The bytes that the last frame for each client lacks. A large one is sent in pieces.
+    unfinished: BTreeMap<StreamId, usize>,
     /// The part of each answer to a hello that resumes its session.
     sessions: Vec<[u8; 28]>,
 }
@@ -272,6 +274,7 @@ impl Server {
             last_client: 0,
             open: BTreeSet::new(),
             new: BTreeSet::new(),
+            unfinished: BTreeMap::new(),
             sessions: Vec::new(),
         };
         server.execution.subscribe(ListenerId(0), ROOT);
@@ -327,6 +330,8 @@ impl Server {
                 self.carry_out_for_execution(action);
             }
             if !is_busy {
+                let is_cut_off = |client| self.unfinished.get(client).is_some_and(|left| *left > 0);
+                assert!(!self.open.iter().any(is_cut_off), "a frame is incomplete");
                 return;
             }
         }
@@ -336,7 +341,8 @@ impl Server {
     fn carry_out_for_gateway(&mut self, action: Action) {
         match action {
             Action::Send { client, bytes } => {
-                assert_whole_frames(&bytes);
+                skip_frames(&bytes, self.unfinished.entry(client).or_default());
+                self.gateway.written(self.now.tick, client, bytes.len());
                 if self.new.remove(&client) {
                     // The length, the version and the timeout come first.
                     let session = bytes[12..].first_chunk().expect("an answer to the hello");
@@ -345,7 +351,7 @@ impl Server {
             }
             Action::Close { client } => self.disconnect(client),
             Action::Event(event) => self.execution.handle_client(self.now, event),
-            Action::Silence { .. } | Action::TooManyWatches { .. } => {}
+            Action::Silence { .. } | Action::Keeps { .. } | Action::Refused { .. } => {}
         }
     }
 
@@ -381,12 +387,13 @@ impl Server {
     }
 }
 
-fn assert_whole_frames(mut bytes: &[u8]) {
-    while !bytes.is_empty() {
-        let (length, rest) = bytes.split_first_chunk().expect("the length of a frame");
-        let length = u32::from_be_bytes(*length) as usize;
-        bytes = rest.get(length..).expect("a whole frame");
+fn skip_frames(mut bytes: &[u8], unfinished: &mut usize) {
+    while let Some(next) = bytes.get(*unfinished..).filter(|next| !next.is_empty()) {
+        let (length, rest) = next.split_first_chunk().expect("the length of a frame");
+        *unfinished = usize::try_from(i32::from_be_bytes(*length)).expect("a length");
+        bytes = rest;
     }
+    *unfinished -= bytes.len();
 }
 
 /// The plugin host of a server without mounts.

@@ -45,6 +45,7 @@
 
 use std::net::SocketAddr;
 use std::num::{NonZeroU32, NonZeroUsize};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use folkmoot_core::log::BLOCK_BYTES;
@@ -55,9 +56,12 @@ use folkmoot_proto::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 
 use crate::backups::archive::Place;
 
-/// The shortest timeout of a ZooKeeper client's session, in milliseconds. Its pings would arrive
-/// too late with a shorter one.
-const SESSION_MS_MIN: u32 = 2000;
+/// The shortest timeout of a ZooKeeper client's session, in milliseconds. The reply to a ping must
+/// arrive within a third of it, and waits for a round in which the leader confirms the session.
+const SESSION_MS_MIN: u32 = 400;
+/// The range of [`ZooKeeper::request_bytes_max`]. A hello must fit, and a request must fit into one
+/// entry of the log.
+const REQUEST_BYTES: RangeInclusive<usize> = 64..=4 * 1024 * 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -184,6 +188,15 @@ pub struct ZooKeeper {
     /// The memory for watches. Beyond it, the client that uses the most is disconnected.
     #[serde(default = "default_watch_bytes_max", deserialize_with = "units::bytes")]
     pub watch_bytes_max: usize,
+    /// The size of a request, like ZooKeeper's `jute.maxbuffer`.
+    #[serde(default, deserialize_with = "units::optional_bytes")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_bytes_max: Option<usize>,
+    /// The time between two searches for empty containers and for nodes whose time to live has
+    /// passed, like ZooKeeper's `znode.container.checkIntervalMs`. The leader's value applies.
+    #[serde(default, deserialize_with = "some_millis")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub container_check_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ZooKeeperTls>,
 }
@@ -200,6 +213,15 @@ pub struct ZooKeeperTls {
     /// [`ZooKeeper::insecure`] must permit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<PathBuf>,
+}
+
+fn some_millis<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    match units::millis(from)? {
+        0 => Err(serde::de::Error::custom(
+            "the interval must be at least 1 ms",
+        )),
+        millis => Ok(Some(millis)),
+    }
 }
 
 const fn default_watch_bytes_max() -> usize {
@@ -220,6 +242,8 @@ impl ZooKeeper {
             dump: false,
             connections_per_address_max: None,
             watch_bytes_max: default_watch_bytes_max(),
+            request_bytes_max: None,
+            container_check_ms: None,
             tls: None,
         }
     }
@@ -327,10 +351,16 @@ pub enum ConfigError {
     OpenToOthers { path: PathBuf, address: SocketAddr },
     #[error(
         "zookeeper.timeout_min_ms in the configuration {} must be between {SESSION_MS_MIN} and \
-         zookeeper.timeout_max_ms",
+         zookeeper.timeout_max_ms: the cluster cannot confirm shorter sessions in time",
         path.display()
     )]
     SessionTimeouts { path: PathBuf },
+    #[error(
+        "zookeeper.request_bytes_max is {actual} in the configuration {}: it must be between {} and \
+         {}, because a request must fit into one entry of the log. Replies can be larger without it",
+        path.display(), REQUEST_BYTES.start(), REQUEST_BYTES.end()
+    )]
+    RequestBytes { path: PathBuf, actual: usize },
 }
 
 impl ServerConfig {
@@ -388,6 +418,15 @@ impl ServerConfig {
         {
             return Err(ConfigError::SessionTimeouts {
                 path: path.to_owned(),
+            });
+        }
+        if let Some(zookeeper) = &config.zookeeper
+            && let Some(actual) = zookeeper.request_bytes_max
+            && !REQUEST_BYTES.contains(&actual)
+        {
+            return Err(ConfigError::RequestBytes {
+                path: path.to_owned(),
+                actual,
             });
         }
         if let Some(zookeeper) = &config.zookeeper
@@ -540,6 +579,21 @@ key = "server.key"
         let config = with("listen = \"127.0.0.1:2181\"").expect("valid");
         let address = "127.0.0.1:2181".parse().expect("an address");
         assert_eq!(config.zookeeper, Some(ZooKeeper::at(address)));
+    }
+
+    #[test]
+    fn limits_that_the_gateway_cannot_keep_are_explained() {
+        let with = |more: String| parse(&format!("{TEXT}\n[zookeeper]\n{more}"));
+        for (key, valid, invalid, reason) in [
+            ("request_bytes_max", 4 << 20, (4 << 20) + 1, "of the log"),
+            ("request_bytes_max", 64, 63, "between 64 and"),
+            ("timeout_min_ms", 400, 399, "cannot confirm"),
+            ("container_check_ms", 1, 0, "at least 1 ms"),
+        ] {
+            with(format!("{key} = {valid}")).expect(key);
+            let error = with(format!("{key} = {invalid}")).expect_err(key);
+            assert!(error.to_string().contains(reason), "{error}");
+        }
     }
 
     #[test]

@@ -204,7 +204,10 @@ fn create_execution(
     let (server, problems) = (parts.config.id, parts.options.problems.clone());
     let bytes_max = host::buffer_bytes_max(&parts.config.memory, state.counters().bytes);
     let buffers = Buffers::new(bytes_max, problems.clone());
+    let zookeeper = parts.config.zookeeper.as_ref();
+    let container_check_ms = zookeeper.and_then(|zookeeper| zookeeper.container_check_ms);
     let config = ExecutionConfig {
+        container_check_ms: container_check_ms.unwrap_or(ExecutionConfig::CONTAINER_CHECK_MS),
         read_bytes_max: buffers.bytes_max() / 4,
         watch_bytes_max: buffers.watch_bytes_max(),
         ..ExecutionConfig::new(server, run)

@@ -470,6 +470,10 @@ impl Client {
                 }
             }
             ServerFrame::AttachRefused(reason) => {
+                if reason == AttachRefused::TooManySessions {
+                    let reason = "the cluster has as many sessions as its `sessions_max` permits";
+                    self.report("sessions", reason.to_owned(), cx);
+                }
                 let has_ended = matches!(
                     reason,
                     AttachRefused::UnknownSession | AttachRefused::WrongSecret

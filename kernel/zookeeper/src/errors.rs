@@ -1,5 +1,6 @@
 //! ZooKeeper's error codes.
 
+use folkmoot_proto::PathError;
 use folkmoot_proto::client::ReadRefusal;
 use folkmoot_proto::reply::Refusal;
 
@@ -36,6 +37,22 @@ pub(crate) fn of_refusal(refusal: &Refusal) -> (i32, usize) {
         _ => BAD_ARGUMENTS,
     };
     (code, usize::try_from(index).unwrap_or(usize::MAX))
+}
+
+/// Returns the kind of the limit and the reason if a write was refused because of a limit.
+pub(crate) fn limit_of(refusal: &Refusal) -> Option<(&'static str, String)> {
+    let (code, reason) = match refusal {
+        Refusal::MultiRefused { code, reason, .. } => (code.as_str(), reason.clone()),
+        refusal => (refusal.code(), refusal.to_string()),
+    };
+    let limit = match code {
+        "too-large" => "size",
+        "memory-full" => "memory",
+        "disk-full" => "disk",
+        "bad-path" if reason.ends_with(&PathError::TooLong.to_string()) => "path",
+        _ => return None,
+    };
+    Some((limit, reason))
 }
 
 pub(crate) fn of_read_refusal(refusal: &ReadRefusal) -> i32 {

@@ -35,7 +35,6 @@ use std::net::SocketAddr;
 use folkmoot_core::execution::{ClientEvent, ConnectionId, ExecutionAction, StreamId};
 use folkmoot_core::state::NodeChange;
 use folkmoot_proto::client::{ControlReply, ServerFrame};
-use folkmoot_proto::limits::Limits;
 use folkmoot_proto::zookeeper::{Identity, permission, permits};
 use folkmoot_proto::{ServerId, SessionId, Tick, Zxid};
 
@@ -46,7 +45,7 @@ use self::turns::{Turn, Turns};
 use self::watches::Watches;
 use self::words::Status;
 
-/// The time between two touches of the sessions whose clients have sent something, in milliseconds.
+/// The longest time between two touches of the sessions whose clients have sent something, in milliseconds.
 const TOUCH_MS: u64 = 250;
 /// The same if frames for a client wait for it.
 const URGENT_TOUCH_MS: u64 = 20;
@@ -94,16 +93,6 @@ impl GatewayConfig {
             watch_bytes_max: WATCH_BYTES_MAX,
             reply_bytes_max: 128 * 1024 * 1024,
         }
-    }
-
-    /// Narrows the session timeouts to those that the cluster accepts. ZooKeeper's clients expect a
-    /// changed timeout, and would repeat a refused one forever.
-    #[must_use]
-    pub fn within(mut self, limits: &Limits) -> Self {
-        let longest = Lease::of_client(limits.session_timeout_max_ms);
-        let accepted = |ms: u32| ms.max(limits.session_timeout_min_ms).min(longest);
-        self.timeouts_ms = (accepted(self.timeouts_ms.0), accepted(self.timeouts_ms.1));
-        self
     }
 }
 
@@ -266,7 +255,14 @@ impl Gateway {
         if let Some(client) = self.clients.get(&id).filter(|client| !client.is_read_only) {
             let is_urgent = client.is_urgent(now);
             self.heard.insert(id);
-            self.touch_within(now, if is_urgent { URGENT_TOUCH_MS } else { TOUCH_MS });
+            self.touch_within(
+                now,
+                if is_urgent {
+                    URGENT_TOUCH_MS
+                } else {
+                    self.touch_ms()
+                },
+            );
         }
     }
 
@@ -456,7 +452,7 @@ impl Gateway {
         if self.heard.is_empty() {
             return;
         }
-        self.touch_within(now, TOUCH_MS);
+        self.touch_within(now, self.touch_ms());
         if sessions.is_empty() {
             return;
         }
@@ -472,6 +468,12 @@ impl Gateway {
             rtt_micros: 0,
             sessions,
         }));
+    }
+
+    /// Returns the time between two touches. Short sessions need more of them.
+    fn touch_ms(&self) -> u64 {
+        let (shortest, _) = self.shared.config.timeouts_ms;
+        (u64::from(shortest) / 8).clamp(URGENT_TOUCH_MS, TOUCH_MS)
     }
 
     fn touch_within(&mut self, now: Tick, millis: u64) {

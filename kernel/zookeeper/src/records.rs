@@ -3,6 +3,7 @@
 mod replies;
 
 use folkmoot_proto::NodePath;
+use folkmoot_proto::limits::REQUEST_BYTES_MAX;
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::zookeeper::{Identity, Life, NewNode, ROOT, ReadKind, WriteOperation};
 
@@ -283,15 +284,24 @@ pub(crate) fn read_request(
                 replies: Vec::new(),
                 is_multi: true,
             };
+            let mut bytes = 0;
             while let Some(kind) = read_header(&mut body)? {
                 if kind == operation::SET_ACL {
                     return Err(Malformed);
                 }
+                // Each entry for `auth` copies the identities. Beyond this size, the request is
+                // refused anyway.
+                let identities = if bytes > REQUEST_BYTES_MAX {
+                    &[]
+                } else {
+                    identities
+                };
                 let (operation, path) = read_write(kind, &mut body, identities)?;
                 if matches!(&operation, WriteOperation::Refused(refusal) if *refusal == bad_flags())
                 {
                     return Err(Malformed);
                 }
+                bytes += operation.bytes();
                 change.operations.push(operation);
                 change.replies.push((kind, path));
             }

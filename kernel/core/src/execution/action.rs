@@ -6,8 +6,11 @@ use bytes::Bytes;
 use folkmoot_proto::client::{ClientFrame, ControlReply, PluginUsage, ServerFrame};
 use folkmoot_proto::peer::{ExecutionMessage, ReadContext};
 use folkmoot_proto::record::StateMeta;
+use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::zookeeper;
-use folkmoot_proto::{ConnEpoch, Digest, LogIndex, ReadId, ServerId, SessionId, Tick, Zxid};
+use folkmoot_proto::{
+    ConnEpoch, Digest, LogIndex, ReadId, SecretHash, ServerId, SessionId, Tick, Zxid,
+};
 
 use super::ListenerId;
 use crate::consensus::ProposedBatch;
@@ -52,9 +55,16 @@ pub struct ExecutionConfig {
     pub read_bytes_max: usize,
     /// Bytes of events that wait for all clients together. Beyond it, watches fall behind.
     pub watch_bytes_max: usize,
+    /// The time between two searches for empty containers, and for nodes whose time to live has
+    /// passed.
+    pub container_check_ms: u64,
 }
 
 impl ExecutionConfig {
+    /// The default of ZooKeeper: a client that has created a container gets some time to create a
+    /// child.
+    pub const CONTAINER_CHECK_MS: u64 = 60_000;
+
     #[must_use]
     pub fn new(server: ServerId, run: u64) -> Self {
         Self {
@@ -71,6 +81,7 @@ impl ExecutionConfig {
             turn_bytes_max: 1024 * 1024,
             read_bytes_max: 64 * 1024 * 1024,
             watch_bytes_max: 256 * 1024 * 1024,
+            container_check_ms: Self::CONTAINER_CHECK_MS,
         }
     }
 }
@@ -100,6 +111,15 @@ pub enum ClientEvent {
         connection: ConnectionId,
         stream: StreamId,
         frame: ClientFrame,
+    },
+    /// Opens a session in place of a stream's first frame. The listener has its own range of
+    /// timeouts, so that of the cluster does not apply.
+    Open {
+        connection: ConnectionId,
+        stream: StreamId,
+        secret: SecretHash,
+        timeout_ms: u32,
+        process: Box<ClientProcess>,
     },
     /// Reads of a ZooKeeper client.
     Reads(ReadsAtOnce),

@@ -1,5 +1,6 @@
 //! The beginning of a connection, until the client is served.
 
+use folkmoot_core::execution::ClientEvent;
 use folkmoot_proto::client::{ClientFrame, Operation, ReadOutcome, ReadRefusal};
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::session::ClientProcess;
@@ -10,9 +11,9 @@ use folkmoot_proto::{RequestId, SessionId, SessionSecret, Tick, Zxid};
 
 use super::calls::hex;
 use super::{ATTACH_MS, Client, Kind, Phase, RETRY_MS, UnderWay};
-use crate::Shared;
 use crate::lease::Lease;
 use crate::records::{Hello, OWN, RESULTS, kernel_path};
+use crate::{Action, Shared};
 
 impl Client {
     pub(super) fn attach(
@@ -23,31 +24,36 @@ impl Client {
         cx: &mut Shared,
     ) {
         let (least, most) = cx.config.timeouts_ms;
-        hello.timeout_ms = hello.timeout_ms.clamp(least, most);
+        hello.timeout_ms = hello
+            .timeout_ms
+            .clamp(least, most)
+            .min(i32::MAX.cast_unsigned());
         if hello.accepts_read_only == Some(true) && cx.is_read_only(now) {
             return self.attach_read_only(now, hello, cx);
         }
         let password = random();
-        let frame = if hello.is_new {
+        if hello.is_new {
             hello.password = password;
             // The leader counts the timeout from a later moment.
             self.lease.confirm(now, now);
-            ClientFrame::OpenFor {
-                secret: secret_of(&password),
+            cx.act(Action::Event(ClientEvent::Open {
+                connection: cx.config.connection,
+                stream: self.id,
+                secret: secret_of(&password).hash(),
                 timeout_ms: Lease::of_kernel(hello.timeout_ms),
                 process: Box::new(ClientProcess::default().at(self.address)),
-            }
+            }));
         } else {
             self.probe = Some((RequestId::ZERO, hex(&password)));
-            ClientFrame::Resume {
+            let resume = ClientFrame::Resume {
                 session: SessionId(hello.session),
                 secret: secret_of(&hello.password),
                 last_seen: Zxid(hello.last_seen),
-            }
-        };
+            };
+            self.to_kernel(resume, cx);
+        }
         self.password = hello.password;
         self.phase = Phase::Attaching(hello, now.plus_millis(ATTACH_MS));
-        self.to_kernel(frame, cx);
     }
 
     /// Makes a write that is refused, with a reply that only this connection gets.

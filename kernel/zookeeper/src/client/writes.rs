@@ -1,7 +1,9 @@
 //! Writes, which are repeated after a change of the leader, and their replies.
 
-use folkmoot_proto::client::{ClientFrame, Operation, Request as Sent};
+use folkmoot_proto::client::{ClientFrame, Operation, Request as Sent, request_bytes};
+use folkmoot_proto::limits::REQUEST_BYTES_MAX;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
+use folkmoot_proto::zookeeper::WriteOperation;
 use folkmoot_proto::{RequestId, Zxid, zookeeper};
 
 use super::{Answer, Client, Kind, UnderWay};
@@ -10,11 +12,23 @@ use crate::{Shared, errors};
 
 impl Client {
     pub(super) fn begin_change(&mut self, mut change: Change, cx: &mut Shared) -> Kind {
-        let write = zookeeper::Write {
-            identities: self.identities.clone(),
-            operations: core::mem::take(&mut change.operations),
+        let write = |operations| {
+            Operation::ZooKeeper(Box::new(zookeeper::Write {
+                identities: self.identities.clone(),
+                operations,
+            }))
         };
-        self.write(Operation::ZooKeeper(Box::new(write)), cx);
+        let mut operation = write(core::mem::take(&mut change.operations));
+        let bytes = request_bytes(&operation, &[]);
+        if bytes > REQUEST_BYTES_MAX {
+            // The kernel would close the connection, and the client would send the request again.
+            operation = write(vec![WriteOperation::Refused(Refusal::TooLarge {
+                what: "bytes of a request between servers".to_owned(),
+                limit: REQUEST_BYTES_MAX as u64,
+                actual: bytes as u64,
+            })]);
+        }
+        self.write(operation, cx);
         Kind::Write(change)
     }
 
@@ -36,6 +50,9 @@ impl Client {
                 true => self.find_root(cx),
                 false => self.probe(text, cx),
             };
+        }
+        if let Some((limit, reason)) = reply.as_ref().err().and_then(errors::limit_of) {
+            self.report(limit, reason, cx);
         }
         if let Some(result) = self.results.remove(&id) {
             let error = reply.map_or_else(|refusal| errors::of_refusal(&refusal).0, |_| 0);

@@ -27,15 +27,27 @@ impl Frontend {
     ) {
         let limits = cx.state().limits();
         let (min_ms, max_ms) = (limits.session_timeout_min_ms, limits.session_timeout_max_ms);
+        if timeout_ms < min_ms || timeout_ms > max_ms {
+            return self.refuse_stream(cx, id, AttachRefused::BadTimeout { min_ms, max_ms });
+        }
+        self.open_unchecked(cx, connection, id, (secret, timeout_ms), process);
+    }
+
+    /// Opens a session with any timeout. Leaders of all releases accept it.
+    pub(super) fn open_unchecked(
+        &mut self,
+        cx: &mut Context,
+        connection: ConnectionId,
+        id: StreamId,
+        (secret, timeout_ms): (SecretHash, u32),
+        process: Option<Box<ClientProcess>>,
+    ) {
         let phase = Phase::Opening {
             secret,
             timeout_ms,
             process,
         };
         self.streams.insert(id, Stream::new(connection, phase));
-        if timeout_ms < min_ms || timeout_ms > max_ms {
-            return self.refuse_stream(cx, id, AttachRefused::BadTimeout { min_ms, max_ms });
-        }
         self.ask_attachment(cx, id);
     }
 

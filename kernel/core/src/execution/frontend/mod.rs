@@ -105,6 +105,13 @@ impl Frontend {
                 stream,
                 frame,
             } => self.handle_frame(cx, connection, stream, frame),
+            ClientEvent::Open {
+                connection,
+                stream,
+                secret,
+                timeout_ms,
+                process,
+            } => self.open_unchecked(cx, connection, stream, (secret, timeout_ms), Some(process)),
             ClientEvent::Reads(reads) => zookeeper::answer(cx, reads),
             ClientEvent::StreamClosed { stream, by_client } => {
                 self.stream_closed(cx, stream, by_client);

@@ -10,16 +10,14 @@ use crate::state::{Key, Node, PathKey, Value, View};
 use crate::transaction::tree;
 use crate::turn::Turn;
 
-/// The time between two searches, in milliseconds. ZooKeeper has the same default: a client that has
-/// created a container gets some time to create a child.
-const SEARCH_MS: u64 = 60_000;
 /// The number of nodes with attributes that one step examines.
 const EXAMINED_MAX: usize = 1000;
 
 /// The search for nodes whose life has ended.
 #[derive(Debug)]
 pub(super) struct Lives {
-    next: Tick,
+    /// The end of the last search.
+    searched: Tick,
     /// The last path that the present search has examined.
     after: Option<PathKey>,
 }
@@ -27,19 +25,24 @@ pub(super) struct Lives {
 impl Lives {
     pub(super) fn starting(now: Tick) -> Self {
         Self {
-            next: now.plus_millis(SEARCH_MS),
+            searched: now,
             after: None,
         }
     }
 
-    /// Returns when the next step of the search is due.
-    pub(super) fn timeout(&self, view: &impl View) -> Option<Tick> {
-        (view.counters().attributes > 0).then_some(self.next)
+    /// Returns when the next search is due.
+    pub(super) fn timeout(&self, view: &impl View, interval_ms: u64) -> Option<Tick> {
+        (view.counters().attributes > 0).then_some(self.searched.plus_millis(interval_ms))
+    }
+
+    /// Returns whether a search has begun, and needs more steps.
+    pub(super) fn is_searching(&self) -> bool {
+        self.after.is_some()
     }
 
     /// Examines the next nodes, and deletes those whose life has ended.
-    pub(super) fn run(&mut self, turn: &mut impl Turn, now: WallTime) {
-        if turn.tick() < self.next || !turn.may_execute() {
+    pub(super) fn run(&mut self, turn: &mut impl Turn, now: WallTime, interval_ms: u64) {
+        if turn.tick().millis_since(self.searched) < interval_ms || !turn.may_execute() {
             return;
         }
         let after = self.after.take();
@@ -54,7 +57,8 @@ impl Lives {
             if after.as_ref() == Some(path) {
                 return ControlFlow::Continue(());
             }
-            if let Some(node) = view.node(path.as_str())
+            if attributes.life != Life::Unlimited
+                && let Some(node) = view.node(path.as_str())
                 && has_ended(attributes.life, &node, now)
             {
                 ended.push(path.as_str().to_owned());
@@ -67,7 +71,7 @@ impl Lives {
             ControlFlow::Continue(())
         });
         if self.after.is_none() {
-            self.next = turn.tick().plus_millis(SEARCH_MS);
+            self.searched = turn.tick();
         }
         for path in ended {
             // It is refused only if the node has become a mount.

@@ -334,11 +334,11 @@ impl Leader {
             self.policy_answered(cx, question, Err(failure));
         }
         self.begin_touch_round(cx);
-        let wall_time = cx.now().wall;
+        let (wall_time, check_ms) = (cx.now().wall, cx.config.container_check_ms);
         let mut turn = LeaderTurn::new(cx, &mut self.executor);
         due::run(&mut turn);
         examinations::drop_due_uploads(&mut turn);
-        self.lives.run(&mut turn, wall_time);
+        self.lives.run(&mut turn, wall_time, check_ms);
         self.publish_servers(cx);
         self.detect(cx);
         self.expire_sessions(cx);
@@ -355,7 +355,8 @@ impl Leader {
         self.usage.publish(&self.health, cx.tick());
         let event_ready = self.next_event_mount(cx, plugins).is_some() || self.maps.are_ready();
         let request_ready = !self.queue.is_empty() && self.executor.may_execute_requests(cx);
-        (event_ready && self.executor.may_execute(cx)) || request_ready
+        let has_own_work = event_ready || self.lives.is_searching();
+        (has_own_work && self.executor.may_execute(cx)) || request_ready
     }
 
     fn answer_recording_read(&mut self, cx: &mut Context) {
@@ -540,7 +541,8 @@ impl Leader {
                 .timeout(cx.tick(), |time| self.executor.tick_of(time)),
             self.policy_requests.timeout(),
             self.shadow.timeout(),
-            self.lives.timeout(cx.overlay()),
+            self.lives
+                .timeout(cx.overlay(), cx.config.container_check_ms),
             cx.questions.next_late(),
         ];
         let later = times.into_iter().flatten().filter(|due| *due > cx.tick());

@@ -188,3 +188,32 @@ fn the_number_of_nodes_below_a_node_follows_changes_and_snapshots() {
     cluster.replace_machine(server(1));
     assert_eq!(counts(&cluster), [3, 1, 0, 0]);
 }
+
+#[test]
+fn a_search_for_old_nodes_continues_without_further_input() {
+    const THOUSANDS: usize = 20;
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
+    cluster.call_ok(&mut client, create("/old"));
+    for thousand in 0..THOUSANDS {
+        // The search finds nothing to delete until its last steps.
+        let millis = if thousand < THOUSANDS - 2 { 1 << 30 } else { 1 };
+        let operations = (0..1000).map(|number| {
+            WriteOperation::Create(NewNode {
+                life: Life::TimeToLive { millis },
+                ..node(&format!("/old/{thousand:02}-{number}"))
+            })
+        });
+        let write = Write {
+            identities: Vec::new().into(),
+            operations: operations.collect(),
+        };
+        cluster.call_ok(&mut client, Operation::ZooKeeper(Box::new(write)));
+    }
+    let left = |cluster: &Cluster| cluster.state(server(1)).count_below("/old");
+    cluster.pass_ms(10);
+    assert_eq!(left(&cluster), 20_000);
+    let execution = &mut cluster.server(server(1)).execution;
+    execution.cx.config.container_check_ms = 10;
+    cluster.run();
+    assert_eq!(left(&cluster), 18_000);
+}

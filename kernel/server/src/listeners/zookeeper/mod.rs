@@ -46,8 +46,8 @@ use self::sockets::{Places, Socket};
 
 /// The number of turns of execution whose results wait for the gateway.
 const TURNS_MAX: usize = 64;
-/// Maximum bytes of a frame, as in ZooKeeper.
-const FRAME_BYTES_MAX: usize = 0xf_ffff;
+/// The default of [`ZooKeeper::request_bytes_max`], as in ZooKeeper.
+const REQUEST_BYTES_MAX: usize = 0xf_ffff;
 /// Minimum and maximum bytes of one read. An idle client keeps a buffer of the minimum.
 const READ_BYTES: (usize, usize) = (256, 64 * 1024);
 /// The number and the size of the requests that a client can wait for, before its next ones are
@@ -210,6 +210,13 @@ impl ZooKeeperThread {
         services: &Services,
         ids: Ids,
     ) -> (GatewayLink, Self) {
+        let txn_bytes_max = limits.txn_bytes_max as usize;
+        if config.request_bytes_max > Some(txn_bytes_max) {
+            tracing::warn!(
+                "zookeeper.request_bytes_max exceeds the cluster's txn_bytes_max, which cannot \
+                 change: writes of more than {txn_bytes_max} bytes will be refused"
+            );
+        }
         let settings = GatewayConfig {
             connection: ConnectionId(ids.next()),
             timeouts_ms: (config.timeout_min_ms, config.timeout_max_ms),
@@ -224,7 +231,7 @@ impl ZooKeeperThread {
         };
         let shared = Arc::new(Shared {
             state: Mutex::new(State {
-                gateway: Gateway::new(settings.within(limits), clock::now().tick),
+                gateway: Gateway::new(settings, clock::now().tick),
                 connections: HashMap::new(),
                 sleeps_until: None,
                 places: Places::new(&config),
@@ -490,9 +497,11 @@ impl Shared {
                 break;
             };
             let length = u32::from_be_bytes(*length) as usize;
-            if length > FRAME_BYTES_MAX {
+            let bytes_max = self.config.request_bytes_max.unwrap_or(REQUEST_BYTES_MAX);
+            if length > bytes_max {
                 let reason = format!(
-                    "a request has {length} bytes, and at most {FRAME_BYTES_MAX} are allowed"
+                    "a request has {length} bytes, and `request_bytes_max` is {bytes_max}: send \
+                     less, or raise it like `jute.maxbuffer`"
                 );
                 state.refused(connection.address, "request", &reason);
                 return None;

@@ -13,7 +13,7 @@ use crate::StartError;
 use crate::config::ZooKeeper;
 
 /// Maximum number of connections.
-const CONNECTIONS_MAX: u64 = 16 * 1024;
+const CONNECTIONS_MAX: u64 = 64 * 1024;
 /// The number of open files that are left to the rest of the server.
 const OTHER_FILES: u64 = 512;
 /// The number of connections that wait to be accepted. All clients of a failed server arrive at
