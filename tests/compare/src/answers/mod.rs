@@ -6,20 +6,21 @@
 //! times are ignored.
 //!
 //! `setWatches` names only nodes that its client may read. ZooKeeper sends the missed events of all
-//! others, too, and the gateway does not.
+//! others, too, and the gateway does not. A one-shot watch that has met a change of an unreadable node
+//! is gone in ZooKeeper, but can still be checked and removed in the gateway.
 
 mod requests;
+mod sizes;
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt::Write as _;
+use std::iter::repeat;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 use bytes::{Buf as _, Bytes};
 use folkmoot_e2e::Cluster;
 use folkmoot_e2e::zookeeper::*;
-use rand_core::SeedableRng as _;
-use rand_pcg::Pcg64Mcg;
 
 use crate::other::{Other, Program};
 use crate::servers::{Servers as _, directory};
@@ -29,6 +30,10 @@ use requests::{Choices, Request};
 const CLIENTS: usize = 3;
 /// The number of differences after which the comparison ends.
 const DIFFERENCES_MAX: usize = 20;
+/// The characters of a request or an answer that are printed.
+const SHOWN_MAX: usize = 400;
+/// Marks the answer that there is no watch, where the client has received no event for it.
+const NO_EVENT: &str = " without an event";
 
 /// One of the two systems, with its clients.
 struct System {
@@ -43,6 +48,8 @@ struct Client {
     connection: Connection,
     /// Events since the last look.
     events: Vec<String>,
+    /// The paths at which a one-shot watch can be left, of the node (2) or of its children (1).
+    watches: BTreeSet<(String, i32)>,
 }
 
 impl Client {
@@ -50,6 +57,7 @@ impl Client {
         Ok(Self {
             connection: Connection::open(dial(endpoint), hello).context("no session")?,
             events: Vec::new(),
+            watches: BTreeSet::new(),
         })
     }
 
@@ -67,9 +75,40 @@ impl Client {
                 return Ok((zxid, error, answer));
             }
             let (event, _) = (answer.get_i32(), answer.get_i32());
-            self.events
-                .push(format!("event {event} {}", take_text(&mut answer)));
+            let path = take_text(&mut answer);
+            self.events.push(format!("event {event} {path}"));
+            // A missed event of `setWatches` ends no watch.
+            for (watch, ends_with) in [(1, [2, 4, 4]), (2, [1, 2, 3])] {
+                if ends_with.contains(&event) && kind != SET_WATCHES {
+                    self.watches.remove(&(path.clone(), watch));
+                }
+            }
         }
+    }
+
+    /// Notes the watches that a request has set. Returns whether it names one that can be left.
+    fn note_watches(&mut self, request: &Request, error: i32) -> bool {
+        let kinds: &[i32] = match (request.operation, error, request.body.0.last()) {
+            (EXISTS, 0 | NO_NODE, _) | (GET_DATA, 0, _) => &[2],
+            (GET_CHILDREN | GET_CHILDREN_2, 0, _) => &[1],
+            (SET_WATCHES, ..) | (CHECK_WATCHES | REMOVE_WATCHES, _, Some(3)) => &[1, 2],
+            (CHECK_WATCHES | REMOVE_WATCHES, _, Some(kind)) => &[i32::from(*kind)],
+            _ => &[],
+        };
+        let mut is_left = false;
+        for (path, kind) in request
+            .watched
+            .iter()
+            .flat_map(|path| repeat(path).zip(kinds))
+        {
+            let watch = (path.clone(), *kind);
+            match request.operation {
+                CHECK_WATCHES => is_left |= self.watches.contains(&watch),
+                REMOVE_WATCHES => is_left |= self.watches.remove(&watch),
+                _ => drop(self.watches.insert(watch)),
+            }
+        }
+        is_left
     }
 
     /// Returns false if a read of the node is forbidden. The next request reports a lost connection.
@@ -98,7 +137,11 @@ impl System {
         let step = self.zxids.len();
         self.steps.entry(zxid).or_insert(step);
         self.zxids.push(zxid);
+        let is_left = self.clients[client].note_watches(request, error);
         let mut text = format!("error {error}");
+        if is_left && error == NO_WATCHER {
+            text += NO_EVENT;
+        }
         if error == 0 {
             self.describe(request.operation, &mut answer, &mut text);
         }
@@ -168,7 +211,7 @@ impl System {
                 let _ = write!(text, " {entries:?}");
                 self.describe_stat(answer, text);
             }
-            MULTI => loop {
+            MULTI | MULTI_READ => loop {
                 let (kind, done, error) = (answer.get_i32(), answer.get_u8(), answer.get_i32());
                 let _ = write!(text, " [{kind} {error} ");
                 if done == 1 {
@@ -176,7 +219,9 @@ impl System {
                 }
                 match kind {
                     -1 => drop(write!(text, "{}", answer.get_i32())),
-                    CREATE | CREATE_2 | SET_DATA => self.describe(kind, answer, text),
+                    CREATE | CREATE_2 | SET_DATA | GET_DATA | GET_CHILDREN => {
+                        self.describe(kind, answer, text)
+                    }
                     _ => {}
                 }
             },
@@ -252,8 +297,12 @@ impl Comparison {
                 let answers = systems
                     .each_mut()
                     .map(|system| system.step(client, &request));
-                let (kind, body) = (request.operation, Bytes::from(request.body.0));
-                let what = format!("client {client}: kind {kind}, {body:?}, {:?}", request.seen);
+                let (kind, mut body) = (request.operation, Bytes::from(request.body.0));
+                let bytes = body.len();
+                body.truncate(SHOWN_MAX);
+                let seen = request.seen;
+                let what =
+                    format!("client {client}: kind {kind}, {bytes} bytes, {body:?}, {seen:?}");
                 (what, answers)
             }
         }
@@ -271,6 +320,15 @@ impl Comparison {
     }
 }
 
+/// Returns whether ZooKeeper has dropped a watch without an event, and the gateway still has it.
+fn is_spent_watch(theirs: &str, ours: &str) -> bool {
+    theirs.ends_with(NO_EVENT) && ours.starts_with("error 0")
+}
+
+fn excerpt(text: &str, skipped: usize) -> String {
+    text.chars().skip(skipped).take(SHOWN_MAX).collect()
+}
+
 /// Compares the answers to `requests` random requests.
 pub(crate) fn compare(program: Program, disk: &Path, requests: usize, seed: u64) -> Result<()> {
     let zookeeper = Other::start_all(program, disk)?;
@@ -280,23 +338,28 @@ pub(crate) fn compare(program: Program, disk: &Path, requests: usize, seed: u64)
     let (theirs, ours) = (zookeeper.endpoints().remove(0), gateways[0].clone());
     let mut comparison = Comparison {
         systems: [System::start(theirs)?, System::start(ours)?],
-        choices: Choices(Pcg64Mcg::seed_from_u64(seed)),
+        choices: Choices::new(seed),
         history: Vec::new(),
     };
-    let root = Request {
-        operation: CREATE,
-        body: body().node("/t", 0),
-        seen: None,
-    };
-    for system in &mut comparison.systems {
-        system.step(0, &root)?;
+    for path in ["/t", sizes::WIDE, sizes::DEEP] {
+        let create = Request {
+            operation: CREATE,
+            body: body().node(path, 0),
+            ..Request::default()
+        };
+        for system in &mut comparison.systems {
+            system.step(0, &create)?;
+        }
     }
     let mut differences = 0;
     for step in 1..=requests {
         let (what, [theirs, ours]) = comparison.step();
         let theirs = theirs.with_context(|| format!("ZooKeeper, step {step}: {what}"))?;
         let ours = ours.with_context(|| format!("Folkmoot, step {step}: {what}"))?;
-        if theirs != ours {
+        if theirs != ours && !is_spent_watch(&theirs, &ours) {
+            let same = theirs.chars().zip(ours.chars()).take_while(|(a, b)| a == b);
+            let skipped = same.count().saturating_sub(SHOWN_MAX / 2);
+            let (theirs, ours) = (excerpt(&theirs, skipped), excerpt(&ours, skipped));
             println!("step {step}: {what}\n  ZooKeeper: {theirs}\n  Folkmoot:  {ours}");
             comparison
                 .earlier(&what)
@@ -306,6 +369,7 @@ pub(crate) fn compare(program: Program, disk: &Path, requests: usize, seed: u64)
         if differences == DIFFERENCES_MAX {
             break;
         }
+        let theirs = excerpt(&theirs, 0);
         comparison.history.push(format!("{step}: {what}: {theirs}"));
         if step.is_multiple_of(10_000) {
             eprintln!("{step} requests, {differences} different answers");

@@ -1,8 +1,13 @@
 //! Random requests of ZooKeeper's clients, on few paths, so that they often meet each other.
 
 use folkmoot_e2e::zookeeper::*;
-use rand_core::Rng as _;
+use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg64Mcg;
+
+/// One request in this many is large.
+const LARGE_ONE_IN: usize = 400;
+/// One path in this many is long, deep or unusual.
+const RARE_ONE_IN: usize = 20;
 
 /// The operations, and how often each one is chosen.
 const OPERATIONS: [(usize, &[i32]); 4] = [
@@ -25,7 +30,9 @@ const OPERATIONS: [(usize, &[i32]); 4] = [
             COUNT_BELOW,
             SYNC,
             ADD_WATCH,
+            CHECK_WATCHES,
             REMOVE_WATCHES,
+            MULTI_READ,
             SET_WATCHES,
             WHO_AM_I,
         ],
@@ -33,19 +40,31 @@ const OPERATIONS: [(usize, &[i32]); 4] = [
 ];
 
 /// A request, before its zxid is replaced by that of the system.
+#[derive(Default)]
 pub(super) struct Request {
     pub(super) operation: i32,
     pub(super) body: Body,
     /// The step whose zxid `setWatches` names.
     pub(super) seen: Option<usize>,
+    /// The paths whose one-shot watches the request sets, checks or removes.
+    pub(super) watched: Vec<String>,
 }
 
 /// Random choices that depend only on the seed.
-pub(super) struct Choices(pub(super) Pcg64Mcg);
+pub(super) struct Choices {
+    random: Pcg64Mcg,
+    /// The length of the chain of nodes below [`DEEP`](super::sizes::DEEP).
+    pub(super) depth: usize,
+}
 
 impl Choices {
+    pub(super) fn new(seed: u64) -> Self {
+        let random = Pcg64Mcg::seed_from_u64(seed);
+        Self { random, depth: 0 }
+    }
+
     pub(super) fn roll(&mut self, sides: usize) -> usize {
-        self.0.next_u32() as usize % sides
+        self.random.next_u32() as usize % sides
     }
 
     pub(super) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
@@ -58,17 +77,41 @@ impl Choices {
         steps: usize,
         mut may_read: impl FnMut(&str) -> bool,
     ) -> Request {
+        if self.roll(LARGE_ONE_IN) == 0 {
+            let (operation, body) = self.large_request();
+            return Request {
+                operation,
+                body,
+                ..Request::default()
+            };
+        }
         let operations = OPERATIONS.map(|(times, operations)| operations.repeat(times));
         let operation = self.pick(&operations.concat());
-        let node = body().text(self.path());
+        let path = self.path();
+        let node = body().text(&path);
+        let mut watched = Vec::new();
         let body = match operation {
-            EXISTS | GET_DATA | GET_CHILDREN | GET_CHILDREN_2 => node.flag(self.roll(2) == 0),
+            EXISTS | GET_DATA | GET_CHILDREN | GET_CHILDREN_2 => {
+                watched.extend((self.roll(2) == 0).then_some(path));
+                node.flag(!watched.is_empty())
+            }
             GET_ACL | GET_EPHEMERALS | COUNT_BELOW | SYNC => node,
             ADD_WATCH => node.int(self.pick(&[0, 1])),
-            REMOVE_WATCHES => node.int(3),
+            CHECK_WATCHES | REMOVE_WATCHES => {
+                watched.push(path);
+                node.int(self.pick(&[1, 2, 3, 3, 4, 5]))
+            }
+            MULTI_READ => {
+                let parts = (0..self.roll(5)).fold(body(), |parts, _| {
+                    let read = parts.part(self.pick(&[GET_DATA, GET_CHILDREN]));
+                    read.text(self.path()).flag(false)
+                });
+                parts.end()
+            }
             SET_WATCHES => (0..3).fold(body(), |lists, _| {
                 let mut paths: Vec<_> = (0..self.roll(3)).map(|_| self.path()).collect();
                 paths.retain(|path| may_read(path));
+                watched.extend(paths.iter().cloned());
                 paths.iter().fold(lists.int(paths.len() as i32), Body::text)
             }),
             MULTI => {
@@ -86,6 +129,7 @@ impl Choices {
             operation,
             body,
             seen: (operation == SET_WATCHES).then(|| self.roll(steps)),
+            watched,
         }
     }
 
@@ -118,6 +162,13 @@ impl Choices {
     }
 
     fn path(&mut self) -> String {
+        match self.roll(RARE_ONE_IN) {
+            0 => self.rare_path(),
+            _ => self.common_path(),
+        }
+    }
+
+    pub(super) fn common_path(&mut self) -> String {
         const NAMES: [&str; 5] = ["a", "b", "s0000000000", "s0000000001", "s0000000003"];
         let depth = self.pick(&[1, 1, 2, 2, 2, 3]);
         (0..depth).fold("/t".to_owned(), |path, _| {
