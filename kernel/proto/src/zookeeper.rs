@@ -182,7 +182,7 @@ impl AclEntry {
     /// Returns the size in a request or a reply.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        16 + self.identity.scheme.len() + self.identity.id.len()
+        size_of::<ArchivedAclEntry>() + self.identity.scheme.len() + self.identity.id.len()
     }
 }
 

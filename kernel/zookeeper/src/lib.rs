@@ -39,7 +39,6 @@ use folkmoot_proto::zookeeper::{Identity, permission, permits};
 use folkmoot_proto::{ServerId, SessionId, Tick, Zxid};
 
 use self::client::Client;
-use self::lease::Lease;
 pub use self::records::kernel_path;
 use self::turns::{Turn, Turns};
 use self::watches::Watches;
@@ -54,6 +53,8 @@ const TOUCHES_MAX: usize = 256;
 /// The time without a leader after which read-only sessions are offered, in milliseconds. An ordinary
 /// election is over by then.
 const READ_ONLY_AFTER_MS: u64 = 2000;
+/// The length from which checking an access control list costs more than remembering the result.
+const LONG_ACL_ENTRIES: usize = 32;
 /// The steps in which [`Action::Keeps`] reports sizes.
 const KEPT_BYTES_STEP: usize = 64 * 1024;
 
@@ -98,10 +99,6 @@ impl GatewayConfig {
 
 /// An action for the caller, to be carried out in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "each request is an event, which a box would slow down"
-)]
 pub enum Action {
     /// Send bytes to a client, and report the progress to [`Gateway::written`].
     Send { client: StreamId, bytes: Vec<u8> },
@@ -320,9 +317,7 @@ impl Gateway {
             }
             ExecutionAction::NodesChanged { zxid, changes, .. } => {
                 self.shared.see(zxid);
-                for change in &changes {
-                    self.publish(now, change);
-                }
+                self.publish(now, &changes);
             }
             ExecutionAction::ToAllControls {
                 reply: ControlReply::Leader { leader },
@@ -368,16 +363,27 @@ impl Gateway {
         }
     }
 
-    fn publish(&mut self, now: Tick, change: &NodeChange) {
-        let clients = &self.clients;
-        let events = self.shared.watches.fire(change, |id, acl| {
-            let client = clients.get(&id);
-            client.is_some_and(|client| permits(acl, &client.identities, permission::READ))
-        });
-        for event in events {
-            self.with_client(event.client, |client, shared| {
-                client.send(now, records::event(&event), shared);
+    /// Sends the events of a transaction.
+    fn publish(&mut self, now: Tick, changes: &[NodeChange]) {
+        // Thousands of changes can share one long list, which is checked once for each client.
+        let mut checked = BTreeMap::new();
+        for change in changes {
+            let clients = &self.clients;
+            let events = self.shared.watches.fire(change, |id, acl| {
+                let may_read = || {
+                    let client = clients.get(&id);
+                    client.is_some_and(|client| permits(acl, &client.identities, permission::READ))
+                };
+                match acl.len() {
+                    ..LONG_ACL_ENTRIES => may_read(),
+                    _ => *checked.entry((id, acl.as_ptr())).or_insert_with(may_read),
+                }
             });
+            for event in events {
+                self.with_client(event.client, |client, shared| {
+                    client.send(now, records::event(&event), shared);
+                });
+            }
         }
     }
 

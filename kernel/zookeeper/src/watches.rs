@@ -224,7 +224,7 @@ impl Watches {
     pub(crate) fn fire(
         &mut self,
         change: &NodeChange,
-        may_read: impl Fn(StreamId, &[AclEntry]) -> bool,
+        mut may_read: impl FnMut(StreamId, &[AclEntry]) -> bool,
     ) -> Vec<Event> {
         let mut events = Vec::new();
         if !self.is_watched(change) {

@@ -40,7 +40,7 @@ use crate::listeners::{Ids, Listener};
 use crate::threads::{Services, lock};
 use crate::transport::stream::Outgoing;
 
-use self::refusals::Refusals;
+use self::refusals::{Refusals, warn_of_lower_limits};
 pub(crate) use self::sockets::{Bound, bind};
 use self::sockets::{Places, Socket};
 
@@ -210,13 +210,10 @@ impl ZooKeeperThread {
         services: &Services,
         ids: Ids,
     ) -> (GatewayLink, Self) {
-        let txn_bytes_max = limits.txn_bytes_max as usize;
-        if config.request_bytes_max > Some(txn_bytes_max) {
-            tracing::warn!(
-                "zookeeper.request_bytes_max exceeds the cluster's txn_bytes_max, which cannot \
-                 change: writes of more than {txn_bytes_max} bytes will be refused"
-            );
-        }
+        warn_of_lower_limits(
+            config.request_bytes_max.unwrap_or(REQUEST_BYTES_MAX),
+            limits,
+        );
         let settings = GatewayConfig {
             connection: ConnectionId(ids.next()),
             timeouts_ms: (config.timeout_min_ms, config.timeout_max_ms),

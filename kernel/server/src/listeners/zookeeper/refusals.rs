@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 
 use folkmoot_proto::Tick;
+use folkmoot_proto::limits::Limits;
 
 /// The number of warnings about one kind of limit in a period, so that a flood neither fills the log
 /// nor hides other limits.
@@ -41,6 +42,32 @@ impl Refusals {
         }
         *count += 1;
         (*count <= WARNINGS_MAX).then_some(omitted)
+    }
+}
+
+/// Warns at the start if the cluster refuses requests that the gateway accepts. Its limits apply to
+/// ZooKeeper's clients only where they are below their defaults.
+pub(super) fn warn_of_lower_limits(request_bytes_max: usize, limits: &Limits) {
+    let defaults = Limits::default();
+    for (name, limit, default) in [
+        (
+            "value_bytes_max",
+            limits.value_bytes_max,
+            defaults.value_bytes_max,
+        ),
+        (
+            "txn_bytes_max",
+            limits.txn_bytes_max,
+            defaults.txn_bytes_max,
+        ),
+    ] {
+        if limit < default && (limit as usize) < request_bytes_max {
+            tracing::warn!(
+                "ZooKeeper's clients can send requests of {request_bytes_max} bytes, but the \
+                 cluster refuses writes beyond its {name} of {limit}: only a new cluster can have \
+                 a higher limit"
+            );
+        }
     }
 }
 
