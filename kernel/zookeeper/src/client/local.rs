@@ -9,15 +9,13 @@ use crate::jute::Write as _;
 use crate::records::{self, Auth, Local};
 use crate::{Shared, errors};
 
-/// The number of identities of a client, because each request repeats them.
-const IDENTITIES_MAX: usize = 16;
-/// The size of a name with its password, for the same reason.
-const CREDENTIALS_BYTES_MAX: usize = 1024;
+/// The size of a client's identities, which each of its writes repeats: about a thousand users.
+const IDENTITIES_BYTES_MAX: usize = 64 * 1024;
 
 impl Client {
     pub(super) fn authenticate(&mut self, now: Tick, xid: i32, auth: &Auth, cx: &mut Shared) {
         let is_accepted = match auth.scheme.as_str() {
-            "digest" if auth.credentials.len() <= CREDENTIALS_BYTES_MAX => {
+            "digest" => {
                 let identity = digest_identity(&auth.credentials);
                 let is_super = cx.config.super_digest.as_ref() == Some(&identity.id);
                 let added = [is_super.then(|| Identity::new(SUPER, "")), Some(identity)];
@@ -26,7 +24,15 @@ impl Client {
                         self.identities.to_mut().insert(0, identity);
                     }
                 }
-                self.identities.len() <= IDENTITIES_MAX
+                let bytes = self.identities.bytes();
+                if bytes > IDENTITIES_BYTES_MAX {
+                    let reason = format!(
+                        "its identities have {bytes} bytes, and at most {IDENTITIES_BYTES_MAX} are \
+                         allowed: use several connections"
+                    );
+                    self.report("identities", reason, cx);
+                }
+                bytes <= IDENTITIES_BYTES_MAX
             }
             // The address is known.
             scheme => scheme == "ip",

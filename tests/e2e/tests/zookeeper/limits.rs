@@ -108,3 +108,20 @@ fn ephemeral_nodes_are_found_by_any_prefix() {
         assert_eq!(found, Ok(expected), "{prefix}");
     }
 }
+
+#[test]
+fn a_client_can_have_many_identities_and_long_passwords() {
+    let (mut cluster, gateways) = start(1, "");
+    let mut client = session(&gateways[0]);
+    let auth = |user: String| body().int(0).text("digest").text(user);
+    for number in 0..1000 {
+        let user = format!("user{number}:{}", "p".repeat(2000));
+        client.ask(AUTH, auth(user)).unwrap();
+    }
+    client.ask(CREATE, body().node("/n", 0)).unwrap();
+    let identities = client.ask(WHO_AM_I, body()).unwrap();
+    assert!(identities.0.starts_with(&body().int(1001).0));
+    let long_name = auth(format!("{}:p", "n".repeat(10_000)));
+    assert_eq!(client.ask(AUTH, long_name), Err(AUTH_FAILED));
+    expect_warning(&mut cluster, &["identities", "65536"]);
+}
