@@ -11,6 +11,7 @@
 //! - `turns` and `backlog`: large reads, which wait until there is room for their replies.
 //! - `acl`: identities, and access control lists.
 //! - [`words`]: the commands with four letters, such as `srvr`.
+//! - [`saved`]: the files of a ZooKeeper, for `folkmoot import`.
 //!
 //! The caller passes in time, bytes, random passwords, and the actions of execution in their order,
 //! and carries out the [`Action`]s. It must subscribe to the changes below
@@ -23,6 +24,7 @@ mod errors;
 mod jute;
 mod lease;
 mod records;
+pub mod saved;
 #[cfg(test)]
 mod tests;
 mod turns;

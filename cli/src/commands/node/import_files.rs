@@ -1,0 +1,311 @@
+//! Finds, opens and decompresses the snapshots and transaction logs of a ZooKeeper.
+
+#[cfg(test)]
+mod tests;
+
+use std::fmt::Display;
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::path::{Path, PathBuf};
+
+use flate2::bufread::MultiGzDecoder;
+use folkmoot_zookeeper::saved::{Error, Incomplete, Replay, Tree};
+
+use crate::failure::{Code, Failure};
+
+/// The directory that ZooKeeper creates in `dataDir` and in `dataLogDir`.
+const VERSION: &str = "version-2";
+const BUFFER_BYTES: usize = 256 * 1024;
+const GZIP: &[u8] = b"\x1f\x8b";
+const SNAPPY: &[u8] = b"\x82SNAPPY\0";
+/// The largest block of Snappy. ZooKeeper writes 32 KiB.
+const SNAPPY_BLOCK_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The first zxid of an ensemble. That of a single server is 1.
+const FIRST_OF_ENSEMBLE: i64 = 0x1_0000_0001;
+const OTHER_SERVER: &str = "use the files of another ZooKeeper server";
+const PASS_LOGS: &str = "pass ZooKeeper's dataLogDir with --data-log-dir";
+
+/// Returns the tree that ZooKeeper serves after a start from these files, and warnings.
+///
+/// `directory` is ZooKeeper's `dataDir`, its `version-2`, or one snapshot. The logs are in
+/// `log_directory`, or else among the snapshots; one snapshot alone has none. `progress` receives
+/// the bytes that were read, and their total, which changes if a snapshot is damaged.
+pub(crate) fn read(
+    directory: &Path,
+    log_directory: Option<&Path>,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<(Tree, Vec<String>), Failure> {
+    let files = Files::find(directory, log_directory)?;
+    let mut progress = Progress {
+        done: 0,
+        total: 0,
+        report: progress,
+    };
+    let mut warnings = Vec::new();
+    let mut replay = files.begin(&mut progress, &mut warnings)?;
+    for log in files.logs_after(replay.applied()) {
+        let read = open(log, &mut progress).and_then(|mut input| replay.log(log.zxid, &mut input));
+        let end = read.map_err(|error| failed(&log.path, error, &warnings))?;
+        if let Some(Incomplete { offset, bytes }) = end {
+            warnings.push(format!(
+                "{}: {bytes} bytes at byte {offset} are not a whole transaction, and are ignored \
+                 as by ZooKeeper: unless it has crashed or is still running, {OTHER_SERVER}",
+                log.path.display()
+            ));
+        }
+    }
+    let applied = replay.applied();
+    let tree = replay.finish();
+    let tree = tree.map_err(|error| failed(directory, error, &warnings))?;
+    warnings.extend(files.missing_changes(directory, applied, tree.zxid));
+    Ok((tree, warnings))
+}
+
+/// A snapshot or a log.
+struct Saved {
+    path: PathBuf,
+    /// The zxid in the name.
+    zxid: i64,
+    bytes: u64,
+}
+
+/// The snapshots and the logs, each with the oldest first.
+struct Files {
+    snapshots: Vec<Saved>,
+    logs: Vec<Saved>,
+}
+
+impl Files {
+    fn find(directory: &Path, log_directory: Option<&Path>) -> Result<Self, Failure> {
+        let metadata = fs::metadata(directory).map_err(|error| Failure::file(directory, &error))?;
+        let snapshots = if metadata.is_dir() {
+            list(directory, "snapshot")?
+        } else {
+            let zxid = zxid_in_name(directory, "snapshot");
+            if zxid.is_none() && log_directory.is_some() {
+                let problem = "the name does not tell where the logs continue: give the file its \
+                               original name, such as snapshot.1f00000a2c";
+                return Err(wrong(directory, problem));
+            }
+            vec![Saved {
+                path: directory.to_owned(),
+                zxid: zxid.unwrap_or(0),
+                bytes: metadata.len(),
+            }]
+        };
+        let logs = match log_directory.or(metadata.is_dir().then_some(directory)) {
+            Some(directory) => list(directory, "log")?,
+            None => Vec::new(),
+        };
+        if let Some(directory) = log_directory.filter(|_| logs.is_empty()) {
+            let problem =
+                format!("no file log.* is here or in {VERSION}: pass ZooKeeper's dataLogDir");
+            return Err(wrong(directory, problem));
+        }
+        let files = Self { snapshots, logs };
+        if files.snapshots.is_empty() && !files.has_first_log() {
+            let problem =
+                format!("no file snapshot.* is here or in {VERSION}: pass ZooKeeper's dataDir");
+            return Err(wrong(directory, problem));
+        }
+        Ok(files)
+    }
+
+    /// Returns whether the logs need no snapshot. ZooKeeper 3.4 writes none at its first start.
+    fn has_first_log(&self) -> bool {
+        let first = self.logs.first();
+        first.is_some_and(|log| matches!(log.zxid, 1 | FIRST_OF_ENSEMBLE))
+    }
+
+    fn logs_after(&self, zxid: i64) -> &[Saved] {
+        let begun = (self.logs).partition_point(|log| log.zxid <= zxid.saturating_add(1));
+        self.logs.split_at(begun.saturating_sub(1)).1
+    }
+
+    fn log_bytes_after(&self, zxid: i64) -> u64 {
+        self.logs_after(zxid).iter().map(|log| log.bytes).sum()
+    }
+
+    /// Reads the newest snapshot that is valid.
+    fn begin(
+        &self,
+        progress: &mut Progress<'_>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Replay, Failure> {
+        let has_first_log = self.has_first_log();
+        for (older, snapshot) in self.snapshots.iter().enumerate().rev() {
+            let (path, zxid) = (&snapshot.path, snapshot.zxid);
+            progress.total = progress.done + snapshot.bytes + self.log_bytes_after(zxid);
+            let input = open(snapshot, progress);
+            match input.and_then(|mut input| Replay::from_snapshot(zxid, &mut input)) {
+                Ok(replay) => return Ok(replay),
+                Err(error) if is_of_system(&error) || (older == 0 && !has_first_log) => {
+                    return Err(failed(path, error, warnings));
+                }
+                Err(error) => warnings.push(format!(
+                    "{}: {error}; older files are read in its place",
+                    path.display()
+                )),
+            }
+        }
+        let first = self.logs.first().map(|log| log.path.display());
+        warnings.extend(first.map(|first| {
+            format!("there is no valid snapshot: the tree is built from the logs, from {first} on")
+        }));
+        progress.total = progress.done + self.log_bytes_after(0);
+        Ok(Replay::from_nothing())
+    }
+
+    /// Returns a warning if ZooKeeper may have had changes after the transaction `applied`.
+    fn missing_changes(&self, directory: &Path, applied: i64, latest: i64) -> Option<String> {
+        let directory = directory.display();
+        if self.logs.is_empty() {
+            return Some(format!(
+                "{directory}: no transaction log was read, so changes during and after the \
+                 snapshot are missing: {PASS_LOGS}"
+            ));
+        }
+        // The zxid with which a leader begins belongs to no transaction.
+        let named = self.snapshots.iter().map(|snapshot| snapshot.zxid);
+        let changes = named.chain([latest]).filter(|zxid| zxid & 0xffff_ffff != 0);
+        let latest = changes.max().filter(|latest| *latest > applied)?;
+        Some(format!(
+            "{directory}: the logs end at {applied:#x}, but a snapshot has changes up to \
+             {latest:#x}, so some are missing: stop ZooKeeper before you copy its files, or \
+             {OTHER_SERVER}"
+        ))
+    }
+}
+
+/// Returns the files of a kind, the oldest first.
+fn list(directory: &Path, kind: &str) -> Result<Vec<Saved>, Failure> {
+    let inner = directory.join(VERSION);
+    let directory = match inner.try_exists() {
+        Ok(true) => &inner,
+        _ => directory,
+    };
+    let unreadable = |error| Failure::file(directory, &error);
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory).map_err(unreadable)? {
+        let path = entry.map_err(unreadable)?.path();
+        if let Some(zxid) = zxid_in_name(&path, kind) {
+            let metadata = fs::metadata(&path).map_err(|error| Failure::file(&path, &error))?;
+            let bytes = metadata.len();
+            files.push(Saved { path, zxid, bytes });
+        }
+    }
+    files.sort_by(|one, other| (one.zxid, &one.path).cmp(&(other.zxid, &other.path)));
+    Ok(files)
+}
+
+fn zxid_in_name(path: &Path, kind: &str) -> Option<i64> {
+    let name = path.file_name()?.to_str()?;
+    let rest = name.strip_prefix(kind)?.strip_prefix('.')?;
+    let compressed = rest.strip_suffix(".gz").or(rest.strip_suffix(".snappy"));
+    let zxid = u64::from_str_radix(compressed.unwrap_or(rest), 16).ok()?;
+    zxid.try_into().ok()
+}
+
+fn wrong(path: &Path, problem: impl Display) -> Failure {
+    Failure::configuration(format!("{}: {problem}", path.display()))
+}
+
+/// Returns whether an error is the fault of this machine, and not of the file's contents.
+fn is_of_system(error: &Error) -> bool {
+    matches!(error, Error::Io(error)
+        if error.raw_os_error().is_some() || error.kind() == io::ErrorKind::OutOfMemory)
+}
+
+/// Returns the failure for a file. The warnings so far tell why this file was needed.
+fn failed(path: &Path, error: Error, warnings: &[String]) -> Failure {
+    let advice = match &error {
+        _ if is_of_system(&error) => return wrong(path, error),
+        Error::Foreign { .. } => "pass ZooKeeper's dataDir, or a snapshot from it".to_owned(),
+        Error::Format { .. } => {
+            "import from the running ZooKeeper with --from-zookeeper".to_owned()
+        }
+        Error::Damaged { offset } => format!(
+            "{OTHER_SERVER}, or give up the later changes: in a copy of the directory, cut the file \
+             to {offset} bytes and remove the later logs"
+        ),
+        Error::Gap { .. } => format!("add the files that precede this one, or {OTHER_SERVER}"),
+        Error::UnknownAcl { .. } => format!("{PASS_LOGS}, or {OTHER_SERVER}"),
+        Error::Io(_) | Error::Unfinished | Error::Checksum => OTHER_SERVER.to_owned(),
+    };
+    let mut failure = Code::Zookeeper.because(format!("{}: {error}: {advice}", path.display()));
+    failure.details = warnings.to_vec();
+    failure
+}
+
+struct Progress<'a> {
+    done: u64,
+    total: u64,
+    report: &'a mut dyn FnMut(u64, u64),
+}
+
+/// A file that reports the bytes that are read from it.
+struct Counted<'a, 'b>(File, &'a mut Progress<'b>);
+
+impl Read for Counted<'_, '_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Self(file, progress) = self;
+        let bytes = file.take(BUFFER_BYTES as u64).read(buffer)?;
+        progress.done += bytes as u64;
+        // The log of a running ZooKeeper grows.
+        (progress.report)(progress.done, progress.total.max(progress.done));
+        Ok(bytes)
+    }
+}
+
+/// Opens a file. Its first bytes tell the compression, because a copy can have any name.
+fn open<'a>(saved: &Saved, progress: &'a mut Progress<'_>) -> Result<Box<dyn Read + 'a>, Error> {
+    let file = Counted(File::open(&saved.path)?, progress);
+    let mut file = BufReader::with_capacity(BUFFER_BYTES, file);
+    let first = file.fill_buf()?;
+    Ok(if first.starts_with(GZIP) {
+        Box::new(BufReader::new(Decompressed(MultiGzDecoder::new(file))))
+    } else if first.starts_with(SNAPPY) {
+        // Two versions follow the letters.
+        file.consume(SNAPPY.len() + 8);
+        let block = Cursor::default();
+        Box::new(Decompressed(Snappy { file, block }))
+    } else {
+        Box::new(file)
+    })
+}
+
+/// Explains the errors of a decoder.
+struct Decompressed<R>(R);
+
+impl<R: Read> Read for Decompressed<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let explain = |error: io::Error| match error.raw_os_error() {
+            Some(_) => error,
+            None => io::Error::other(format!("the file is cut off or damaged ({error})")),
+        };
+        self.0.read(buffer).map_err(explain)
+    }
+}
+
+/// Decodes the stream of the library snappy-java: blocks of raw Snappy, each after its length. This
+/// is not the framing that `snap` reads.
+struct Snappy<R> {
+    file: R,
+    block: Cursor<Vec<u8>>,
+}
+
+impl<R: BufRead> Read for Snappy<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.block.fill_buf()?.is_empty() && !self.file.fill_buf()?.is_empty() {
+            let (mut length, mut compressed) = ([0; 4], Vec::new());
+            self.file.read_exact(&mut length)?;
+            let mut block = self.file.by_ref().take(u32::from_be_bytes(length).into());
+            block.read_to_end(&mut compressed)?;
+            if snap::raw::decompress_len(&compressed)? > SNAPPY_BLOCK_BYTES_MAX {
+                return Err(io::Error::other("a block is too large"));
+            }
+            self.block = Cursor::new(snap::raw::Decoder::new().decompress_vec(&compressed)?);
+        }
+        self.block.read(buffer)
+    }
+}

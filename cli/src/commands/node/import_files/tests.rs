@@ -1,0 +1,170 @@
+//! Tests on files that ZooKeeper has written.
+//!
+//! In each directory of `fixtures`, three clients sent random writes to the release in its name, also
+//! between the nodes of each snapshot. The zeros at the end of the logs are shortened. `served.txt`
+//! has the answers of the same release after a restart, and the lives in its memory.
+
+use folkmoot_proto::zookeeper::Life;
+use tempfile::TempDir;
+
+use super::*;
+
+fn fixture(name: &str) -> PathBuf {
+    let fixtures = "src/commands/node/import_files/fixtures";
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join(fixtures)
+        .join(name)
+}
+
+fn served(name: &str) -> String {
+    fs::read_to_string(fixture(name).join("served.txt")).unwrap()
+}
+
+fn copy(name: &str, files: &[&str]) -> TempDir {
+    let (from, to) = (fixture(name).join(VERSION), tempfile::tempdir().unwrap());
+    for file in files {
+        fs::copy(from.join(file), to.path().join(file)).unwrap();
+    }
+    to
+}
+
+fn edit(directory: &TempDir, file: &str, change: impl FnOnce(&mut Vec<u8>)) {
+    let path = directory.path().join(file);
+    let mut bytes = fs::read(&path).unwrap();
+    change(&mut bytes);
+    fs::write(path, bytes).unwrap();
+}
+
+/// Returns the tree in the format of `served.txt`, and the warnings.
+fn listed(directory: &Path, logs: Option<&Path>) -> (String, String) {
+    let mut last = (0, 1);
+    let (tree, warnings) = read(directory, logs, &mut |done, total| last = (done, total)).unwrap();
+    assert_eq!(last.0, last.1, "the progress reaches its total");
+    let mut text = format!("zxid {:x}\n", tree.zxid);
+    for (path, node) in tree.nodes {
+        let hex = |data: Vec<u8>| {
+            data.iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect::<String>()
+        };
+        let data = node
+            .data
+            .map_or("null".to_owned(), |data| format!("[{}]", hex(data)));
+        let acl = node.acl.iter().map(|entry| {
+            let identity = &entry.identity;
+            format!("{}:{}:{}", identity.scheme, identity.id, entry.permissions)
+        });
+        let acl = acl.reduce(|all, entry| format!("{all},{entry}"));
+        let acl = acl.as_deref().unwrap_or("world:anyone:31");
+        let life = match node.life {
+            Life::Unlimited => "-".to_owned(),
+            Life::Container => "container".to_owned(),
+            Life::TimeToLive { millis } => format!("ttl={millis}"),
+        };
+        text += &format!(
+            "{path} {data} {acl} {life} {:x} {:x} {:x} {:x} {} {} {} {} {}\n",
+            node.ephemeral_owner,
+            node.czxid,
+            node.mzxid,
+            node.pzxid,
+            node.ctime,
+            node.mtime,
+            node.version,
+            node.cversion,
+            node.aversion
+        );
+    }
+    (text, warnings.join("\n"))
+}
+
+#[track_caller]
+fn assert_fails(directory: &Path, part: &str) {
+    let message = read(directory, None, &mut |_, _| ()).unwrap_err().message;
+    assert!(message.contains(part), "{message}");
+}
+
+#[test]
+fn the_tree_is_the_one_that_zookeeper_serves() {
+    for name in ["3.9.5", "3.9.5-snappy", "3.8.0-gz"] {
+        for directory in [fixture(name), fixture(name).join(VERSION)] {
+            assert_eq!(listed(&directory, None), (served(name), String::new()));
+        }
+    }
+}
+
+#[test]
+fn the_logs_can_be_elsewhere_and_are_missed_if_they_are_nowhere() {
+    let data = copy("3.9.5", &["snapshot.68"]);
+    for source in [data.path(), &data.path().join("snapshot.68")] {
+        let whole = listed(source, Some(&fixture("3.9.5")));
+        assert_eq!(whole, (served("3.9.5"), String::new()));
+    }
+    let data = copy("3.9.5", &["snapshot.32", "log.1"]);
+    let said = match read(data.path(), None, &mut |_, _| ()) {
+        Ok((_, warnings)) => warnings.concat(),
+        Err(failure) => failure.message,
+    };
+    assert!(said.contains(OTHER_SERVER), "{said}");
+}
+
+#[test]
+fn older_files_replace_a_bad_snapshot() {
+    let damages: [fn(&mut Vec<u8>); 4] = [
+        |bytes| bytes[200] ^= 1,
+        |bytes| bytes.truncate(200),
+        |bytes| bytes[0] = b'#',
+        Vec::clear,
+    ];
+    for damage in damages {
+        for older in ["snapshot.32", "log.1"] {
+            let data = copy("3.9.5", &[older, "snapshot.68", "log.33", "log.69"]);
+            edit(&data, "snapshot.68", damage);
+            let (tree, warnings) = listed(data.path(), None);
+            assert_eq!(tree, served("3.9.5"));
+            assert!(warnings.contains("snapshot.68: "), "{warnings}");
+        }
+    }
+}
+
+#[test]
+fn a_torn_tail_is_a_warning() {
+    let data = copy("3.9.5", &["snapshot.68", "log.69"]);
+    edit(&data, "log.69", |bytes| bytes.truncate(bytes.len() - 40));
+    for padding in [0, 100] {
+        edit(&data, "log.69", |bytes| bytes.extend(vec![0; padding]));
+        let (tree, warnings) = listed(data.path(), None);
+        assert!(tree.starts_with("zxid 90\n"), "{tree}");
+        assert!(warnings.contains("not a whole transaction"), "{warnings}");
+    }
+}
+
+#[test]
+fn missing_and_damaged_files_are_named() {
+    assert_fails(copy("3.9.5", &[]).path(), "no file snapshot.*");
+    assert_fails(copy("3.9.5", &["log.33"]).path(), "no file snapshot.*");
+    let data = copy("3.9.5", &["snapshot.32", "log.69"]);
+    assert_fails(
+        data.path(),
+        "log.69: the transactions between 0x32 and 0x69",
+    );
+    assert_fails(
+        &data.path().join("log.69"),
+        "log.69: the file is not a snapshot",
+    );
+    // The checksum, the length twice, and the transaction.
+    for (at, bit) in [(23, 1), (24, 0x80), (24, 0x40), (40, 1)] {
+        let data = copy("3.9.5", &["snapshot.68", "log.69"]);
+        edit(&data, "log.69", |bytes| bytes[at] ^= bit);
+        assert_fails(data.path(), "log.69: the transaction at byte 16 is damaged");
+    }
+    for (name, file) in [
+        ("3.8.0-gz", "snapshot.6b.gz"),
+        ("3.9.5-snappy", "snapshot.76.snappy"),
+    ] {
+        let data = copy(name, &[file]);
+        for length in [300, 18, 9, 1] {
+            edit(&data, file, |bytes| bytes.truncate(length));
+            assert_fails(data.path(), file);
+        }
+    }
+}
