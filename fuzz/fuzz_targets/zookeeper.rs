@@ -351,7 +351,10 @@ impl Server {
             }
             Action::Close { client } => self.disconnect(client),
             Action::Event(event) => self.execution.handle_client(self.now, event),
-            Action::Silence { .. } | Action::Keeps { .. } | Action::Refused { .. } => {}
+            Action::Silence { .. }
+            | Action::Keeps { .. }
+            | Action::Refused { .. }
+            | Action::NotAuthenticated { .. } => {}
         }
     }
 

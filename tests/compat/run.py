@@ -19,7 +19,7 @@ HERE = Path(__file__).resolve().parent
 WORK = Path(os.environ["FOLKMOOT_PROGRAM"]).parents[1] / "compat"
 RESULT = re.compile(r"(test_\w+\.py::\S+) (PASSED|FAILED|ERROR|SKIPPED)")
 # kazoo's harness creates certificates with functions that later releases of pyOpenSSL lack.
-KAZOO = "kazoo[test]==2.11.0 pyOpenSSL==24.2.1"
+KAZOO = "kazoo[test]==2.11.0 pyOpenSSL==24.2.1 pure-sasl==0.6.2"
 # tooz's tests import all of its drivers.
 TOOZ = (
     "tooz==9.2.0 kazoo==2.11.0 ddt etcd3gw fixtures kubernetes psycopg2-binary pymemcache PyMySQL "

@@ -16,6 +16,21 @@ use crate::reply::Refusal;
 
 /// The node that ZooKeeper's clients see as `/`.
 pub const ROOT: &str = "/zk";
+/// The parent of the nodes with the results of calls. Everybody may read it, whatever its access
+/// control list says, but finds only the children that they may read.
+pub const CALL_RESULTS: &str = "/zk/zookeeper/calls";
+
+/// Checks a path for the characters that ZooKeeper refuses, although the kernel accepts them. Java
+/// stores those beyond U+FFFF as surrogates, which it refuses too.
+pub fn check_characters(path: &str) -> Result<(), Refusal> {
+    let is_refused = |c: &char| matches!(c, '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..);
+    match path.chars().find(is_refused).map(u32::from) {
+        None => Ok(()),
+        Some(code) => Err(Refusal::BadArguments {
+            reason: format!("ZooKeeper does not accept U+{code:04X} in a path"),
+        }),
+    }
+}
 
 /// Permissions, as the bits of [`AclEntry::permissions`].
 pub mod permission {
@@ -31,6 +46,8 @@ pub mod permission {
 pub const SUPER: &str = "super";
 /// The scheme of an identity that is a session. Only the gateway uses it in access control lists.
 pub const SESSION: &str = "session";
+/// The scheme of a user who has authenticated with SASL.
+pub const SASL: &str = "sasl";
 
 /// An identity of a client, or of an entry in an access control list.
 #[derive(
@@ -46,7 +63,7 @@ pub const SESSION: &str = "session";
     rkyv::Deserialize,
 )]
 pub struct Identity {
-    /// `world`, `digest`, `ip`, `x509`, [`SESSION`] or [`SUPER`].
+    /// `world`, `digest`, `ip`, `x509`, [`SASL`], [`SESSION`] or [`SUPER`].
     pub scheme: String,
     /// For example a name with the hash of its password, or an address.
     pub id: String,
@@ -66,6 +83,12 @@ impl Identity {
         match self.scheme.as_str() {
             scheme if scheme != client.scheme => false,
             "ip" => network_includes(&self.id, &client.id).unwrap_or(false),
+            // As in ZooKeeper, this user stands for all others.
+            SASL if client.id == "super" => true,
+            // Lists from 6c3d24b have names without any escapes, in which a value can contain `=`.
+            "x509" if client.id.contains("\\=") && !self.id.contains('\\') => {
+                self.id == client.id.replace("\\=", "=")
+            }
             _ => self.id == client.id,
         }
     }
@@ -470,6 +493,17 @@ mod tests {
             &far,
             permission::READ
         ));
+    }
+
+    #[test]
+    fn a_certificate_matches_its_former_name_but_not_that_of_another_subject() {
+        let reads = |listed, own| {
+            let acl = [entry(permission::READ, "x509", listed)];
+            permits(&acl, &[Identity::new("x509", own)], permission::READ)
+        };
+        assert!(reads(r"CN=a\=b", r"CN=a\=b"));
+        assert!(reads("CN=a=b", r"CN=a\=b"));
+        assert!(!reads("CN=a,O=b", r"CN=a\,O\=b"));
     }
 
     #[test]

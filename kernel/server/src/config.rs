@@ -43,6 +43,8 @@
 //! log (rule R21). Sizes and durations are numbers in the unit of their key, or texts such as
 //! `"64MiB"` and `"1h"`.
 
+mod sasl;
+
 use std::net::SocketAddr;
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::ops::RangeInclusive;
@@ -54,6 +56,7 @@ use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 
+pub use self::sasl::ZooKeeperSasl;
 use crate::backups::archive::Place;
 
 /// The shortest timeout of a ZooKeeper client's session, in milliseconds. The reply to a ping must
@@ -177,8 +180,8 @@ pub struct ZooKeeper {
     /// `readonlymode.enabled`.
     #[serde(default)]
     pub read_only_mode: bool,
-    /// Permits the command `dump`, which lists ephemeral nodes regardless of their access control
-    /// lists.
+    /// Permits the commands `dump`, `wchc`, `wchp` and `hash`, which reveal nodes regardless of their
+    /// access control lists.
     #[serde(default)]
     pub dump: bool,
     /// The number of connections from one IP address, like ZooKeeper's `maxClientCnxns`. By default,
@@ -199,6 +202,8 @@ pub struct ZooKeeper {
     pub container_check_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<ZooKeeperTls>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sasl: Option<ZooKeeperSasl>,
 }
 
 /// The listener with TLS for ZooKeeper's clients. Paths are those of PEM files.
@@ -245,6 +250,7 @@ impl ZooKeeper {
             request_bytes_max: None,
             container_check_ms: None,
             tls: None,
+            sasl: None,
         }
     }
 
@@ -473,6 +479,13 @@ impl ServerConfig {
         {
             let absolute = directory.join(&backups.directory);
             backups.directory = absolute.to_string_lossy().into_owned();
+        }
+        if let Some(sasl) = self
+            .zookeeper
+            .as_mut()
+            .and_then(|section| section.sasl.as_mut())
+        {
+            sasl.users = directory.join(&sasl.users);
         }
         let tls = self
             .zookeeper

@@ -41,6 +41,8 @@ pub enum StartError {
     },
     #[error(transparent)]
     Certificate(#[from] CertificateError),
+    #[error("cannot use {} as zookeeper.sasl.users: {reason}", path.display())]
+    SaslUsers { path: PathBuf, reason: String },
     #[error(
         "the port of {what}.listen = {address} is already in use: \
          stop the process that uses it, or configure another port"

@@ -1,6 +1,7 @@
 //! The threads of a server and the channels between them.
 
 use std::net::UdpSocket;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
@@ -25,6 +26,7 @@ use crate::host::{self, HostThread, clock};
 use crate::listeners::buffers::Buffers;
 use crate::listeners::zookeeper::{self, ZooKeeperThread};
 use crate::listeners::{Ids, Listeners, quic};
+use crate::network::ensemble::EnsembleView;
 use crate::network::{Links, NetworkThread, Replica};
 use crate::problems::Problems;
 use crate::snapshots::checkpoint::{CheckpointQueue, CheckpointThread};
@@ -53,6 +55,9 @@ pub(crate) struct Services {
     pub(crate) server: ServerId,
     pub(crate) queue: ExecutionQueue,
     pub(crate) view: Arc<ExecutionView>,
+    pub(crate) ensemble: EnsembleView,
+    /// The directories of the checkpoint and of the log.
+    pub(crate) directories: Arc<[PathBuf; 2]>,
     pub(crate) buffers: Buffers,
     pub(crate) last_backup: LastBackup,
     pub(crate) problems: Problems,
@@ -213,10 +218,13 @@ fn create_execution(
         ..ExecutionConfig::new(server, run)
     };
     let execution = Execution::new(config, state, clock::now());
+    let directory = &parts.data.directory;
     let services = Services {
         server,
         queue,
         view: Arc::new(ExecutionView::new(&execution)),
+        ensemble: EnsembleView::default(),
+        directories: Arc::new([directory.checkpoint(), directory.log()]),
         buffers,
         last_backup: LastBackup::default(),
         problems,
@@ -304,6 +312,8 @@ pub(crate) mod tests {
                 server,
                 queue,
                 view: Arc::new(ExecutionView::new(&execution)),
+                ensemble: EnsembleView::default(),
+                directories: Arc::default(),
                 buffers: Buffers::new(usize::MAX, Problems::default()),
                 last_backup: LastBackup::default(),
                 problems: Problems::default(),

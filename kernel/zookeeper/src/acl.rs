@@ -1,13 +1,21 @@
 //! Identities of clients, and access control lists as clients send and receive them.
 
+use std::collections::HashSet;
+
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use folkmoot_proto::limits::ACL_ENTRIES_MAX;
 use folkmoot_proto::reply::Refusal;
-use folkmoot_proto::zookeeper::{AclEntry, Identity, SESSION, SUPER, parse_network, permission};
+use folkmoot_proto::zookeeper::{
+    AclEntry, Identity, SASL, SESSION, SUPER, parse_network, permission,
+};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::jute::{Malformed, Reader, Write};
+
+/// The size of the entries that replace those for `auth` in one list. A short list could otherwise
+/// grow to gigabytes.
+const EXPANDED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Returns the identity of a name and password, such as `ann:secret`. Only the hash is stored, in
 /// ZooKeeper's form, so that existing lists stay valid.
@@ -33,52 +41,72 @@ pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Vec<AclEntry>, Malformed> 
 
 /// Checks a list, and replaces its entries for `auth` by the client's own identities. A list that is
 /// open to everybody becomes empty.
-pub(crate) fn check(list: Vec<AclEntry>, client: &[Identity]) -> Result<Vec<AclEntry>, Refusal> {
-    if list.is_empty() {
-        return Err(Refusal::BadAcl);
+pub(crate) fn check(list: &[AclEntry], client: &[Identity]) -> Result<Vec<AclEntry>, Refusal> {
+    match list {
+        [] => return Err(Refusal::BadAcl),
+        // Most lists are this one, and need no tables.
+        [entry] if is_open(entry) => return Ok(Vec::new()),
+        _ => {}
     }
-    let mut checked: Vec<AclEntry> = Vec::new();
-    for AclEntry {
-        permissions,
-        identity,
-    } in list
-    {
+    let is_proven = |own: &&Identity| !["ip", SUPER, SESSION].contains(&own.scheme.as_str());
+    let proven: Vec<_> = client.iter().filter(is_proven).collect();
+    let proven_bytes: usize = proven.iter().map(|own| 16 + own.id.len()).sum();
+    let (mut seen, mut expanded, mut checked) = (HashSet::new(), HashSet::new(), Vec::new());
+    for entry in list {
         if checked.len() > ACL_ENTRIES_MAX {
-            // The kernel refuses the list. Comparing all of its entries could take seconds.
+            // The kernel refuses the list.
             break;
         }
-        let id = identity.id.as_str();
-        let identities = match identity.scheme.as_str() {
-            "auth" => {
-                let is_proven = |identity: &&Identity| {
-                    !["ip", SUPER, SESSION].contains(&identity.scheme.as_str())
-                };
-                let proven = client.iter().filter(is_proven);
-                proven.cloned().collect()
+        let (permissions, given) = (entry.permissions, [&entry.identity]);
+        let identities = match entry.identity.scheme.as_str() {
+            "auth" if proven.is_empty() => return Err(Refusal::BadAcl),
+            "auth" if !expanded.insert(permissions) => continue,
+            "auth" if expanded.len() * proven_bytes > EXPANDED_BYTES_MAX => {
+                return Err(Refusal::TooLarge {
+                    what: "bytes of the entries that `auth` stands for".to_owned(),
+                    actual: (expanded.len() * proven_bytes) as u64,
+                    limit: EXPANDED_BYTES_MAX as u64,
+                });
             }
-            "world" if id == "anyone" => vec![identity],
-            "digest" if id.trim_end_matches(':').split(':').count() == 2 => vec![identity],
-            "ip" if parse_network(id).is_some() => vec![identity],
-            "x509" if !id.is_empty() => vec![identity],
-            _ => Vec::new(),
+            "auth" => proven.as_slice(),
+            _ if is_valid(&entry.identity) => &given,
+            _ => return Err(Refusal::BadAcl),
         };
-        if identities.is_empty() {
-            return Err(Refusal::BadAcl);
-        }
-        for identity in identities {
-            let entry = AclEntry {
-                permissions,
-                identity,
-            };
-            if !checked.contains(&entry) {
-                checked.push(entry);
+        for &identity in identities {
+            if seen.insert((permissions, identity)) {
+                let identity = identity.clone();
+                checked.push(AclEntry {
+                    permissions,
+                    identity,
+                });
             }
         }
     }
     match checked.as_slice() {
-        [entry] if *entry == open() => Ok(Vec::new()),
+        [entry] if is_open(entry) => Ok(Vec::new()),
         _ => Ok(checked),
     }
+}
+
+/// Returns whether a list can name an identity.
+fn is_valid(Identity { scheme, id }: &Identity) -> bool {
+    match scheme.as_str() {
+        "world" => id == "anyone",
+        "digest" => id.trim_end_matches(':').split(':').count() == 2,
+        "ip" => parse_network(id).is_some(),
+        // A certificate can have an empty subject.
+        "x509" => true,
+        // A name with a realm has the form of Kerberos: `service/host@REALM`.
+        SASL => id.split_once('@').is_none_or(|(name, realm)| {
+            name.matches('/').count() <= 1 && !realm.contains(['/', '@'])
+        }),
+        _ => false,
+    }
+}
+
+fn is_open(entry: &AclEntry) -> bool {
+    let Identity { scheme, id } = &entry.identity;
+    entry.permissions == permission::ALL && scheme == "world" && id == "anyone"
 }
 
 /// Appends a list. Clients who cannot change it do not receive the hashes of passwords.
@@ -130,10 +158,36 @@ mod tests {
     #[test]
     fn the_check_of_a_long_list_ends_one_entry_beyond_the_limit() {
         let user = |number: usize| entry("digest", &format!("{number}:hash"));
-        let mut list: Vec<_> = (0..10 * ACL_ENTRIES_MAX).map(user).collect();
+        let mut list: Vec<_> = (0..ACL_ENTRIES_MAX + 10).map(user).collect();
         list.push(entry("unknown", ""));
-        let length = check(list, &[]).map(|checked| checked.len());
+        let length = check(&list, &[]).map(|checked| checked.len());
         assert_eq!(length, Ok(ACL_ENTRIES_MAX + 1));
+    }
+
+    #[test]
+    fn repeated_entries_are_kept_once_in_their_order() {
+        let client = [Identity::new("sasl", "ann")];
+        let (ann, bob) = (entry("sasl", "ann"), entry("sasl", "bob/host@REALM"));
+        let list = [bob.clone(), entry("auth", ""), ann.clone()];
+        let list: Vec<_> = list.iter().cycle().take(60_000).cloned().collect();
+        assert_eq!(check(&list, &client), Ok(vec![bob, ann]));
+    }
+
+    #[test]
+    fn auth_does_not_multiply_a_long_identity_without_limit() {
+        let client = [Identity::new(
+            "x509",
+            "n".repeat(EXPANDED_BYTES_MAX / 4 - 16),
+        )];
+        let with = |entries| {
+            let auth = |permissions| AclEntry {
+                permissions,
+                ..entry("auth", "")
+            };
+            check(&(0..entries).map(auth).collect::<Vec<_>>(), &client).map(|checked| checked.len())
+        };
+        assert_eq!(with(4), Ok(4));
+        assert!(matches!(with(5), Err(Refusal::TooLarge { .. })));
     }
 
     #[test]
@@ -141,22 +195,17 @@ mod tests {
         let ann = Identity::new("digest", "ann:hash");
         let client = [Identity::new("ip", "127.0.0.1"), ann];
         let auth = vec![entry("auth", ""), entry("digest", "ann:hash")];
-        assert_eq!(
-            check(auth.clone(), &client),
-            Ok(vec![entry("digest", "ann:hash")])
-        );
-        assert_eq!(check(auth, &client[..1]), Err(Refusal::BadAcl));
+        assert_eq!(check(&auth, &client), Ok(vec![entry("digest", "ann:hash")]));
+        assert_eq!(check(&auth, &client[..1]), Err(Refusal::BadAcl));
         for (scheme, id) in [
             ("world", "me"),
             ("digest", "ann"),
             ("ip", "here"),
             ("none", ""),
+            ("sasl", "ann@one@two"),
         ] {
-            assert_eq!(
-                check(vec![entry(scheme, id)], &client),
-                Err(Refusal::BadAcl)
-            );
+            assert_eq!(check(&[entry(scheme, id)], &client), Err(Refusal::BadAcl));
         }
-        assert_eq!(check(vec![open()], &client), Ok(Vec::new()));
+        assert_eq!(check(&[open()], &client), Ok(Vec::new()));
     }
 }

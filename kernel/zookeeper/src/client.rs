@@ -27,6 +27,8 @@ use crate::errors;
 use crate::jute::{Malformed, Reader};
 use crate::lease::{Due, Lease};
 use crate::records::{self, Call, Change, Hello, Local, Purpose, Request};
+use crate::sasl::Exchange;
+use crate::statistics::Traffic;
 use crate::turns::Turn;
 use crate::words::Connection;
 use crate::{Action, Shared};
@@ -48,9 +50,8 @@ pub(crate) struct Client {
     pub(crate) identities: Identities,
     phase: Phase,
     pub(crate) is_read_only: bool,
-    /// The numbers of frames from and to the client.
-    received: u64,
-    sent: u64,
+    sasl: Exchange,
+    pub(crate) traffic: Traffic,
     /// The session, once the kernel has attached it.
     session: Option<(SessionId, ConnEpoch)>,
     password: [u8; 16],
@@ -166,8 +167,8 @@ impl Client {
             identities,
             phase: Phase::New,
             is_read_only: false,
-            received: 0,
-            sent: 0,
+            sasl: Exchange::default(),
+            traffic: Traffic::new(now),
             session: None,
             password: [0; 16],
             lease: Lease::new(now),
@@ -209,20 +210,20 @@ impl Client {
     }
 
     /// Describes the connection for operators.
-    pub(crate) fn describe(&self) -> Connection {
+    pub(crate) fn describe(&self) -> Connection<'_> {
         Connection {
             address: self.address,
             session: self.session.map(|(session, _)| session),
             timeout_ms: self.lease.timeout_ms(),
             outstanding: self.outstanding().0,
-            received: self.received,
-            sent: self.sent,
+            traffic: &self.traffic,
         }
     }
 
     /// Frees the memory of empty queues. Most clients are idle most of the time.
     pub(crate) fn shrink(&mut self) {
         if self.outstanding().0 == 0 {
+            self.traffic.shrink();
             self.waiting.shrink_to_fit();
             self.under_way.shrink_to_fit();
             self.writes.unanswered.shrink_to_fit();
@@ -293,8 +294,7 @@ impl Client {
     ) -> Result<(), Malformed> {
         let mut frame = Reader(bytes);
         self.heard = now;
-        self.received += 1;
-        cx.received += 1;
+        self.traffic.received(bytes.len(), &mut cx.totals);
         match self.phase {
             Phase::Ended => {}
             Phase::New => {
@@ -307,11 +307,20 @@ impl Client {
                     self.authenticate(now, xid, &auth, cx);
                     return Ok(());
                 }
+                if records::operations::is_sasl(kind) {
+                    let token = frame.buffer()?.unwrap_or_default();
+                    self.negotiate(now, xid, token, random, cx);
+                    return Ok(());
+                }
+                self.traffic.requested(now, kind);
                 let request = records::read_request(kind, frame, &self.identities);
                 let malformed = Request::Local(Local::Fails(errors::MARSHALLING));
                 let mut request = request.unwrap_or(malformed);
                 if self.is_read_only {
                     request = read_only::restrict(request);
+                }
+                if self.lacks_sasl(cx) {
+                    request = Request::Local(Local::LacksSasl);
                 }
                 self.outstanding_bytes += bytes.len();
                 self.waiting.push_back((xid, bytes.len(), request));
@@ -371,9 +380,10 @@ impl Client {
                 Kind::Local(Local::Ping) => records::PING,
                 _ => done.xid,
             };
+            self.traffic.answered(now, xid, zxid, &mut cx.totals);
             let is_last = matches!(
                 done.kind,
-                Kind::Close | Kind::Local(Local::Close | Local::Unknown)
+                Kind::Close | Kind::Local(Local::Close | Local::Unknown | Local::LacksSasl)
             );
             match done.kind {
                 Kind::Reads(reads) if reads.purpose == Purpose::Several && error == 0 => {

@@ -16,6 +16,7 @@ pub(crate) const AUTH_FAILED: i32 = -115;
 pub(crate) const NOT_READ_ONLY: i32 = -119;
 pub(crate) const NO_WATCHER: i32 = -121;
 pub(crate) const RECONFIG_DISABLED: i32 = -123;
+pub(crate) const SASL_REQUIRED: i32 = -124;
 
 /// Returns the code for a refused write, and the position of the refused operation.
 pub(crate) fn of_refusal(refusal: &Refusal) -> (i32, usize) {

@@ -37,11 +37,11 @@ impl<'a> Reader<'a> {
         Ok(Some(buffer))
     }
 
-    /// Reads a text; null is an empty one.
+    /// Reads a text; null is an empty one. As in Java, invalid bytes become U+FFFD, which no new
+    /// name can contain.
     pub(crate) fn text(&mut self) -> Result<String, Malformed> {
         let bytes = self.buffer()?.unwrap_or_default();
-        let text = core::str::from_utf8(bytes).map_err(|_| Malformed)?;
-        Ok(text.to_owned())
+        Ok(String::from_utf8_lossy(bytes).into_owned())
     }
 
     /// Reads a list; null is an empty one.

@@ -9,8 +9,8 @@
 //! - `client`: the session of one connection, and the order of its requests.
 //! - `lease`: when something may be sent to a client. `watches`: the table of watches.
 //! - `turns` and `backlog`: large reads, which wait until there is room for their replies.
-//! - `acl`: identities, and access control lists.
-//! - [`words`]: the commands with four letters, such as `srvr`.
+//! - `acl`: identities, and access control lists. [`sasl`]: users with passwords.
+//! - [`words`]: the commands with four letters, such as `srvr`. `statistics`: their numbers.
 //! - [`saved`]: the files of a ZooKeeper, for `folkmoot import`.
 //!
 //! The caller passes in time, bytes, random passwords, and the actions of execution in their order,
@@ -24,7 +24,9 @@ mod errors;
 mod jute;
 mod lease;
 mod records;
+pub mod sasl;
 pub mod saved;
+mod statistics;
 #[cfg(test)]
 mod tests;
 mod turns;
@@ -42,9 +44,9 @@ use folkmoot_proto::{ServerId, SessionId, Tick, Zxid};
 
 use self::client::Client;
 pub use self::records::kernel_path;
+use self::statistics::Totals;
 use self::turns::{Turn, Turns};
 use self::watches::Watches;
-use self::words::Status;
 
 /// The longest time between two touches of the sessions whose clients have sent something, in milliseconds.
 const TOUCH_MS: u64 = 250;
@@ -76,6 +78,8 @@ pub struct GatewayConfig {
     /// The name and hash of an identity that may do everything, as in ZooKeeper's
     /// `DigestAuthenticationProvider.superDigest`.
     pub super_digest: Option<String>,
+    /// The users who can authenticate with SASL.
+    pub sasl: Option<sasl::Sasl>,
     /// Whether clients that ask for it can read while this server has no leader.
     pub read_only_mode: bool,
     /// The memory for watches. Beyond it, the client that uses the most is disconnected.
@@ -92,6 +96,7 @@ impl GatewayConfig {
             connection,
             timeouts_ms: TIMEOUTS_MS,
             super_digest: None,
+            sasl: None,
             read_only_mode: false,
             watch_bytes_max: WATCH_BYTES_MAX,
             reply_bytes_max: 128 * 1024 * 1024,
@@ -112,6 +117,11 @@ pub enum Action {
     /// Close a client's connection if bytes for it were not sent yet. They may not be sent any more
     /// (rule R44).
     Silence { client: StreamId },
+    /// Warn the operator that a client could not authenticate with SASL.
+    NotAuthenticated {
+        address: SocketAddr,
+        failure: sasl::Failure,
+    },
     /// Pass an event to execution.
     Event(ClientEvent),
     /// Warn the operator that a client has met a limit. ZooKeeper's error codes cannot tell the
@@ -135,9 +145,8 @@ pub(crate) struct Shared {
     leader: Option<ServerId>,
     /// The time at which `leader` last changed.
     leader_changed: Tick,
-    /// The numbers of frames from and to all clients.
-    received: u64,
-    sent: u64,
+    started: Tick,
+    totals: Totals,
     actions: VecDeque<Action>,
 }
 
@@ -186,8 +195,8 @@ impl Gateway {
                 zxid: 0,
                 leader: None,
                 leader_changed: now,
-                received: 0,
-                sent: 0,
+                started: now,
+                totals: Totals::default(),
                 actions: VecDeque::new(),
             },
             clients: BTreeMap::new(),
@@ -216,7 +225,7 @@ impl Gateway {
         self.clients.insert(id, Box::new(client));
     }
 
-    /// Handles a frame of a client, without its length. `random` is called for its hello only.
+    /// Handles a frame of a client, without its length. `random` is called for a password or a nonce.
     pub fn received(
         &mut self,
         now: Tick,
@@ -432,24 +441,6 @@ impl Gateway {
             self.with_client(id, Client::take_turn);
         }
         self.shared.actions.pop_front()
-    }
-
-    /// Returns the status for operators.
-    #[must_use]
-    pub fn status(&self, now: Tick) -> Status {
-        Status {
-            leader: self.shared.leader,
-            is_read_only: self.shared.is_read_only(now),
-            timeouts_ms: self.shared.config.timeouts_ms,
-            connections: self
-                .clients
-                .values()
-                .map(|client| client.describe())
-                .collect(),
-            watches: self.shared.watches.counts(),
-            received: self.shared.received,
-            sent: self.shared.sent,
-        }
     }
 
     /// Tells the leader which clients have sent something, in one message for all of them. Repeats

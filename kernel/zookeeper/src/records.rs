@@ -1,11 +1,14 @@
 //! Requests as clients send them, and the parts of replies.
 
+pub(crate) mod operations;
 mod replies;
 
 use folkmoot_proto::NodePath;
 use folkmoot_proto::limits::REQUEST_BYTES_MAX;
 use folkmoot_proto::reply::Refusal;
-use folkmoot_proto::zookeeper::{Identity, Life, NewNode, ROOT, ReadKind, WriteOperation};
+use folkmoot_proto::zookeeper::{
+    Identity, Life, NewNode, ROOT, ReadKind, WriteOperation, check_characters,
+};
 
 use crate::acl;
 use crate::errors;
@@ -194,8 +197,8 @@ pub(crate) enum Local {
         kinds: Kinds,
         checks_only: bool,
     },
-    /// The server does not offer SASL, and the client continues without it.
-    NoSasl,
+    /// Fails because SASL is required, and the connection is closed.
+    LacksSasl,
     Fails(i32),
     /// Ends a read-only session.
     Close,
@@ -329,6 +332,9 @@ pub(crate) fn read_request(
         }
         operation::EXISTS => {
             let path = body.text()?;
+            if path.contains('\0') {
+                return Ok(Request::Local(Local::Fails(errors::BAD_ARGUMENTS)));
+            }
             one(
                 ReadKind::Exists,
                 &path,
@@ -418,7 +424,6 @@ pub(crate) fn read_request(
         operation::RECONFIG => Request::Local(Local::Fails(errors::RECONFIG_DISABLED)),
         // A server before 3.9 writes this to its log, and cannot start again.
         operation::CHECK => Request::Local(Local::Unknown),
-        operation::SASL => Request::Local(Local::NoSasl),
         operation::CLOSE => Request::Close,
         _ => Request::Local(Local::Unknown),
     })
@@ -438,7 +443,7 @@ fn read_write(
 ) -> Result<(WriteOperation, String), Malformed> {
     let given = body.text()?;
     let path = kernel_path(&given);
-    let is_valid = NodePath::check(&path).is_ok();
+    let is_valid = NodePath::check(&path).is_ok() && check_characters(&path).is_ok();
     let refused = |reason| WriteOperation::Refused(bad_arguments(reason));
     let data = |body: &mut Reader<'_>| Ok(body.buffer()?.map(<[u8]>::to_vec));
     let operation = match kind {
@@ -459,10 +464,11 @@ fn read_write(
                 flags,
                 (kind == operation::CREATE_TTL).then_some(millis),
             );
-            match (new, acl::check(acl, identities)) {
+            match (new, acl::check(&acl, identities)) {
                 // This ends a `multi` before anything else is checked.
                 (Err(refusal), _) if refusal == bad_flags() => WriteOperation::Refused(refusal),
                 _ if !given.contains('/') => refused("a path begins with /"),
+                _ if given.contains('\0') => refused("an invalid path"),
                 _ if !given.starts_with('/') => WriteOperation::Refused(Refusal::NoParent {
                     path: given.clone(),
                 }),
@@ -472,7 +478,8 @@ fn read_write(
         }
         operation::DELETE => {
             let version = version(body.int()?);
-            match !given.contains('/') || given == "/" || OWN.contains(&given.as_str()) {
+            let is_path = given.contains('/') && !given.contains('\0');
+            match !is_path || given == "/" || OWN.contains(&given.as_str()) {
                 true => refused("this node cannot be deleted"),
                 false => WriteOperation::Delete { path, version },
             }
@@ -490,7 +497,7 @@ fn read_write(
             }
         }
         operation::SET_ACL => {
-            let acl = acl::check(acl::read(body)?, identities);
+            let acl = acl::check(&acl::read(body)?, identities);
             let version = version(body.int()?);
             match acl {
                 _ if !is_valid => refused("an invalid path"),

@@ -9,7 +9,7 @@ use folkmoot_core::execution::StreamId;
 use folkmoot_core::state::NodeChange;
 use folkmoot_proto::client::ChangeKind;
 use folkmoot_proto::split_last;
-use folkmoot_proto::zookeeper::AclEntry;
+use folkmoot_proto::zookeeper::{AclEntry, CALL_RESULTS};
 
 use crate::words::WatchCounts;
 
@@ -52,6 +52,13 @@ impl Kinds {
     fn has(self, others: Self) -> bool {
         self.0 & others.0 != 0
     }
+
+    /// Returns the number of watches as ZooKeeper counts them: one for data, and one for children.
+    /// Spent ones count, or the number would reveal a hidden change.
+    fn count(self) -> usize {
+        let has = |once: Self| self.has(once.and(once.spent()).and(Self::PERSISTENT));
+        usize::from(has(Self::DATA) || self.has(Self::RECURSIVE)) + usize::from(has(Self::CHILDREN))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +97,8 @@ pub(crate) struct Watches {
     /// The number of recursive watches by the length of their paths. Only ancestors of these lengths
     /// are looked up: for all of them, the time would be quadratic in the depth of a path.
     recursive: BTreeMap<usize, usize>,
+    /// See [`Kinds::count`].
+    count: usize,
 }
 
 /// The paths that a client watches.
@@ -114,7 +123,14 @@ impl Watches {
                 .values()
                 .map(|watched| watched.paths.len())
                 .sum(),
+            by_kind: self.count,
         }
+    }
+
+    /// Returns each watched path with each of its clients, in the order of the paths.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&str, StreamId)> {
+        let paths = self.by_path.iter();
+        paths.flat_map(|(path, clients)| clients.keys().map(|client| (path.as_str(), *client)))
     }
 
     /// Returns the estimated memory of all watches.
@@ -164,6 +180,7 @@ impl Watches {
         if kinds == before {
             return;
         }
+        self.count = self.count + kinds.count() - before.count();
         if kinds.has(Kinds::RECURSIVE) != before.has(Kinds::RECURSIVE) {
             let count = self.recursive.entry(path.len()).or_default();
             *count += usize::from(kinds.has(Kinds::RECURSIVE));
@@ -246,6 +263,8 @@ impl Watches {
             events.extend(self.trigger(client, kind, path, is_visible));
         }
         if let Some(parent) = changed_parent(change) {
+            // Everybody may list the results of calls, and the event names none of them.
+            let acls = acls.filter(|_| parent != CALL_RESULTS);
             let kind = EventKind::ChildrenChanged;
             let clients = self.watching(parent, kind.ends().and(Kinds::PERSISTENT));
             for client in clients.collect::<Vec<_>>() {

@@ -28,6 +28,7 @@ pub const CREATE_TTL: i32 = 21;
 pub const MULTI_READ: i32 = 22;
 pub const AUTH: i32 = 100;
 pub const SET_WATCHES: i32 = 101;
+pub const SASL: i32 = 102;
 pub const GET_EPHEMERALS: i32 = 103;
 pub const COUNT_BELOW: i32 = 104;
 pub const SET_WATCHES_2: i32 = 105;
@@ -55,6 +56,7 @@ pub const BAD_ACL: i32 = -114;
 pub const AUTH_FAILED: i32 = -115;
 pub const NOT_READ_ONLY: i32 = -119;
 pub const NO_WATCHER: i32 = -121;
+pub const SASL_REQUIRED: i32 = -124;
 
 /// The body of a request or a reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

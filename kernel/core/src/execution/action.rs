@@ -16,7 +16,7 @@ use super::ListenerId;
 use crate::consensus::ProposedBatch;
 use crate::detection::DetectorStanding;
 use crate::policy::{PolicyCall, PolicyCallId};
-use crate::state::NodeChange;
+use crate::state::{NodeChange, ZooKeeperCounters};
 
 /// The id of a session stream. A listener takes it from its range, and never reuses it in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -240,6 +240,7 @@ pub struct ExecutionStatus {
     /// The number of open sessions.
     pub sessions: u64,
     pub nodes: u64,
+    pub zookeeper: ZooKeeperCounters,
     /// The size of the state (rule R51).
     pub state_bytes: u64,
     /// The watches of this server's clients.

@@ -308,6 +308,7 @@ impl Execution {
             state_hash: state.state_hash(),
             sessions: counters.sessions,
             nodes: counters.nodes,
+            zookeeper: counters.zookeeper,
             state_bytes: counters.bytes,
             watches: self.frontend.watches(),
             overlay_txns: u64::try_from(self.cx.overlay().overlay_txns()).unwrap_or(u64::MAX),

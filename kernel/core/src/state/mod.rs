@@ -40,7 +40,8 @@ pub(crate) use size::{ITEM_BYTES, PARTITION_BYTES};
 pub use speculative::{Savepoint, Speculative};
 pub use value::{
     Component, Counters, Directory, EventQueue, Mount, Node, NodeFixed, NodeRecord, SealedUpload,
-    Session, StoredCompletion, StoredReply, Timer, Upload, Value, Wait, event_bytes, reply_bytes,
+    Session, StoredCompletion, StoredReply, Timer, Upload, Value, Wait, ZooKeeperCounters,
+    event_bytes, reply_bytes,
 };
 pub use view::View;
 pub use views::{Span, TooManyViews, ViewId, ViewRecords};

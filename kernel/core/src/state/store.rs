@@ -2,9 +2,10 @@
 
 use folkmoot_proto::MapId;
 use folkmoot_proto::partition::{MemberIndex, PartitionId, PartitionRecord};
+use folkmoot_proto::zookeeper::ROOT;
 
 use super::apply::Stamp;
-use super::key::{Due, Key, PathKey};
+use super::key::{Due, Key, PathKey, is_within};
 use super::size::{node_bytes, record_bytes};
 use super::value::{Counters, Directory, NodeFixed, Value};
 use super::view::View;
@@ -118,6 +119,13 @@ impl Counters {
         self.nodes -= u64::from(before.is_some());
         self.bytes += after.map_or(0, |data| node_bytes(path, data));
         self.bytes -= before.map_or(0, |data| node_bytes(path, data));
+        if is_within(path, ROOT) {
+            let bytes = |data: &[u8]| (path.len() - ROOT.len() + data.len()) as u64;
+            self.zookeeper.nodes += u64::from(after.is_some());
+            self.zookeeper.nodes -= u64::from(before.is_some());
+            self.zookeeper.bytes += after.map_or(0, bytes);
+            self.zookeeper.bytes -= before.map_or(0, bytes);
+        }
     }
 
     /// Updates the counters for a change of one record.
@@ -136,6 +144,7 @@ impl Counters {
             Key::Map(_) => &mut self.maps,
             Key::Partition(..) => &mut self.partitions,
             Key::Attributes(_) => &mut self.attributes,
+            Key::EphemeralOf(_, path) if path.is_within(ROOT) => &mut self.zookeeper.ephemerals,
             Key::Chunk(..) => {
                 self.component_bytes += chunk_bytes(after);
                 self.component_bytes -= chunk_bytes(before);

@@ -351,6 +351,16 @@ pub struct Counters {
     pub attributes: u64,
     /// The size of all nodes and records.
     pub bytes: u64,
+    pub zookeeper: ZooKeeperCounters,
+}
+
+/// The totals of the nodes that ZooKeeper's clients see.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ZooKeeperCounters {
+    pub nodes: u64,
+    pub ephemerals: u64,
+    /// The size of their values, and of their paths as these clients see them.
+    pub bytes: u64,
 }
 
 /// Returns the size of an event's variable parts.

@@ -102,6 +102,7 @@ fn create(
         return Err(Refusal::NoParent { path: parent });
     };
     check_permission(draft, &parent, identities, permission::CREATE)?;
+    folkmoot_proto::zookeeper::check_characters(&new.path)?;
     let sequence = new.sequential.then(|| {
         let earlier = draft.view().attributes(&parent);
         let earlier = earlier.map_or(0, |attributes| attributes.earlier_children);

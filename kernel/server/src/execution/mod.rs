@@ -229,6 +229,7 @@ impl ExecutionThread {
             match action {
                 ExecutionAction::ToPeer { to, message } => output.peers.push((to, message)),
                 ExecutionAction::Propose { batch } => {
+                    self.services.ensemble.proposed(batch.payload.len());
                     output.consensus.push(ConsensusInput::Propose(batch));
                 }
                 ExecutionAction::ReadBarrier { context } => {

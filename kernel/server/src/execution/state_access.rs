@@ -4,9 +4,10 @@
 
 use folkmoot_core::execution::Execution;
 use folkmoot_core::state::{Delta, Span, State, View as _, ViewId, ViewRecords};
+use folkmoot_proto::LogIndex;
 use folkmoot_proto::limits::CHUNK_BYTES_MAX;
 use folkmoot_proto::record::{RecordChange, StateMeta};
-use folkmoot_proto::{LogIndex, SessionId};
+use folkmoot_zookeeper::words::Session;
 use tokio::sync::oneshot;
 
 use crate::execution::{ExecutionQueue, ToExecution};
@@ -24,7 +25,7 @@ pub(crate) enum StateRequest {
     ReadView(OpenViewId, oneshot::Sender<Vec<RecordChange>>),
     CloseView(OpenViewId),
     /// List the ephemeral nodes of each session.
-    Ephemerals(oneshot::Sender<Vec<(SessionId, Vec<String>)>>),
+    Ephemerals(oneshot::Sender<Vec<Session>>),
     /// Continue on the state of an installed snapshot.
     Replace(Box<State>),
 }
@@ -66,8 +67,12 @@ impl StateRequest {
                 }
             }
             Self::Ephemerals(answer) => {
-                let sessions = state.sessions().into_iter();
-                let _ = answer.send(sessions.map(|id| (id, state.ephemerals(id))).collect());
+                let describe = |id| Session {
+                    id,
+                    timeout_ms: state.session(id).map_or(0, |session| session.timeout_ms),
+                    ephemerals: state.ephemerals(id),
+                };
+                let _ = answer.send(state.sessions().into_iter().map(describe).collect());
             }
             Self::CloseView(id) => {
                 if id.is_open(state) {

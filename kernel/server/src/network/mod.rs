@@ -3,6 +3,7 @@
 //! Tasks read and write streams. One loop owns consensus and all shared state: it takes all queued
 //! events, reads the clock, makes one turn, and sends the results together.
 
+pub(crate) mod ensemble;
 mod handover;
 mod operator;
 mod stall;
@@ -173,6 +174,10 @@ impl NetworkThread {
             held_until: may_be_outgrown.then(|| Instant::now() + FOUNDER_WAIT),
             room: room::Room::new(self.links.state_limit.clone()),
             handover: handover::Handover::default(),
+            ensemble: ensemble::Publisher::new(
+                self.services.ensemble.clone(),
+                self.election_timeout_ms,
+            ),
             clients: quic::Clients::new(self.services.buffers.bytes_max() / 2),
             stalls: stall::Stalls::new(self.election_timeout_ms),
             inbox: Vec::new(),
@@ -362,6 +367,7 @@ impl NetworkThread {
             .stalls
             .check(now, self.services.view.busy_since(), &mut state.inbox);
         let actions = consensus_turn(&mut self.consensus, now, state.inbox.drain(..));
+        state.ensemble.update(&self.consensus, now);
         for change in self.consensus.take_role_changes() {
             tracing::info!("{change}");
         }
@@ -502,6 +508,7 @@ struct Loop {
     held_until: Option<Instant>,
     room: room::Room,
     handover: handover::Handover,
+    ensemble: ensemble::Publisher,
     clients: quic::Clients,
     stalls: stall::Stalls,
     inbox: Vec<ConsensusInput>,

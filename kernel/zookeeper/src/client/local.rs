@@ -1,13 +1,14 @@
 //! Requests that need nothing from the kernel.
 
 use folkmoot_proto::Tick;
-use folkmoot_proto::zookeeper::{Identity, SESSION, SUPER};
+use folkmoot_proto::zookeeper::{Identity, SASL, SESSION, SUPER};
 
 use super::{Answer, Client, Phase};
 use crate::acl::digest_identity;
 use crate::jute::Write as _;
 use crate::records::{self, Auth, Local};
-use crate::{Shared, errors};
+use crate::sasl::Failure;
+use crate::{Action, Shared, errors};
 
 /// The size of a client's identities, which each of its writes repeats: about a thousand users.
 const IDENTITIES_BYTES_MAX: usize = 64 * 1024;
@@ -34,18 +35,77 @@ impl Client {
                 }
                 bytes <= IDENTITIES_BYTES_MAX
             }
-            // The address is known.
-            scheme => scheme == "ip",
+            // The address and the certificate are known.
+            scheme @ ("ip" | "x509") => self.has_scheme(scheme),
+            _ => false,
         };
         let error = if is_accepted { 0 } else { errors::AUTH_FAILED };
-        let mut reply = records::reply(xid, 0, error, &[]);
+        self.answer_at_once(now, xid, error, &[], cx);
+    }
+
+    /// Handles a token of SASL. Like `addAuth`, it takes effect before the requests that wait.
+    pub(super) fn negotiate(
+        &mut self,
+        now: Tick,
+        xid: i32,
+        token: &[u8],
+        random: impl FnOnce() -> [u8; 16],
+        cx: &mut Shared,
+    ) {
+        let sasl = cx.config.sasl.as_ref();
+        let (mut error, mut body) = (0, Vec::new());
+        match self.sasl.step(sasl.map(|sasl| &sasl.users), token, random) {
+            Ok(step) => {
+                if let Some(user) = step.user {
+                    if sasl.is_some_and(|sasl| sasl.super_users.contains(&user))
+                        && !self.has_scheme(SUPER)
+                    {
+                        self.identities.to_mut().insert(0, Identity::new(SUPER, ""));
+                    }
+                    self.identities
+                        .to_mut()
+                        .insert(0, Identity::new(SASL, user));
+                }
+                body.text(&step.token);
+            }
+            Err(failure) => {
+                error = match sasl {
+                    // As in ZooKeeper, the client decides whether it continues without SASL.
+                    None => 0,
+                    Some(sasl) if sasl.is_required => errors::SASL_REQUIRED,
+                    Some(_) => errors::AUTH_FAILED,
+                };
+                // A connection that stays open must not fill the log.
+                if error != 0 || failure != Failure::Repeated {
+                    let address = self.address;
+                    cx.act(Action::NotAuthenticated { address, failure });
+                }
+                body.buffer(None);
+            }
+        }
+        self.answer_at_once(now, xid, error, &body, cx);
+    }
+
+    /// Sends the reply to an authentication, and closes the connection if it has failed.
+    fn answer_at_once(&mut self, now: Tick, xid: i32, error: i32, body: &[u8], cx: &mut Shared) {
+        let mut reply = records::reply(xid, 0, error, body);
         match self.phase {
             Phase::Open => self.send(now, reply, cx),
             _ => self.early.append(&mut reply),
         }
-        if !is_accepted {
+        if error != 0 {
+            cx.totals.failed_authentications += 1;
             self.close(cx);
         }
+    }
+
+    /// Returns whether the client must authenticate with SASL before it sends a request.
+    pub(super) fn lacks_sasl(&self, cx: &Shared) -> bool {
+        cx.config.sasl.as_ref().is_some_and(|sasl| sasl.is_required) && !self.has_scheme(SASL)
+    }
+
+    fn has_scheme(&self, scheme: &str) -> bool {
+        self.identities.iter().any(|own| own.scheme == scheme)
     }
 
     pub(super) fn answer_local(&self, local: &Local, cx: &mut Shared) -> Answer {
@@ -54,7 +114,12 @@ impl Client {
         match local {
             Local::Ping | Local::Close => {}
             Local::Synced(path) => body.text(records::client_path(path)),
-            Local::NoSasl => body.buffer(None),
+            Local::LacksSasl => {
+                let (address, failure) = (self.address, Failure::Required);
+                cx.act(Action::NotAuthenticated { address, failure });
+                cx.totals.failed_authentications += 1;
+                (zxid, error) = (0, errors::SASL_REQUIRED);
+            }
             Local::WhoAmI => {
                 let identities = self
                     .identities

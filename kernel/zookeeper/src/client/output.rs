@@ -11,8 +11,7 @@ impl Client {
         if self.phase == Phase::Ended {
             return;
         }
-        self.sent += 1;
-        cx.sent += 1;
+        self.traffic.sent(bytes.len(), &mut cx.totals);
         if let Some(bytes) = self.backlog.pass(bytes) {
             self.send_if_confirmed(now, bytes, cx);
         }
@@ -26,9 +25,10 @@ impl Client {
         order: impl Iterator<Item = usize>,
         cx: &mut Shared,
     ) {
-        self.sent += 1;
-        cx.sent += 1;
-        self.backlog.extend(parts, order);
+        let order: Vec<_> = order.collect();
+        let sent = order.iter().filter_map(|position| parts.get(*position));
+        self.traffic.sent(sent.map(Vec::len).sum(), &mut cx.totals);
+        self.backlog.extend(parts, order.into_iter());
         self.send_backlog(now, cx);
     }
 

@@ -5,10 +5,13 @@ mod failover;
 mod large_reads;
 mod limits;
 mod memory;
+mod names;
 mod rare_requests;
 mod read_only;
+mod sasl;
 mod tls;
 mod watches;
+mod words;
 
 use std::time::Duration;
 
@@ -206,6 +209,21 @@ fn a_recipe_is_called_by_creating_a_node() {
         assert_eq!(results.len(), 3);
         let spied = second.get_data(&results[0]).await;
         assert_eq!(spied.unwrap_err(), Error::NoAuth);
+        // A walk of the tree finds only the client's own results.
+        for (client, own) in [(&first, 3), (&second, 1)] {
+            client.get_data("/zookeeper/calls").await.unwrap();
+            client.get_acl("/zookeeper/calls").await.unwrap();
+            let names = client.list_children("/zookeeper/calls").await.unwrap();
+            assert_eq!(names.len(), own);
+            for name in names {
+                let path = format!("/zookeeper/calls/{name}");
+                client.get_data(&path).await.unwrap();
+            }
+        }
+        let listed = second.list_and_watch_children("/zookeeper/calls").await;
+        call(&second, "release", &next).await;
+        let changed = listed.unwrap().1.changed().await;
+        assert_eq!(changed.event_type, EventType::NodeChildrenChanged);
         first
             .set_acl("/locks", &Acls::anyone_read(), None)
             .await

@@ -181,39 +181,3 @@ fn hellos_get_zookeepers_answers() {
     let last_seen = 1 << 60;
     assert_eq!(answer(Hello { last_seen, ..NEW }), None);
 }
-
-#[test]
-fn commands_list_connections_and_ephemeral_nodes() {
-    let (_cluster, gateways) = start(1, "dump = true");
-    let mut client = session(&gateways[0]);
-    client.ask(CREATE, body().node("/mine", 1)).unwrap();
-    client.ask(EXISTS, body().text("/mine").flag(true)).unwrap();
-    let id = client.hello.session;
-    for (word, expected) in [
-        ("cons", format!("(queued=0,recved=3,sent=3,sid={id:#x},")),
-        ("dump", format!("\n{id:#x}:\n\t/mine\n")),
-        ("wchs", "1 connections watching 1 paths".to_owned()),
-        ("mntr", "zk_packets_received\t3\n".to_owned()),
-    ] {
-        let answer = command(&gateways[0], word);
-        assert!(answer.contains(&expected), "{answer}");
-    }
-}
-
-#[test]
-fn commands_describe_the_server() {
-    let (_cluster, gateways) = start(1, "timeout_min_ms = 5000");
-    // `conf` needs a server that serves requests.
-    session(&gateways[0]);
-    let (_, port) = gateways[0].rsplit_once(':').unwrap();
-    let timeouts = "minSessionTimeout=5000\nmaxSessionTimeout=40000";
-    let conf = format!("clientPort={port}\n{timeouts}\nserverId=1\n");
-    assert_eq!(command(&gateways[0], "conf"), conf);
-    assert_eq!(command(&gateways[0], "ruok"), "imok");
-    // kazoo parses the version in this line.
-    let envi = command(&gateways[0], "envi");
-    assert!(
-        envi.starts_with("Environment:\nzookeeper.version=3."),
-        "{envi}"
-    );
-}

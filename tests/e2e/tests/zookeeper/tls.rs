@@ -42,6 +42,9 @@ fn a_certificate_admits_and_identifies_a_client() {
     assert!(open(Some(&Cluster::init(1))).is_none());
 
     let mut client = open(Some(&cluster)).unwrap();
+    let x509 = body().int(0).text("x509").text("");
+    assert_eq!(client.ask(AUTH, x509.clone()), Ok(body()));
+    assert_eq!(session(&gateways[0]).ask(AUTH, x509), Err(AUTH_FAILED));
     let own = body().text("/own").text("").acl("auth", "").int(0);
     client.ask(CREATE, own).unwrap();
     let acl = client.ask(GET_ACL, body().text("/own")).unwrap();

@@ -82,6 +82,7 @@ impl Server {
                 // Nothing waits to be sent.
                 Action::Silence { .. } | Action::Keeps { .. } => {}
                 Action::Refused { reason, .. } => panic!("a client has met a limit: {reason}"),
+                Action::NotAuthenticated { .. } => panic!("simulated clients do not use SASL"),
                 Action::Event(event) => {
                     self.give_execution(ctx, ToExecution::Input(ExecutionInput::Client(event)));
                 }

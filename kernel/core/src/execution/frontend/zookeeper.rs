@@ -3,7 +3,9 @@
 use core::ops::ControlFlow;
 
 use folkmoot_proto::client::{ReadOutcome, ReadRefusal};
-use folkmoot_proto::zookeeper::{AclEntry, Found, Read, ReadKind, permission, permits};
+use folkmoot_proto::zookeeper::{
+    AclEntry, CALL_RESULTS, Found, Read, ReadKind, permission, permits,
+};
 use folkmoot_proto::{NodePath, ReadId, SessionId};
 
 use crate::execution::ReadsAtOnce;
@@ -62,7 +64,8 @@ pub(super) fn find(
     };
     let acl = state.acl(&path);
     let is_admin = kind == ReadKind::Acl && permits(acl, &identities, permission::ADMIN);
-    if kind != ReadKind::Stat && !is_admin && !permits(acl, &identities, permission::READ) {
+    let is_open = kind == ReadKind::Stat || path == CALL_RESULTS;
+    if !is_open && !is_admin && !permits(acl, &identities, permission::READ) {
         return Err(ReadRefusal::Forbidden { path });
     }
     Ok(found(match kind {
@@ -83,7 +86,12 @@ pub(super) fn find(
         }
         ReadKind::CountBelow => Found::Count(state.count_below(&path)),
         ReadKind::Children => {
-            let names = state.child_names(&path, None).map(|name| room.copy(name));
+            let is_listed = |name: &&str| {
+                let acl = || state.acl(&format!("{path}/{name}"));
+                path != CALL_RESULTS || permits(acl(), &identities, permission::READ)
+            };
+            let names = state.child_names(&path, None).filter(is_listed);
+            let names = names.map(|name| room.copy(name));
             Found::Children(names.collect::<Result<_, _>>()?, stat)
         }
     }))

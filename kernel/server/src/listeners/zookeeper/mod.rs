@@ -6,9 +6,11 @@
 
 mod refusals;
 mod sockets;
+mod subject;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod words;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -21,18 +23,17 @@ use folkmoot_core::execution::{ConnectionId, ExecutionAction, StreamId};
 use folkmoot_proto::Tick;
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::zookeeper::ROOT;
-use folkmoot_zookeeper::words::{Report, Word};
+use folkmoot_zookeeper::words::Word;
 use folkmoot_zookeeper::{Action, Gateway, GatewayConfig, WATCH_BYTES_MAX};
 use ring::rand::{SecureRandom as _, SystemRandom};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tokio_rustls::{Accept, TlsAcceptor};
 
 use crate::RunError;
 use crate::config::ZooKeeper;
-use crate::execution::state_access::StateRequest;
 use crate::execution::{ToExecution, TurnOutput};
 use crate::host::clock;
 use crate::listeners::buffers::Meter;
@@ -116,6 +117,7 @@ struct Shared {
     state: Mutex<State>,
     ids: Ids,
     random: SystemRandom,
+    words: words::Words,
     /// There are inputs for execution, or the gateway has something to do earlier than before.
     has_work: Notify,
 }
@@ -179,6 +181,10 @@ impl State {
                     limit,
                     reason,
                 } => self.refused(address, limit, &reason),
+                Action::NotAuthenticated { address, failure } => tracing::warn!(
+                    client = %address,
+                    "a ZooKeeper client is not authenticated, because {failure}"
+                ),
                 Action::Event(event) => self.inputs.push(ExecutionInput::Client(event).into()),
             }
         }
@@ -205,7 +211,11 @@ struct Connection {
 
 impl ZooKeeperThread {
     pub(crate) fn new(
-        Bound { config, sockets }: Bound,
+        Bound {
+            config,
+            sockets,
+            sasl,
+        }: Bound,
         limits: &Limits,
         services: &Services,
         ids: Ids,
@@ -218,6 +228,7 @@ impl ZooKeeperThread {
             connection: ConnectionId(ids.next()),
             timeouts_ms: (config.timeout_min_ms, config.timeout_max_ms),
             super_digest: config.super_digest.clone(),
+            sasl,
             read_only_mode: config.read_only_mode,
             watch_bytes_max: match config.watch_bytes_max {
                 // The default would exceed what a small host keeps free (rule R51).
@@ -240,6 +251,7 @@ impl ZooKeeperThread {
             services: services.clone(),
             ids,
             random: SystemRandom::new(),
+            words: words::Words::default(),
             has_work: Notify::new(),
         });
         let (sender, turns) = mpsc::channel(TURNS_MAX);
@@ -351,7 +363,7 @@ impl Shared {
             Ok(Ok(stream)) => {
                 let (_, session) = stream.get_ref();
                 let chain = session.peer_certificates().unwrap_or_default();
-                let subject = chain.first().and_then(tls::subject);
+                let subject = chain.first().and_then(|own| subject::of(own));
                 self.connected(stream, address, subject).await;
             }
             Ok(Err(error)) => {
@@ -376,12 +388,8 @@ impl Shared {
             }
         }
         if let Some(word) = buffer.first_chunk().and_then(Word::parse) {
-            let answering = async {
-                stream.write_all(self.answer(word).await.as_bytes()).await?;
-                stream.shutdown().await
-            };
-            let _ = tokio::time::timeout(HELLO_TIMEOUT, answering).await;
-            return;
+            // Otherwise, all connections would need the memory for an answer.
+            return Box::pin(words::serve(self, word, buffer, stream)).await;
         }
         let id = StreamId(self.ids.next());
         let account = self.services.buffers.account();
@@ -520,28 +528,6 @@ impl Shared {
         let filled = self.random.fill(&mut password);
         assert!(filled.is_ok(), "the system provides no random numbers");
         password
-    }
-
-    /// Returns the answer to a command with four letters.
-    async fn answer(&self, word: Word) -> String {
-        let mut ephemerals = None;
-        if word == Word::Dump && self.config.dump {
-            let (answer, answered) = oneshot::channel();
-            self.services
-                .queue
-                .send(vec![ToExecution::State(StateRequest::Ephemerals(answer))]);
-            ephemerals = answered.await.ok();
-        }
-        let status = self.services.view.status();
-        let report = Report {
-            server: self.services.server,
-            port: self.config.listen.map_or(0, |address| address.port()),
-            zxid: status.applied_zxid,
-            nodes: status.nodes,
-            gateway: self.state().gateway.status(clock::now().tick),
-            ephemerals,
-        };
-        report.answer(word)
     }
 }
 

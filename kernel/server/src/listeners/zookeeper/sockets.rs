@@ -4,13 +4,14 @@ use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 
+use folkmoot_zookeeper::sasl::Sasl;
 use rustix::process::{Resource, getrlimit};
 use socket2::SockRef;
 use tokio_rustls::TlsAcceptor;
 
 use super::tls;
 use crate::StartError;
-use crate::config::ZooKeeper;
+use crate::config::{ZooKeeper, ZooKeeperSasl};
 
 /// Maximum number of connections.
 const CONNECTIONS_MAX: u64 = 64 * 1024;
@@ -18,7 +19,7 @@ const CONNECTIONS_MAX: u64 = 64 * 1024;
 const OTHER_FILES: u64 = 512;
 /// The number of connections that wait to be accepted. All clients of a failed server arrive at
 /// once, and those beyond it wait for a second.
-const BACKLOG: i32 = 4096;
+pub(super) const BACKLOG: i32 = 4096;
 
 /// A listening socket, with TLS or without.
 pub(super) type Socket = (TcpListener, Option<TlsAcceptor>);
@@ -27,6 +28,7 @@ pub(super) type Socket = (TcpListener, Option<TlsAcceptor>);
 pub(crate) struct Bound {
     pub(super) config: ZooKeeper,
     pub(super) sockets: Vec<Socket>,
+    pub(super) sasl: Option<Sasl>,
 }
 
 /// Binds the configured sockets. Returns none if there are none.
@@ -34,6 +36,7 @@ pub(crate) fn bind(config: Option<ZooKeeper>) -> Result<Option<Bound>, StartErro
     let Some(config) = config else {
         return Ok(None);
     };
+    let sasl = config.sasl.as_ref().map(ZooKeeperSasl::load).transpose()?;
     let mut sockets = Vec::new();
     if let Some(address) = config.listen {
         sockets.push((listen("zookeeper", address)?, None));
@@ -42,7 +45,11 @@ pub(crate) fn bind(config: Option<ZooKeeper>) -> Result<Option<Bound>, StartErro
         let acceptor = TlsAcceptor::from(Arc::new(tls::server(secure)?));
         sockets.push((listen("zookeeper.tls", secure.listen)?, Some(acceptor)));
     }
-    Ok((!sockets.is_empty()).then_some(Bound { config, sockets }))
+    Ok((!sockets.is_empty()).then_some(Bound {
+        config,
+        sockets,
+        sasl,
+    }))
 }
 
 fn listen(what: &'static str, address: SocketAddr) -> Result<TcpListener, StartError> {
@@ -66,7 +73,7 @@ fn connections_max() -> usize {
 #[derive(Debug)]
 pub(super) struct Places {
     free: usize,
-    per_address_max: usize,
+    pub(super) per_address_max: usize,
     taken: HashMap<IpAddr, usize>,
 }
 

@@ -10,6 +10,7 @@ fn gateway() -> (GatewayLink, ZooKeeperThread) {
     let bound = Bound {
         config: ZooKeeper::at(([127, 0, 0, 1], 0).into()),
         sockets: Vec::new(),
+        sasl: None,
     };
     let (services, ids) = (Services::idle().0, Ids::new(ListenerId(0)));
     ZooKeeperThread::new(bound, &Limits::default(), &services, ids)

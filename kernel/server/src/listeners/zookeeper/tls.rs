@@ -2,11 +2,8 @@
 
 use std::sync::Arc;
 
-use rustls::pki_types::CertificateDer;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use x509_parser::objects::{oid_registry, oid2abbrev};
-use x509_parser::x509::AttributeTypeAndValue;
 
 use crate::config::ZooKeeperTls;
 use crate::tls::{CertificateError, provider, read_certificates, read_key, roots};
@@ -52,24 +49,4 @@ pub(super) fn server(tls: &ZooKeeperTls) -> Result<rustls::ServerConfig, Certifi
     config.send_tls13_tickets = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     Ok(config)
-}
-
-/// Returns the subject of a certificate as Java prints it: `CN=ann,O=example`. Returns `None` if it
-/// has parts which are not simple texts, because two subjects must not look the same.
-pub(super) fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
-    const NAMES: [&str; 8] = ["CN", "C", "L", "ST", "O", "OU", "DC", "UID"];
-    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
-    let part = |attribute: &AttributeTypeAndValue<'_>| {
-        let name = oid2abbrev(attribute.attr_type(), oid_registry()).ok()?;
-        let value = attribute.as_str().ok()?;
-        let is_simple = value.trim() == value && !value.contains(|c| ",+\"\\<>;#".contains(c));
-        (NAMES.contains(&name) && is_simple).then(|| format!("{name}={value}"))
-    };
-    let mut parts = Vec::new();
-    for together in parsed.subject().iter_rdn() {
-        let together: Option<Vec<_>> = together.iter().map(part).collect();
-        parts.push(together?.join("+"));
-    }
-    parts.reverse();
-    Some(parts.join(","))
 }

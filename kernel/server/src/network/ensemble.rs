@@ -1,0 +1,81 @@
+//! The state of the other servers, which the network thread publishes for ZooKeeper's monitors.
+
+use std::sync::{Arc, Mutex};
+
+use folkmoot_core::consensus::Consensus;
+use folkmoot_proto::{LogIndex, ServerId, Tick};
+use folkmoot_zookeeper::words::{Ensemble, Summary};
+
+use crate::threads::lock;
+
+/// The time between two updates under one leader, in milliseconds.
+const UPDATE_MS: u64 = 100;
+
+/// The last published state. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct EnsembleView(Arc<Mutex<Ensemble>>);
+
+impl EnsembleView {
+    pub(crate) fn get(&self) -> Ensemble {
+        lock(&self.0).clone()
+    }
+
+    pub(crate) fn proposed(&self, bytes: usize) {
+        lock(&self.0).proposals.add(bytes as u64);
+    }
+
+    pub(crate) fn reset_proposals(&self) {
+        lock(&self.0).proposals = Summary::default();
+    }
+}
+
+/// The writer of an [`EnsembleView`].
+#[derive(Debug)]
+pub(super) struct Publisher {
+    view: EnsembleView,
+    election_timeout_ms: u64,
+    leader: Option<ServerId>,
+    update_at: Tick,
+    /// A server keeps up if it has the first of these committed entries. The second replaces it once
+    /// it is an election timeout old, so that entries on their way do not count as a lag.
+    committed: (LogIndex, LogIndex),
+    replace_at: Tick,
+}
+
+impl Publisher {
+    pub(super) fn new(view: EnsembleView, election_timeout_ms: u64) -> Self {
+        Self {
+            view,
+            election_timeout_ms,
+            leader: None,
+            update_at: Tick::default(),
+            committed: Default::default(),
+            replace_at: Tick::default(),
+        }
+    }
+
+    pub(super) fn update(&mut self, consensus: &Consensus, now: Tick) {
+        let leader = consensus.leader();
+        let has_changed = std::mem::replace(&mut self.leader, leader) != leader;
+        if !has_changed && now < self.update_at {
+            return;
+        }
+        self.update_at = now.plus_millis(UPDATE_MS);
+        let status = consensus.status();
+        if now >= self.replace_at {
+            self.replace_at = now.plus_millis(self.election_timeout_ms);
+            self.committed = (self.committed.1, status.commit_index);
+        }
+        let is_recent = |ms| ms < self.election_timeout_ms;
+        let peers = status.peers.iter();
+        let connected = peers.filter(|peer| peer.last_contact_ms.is_some_and(is_recent));
+        let synced = (connected.clone()).filter(|peer| peer.match_index >= self.committed.0);
+        let mut ensemble = lock(&self.view.0);
+        ensemble.connected = connected.map(|peer| peer.server).collect();
+        ensemble.synced = synced.map(|peer| peer.server).collect();
+        ensemble.servers.clone_from(&consensus.servers().servers);
+        if has_changed {
+            ensemble.leader_changed = now;
+        }
+    }
+}
