@@ -108,7 +108,8 @@ pub struct Subject {
     pub silent_ms: u64,
     /// Its timeout. It never expires earlier.
     pub timeout_ms: u64,
-    /// The longest silence for which it can be held.
+    /// The longest silence for which it can be held. This takes an outage of the cluster, or an
+    /// announced restart: otherwise, it expires within 1.2 timeouts.
     pub ceiling_ms: u64,
     /// The result of earlier verdicts.
     pub state: State,

@@ -62,14 +62,16 @@ fn no_policy_expires_a_session_outside_the_bounds() {
 }
 
 #[test]
-fn phi_accrual_is_faster_with_mixed_clients_and_tolerates_a_cut_zone() {
+fn phi_accrual_is_faster_with_mixed_clients() {
     let ratio = Detectors::default()
         .run(&trace("mixed", 5))
         .detection_ratio(0.3);
     assert!(ratio.is_some_and(|ratio| ratio < 0.85), "{ratio:?}");
-    // The longest cut of this seed is shorter than the ceiling.
-    let cut = trace("zone-cut", 2);
-    let fixed = expiries(&cut, &FixedTimeout::default());
-    let phi = expiries(&cut, &PhiAccrual::default());
-    assert!(phi.mistaken * 5 <= fixed.mistaken, "{fixed:?} {phi:?}");
+}
+
+#[test]
+fn no_policy_keeps_a_crashed_client_for_long_while_the_cluster_works() {
+    let outcome = expiries(&trace("steady", 5), &HoldAll);
+    assert!(outcome.crashes > 0, "{outcome:?}");
+    assert!(outcome.p99_timeouts <= 1.2, "{outcome:?}");
 }

@@ -204,8 +204,36 @@ mutations! {
     StaleVerdict = "R43",
     /// A failure detector can delay the expiry of a session for ever.
     HoldPastCeiling = "R43",
-    /// Any number of sessions can expire at the same time.
-    NoBrake = "R43",
+    /// A failure detector holds a session up to the ceiling without evidence of an outage.
+    DetectorHoldsDead = "R53",
+    /// Many silent sessions are held without evidence of an outage.
+    HoldAnyCrowd = "R53",
+    /// An outage also holds a few silent sessions.
+    HoldFew = "R53",
+    /// Only one session expires after each quorum round.
+    ExpireSlowly = "R53",
+    /// An outage holds sessions beyond the ceiling.
+    OutagePastCeiling = "R53",
+    /// A server without heartbeats of clients sends nothing to the leader.
+    NoReports = "R53",
+    /// A session whose client has closed the connection is held like a silent one.
+    IgnoreClose = "R53",
+    /// A session is held although its server works, and has reported the loss of the connection.
+    IgnoreLostConnection = "R53",
+    /// A client that closes its connection during an outage counts as dead.
+    TrustLateClose = "R53",
+    /// Sessions expire although their server sends nothing to the leader.
+    IgnoreAbsentServer = "R53",
+    /// Sessions expire although all clients of their server are silent.
+    IgnoreSilentClients = "R53",
+    /// Sessions expire although all clients of the cluster are silent.
+    IgnoreSilentCluster = "R53",
+    /// Sessions expire while clients are still returning after an election or a pause.
+    IgnoreReturns = "R53",
+    /// Held sessions expire as soon as the outage ends.
+    NoTimeToReturn = "R53",
+    /// A pause of the leader counts towards the timeouts of sessions.
+    PauseAgesSessions = "R53",
     /// Contact with a quorum counts from the time at which the reply is handled.
     ContactFromReceipt = "R8",
     /// A vote is sent before it is durable.

@@ -306,6 +306,17 @@ pub enum LeaderMessage {
     ),
 }
 
+impl LeaderMessage {
+    /// Shows the leader that the sender works, even if it has no clients (rule R53). It is a touch
+    /// of no session, which leaders of all releases can decode.
+    pub const REPORT: Self = Self::Touch {
+        sequence: 0,
+        arrived: Tick::ZERO,
+        rtt_micros: 0,
+        sessions: Vec::new(),
+    };
+}
+
 /// Identifies a read of a recording at the server that forwards it.
 #[derive(
     Clone,

@@ -230,6 +230,11 @@ impl Client {
         }
     }
 
+    /// Returns whether the gateway has closed the connection.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.phase == Phase::Ended
+    }
+
     /// Returns whether the session should be touched soon.
     pub(crate) fn is_urgent(&self, now: Tick) -> bool {
         self.lease.is_urgent(now)

@@ -298,7 +298,7 @@ impl Gateway {
             }
             let closed = ClientEvent::StreamClosed {
                 stream: id,
-                by_client: false,
+                by_client: !client.is_closed(),
             };
             self.shared.act(Action::Event(closed));
         }

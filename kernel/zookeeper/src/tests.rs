@@ -124,6 +124,20 @@ fn greeted(read_only_mode: bool, now: Tick) -> Gateway {
     gateway
 }
 
+#[test]
+fn r53_the_kernel_learns_which_side_closed_a_connection() {
+    for by_client in [true, false] {
+        let (mut gateway, stream) = (greeted(false, NOW), CLIENT);
+        if !by_client {
+            gateway.handle_execution(NOW, ExecutionAction::CloseStream { stream });
+        }
+        sent(&mut gateway);
+        gateway.disconnected(stream);
+        let closed = ClientEvent::StreamClosed { stream, by_client };
+        assert_eq!(gateway.poll_action(), Some(Action::Event(closed)));
+    }
+}
+
 /// Returns a gateway that serves one client.
 fn serving() -> Gateway {
     let mut gateway = greeted(false, NOW);

@@ -11,6 +11,7 @@ mod gateway;
 mod leader;
 mod log;
 mod maps;
+mod outages;
 mod plugins;
 mod revocations;
 mod servers;
@@ -90,7 +91,17 @@ pub const ALL: &[Scenario] = scenarios! {
     "R43" => detection::a_later_touch_voids_a_verdict,
     "R43" => detection::a_later_attachment_voids_a_verdict,
     "R43" => detection::a_later_term_voids_a_verdict,
-    "R43" => detection::mass_expiry_is_limited,
+    "R53" => detection::a_detector_does_not_hold_the_dead,
+    "R53" => outages::many_dead_clients_expire_on_time,
+    "R53" => outages::closed_connections_expire_on_time,
+    "R53" => outages::lost_connections_expire_on_time,
+    "R53" => outages::a_few_sessions_never_wait_for_an_outage,
+    "R53" => outages::sessions_survive_a_paused_server,
+    "R53" => outages::sessions_survive_the_silence_of_a_servers_clients,
+    "R53" => outages::sessions_survive_the_silence_of_all_clients,
+    "R53" => outages::sessions_survive_a_paused_leader,
+    "R53" => outages::sessions_survive_a_slow_return,
+    "R53" => outages::an_outage_holds_sessions_up_to_the_ceiling,
     "R44" => gateway::a_client_is_sent_nothing_without_its_leader,
     "R5" => servers::features_wait_for_all_servers,
     "R45" => servers::a_change_needs_both_majorities,

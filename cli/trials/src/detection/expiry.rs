@@ -1,7 +1,7 @@
 //! The quality of expiry: sessions that expired although their clients were alive, and the time
 //! from a crash to the end of the session.
 
-use folkmoot_core::detection::{Brake, CEILING_TIMEOUTS};
+use folkmoot_core::detection::CEILING_TIMEOUTS;
 
 use crate::detection::leader::Expiry;
 use crate::detection::suspicion::percentile;
@@ -25,7 +25,7 @@ pub struct Expiries {
     /// Sessions that expired before their timeout. If this or one of the next two numbers is not 0,
     /// the kernel has a bug.
     pub before_floor: u64,
-    /// Sessions that expired after the ceiling for a reason other than the brake.
+    /// Sessions that expired after the ceiling.
     pub after_ceiling: u64,
     /// Sessions that expired although a server had received a heartbeat in time, or less than a
     /// timeout after the leader's election. The fault was the observer's, not the client's.
@@ -37,7 +37,6 @@ impl Expiries {
         let mut seen = Self::default();
         // The time from each crash to the expiry, in thousandths of the timeout.
         let mut detections = Vec::new();
-        let mut brake = Brake::default();
         for expiry in expiries {
             let Some(session) = trace.sessions.get(expiry.session) else {
                 continue;
@@ -45,11 +44,8 @@ impl Expiries {
             let timeout_ms = session.timeout_ms;
             let silent_ms = expiry.silent_ms.min(expiry.led_ms);
             seen.before_floor += u64::from(silent_ms < timeout_ms);
-            // The brake acts earliest with the smallest population.
-            let was_braked = brake.is_on(expiry.running_ms.saturating_sub(SLACK_MS), 0);
-            brake.expired(expiry.running_ms);
             let is_after = silent_ms > CEILING_TIMEOUTS * timeout_ms + SLACK_MS;
-            seen.after_ceiling += u64::from(is_after && !was_braked);
+            seen.after_ceiling += u64::from(is_after);
             let is_ignored = ignored_touch(session, &trace.leaders, expiry.at_ms);
             seen.by_sick_observer += u64::from(is_ignored || expiry.led_ms < timeout_ms);
             match session.died_ms.filter(|died_ms| *died_ms <= expiry.at_ms) {

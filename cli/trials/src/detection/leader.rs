@@ -8,7 +8,7 @@ use folkmoot_core::state::View;
 use folkmoot_proto::SessionId;
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::group::{GroupOperation, MemberSpec};
-use folkmoot_proto::limits::{GROUP_MEMBERS_MAX, Limits};
+use folkmoot_proto::limits::{GROUP_MEMBERS_MAX, Limits, RESTART_DELAY_MS_MAX};
 use folkmoot_sdk::detector::{Assessment, Verdict};
 use folkmoot_test_kernel::{Heartbeat, Server};
 
@@ -28,8 +28,6 @@ pub(crate) struct Expiry {
     /// The index in [`Trace::sessions`].
     pub(crate) session: usize,
     pub(crate) at_ms: u64,
-    /// The time for which leaders have run since the trace began.
-    pub(crate) running_ms: u64,
     /// The time since a leader received the last heartbeat.
     pub(crate) silent_ms: u64,
     /// The time since the leader was elected.
@@ -41,17 +39,26 @@ pub(crate) struct Expiry {
 ///
 /// `judged` receives each verdict that counts, with the index of its session and the time. A
 /// heartbeat voids the verdict on its session, and is passed as a verdict without suspicion.
+///
+/// With `can_hold`, the policy can keep every session up to the kernel's ceiling. The members announce
+/// a restart for this, which the policy does not see.
 pub(crate) fn run(
     trace: &Trace,
+    can_hold: bool,
     mut assess: impl FnMut(&Assessment) -> Vec<Verdict>,
     mut judged: impl FnMut(usize, u64, &Verdict),
 ) -> Vec<Expiry> {
-    let mut leader = Leader::start(trace);
+    let mut leader = Leader::start(trace, can_hold);
     while leader.at_ms < trace.length_ms {
         let touched = leader.take_turn();
         while let Some((id, tables)) = leader.server.take_question() {
             let verdicts = match Assessment::from_tables(&tables) {
-                Ok(assessment) => assess(&assessment),
+                Ok(mut assessment) => {
+                    for subject in &mut assessment.subjects {
+                        subject.declared_pause_ms = 0;
+                    }
+                    assess(&assessment)
+                }
                 Err(error) => panic!("the kernel's tables are invalid: {error}"),
             };
             for verdict in &verdicts {
@@ -72,6 +79,7 @@ pub(crate) fn run(
 
 struct Leader<'a> {
     trace: &'a Trace,
+    can_hold: bool,
     server: Server,
     at_ms: u64,
     running_ms: u64,
@@ -96,7 +104,7 @@ struct Open {
 }
 
 impl<'a> Leader<'a> {
-    fn start(trace: &'a Trace) -> Self {
+    fn start(trace: &'a Trace, can_hold: bool) -> Self {
         // A recording can have any number of sessions, with any timeout.
         let mut server = Server::for_policies(Limits {
             sessions_max: u32::MAX,
@@ -114,6 +122,7 @@ impl<'a> Leader<'a> {
         let first = |(index, session): (usize, &Session)| Reverse((session.opened_ms(), index, 0));
         Self {
             trace,
+            can_hold,
             server,
             at_ms: 0,
             running_ms: 0,
@@ -176,19 +185,27 @@ impl<'a> Leader<'a> {
         let mut client = self.server.open_with_timeout(timeout_ms);
         let member = self.vacant.pop().unwrap_or(self.open.len());
         let class = session.class.chars().take(CLASS_MAX).collect();
-        let join = Operation::Group {
+        let of_member = |operation| Operation::Group {
             group: format!("clients-{}", member / GROUP_MEMBERS_MAX),
             member: member.to_string(),
-            operation: GroupOperation::Join {
-                spec: MemberSpec {
-                    zone: format!("zone-{}", session.zone),
-                    meta: [("class".to_owned(), class)].into(),
-                    ..MemberSpec::at("")
-                },
-                predecessor: None,
-            },
+            operation,
         };
-        execute(&mut self.server, &mut client, join);
+        let join = GroupOperation::Join {
+            spec: MemberSpec {
+                zone: format!("zone-{}", session.zone),
+                meta: [("class".to_owned(), class)].into(),
+                ..MemberSpec::at("")
+            },
+            predecessor: None,
+        };
+        execute(&mut self.server, &mut client, of_member(join));
+        if self.can_hold {
+            let restart = GroupOperation::Report {
+                healthy: true,
+                restart_delay_ms: Some(RESTART_DELAY_MS_MAX),
+            };
+            execute(&mut self.server, &mut client, of_member(restart));
+        }
         let open = Open {
             session: index,
             member,
@@ -212,7 +229,6 @@ impl<'a> Leader<'a> {
             self.expiries.push(Expiry {
                 session: open.session,
                 at_ms: self.at_ms,
-                running_ms: self.running_ms,
                 silent_ms: self.running_ms - open.touched_ms,
                 led_ms: self.running_ms - self.elected_ms,
             });
@@ -271,7 +287,7 @@ mod tests {
             intervals = Vec::from_iter(assessment.samples.iter().map(|sample| sample.interval_ms));
             Vec::new()
         };
-        assert!(run(&trace, assess, |_, _, _| {}).is_empty());
+        assert!(run(&trace, false, assess, |_, _, _| {}).is_empty());
         assert_eq!(intervals, [2_000.0; 3]);
     }
 }

@@ -51,7 +51,7 @@ pub fn suspicion<D: FailureDetector>(trace: &Trace, policy: &D, range: (f64, f64
         policy.assess(assessment).into_iter().map(hold).collect()
     };
     let mut watcher = SuspicionWatcher::new(trace, range);
-    leader::run(trace, assess, |session, at_ms, verdict| {
+    leader::run(trace, true, assess, |session, at_ms, verdict| {
         watcher.judged(session, at_ms, verdict);
     });
     watcher.curve()
@@ -59,7 +59,12 @@ pub fn suspicion<D: FailureDetector>(trace: &Trace, policy: &D, range: (f64, f64
 
 /// Evaluates the expiry of sessions with a policy, within the kernel's bounds.
 pub fn expiries<D: FailureDetector>(trace: &Trace, policy: &D) -> Expiries {
-    let expiries = leader::run(trace, |assessment| policy.assess(assessment), |_, _, _| {});
+    let expiries = leader::run(
+        trace,
+        false,
+        |assessment| policy.assess(assessment),
+        |_, _, _| {},
+    );
     Expiries::measure(trace, &expiries)
 }
 

@@ -4,15 +4,16 @@
 //! - `subjects`: the leader's data on each session. `arrivals`: statistics of its heartbeats.
 //! - `tables`: a detector's input and output.
 //! - `suspects`: the suspicions in the records of group members.
-//! - `brake`: a limit for expiries when many sessions expire at once.
+//! - `outages`: evidence that a silence is the cluster's fault. `holds`: the delay of an expiry.
 //! - `comparison`: two detectors on the same question.
 //!
 //! All of it is in the memory of one leader, which never waits for an answer. The trials of failure
 //! detectors check its expiries against the limits.
 
 mod arrivals;
-mod brake;
 mod comparison;
+mod holds;
+mod outages;
 mod subjects;
 mod suspects;
 mod tables;
@@ -21,14 +22,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use folkmoot_proto::partition::PolicyConfig;
-use folkmoot_proto::{LogTime, SessionId, Tick, Zxid};
+use folkmoot_proto::{LogTime, ServerId, SessionId, Tick, Zxid};
 
 pub use self::arrivals::{Figures, History};
-pub use self::brake::{BRAKE_TIMEOUTS, Brake};
 pub(crate) use self::comparison::Differences;
 use self::comparison::Observed;
+pub use self::holds::CEILING_TIMEOUTS;
+use self::outages::Outages;
+pub(crate) use self::outages::REPORT_MS;
 pub(crate) use self::subjects::Arrival;
-use self::subjects::{DetectorVerdict, Subject, Subjects};
+use self::subjects::{Connection, DetectorVerdict, Subject, Subjects};
 pub(crate) use self::tables::Observer;
 use self::tables::{Row, State, Verdict};
 use crate::mutation::{self, Mutation};
@@ -38,9 +41,6 @@ use crate::state::{AppliedTxn, Notice, View};
 use crate::transaction::detectors;
 use crate::turn::Turn;
 
-/// Number of timeouts after which a failure detector can no longer delay the expiry of a silent
-/// session.
-pub const CEILING_TIMEOUTS: u64 = 3;
 /// Minimum interval between two questions to a failure detector, in milliseconds.
 pub const POLL_INTERVAL_MS: u64 = 100;
 
@@ -74,7 +74,7 @@ pub(crate) struct Detection {
     next_update: Tick,
     /// Recent expiries: the time on the active clock, and the zone.
     expiries: VecDeque<(Tick, String)>,
-    brake: Brake,
+    outages: Outages,
     /// The group whose next question is copied for a candidate.
     observed: Option<Observed>,
     standings: Arc<[DetectorStanding]>,
@@ -112,8 +112,14 @@ pub struct DetectorStanding {
 type Judged<'a> = (SessionId, &'a Subject);
 
 impl Detection {
-    pub(crate) fn attached(&mut self, session: SessionId, seen_at: Tick, timeout_ms: u32) {
-        self.subjects.attached(session, seen_at, timeout_ms);
+    /// Starts to observe a session without contact with its client, as at the start of a term.
+    pub(crate) fn inherited(&mut self, session: SessionId, at: (ServerId, Tick), timeout_ms: u32) {
+        self.subjects.attached(session, at, timeout_ms);
+    }
+
+    pub(crate) fn attached(&mut self, session: SessionId, at: (ServerId, Tick), timeout_ms: u32) {
+        self.contact(session, at, timeout_ms);
+        self.subjects.attached(session, at, timeout_ms);
     }
 
     pub(crate) fn touched(
@@ -123,16 +129,40 @@ impl Detection {
         seen_at: Tick,
         timeout_ms: u32,
     ) {
+        self.contact(session, (arrival.server, seen_at), timeout_ms);
         let subjects = &mut self.subjects;
         subjects.touched(session, arrival, seen_at, timeout_ms);
     }
 
-    pub(crate) fn stream_ended(&mut self, session: SessionId, by_client: bool) {
-        self.subjects.stream_ended(session, by_client);
+    fn contact(&mut self, session: SessionId, (server, at): (ServerId, Tick), timeout_ms: u32) {
+        let before = self.subjects.get(session).map(|subject| subject.seen_at);
+        self.outages.contact(server, (before, at), timeout_ms);
     }
 
-    pub(crate) fn brake(&mut self) -> &mut Brake {
-        &mut self.brake
+    /// Records that the stream of the session's attachment ended.
+    pub(crate) fn stream_ended(&mut self, session: SessionId, by_client: bool, active: Tick) {
+        let Some(subject) = self.subjects.get_mut(session) else {
+            return;
+        };
+        // Live clients also close a connection, if an outage has kept them waiting.
+        let has_given_up =
+            self.outages.affects(subject, active) && !mutation::is_on(Mutation::TrustLateClose);
+        subject.has_left = by_client && !has_given_up && !mutation::is_on(Mutation::IgnoreClose);
+        subject.connection = match by_client {
+            true => Connection::Closed,
+            false => Connection::Lost,
+        };
+    }
+
+    /// Records a message from the frontend of a server.
+    pub(crate) fn reported(&mut self, server: ServerId, active: Tick) {
+        self.outages.reported(server, active);
+    }
+
+    /// Records that the leader begins to work, after its election or a long pause.
+    pub(crate) fn resumed(&mut self, active: Tick) {
+        // Inherited sessions count as seen at this very time.
+        self.outages.resumed(Tick(active.0 + 1));
     }
 
     /// Forgets the sessions and detector choices of transactions after `base`, because the overlay
@@ -161,7 +191,6 @@ impl Detection {
     }
 
     pub(crate) fn expired(&mut self, session: SessionId, active: Tick) {
-        self.brake.expired(active.0 / 1000);
         let zone = self.subjects.get(session).map_or("", Subject::zone);
         if !zone.is_empty() {
             self.expiries.push_back((active, zone.to_owned()));
@@ -169,18 +198,6 @@ impl Detection {
                 self.expiries.pop_front();
             }
         }
-    }
-
-    /// Returns whether one of the session's detectors objects to its expiry.
-    pub(crate) fn is_held(&self, session: SessionId, now: Tick, active: Tick) -> bool {
-        let Some(subject) = self.subjects.get(session) else {
-            return false;
-        };
-        let objects = |detector: Zxid| {
-            let verdict = self.current_verdict(subject, detector, now);
-            verdict.is_some_and(|verdict| verdict.hold_until > active)
-        };
-        self.serving(subject).any(objects)
     }
 
     /// Returns the detectors of a session: those of its groups, or the default. Returns none while
@@ -299,15 +316,13 @@ impl Detection {
         detector: Zxid,
         (now, active): (Tick, Tick),
     ) -> Row<'a> {
-        let arrived = subject.arrived.map(|arrival| arrival.server);
         let record = view.session(session);
-        let server = arrived.or_else(|| record.map(|record| record.server));
         Row {
             session,
             subject,
             opened: record.map_or(LogTime::ZERO, |record| record.opened),
             state: self.state_of(subject, detector, now, active),
-            server: server.map_or(0, |server| server.0),
+            server: subject.server.0,
         }
     }
 

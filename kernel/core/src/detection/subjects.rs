@@ -42,10 +42,14 @@ pub(super) struct Subject {
     /// When the leader received that touch, or was elected, on the leader's active clock.
     pub(super) seen_at: Tick,
     pub(super) timeout_ms: u32,
+    /// The server to which it is attached.
+    pub(super) server: ServerId,
     /// The last arrival of a heartbeat at a server.
     pub(super) arrived: Option<Arrival>,
     /// The state of the connection to its client.
     pub(super) connection: Connection,
+    /// Whether its client closed the connection while there was no outage (rule R53).
+    pub(super) has_left: bool,
     /// The intervals between its touches.
     pub(super) history: History,
     /// Its groups, zone and class, as last read.
@@ -118,11 +122,12 @@ pub(super) struct SuspicionState {
 }
 
 impl Subjects {
-    /// Records that the session was opened or attached, or that this term began. `seen_at` is a
-    /// time of the leader's active clock.
-    pub(super) fn attached(&mut self, session: SessionId, seen_at: Tick, timeout_ms: u32) {
+    /// Records that the session was opened or attached, or that this term began. `at` is its
+    /// server, and a time of the leader's active clock.
+    pub(super) fn attached(&mut self, session: SessionId, at: (ServerId, Tick), timeout_ms: u32) {
         let touch = self.get(session).map(|subject| subject.touch);
-        let subject = self.contact(session, seen_at, timeout_ms);
+        let subject = self.contact(session, at, timeout_ms);
+        subject.has_left = false;
         if let Some(touch) = touch {
             // The session was known, so this is an attachment.
             subject.connection = Connection::Open;
@@ -132,14 +137,21 @@ impl Subjects {
         }
     }
 
-    fn contact(&mut self, session: SessionId, seen_at: Tick, timeout_ms: u32) -> &mut Subject {
+    fn contact(
+        &mut self,
+        session: SessionId,
+        (server, seen_at): (ServerId, Tick),
+        timeout_ms: u32,
+    ) -> &mut Subject {
         self.touches += 1;
         let new = || Subject {
             touch: 0,
             seen_at,
             timeout_ms,
+            server,
             arrived: None,
             connection: Connection::Unknown,
+            has_left: false,
             history: History::default(),
             placement: None,
             stale: true,
@@ -150,6 +162,7 @@ impl Subjects {
         subject.touch = self.touches;
         subject.seen_at = subject.seen_at.max(seen_at);
         subject.timeout_ms = timeout_ms;
+        subject.server = server;
         subject
     }
 
@@ -163,7 +176,7 @@ impl Subjects {
         seen_at: Tick,
         timeout_ms: u32,
     ) {
-        let subject = self.contact(session, seen_at, timeout_ms);
+        let subject = self.contact(session, (arrival.server, seen_at), timeout_ms);
         // A closed connection stays closed: the touch was sent before it ended.
         if subject.connection == Connection::Unknown {
             subject.connection = Connection::Open;
@@ -178,16 +191,6 @@ impl Subjects {
             let longest_ms = CEILING_TIMEOUTS * u64::from(timeout_ms);
             let interval_ms = arrival.at.millis_since(before.at).min(longest_ms);
             subject.history.add(interval_ms as f64);
-        }
-    }
-
-    /// Records that the stream of the session's attachment ended.
-    pub(super) fn stream_ended(&mut self, session: SessionId, by_client: bool) {
-        if let Some(subject) = self.get_mut(session) {
-            subject.connection = match by_client {
-                true => Connection::Closed,
-                false => Connection::Lost,
-            };
         }
     }
 

@@ -2,6 +2,8 @@
 
 use folkmoot_proto::{LogTime, Tick};
 
+use crate::mutation::{self, Mutation};
+
 /// The log clock (rule R9): the last applied log time, plus the leader's monotonic time since its
 /// first apply of the term. It stands still while there is no leader, so that a change of leader
 /// never shortens a duration. It is independent of wall clocks.
@@ -105,12 +107,18 @@ impl ActiveClock {
         self.active
     }
 
-    /// Advances the clock to a time of the monotonic clock.
-    pub(super) fn advance(&mut self, now: Tick) {
+    /// Advances the clock to a time of the monotonic clock. Returns the milliseconds since the last
+    /// one.
+    pub(super) fn advance(&mut self, now: Tick) -> u64 {
         let gap = now.0.saturating_sub(self.seen.0);
-        self.active = Tick(self.active.0.saturating_add(gap.min(PULSE_MS * 1000)));
+        let counted = match mutation::is_on(Mutation::PauseAgesSessions) {
+            true => gap,
+            false => gap.min(PULSE_MS * 1000),
+        };
+        self.active = Tick(self.active.0.saturating_add(counted));
         self.seen = self.seen.max(now);
         self.health.record_interval(gap / 1000, self.active);
+        gap / 1000
     }
 }
 

@@ -113,7 +113,7 @@ fn not_suspected(leader: &mut Leader) -> Result<(), String> {
     }
 }
 
-/// A session that a detector holds expires at the ceiling, three timeouts after its last heartbeat.
+/// While no client is heard, a detector can hold a session up to the ceiling: three timeouts.
 pub(super) fn no_hold_goes_past_the_ceiling() -> Result<(), String> {
     let (mut leader, client) = watched()?;
     pass(&mut leader, 25_000)?;
@@ -167,22 +167,30 @@ pub(super) fn a_later_term_voids_a_verdict() -> Result<(), String> {
     not_suspected(&mut leader)
 }
 
-/// When many sessions fall silent together, their clients have probably not all crashed: only a few
-/// sessions expire at the same time.
-pub(super) fn mass_expiry_is_limited() -> Result<(), String> {
-    let mut leader = Leader::new()?;
-    for name in 1..=100 {
-        leader.open(name)?;
+/// No detector keeps a dead client while its server has live ones, unless it has announced a restart.
+pub(super) fn a_detector_does_not_hold_the_dead() -> Result<(), String> {
+    for restart_delay_ms in [None, Some(20_000)] {
+        let (mut leader, mut client) = watched()?;
+        let report = Operation::Group {
+            group: GROUP.to_owned(),
+            member: "a".to_owned(),
+            operation: GroupOperation::Report {
+                healthy: true,
+                restart_delay_ms,
+            },
+        };
+        let reply = leader.call(&mut client, report)?;
+        reply.map_err(|refusal| refusal.to_string())?;
+        let live = leader.open(2)?;
+        let held_ms = restart_delay_ms.unwrap_or(10_000);
+        for passed_ms in (500..=held_ms + 500).step_by(500) {
+            leader.heartbeat(&live, passed_ms);
+            pass(&mut leader, 500)?;
+            let is_open = leader.execution.state().session(client.session).is_some();
+            if passed_ms != held_ms && is_open != (passed_ms < held_ms) {
+                return Err(format!("open after {passed_ms} of {held_ms} ms: {is_open}"));
+            }
+        }
     }
-    leader.pass(10_500)?;
-    let left = leader.execution.state().sessions().len();
-    if left < 80 {
-        return Err(format!("only {left} of 100 sessions are left"));
-    }
-    // The brake delays an expiry to five timeouts at most.
-    leader.pass(40_000)?;
-    match leader.execution.state().sessions().len() {
-        0 => Ok(()),
-        left => Err(format!("the brake still holds {left} sessions")),
-    }
+    Ok(())
 }

@@ -26,7 +26,7 @@ use folkmoot_proto::{
 use crate::runtime::{Known, NativeRuntime, examine, installation};
 use crate::world::bootstrap_with;
 
-const TIMEOUT_MS: u32 = 10_000;
+pub(super) const TIMEOUT_MS: u32 = 10_000;
 
 /// A leader that has applied its own first entry.
 pub(super) struct Leader {
@@ -233,6 +233,12 @@ impl Leader {
         Ok(())
     }
 
+    /// Stops the leader's process for a time.
+    pub(super) fn pause(&mut self, millis: u64) {
+        self.now.tick = self.now.tick.plus_millis(millis);
+        self.now.wall.0 += millis;
+    }
+
     fn carry_out(&mut self, action: ExecutionAction) -> Result<(), String> {
         match action {
             ExecutionAction::Propose { batch } if self.holds_proposals => {
@@ -279,6 +285,10 @@ impl Leader {
             stream,
             frame,
         };
+        self.execution.handle_client(self.now, event);
+    }
+
+    pub(super) fn client_event(&mut self, event: ClientEvent) {
         self.execution.handle_client(self.now, event);
     }
 
@@ -456,7 +466,7 @@ impl Leader {
     }
 }
 
-fn secret_of(name: u32) -> SessionSecret {
+pub(super) fn secret_of(name: u32) -> SessionSecret {
     let mut secret = [1; 32];
     secret[..4].copy_from_slice(&name.to_le_bytes());
     SessionSecret(secret)

@@ -37,6 +37,7 @@ use super::context::Context;
 use super::listener::Subscriptions;
 use super::watch::BufferFull;
 use super::{ClientEvent, ConnectionId, ExecutionAction, StreamId, Watches};
+use crate::detection::REPORT_MS;
 use crate::mutation::{self, Mutation};
 use crate::state::{State, View};
 
@@ -60,6 +61,8 @@ pub(super) struct Frontend {
     pub(super) subscriptions: Subscriptions,
     /// The next run of the periodic work.
     next_round: Tick,
+    /// The next report to the leader; none without a leader, or without sessions in the cluster.
+    next_report: Option<Tick>,
 }
 
 impl Frontend {
@@ -78,6 +81,7 @@ impl Frontend {
             maps: MapWatches::default(),
             subscriptions: Subscriptions::default(),
             next_round: now,
+            next_report: None,
         }
     }
 
@@ -332,13 +336,26 @@ impl Frontend {
             self.end_idle_snapshots(cx);
             self.mark_watches(cx);
         }
+        self.report(cx);
         self.ask_for_new_reads(cx);
         self.pump_watches(cx)
     }
 
+    /// Lets the leader distinguish silent clients from a silent server (rule R53).
+    fn report(&mut self, cx: &mut Context) {
+        let is_needed = self.known_leader.is_some() && cx.state().counters().sessions > 0;
+        if !is_needed || mutation::is_on(Mutation::NoReports) {
+            self.next_report = None;
+        } else if self.next_report.is_none_or(|due| due <= cx.tick()) {
+            self.next_report = Some(cx.tick().plus_millis(REPORT_MS));
+            self.send_to_leader(cx, LeaderMessage::REPORT);
+        }
+    }
+
     /// Returns when `step` is due if no input arrives before.
     pub(super) fn timeout(&self) -> Option<Tick> {
-        (!self.streams.is_empty()).then_some(self.next_round)
+        let round = (!self.streams.is_empty()).then_some(self.next_round);
+        round.into_iter().chain(self.next_report).min()
     }
 
     /// Returns the number of reads that are checked after each entry.

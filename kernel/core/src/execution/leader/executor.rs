@@ -72,9 +72,9 @@ impl Executor {
     }
 
     /// Advances the clock of session deadlines. This happens with every input, so that a longer gap
-    /// means that this process was stalled.
-    pub(super) fn advance_clock(&mut self, now: Tick) {
-        self.active.advance(now);
+    /// means that this process was stalled. Returns the gap in milliseconds.
+    pub(super) fn advance_clock(&mut self, now: Tick) -> u64 {
+        self.active.advance(now)
     }
 
     /// Returns the time on the clock of session deadlines.

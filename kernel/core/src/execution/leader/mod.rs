@@ -92,6 +92,9 @@ pub(in crate::execution) struct Leader {
     examinations: Examinations,
 }
 
+/// The length of a pause of this process after which clients may have left it, in milliseconds.
+const LONG_PAUSE_MS: u64 = 1_000;
+
 /// A stream that asks for a session, and its server.
 type Attempt = (ServerId, AttachAttempt);
 
@@ -144,7 +147,9 @@ impl Leader {
 
     /// Advances the clock of session deadlines to the time of an input.
     pub(in crate::execution) fn advance_clock(&mut self, now: Tick) {
-        self.executor.advance_clock(now);
+        if self.executor.advance_clock(now) >= LONG_PAUSE_MS {
+            self.detection.resumed(self.executor.active());
+        }
     }
 
     /// Returns the number of sessions with remembered streams or rewinds.
@@ -177,6 +182,7 @@ impl Leader {
         from: ServerId,
         message: LeaderMessage,
     ) {
+        self.detection.reported(from, self.executor.active());
         match message {
             LeaderMessage::OpenSession {
                 secret,
@@ -227,6 +233,7 @@ impl Leader {
                     self.enqueue(cx, QueuedCommand::Request { sender, request });
                 }
             }
+            LeaderMessage::Touch { .. } if message == LeaderMessage::REPORT => {}
             LeaderMessage::Touch {
                 sequence,
                 arrived,
@@ -248,7 +255,8 @@ impl Leader {
                 // The session may have been attached again since.
                 let attached = cx.overlay().session(session).map(|open| open.epoch);
                 if attached == Some(epoch) {
-                    self.detection.stream_ended(session, by_client);
+                    let active = self.executor.active();
+                    self.detection.stream_ended(session, by_client, active);
                 }
             }
             LeaderMessage::Loads {
@@ -341,7 +349,7 @@ impl Leader {
         self.lives.run(&mut turn, wall_time, check_ms);
         self.publish_servers(cx);
         self.detect(cx);
-        self.expire_sessions(cx);
+        let expiry_ready = self.expire_sessions(cx);
         let mut turn = LeaderTurn::new(cx, &mut self.executor);
         self.policy_requests
             .run(&mut turn, &self.maps, self.shadow.ticket());
@@ -355,7 +363,7 @@ impl Leader {
         self.usage.publish(&self.health, cx.tick());
         let event_ready = self.next_event_mount(cx, plugins).is_some() || self.maps.are_ready();
         let request_ready = !self.queue.is_empty() && self.executor.may_execute_requests(cx);
-        let has_own_work = event_ready || self.lives.is_searching();
+        let has_own_work = event_ready || expiry_ready || self.lives.is_searching();
         (has_own_work && self.executor.may_execute(cx)) || request_ready
     }
 
@@ -449,6 +457,7 @@ impl Leader {
 
     pub(in crate::execution) fn start_clocks(&mut self, cx: &mut Context) {
         self.executor.start_clock(cx);
+        self.detection.resumed(self.executor.active());
         self.arm_all(cx);
         self.examinations.examine_sealed(cx);
     }

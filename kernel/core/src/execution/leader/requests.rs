@@ -164,7 +164,8 @@ impl Leader {
         // An attachment extends no lease, and a client without acknowledgements tries server after
         // server (rule R49).
         if !self.is_cut_off(cx, session) || mutation::is_on(Mutation::RevokedAttachExtends) {
-            self.arm_deadline(session, timeout_ms);
+            let (server, _) = attempt;
+            self.arm_deadline(session, server, timeout_ms);
         }
         self.remember(session, attempt);
     }

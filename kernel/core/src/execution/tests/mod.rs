@@ -30,6 +30,7 @@ mod r28_streams;
 mod r43_detectors;
 mod r49_r50_revocations;
 mod r51_memory;
+mod r53_outages;
 mod random;
 mod recordings;
 mod shadow;

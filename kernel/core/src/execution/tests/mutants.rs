@@ -3,7 +3,7 @@
 use super::partitions::{moves, plans, updates};
 use super::{
     bounds, r01_r09_log as log, r10_r13_waits as waits, r14_r16_sessions as sessions,
-    r16_expiry_under_load as load, r28_streams, r43_detectors::verdicts,
+    r16_expiry_under_load as load, r28_streams, r43_detectors::verdicts, r53_outages as outages,
 };
 use crate::mutation::{Mutation, finds};
 
@@ -164,7 +164,14 @@ const TESTS: &[(Mutation, fn())] = &[
         Mutation::HoldPastCeiling,
         verdicts::r43_a_session_is_held_up_to_the_ceiling,
     ),
-    (Mutation::NoBrake, verdicts::r43_mass_expiry_is_limited),
+    (
+        Mutation::NoReports,
+        outages::r53_sessions_expire_on_time_if_their_server_reports,
+    ),
+    (
+        Mutation::IgnoreAbsentServer,
+        outages::r53_sessions_wait_for_a_server_that_is_cut_off,
+    ),
     (
         Mutation::AnswersOvertakeWatches,
         r28_streams::r28_a_grant_follows_the_events_that_a_resumed_watch_missed,

@@ -164,40 +164,12 @@ fn touch_of(question: &Question, client: &Client) -> u64 {
 }
 
 #[test]
-pub(in crate::execution::tests) fn r43_mass_expiry_is_limited() {
-    let mut watched = Watched::without_choice();
-    for _ in 0..99 {
-        watched.open(1_000);
-    }
-    let all = watched.sessions();
-    watched.cluster.pass_ms(1_500);
-    let left = watched.sessions();
-    assert!(
-        (80..=84).contains(&left),
-        "a fifth of {all} can expire, {left} remain"
-    );
-    watched.cluster.pass_ms(3_000);
-    assert_eq!(watched.sessions(), left);
-    watched.cluster.pass_ms(2_000);
-    assert_eq!(watched.sessions(), 1, "the brake has a limit of its own");
-}
-
-#[test]
-fn r43_a_few_sessions_can_expire_together() {
-    let mut watched = Watched::without_choice();
-    for _ in 0..16 {
-        watched.open(1_000);
-    }
-    watched.cluster.pass_ms(1_500);
-    assert_eq!(watched.sessions(), 1);
-}
-
-#[test]
 fn r43_held_sessions_do_not_delay_others() {
     let mut watched = Watched::new();
     let held: Vec<_> = (0..80).map(|_| watched.open(1_000)).collect();
     let last_held = held.last().expect("some").session.0;
-    let silent = watched.open(1_100);
+    // Its server has a live client, so that no outage holds it.
+    let silent = watched.cluster.open_for(server(1), 1_100);
     let hold_old =
         |call: &PolicyCall| verdicts(call, |row| (row.key <= last_held).then_some((true, 500)));
     watched.pass(1_300, hold_old);
