@@ -4,7 +4,7 @@
 use folkmoot_client_core::WatchError;
 use folkmoot_proto::PathError;
 use folkmoot_proto::client::{Guard, Operation, Query, ReadRefusal, WatchEnd, request_bytes};
-use folkmoot_proto::limits::{GUARDS_MAX, PATH_BYTES_MAX, REQUEST_BYTES_MAX};
+use folkmoot_proto::limits::{GUARDS_MAX, PATH_BYTES_MAX, REQUEST_BYTES_MAX, SHORT_PATH_BYTES_MAX};
 use folkmoot_proto::reply::Refusal;
 
 /// Rejects a request that a server would refuse by closing the stream.
@@ -44,7 +44,7 @@ fn check_length(path: &str) -> Result<(), (String, PathError)> {
     if path.len() <= PATH_BYTES_MAX {
         return Ok(());
     }
-    let cut = path.floor_char_boundary(PATH_BYTES_MAX);
+    let cut = path.floor_char_boundary(SHORT_PATH_BYTES_MAX);
     let begin = path.get(..cut).unwrap_or_default();
     Err((format!("{begin}…"), PathError::TooLong))
 }
@@ -200,7 +200,7 @@ mod tests {
         let mut refused = vec![request(&Operation::Sync, &[guard])];
         let deletion = TreeOperation::delete(long(), None).into();
         refused.push(request(&deletion, &[]));
-        let path = format!("{}…", "é".repeat(PATH_BYTES_MAX / 2));
+        let path = format!("{}…", "é".repeat(SHORT_PATH_BYTES_MAX / 2));
         let error = PathError::TooLong;
         for refused in refused {
             let (path, error) = (path.clone(), error.clone());

@@ -39,7 +39,7 @@ use crate::session::state::StateChanges;
 ///   than what the session has seen. They do not wait for calls that wait in the cluster, such as
 ///   `acquire` on a held lock.
 ///
-/// Limits are 1,024 bytes for a path, 16 guards for a request and, by default, 1 MiB for a value
+/// Limits are 32 KiB for a path, 16 guards for a request and, by default, 1 MiB for a value
 /// and 4 MiB for a transaction. A larger request is refused with an error that names the limit.
 ///
 /// ```no_run

@@ -7,8 +7,8 @@ use folkmoot_proto::reply::TreeOutcome;
 use crate::session::numbered;
 
 /// Operations that take effect together, or not at all. Each operation sees the effects of those
-/// before it. Guards are checked before the first operation. A transaction can have at most 1,024
-/// operations.
+/// before it. Guards are checked before the first operation. A transaction can have at most 32,768
+/// operations, with 4 MiB.
 ///
 /// ```no_run
 /// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {

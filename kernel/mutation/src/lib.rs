@@ -164,6 +164,10 @@ mutations! {
     CallLoading = "R31",
     /// A session can own more than fits into the entry that closes it.
     EphemeralsUncapped = "R32",
+    /// A session ends in one transaction, however many nodes it has.
+    SessionEndsAtOnce = "R32",
+    /// A session whose end has begun can be attached again.
+    AttachEnding = "R32",
     /// Uploads without progress are never dropped.
     UploadsStay = "R31",
     /// A live member owns the partitions of its former incarnation.

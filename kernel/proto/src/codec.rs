@@ -161,6 +161,12 @@ pub fn put_number(out: &mut Vec<u8>, mut number: u64) {
     out.push(number as u8);
 }
 
+/// Returns the number of bytes that [`put_number`] appends.
+#[must_use]
+pub fn number_bytes(number: u64) -> usize {
+    (number | 1).ilog2() as usize / 7 + 1
+}
+
 /// Appends a byte string in the encoding of [`Input::byte_string`].
 pub fn put_byte_string(out: &mut Vec<u8>, bytes: &[u8]) {
     put_number(out, bytes.len() as u64);

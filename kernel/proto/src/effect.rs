@@ -58,7 +58,7 @@ pub enum Effect {
         server: ServerId,
     },
     /// Deletes a session, with its replies, completions, subscriptions and unsealed uploads.
-    /// Earlier effects of the same transaction delete its ephemeral nodes and end its waits.
+    /// Earlier effects delete its ephemeral nodes and end its waits.
     CloseSession {
         session: SessionId,
         /// Whether the session expired; otherwise its client closed it.
@@ -221,7 +221,24 @@ pub enum Effect {
     NameOpener {
         process: Box<ClientProcess>,
     },
+    /// Begins the end of a session whose ephemeral nodes do not fit into one transaction (rule R32).
+    /// Its epoch rises, and it is never attached again. Since feature level 2.
+    BeginSessionEnd {
+        session: SessionId,
+        end: SessionEnd,
+    },
 }
+
+/// How a session ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SessionEnd {
+    /// Whether the session expired; otherwise a client closed it.
+    pub expired: bool,
+    /// The session's own request to close it. The transaction that closes the session answers it.
+    pub request: Option<RequestId>,
+}
+
+crate::compact_struct!(SessionEnd { expired, request });
 
 /// An event for the plugin of a mount (rule R12).
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -314,6 +331,7 @@ crate::compact_enum!(Effect {
     31 = PutMap { map, record, names },
     32 = SetAttributes { path, attributes },
     33 = NameOpener { process },
+    34 = BeginSessionEnd { session, end },
 });
 
 crate::compact_enum!(MountEvent {

@@ -2,16 +2,28 @@
 //! fixed when a cluster is created, and clients read them from `/folkmoot/limits`. The others are
 //! part of the protocol.
 
-/// Bytes in a path, so that its key fits into one page of an index.
-pub const PATH_BYTES_MAX: usize = 1024;
-/// Bytes in a component of a path.
-pub const NAME_BYTES_MAX: usize = 255;
-/// Components in a path.
-pub const PATH_DEPTH_MAX: usize = 32;
-/// Entries in an access control list.
-pub const ACL_ENTRIES_MAX: usize = 100;
-/// Operations in a `multi`.
-pub const MULTI_OPERATIONS_MAX: usize = 1024;
+/// Bytes in a path, so that it fits into a key of a checkpoint, and into a chunk of a listing.
+pub const PATH_BYTES_MAX: usize = 32 * 1024;
+/// Bytes in a component of a path. Only the length of the path limits it.
+pub const NAME_BYTES_MAX: usize = PATH_BYTES_MAX - 1;
+/// Components in a path. Only the length of the path limits them.
+pub const PATH_DEPTH_MAX: usize = PATH_BYTES_MAX / 2;
+/// Bytes in a [short path](crate::NodePath::is_short).
+pub const SHORT_PATH_BYTES_MAX: usize = 1024;
+/// Bytes in a component of a short path, and in the name of a timer or a component.
+pub const SHORT_NAME_BYTES_MAX: usize = 255;
+/// Components in a short path.
+pub const SHORT_PATH_DEPTH_MAX: usize = 32;
+/// Entries in an access control list: more than a request of 1 MiB can have.
+pub const ACL_ENTRIES_MAX: usize = 64 * 1024;
+/// Operations in a `multi`: more than ZooKeeper's protocol can put into 1 MiB.
+pub const MULTI_OPERATIONS_MAX: usize = 64 * 1024;
+/// Bytes in a value that a ZooKeeper client writes, unless [`Limits::value_bytes_max`] is higher, or
+/// below its default. The gateway's limit for requests usually applies first.
+pub const ZOOKEEPER_VALUE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Ephemeral nodes of a ZooKeeper client's session, unless [`Limits::session_ephemerals_max`] is
+/// below its default.
+pub const ZOOKEEPER_EPHEMERALS_MAX: usize = 1_000_000;
 /// Guards in a request.
 pub const GUARDS_MAX: usize = 16;
 /// Bytes of payload after which a batch is closed. A larger transaction gets a batch of its own.
@@ -28,7 +40,8 @@ pub const REQUEST_BYTES_MAX: usize = FRAME_BYTES_MAX - FRAME_ENVELOPE_BYTES;
 pub const CHUNK_BYTES_MAX: usize = 64 * 1024;
 /// Bytes in the name of a plugin's operation.
 pub const OPERATION_NAME_BYTES_MAX: usize = 128;
-/// Effects in a transaction. The end of a session always fits (rule R32).
+/// Effects in a transaction, except that of a ZooKeeper client. The end of a native session always
+/// fits (rule R32).
 pub const TXN_EFFECTS_MAX: usize = 32 * 1024;
 
 /// The minimum size of a log segment. An entry must fit into one segment, and the largest

@@ -2,7 +2,9 @@
 
 use core::fmt;
 
-use crate::limits::{NAME_BYTES_MAX, PATH_BYTES_MAX, PATH_DEPTH_MAX};
+use crate::limits::{
+    PATH_BYTES_MAX, SHORT_NAME_BYTES_MAX, SHORT_PATH_BYTES_MAX, SHORT_PATH_DEPTH_MAX,
+};
 
 /// A valid, absolute path such as `/` or `/a/b`. It has no empty, `.` or `..` components, no
 /// control characters and no trailing slash. The rules are those of ZooKeeper.
@@ -23,9 +25,7 @@ pub enum PathError {
     RelativeComponent,
     #[error("a path must not contain control characters")]
     ControlCharacter,
-    #[error(
-        "a path can have at most {PATH_BYTES_MAX} bytes, and {PATH_DEPTH_MAX} components of {NAME_BYTES_MAX} bytes each"
-    )]
+    #[error("a path can have at most {PATH_BYTES_MAX} bytes")]
     TooLong,
 }
 
@@ -50,15 +50,17 @@ impl NodePath {
         if rest.is_empty() {
             return Ok(());
         }
-        let mut depth = 0;
-        for name in names(rest) {
-            check_name(name)?;
-            depth += 1;
-        }
-        if depth > PATH_DEPTH_MAX {
-            return Err(PathError::TooLong);
-        }
-        Ok(())
+        names(rest).try_for_each(check_name)
+    }
+
+    /// Returns whether the path has at most 1,024 bytes, and 32 components of 255 bytes each.
+    /// Mounts and the nodes that plugins create have such paths. Below feature level 2, all nodes
+    /// do.
+    #[must_use]
+    pub fn is_short(&self) -> bool {
+        self.0.len() <= SHORT_PATH_BYTES_MAX
+            && names(&self.0).count() <= SHORT_PATH_DEPTH_MAX + 1
+            && names(&self.0).all(|name| name.len() <= SHORT_NAME_BYTES_MAX)
     }
 
     #[must_use]
@@ -151,7 +153,6 @@ fn check_name(name: &[u8]) -> Result<(), PathError> {
     match name {
         b"" => Err(PathError::EmptyComponent),
         b"." | b".." => Err(PathError::RelativeComponent),
-        _ if name.len() > NAME_BYTES_MAX => Err(PathError::TooLong),
         _ if name.iter().all(is_printable) => Ok(()),
         _ if String::from_utf8_lossy(name).contains(char::is_control) => {
             Err(PathError::ControlCharacter)
@@ -211,24 +212,23 @@ mod tests {
 
     #[test]
     fn limits_hold_at_the_cap_and_one_above() {
-        let name = "n".repeat(NAME_BYTES_MAX);
-        assert!(NodePath::parse(&format!("/{name}")).is_ok());
-        assert_eq!(
-            NodePath::parse(&format!("/{name}n")),
-            Err(PathError::TooLong)
-        );
-        assert!(NodePath::parse(&"/d".repeat(PATH_DEPTH_MAX)).is_ok());
-        assert_eq!(
-            NodePath::parse(&"/d".repeat(PATH_DEPTH_MAX + 1)),
-            Err(PathError::TooLong)
-        );
-        let long = format!("/{}", [name.as_str(); 4].join("/"));
-        assert_eq!(long.len(), PATH_BYTES_MAX);
-        assert!(NodePath::parse(&long).is_ok());
-        assert_eq!(
-            NodePath::parse(&format!("{long}/n")),
-            Err(PathError::TooLong)
-        );
+        use crate::limits::{NAME_BYTES_MAX, PATH_DEPTH_MAX};
+        let name = |bytes| format!("/{}", "n".repeat(bytes));
+        let is_short = |text: String| NodePath::parse(&text).map(|path| path.is_short());
+        assert_eq!(is_short(name(NAME_BYTES_MAX)), Ok(false));
+        assert_eq!(is_short(name(NAME_BYTES_MAX + 1)), Err(PathError::TooLong));
+        assert_eq!(is_short("/d".repeat(PATH_DEPTH_MAX)), Ok(false));
+        let too_deep = "/d".repeat(PATH_DEPTH_MAX + 1);
+        assert_eq!(is_short(too_deep), Err(PathError::TooLong));
+
+        assert_eq!(is_short(name(SHORT_NAME_BYTES_MAX)), Ok(true));
+        assert_eq!(is_short(name(SHORT_NAME_BYTES_MAX + 1)), Ok(false));
+        assert_eq!(is_short("/d".repeat(SHORT_PATH_DEPTH_MAX)), Ok(true));
+        assert_eq!(is_short("/d".repeat(SHORT_PATH_DEPTH_MAX + 1)), Ok(false));
+        let longest = name(SHORT_NAME_BYTES_MAX).repeat(4);
+        assert_eq!(longest.len(), SHORT_PATH_BYTES_MAX);
+        assert_eq!(is_short(format!("{longest}/n")), Ok(false));
+        assert_eq!(is_short(longest), Ok(true));
     }
 
     #[test]

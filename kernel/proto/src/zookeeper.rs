@@ -320,7 +320,7 @@ impl WriteOperation {
             Self::Delete { path, .. }
             | Self::Check { path, .. }
             | Self::CountChildren { path, .. } => path.len(),
-            Self::Refused(_) => 0,
+            Self::Refused(refusal) => refusal.to_compact().len(),
         }
     }
 }

@@ -281,6 +281,13 @@ fn every_effect() -> Vec<Effect> {
     effects.extend([
         Effect::QueueEvent { mount, event },
         Effect::NameOpener { process },
+        Effect::BeginSessionEnd {
+            session: SessionId(300),
+            end: folkmoot_proto::effect::SessionEnd {
+                expired: false,
+                request: Some(RequestId(9)),
+            },
+        },
     ]);
     effects
 }

@@ -309,7 +309,7 @@ fn changed_parent(change: &NodeChange) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use folkmoot_core::state::ChangedAcls;
+    use folkmoot_core::state::{ChangedAcls, SharedAcl};
     use folkmoot_proto::zookeeper::Identity;
 
     use super::*;
@@ -388,9 +388,13 @@ mod tests {
             permissions: 31,
             identity: Identity::new("digest", "cid:x"),
         };
+        let attributes = folkmoot_proto::zookeeper::Attributes {
+            acl: vec![entry],
+            ..Default::default()
+        };
         change.acls = Some(Box::new(ChangedAcls {
-            node: Vec::new(),
-            parent: vec![entry],
+            node: SharedAcl(None),
+            parent: SharedAcl(Some(attributes.into())),
         }));
         let may_read = |_, acl: &[AclEntry]| acl.is_empty();
         let events = watches.fire(&change, may_read);

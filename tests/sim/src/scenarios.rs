@@ -82,6 +82,7 @@ pub const ALL: &[Scenario] = scenarios! {
     "R16" => client::a_lease_counts_from_sending,
     "R47" => sessions::a_restored_cluster_has_other_secrets,
     "R32" => sessions::a_sessions_end_fits_one_entry,
+    "R32" => sessions::a_large_session_ends_in_steps,
     "R29" => watches::progress_does_not_overtake_history,
     "R30" => watches::a_watch_resumes_where_history_begins,
     "R35" => maps::a_partition_lease_waits_for_map_updates,

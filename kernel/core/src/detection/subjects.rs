@@ -330,7 +330,7 @@ fn member_record(view: &impl View, group: &str, member: &str) -> Option<MemberRe
 
 fn read_placement(view: &impl View, session: SessionId) -> Placement {
     let mut placement = Placement::default();
-    for path in view.ephemerals(session) {
+    for path in view.memberships(session) {
         let Some((group, member)) = member_of_live_path(&path) else {
             continue;
         };

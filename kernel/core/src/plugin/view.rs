@@ -3,7 +3,7 @@
 use folkmoot_proto::batch::Completion;
 use folkmoot_proto::client::Stat;
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::limits::NAME_BYTES_MAX;
+use folkmoot_proto::limits::SHORT_NAME_BYTES_MAX;
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{LogTime, MountId, NodePath, SessionId, Ticket, Zxid};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -245,7 +245,7 @@ impl TxnView {
         let limits = self.0.draft.view().limits();
         let timers_max = usize::try_from(limits.mount_timers_max).unwrap_or(usize::MAX);
         let payload_max = usize::try_from(limits.value_bytes_max).unwrap_or(usize::MAX);
-        if name.len() > NAME_BYTES_MAX || payload.len() > payload_max {
+        if name.len() > SHORT_NAME_BYTES_MAX || payload.len() > payload_max {
             return Err(TreeError::TooLarge {
                 what: "bytes per timer",
             });
@@ -316,20 +316,18 @@ impl TxnView {
     }
 
     /// Like [`TxnView::absolute`], for the prefix of a sequential node, whose last component can be
-    /// empty.
+    /// empty. A recipe can use the long paths of clients, but creates only short ones: it can rely
+    /// on this to limit the names that its callers choose.
     fn absolute_prefix(&self, relative: &str, sequential: bool) -> Result<String, TreeError> {
+        const FIRST_NUMBER: &str = "00000000000000000000";
         if relative.is_empty() || relative.starts_with('/') {
             return Err(TreeError::BadPath);
         }
-        if !sequential {
-            return Ok(self.absolute(relative)?.to_string());
-        }
-        let sample = self.absolute(&format!("{relative}0"))?;
-        Ok(sample
-            .as_str()
-            .strip_suffix('0')
-            .unwrap_or_default()
-            .to_owned())
+        let number = if sequential { FIRST_NUMBER } else { "" };
+        let sample = self.absolute(&format!("{relative}{number}"))?;
+        let prefix = sample.as_str().strip_suffix(number);
+        let prefix = prefix.filter(|_| sample.is_short());
+        prefix.map(str::to_owned).ok_or(TreeError::BadPath)
     }
 }
 

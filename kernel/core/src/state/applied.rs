@@ -1,10 +1,13 @@
 //! The results of applied transactions, for streams, watches and plugins.
 
+use core::ops::Deref;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use folkmoot_proto::batch::{Completion, Origin};
 use folkmoot_proto::client::ChangeKind;
 use folkmoot_proto::partition::PartitionId;
-use folkmoot_proto::zookeeper::AclEntry;
+use folkmoot_proto::zookeeper::{AclEntry, Attributes};
 use folkmoot_proto::{
     ConnEpoch, Digest, LogTime, MapId, MountId, ServerId, SessionId, WallTime, Zxid,
 };
@@ -40,8 +43,20 @@ pub struct NodeChange {
 /// The access control lists that apply to a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangedAcls {
-    pub node: Vec<AclEntry>,
-    pub parent: Vec<AclEntry>,
+    pub node: SharedAcl,
+    pub parent: SharedAcl,
+}
+
+/// An access control list that is not copied: thousands of changes can have the same parent.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SharedAcl(pub Option<Arc<Attributes>>);
+
+impl Deref for SharedAcl {
+    type Target = [AclEntry];
+
+    fn deref(&self) -> &[AclEntry] {
+        self.0.as_ref().map_or(&[], |attributes| &attributes.acl)
+    }
 }
 
 /// A change that a server acts on, in addition to replies and watches.

@@ -15,6 +15,9 @@ use super::view::View;
 pub const FEATURE_LEVEL: u32 = 2;
 /// The level that adds revocations, the processes of sessions, and the event about changed nodes.
 pub(crate) const LEVEL_OF_REVOCATIONS: u32 = 2;
+/// The level that adds long paths, the limits for ZooKeeper's clients, and sessions that end in
+/// steps.
+pub(crate) const LEVEL_OF_LARGE_WRITES: u32 = 2;
 
 /// The changes that one step of a checkpoint writes in one atomic batch.
 #[derive(Clone, Debug, PartialEq, Eq)]

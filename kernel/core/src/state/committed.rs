@@ -1,6 +1,7 @@
 use core::ops::ControlFlow;
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapError};
@@ -24,6 +25,9 @@ use super::view::View;
 use super::views::Views;
 use crate::mutation::{self, Mutation};
 
+/// The size from which a parent's value is hashed once for a batch, and not for each child.
+const LARGE_PARENT_BYTES: usize = 4096;
+
 /// The replicated state, as far as this server has applied the log.
 #[derive(Debug)]
 pub struct State {
@@ -43,6 +47,8 @@ pub struct State {
     pub(super) records: BTreeMap<Key, Value>,
     /// The wrapping sum of the hashes of all records, nodes included (rule R27).
     pub(super) records_hash: u64,
+    /// The large parents that `records_hash` lacks until the end of the present batch.
+    unhashed: BTreeSet<String>,
     /// The keys that changed since the last delta (rule R26). Of the nodes and replies, only
     /// deleted ones: their own tables mark those that changed.
     pub(super) dirty: BTreeMap<Key, Dirty>,
@@ -210,6 +216,7 @@ impl State {
             replies: Replies::default(),
             records: BTreeMap::new(),
             records_hash: 0,
+            unhashed: BTreeSet::new(),
             dirty: BTreeMap::new(),
             dirty_bytes: 0,
             buffer: Vec::new(),
@@ -306,6 +313,9 @@ impl State {
 
     /// Subtracts a node from the hash, and keeps it for open views, before it changes.
     fn before_node(&mut self, path: &str, id: NodeId) {
+        if self.unhashed.remove(path) {
+            return;
+        }
         let hash = self.hash_node(path, id);
         self.records_hash = self.records_hash.wrapping_sub(hash);
         if self.views.any_open() {
@@ -321,6 +331,24 @@ impl State {
         self.records_hash = self.records_hash.wrapping_add(hash);
         if self.tree.mark_dirty(id) {
             self.dirty_bytes += self.buffer.len();
+        }
+    }
+
+    /// Adds the parents to the hash whose large values were left out while their children changed.
+    pub(super) fn hash_large_parents(&mut self) {
+        while let Some(path) = self.unhashed.pop_first() {
+            let id = self.node_to_change(&path);
+            self.after_node(&path, id);
+        }
+    }
+
+    pub(super) fn shared_attributes(&self, path: &str) -> Option<&Arc<Attributes>> {
+        if self.counters.attributes == 0 || !self.tree.has_attributes(self.tree.find(path)?) {
+            return None;
+        }
+        match self.records.get(&Key::Attributes(PathKey::new(path)))? {
+            Value::Attributes(attributes) => Some(attributes),
+            _ => None,
         }
     }
 
@@ -383,13 +411,7 @@ impl View for State {
     }
 
     fn attributes(&self, path: &str) -> Option<&Attributes> {
-        if self.counters.attributes == 0 || !self.tree.has_attributes(self.tree.find(path)?) {
-            return None;
-        }
-        match self.records.get(&Key::Attributes(PathKey::new(path)))? {
-            Value::Attributes(attributes) => Some(attributes),
-            _ => None,
-        }
+        self.shared_attributes(path).map(Arc::as_ref)
     }
 }
 
@@ -470,7 +492,11 @@ impl Store for State {
         let id = self.node_to_change(path);
         self.before_node(path, id);
         self.tree.set_directory(id, directory);
-        self.after_node(path, id);
+        if self.tree.node(id).data.len() < LARGE_PARENT_BYTES {
+            self.after_node(path, id);
+        } else {
+            self.unhashed.insert(path.to_owned());
+        }
     }
 
     fn remove_node(&mut self, path: &str) {

@@ -5,7 +5,7 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::{MapId, SessionId, split_last};
 
-use super::applied::{AppliedTxn, ChangedAcls, NodeChange, Notice};
+use super::applied::{AppliedTxn, ChangedAcls, NodeChange, Notice, SharedAcl};
 use super::apply::{ApplyError, Stamp, apply_effect, finish_txn};
 use super::checkpoint::FEATURE_LEVEL;
 use super::committed::{Position, State};
@@ -69,7 +69,9 @@ impl State {
                 check_batch(entry, &batch, before)?;
                 position.zxid = batch.last_zxid();
                 position.log_time = batch.log_time;
-                applied = self.apply_batch(batch)?;
+                let results = self.apply_batch(batch);
+                self.hash_large_parents();
+                applied = results?;
             }
         }
         if entry.last_zxid != position.zxid {
@@ -150,8 +152,8 @@ impl State {
         }
         let (parent, _) = split_last(path)?;
         let acls = ChangedAcls {
-            node: self.acl(path).to_vec(),
-            parent: self.acl(parent).to_vec(),
+            node: SharedAcl(self.shared_attributes(path).cloned()),
+            parent: SharedAcl(self.shared_attributes(parent).cloned()),
         };
         let are_open = acls.node.is_empty() && acls.parent.is_empty();
         (!are_open).then(|| Box::new(acls))

@@ -23,6 +23,7 @@
 //! | 16 | partition | map, partition (u32) |
 //! | 17 | attributes | the path of the node, as for a node |
 //! | 18 | opener | session |
+//! | 19 | ending | session |
 //!
 //! Numbers are big-endian, so that their bytes sort in numeric order. Index keys are derived from
 //! other records: they have no tag, and checkpoints do not contain them.
@@ -128,7 +129,7 @@ pub fn compare_paths(a: &str, b: &str) -> Ordering {
 
 /// Returns the length of the common prefix. It compares words first, because paths share most of
 /// their bytes.
-fn common_prefix(a: &[u8], b: &[u8]) -> usize {
+pub(crate) fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     const WORD: usize = 8;
     let words = a.chunks_exact(WORD).zip(b.chunks_exact(WORD));
     let from = words.take_while(|(x, y)| x == y).count() * WORD;
@@ -183,6 +184,8 @@ pub enum Key {
     Attributes(PathKey),
     /// The process that has opened a session.
     Opener(SessionId),
+    /// A session whose end has begun (rule R32).
+    Ending(SessionId),
     /// Index: sessions by secret.
     SessionBySecret(SecretHash),
     /// Index: the ephemeral nodes of a session.
@@ -231,6 +234,7 @@ impl Key {
             Self::Node(path) => encode_node_key(path.as_str(), out),
             Self::Attributes(path) => encode_path(17, path.as_str(), out),
             Self::Opener(session) => numbers(out, 18, &[session.0]),
+            Self::Ending(session) => numbers(out, 19, &[session.0]),
             Self::Session(session) => numbers(out, 2, &[session.0]),
             Self::Reply(session, request) => numbers(out, 3, &[session.0, request.0]),
             Self::Completion(session, ticket) => numbers(out, 4, &[session.0, ticket.0]),
@@ -343,6 +347,7 @@ fn decode(bytes: &[u8]) -> Option<Key> {
         }
         17 => Key::Attributes(decode_path(rest)?),
         18 => Key::Opener(SessionId(one(rest)?)),
+        19 => Key::Ending(SessionId(one(rest)?)),
         _ => return None,
     })
 }

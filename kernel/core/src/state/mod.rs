@@ -27,12 +27,13 @@ mod value;
 mod view;
 mod views;
 
-pub use applied::{AppliedTxn, ChangedAcls, NodeChange, Notice};
+pub use applied::{AppliedTxn, ChangedAcls, NodeChange, Notice, SharedAcl};
 pub use apply::{ApplyError, NodeProblem, Stamp, ephemeral_bytes};
-pub(crate) use checkpoint::LEVEL_OF_REVOCATIONS;
 pub use checkpoint::{Delta, FEATURE_LEVEL};
+pub(crate) use checkpoint::{LEVEL_OF_LARGE_WRITES, LEVEL_OF_REVOCATIONS};
 pub use committed::{Position, State};
 pub use description::NodeLayout;
+pub(crate) use key::common_prefix;
 pub use key::{BadKey, Due, Key, PathKey, compare_paths, is_within};
 pub use record::RestoreError;
 pub(crate) use recorded::{decode_recorded, encode_recorded};

@@ -3,6 +3,8 @@
 //! See [`super::key`] for the keys. A value is the compact encoding of its fields in the order
 //! listed here. The times and zxids of a node are stored as differences from those of its creation.
 
+use std::sync::Arc;
+
 use folkmoot_proto::bootstrap::BootstrapError;
 use folkmoot_proto::codec::{Compact, DecodeError, Input, put_byte_string, put_number};
 use folkmoot_proto::reply::Reply;
@@ -65,6 +67,7 @@ pub(super) fn encode_value(value: &Value, out: &mut Vec<u8>) {
         Value::Partition(partition) => partition.encode(out),
         Value::Attributes(attributes) => attributes.encode(out),
         Value::Opener(opener) => opener.encode(out),
+        Value::Ending(end) => end.encode(out),
         Value::Present | Value::SessionId(_) | Value::MountId(_) | Value::MapId(_) => {}
     }
 }
@@ -86,7 +89,10 @@ pub(super) fn decode_value(key: &Key, bytes: &[u8]) -> Result<Value, RestoreErro
         Key::Map(_) => boxed(bytes).map(Value::Map),
         Key::Ledger(_) => boxed(bytes).map(Value::Ledger),
         Key::Partition(..) => boxed(bytes).map(Value::Partition),
-        Key::Attributes(_) => boxed(bytes).map(Value::Attributes),
+        Key::Attributes(_) => Compact::from_compact(bytes)
+            .map(Arc::new)
+            .map(Value::Attributes),
+        Key::Ending(_) => Compact::from_compact(bytes).map(Value::Ending),
         Key::Opener(_) => boxed(bytes).map(Value::Opener),
         Key::Follow(..) if bytes.is_empty() => Ok(Value::Present),
         _ => Err(DecodeError::Trailing { bytes: bytes.len() }),

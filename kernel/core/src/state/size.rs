@@ -69,6 +69,7 @@ fn value_bytes(value: &Value) -> u64 {
         Value::Reply(_)
         | Value::EventQueue(_)
         | Value::Upload(_)
+        | Value::Ending(_)
         | Value::Present
         | Value::SessionId(_)
         | Value::MountId(_)

@@ -1,7 +1,9 @@
+use std::sync::Arc;
+
 use bytes::Bytes;
 use folkmoot_proto::client::Stat;
 use folkmoot_proto::codec::Compact as _;
-use folkmoot_proto::effect::MountEvent;
+use folkmoot_proto::effect::{MountEvent, SessionEnd};
 use folkmoot_proto::partition::{MapLedger, MapRecord, PartitionRecord};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::session::Opener;
@@ -321,8 +323,10 @@ pub enum Value {
     Map(Box<MapRecord>),
     Ledger(Box<MapLedger>),
     Partition(Box<PartitionRecord>),
-    Attributes(Box<Attributes>),
+    /// Changes of the node and its children share the record, which can have a megabyte.
+    Attributes(Arc<Attributes>),
     Opener(Box<Opener>),
+    Ending(SessionEnd),
     /// The value of [`Key::Follow`](super::Key::Follow) and of all index keys without a value of
     /// their own.
     Present,

@@ -3,18 +3,18 @@
 use core::ops::ControlFlow;
 
 use folkmoot_proto::bootstrap::Bootstrap;
-use folkmoot_proto::effect::MountEvent;
-use folkmoot_proto::group::live_path;
+use folkmoot_proto::effect::{MountEvent, SessionEnd};
+use folkmoot_proto::group::{GROUPS, live_path};
 use folkmoot_proto::limits::{Limits, UPLOAD_IDLE_MS_MAX};
 use folkmoot_proto::partition::{
     MapLedger, MapRecord, MemberIndex, PartitionId, PartitionRecord, partition_of_owner_path,
 };
 use folkmoot_proto::zookeeper::{AclEntry, Attributes};
 use folkmoot_proto::{
-    Digest, LogTime, MapId, MountId, RequestId, SecretHash, SessionId, Ticket, Zxid, split_last,
+    Digest, LogTime, MapId, MountId, RequestId, SecretHash, SessionId, Ticket, Zxid,
 };
 
-use super::key::{Due, Key, PathKey};
+use super::key::{Due, Key, PathKey, is_within};
 use super::value::{
     Component, Counters, EventQueue, Mount, Node, Session, StoredCompletion, StoredReply, Timer,
     Upload, Value, Wait,
@@ -127,6 +127,50 @@ pub trait View {
         })
     }
 
+    /// Returns the first of these paths: at most `count`, and no further one once they have `bytes`.
+    fn first_ephemerals(&self, session: SessionId, count: usize, bytes: usize) -> Vec<String> {
+        let from = Key::EphemeralOf(session, PathKey::new("/"));
+        let mut taken = 0;
+        collect_at_most(self, &from, count, |key, _| match key {
+            Key::EphemeralOf(owner, path) if *owner == session && taken < bytes => {
+                taken += path.as_str().len();
+                Some(path.as_str().to_owned())
+            }
+            _ => None,
+        })
+    }
+
+    /// Returns the paths of the live nodes that a session has in groups, in the same order.
+    fn memberships(&self, session: SessionId) -> Vec<String> {
+        let from = Key::EphemeralOf(session, PathKey::new(GROUPS));
+        collect(self, &from, |key, _| match key {
+            Key::EphemeralOf(owner, path) if *owner == session && path.is_within(GROUPS) => {
+                Some(path.as_str().to_owned())
+            }
+            _ => None,
+        })
+    }
+
+    /// Returns how a session ends, if its end has begun (rule R32).
+    fn ending(&self, session: SessionId) -> Option<SessionEnd> {
+        match self.value(&Key::Ending(session))? {
+            Value::Ending(end) => Some(*end),
+            _ => None,
+        }
+    }
+
+    /// Returns the oldest session whose end has begun.
+    fn first_ending(&self) -> Option<SessionId> {
+        let mut first = None;
+        self.scan(&Key::Ending(SessionId::ZERO), &mut |key, _| {
+            if let &Key::Ending(session) = key {
+                first = Some(session);
+            }
+            ControlFlow::Break(())
+        });
+        first
+    }
+
     /// Returns a wait that has not ended.
     fn wait(&self, ticket: Ticket) -> Option<&Wait> {
         match self.value(&Key::Wait(ticket))? {
@@ -205,13 +249,15 @@ pub trait View {
         if self.counters().mounts == 0 {
             return None;
         }
-        let mut at = path;
-        loop {
-            if let Some(mount) = self.mount_at(at) {
+        // The search descends only while there are mounts below, because a path can be very deep.
+        let slashes = path.match_indices('/').skip(1).map(|(slash, _)| slash);
+        for end in slashes.chain([path.len()]) {
+            let mount = self.mount_within(path.get(..end)?)?;
+            if is_within(path, &mount.path) {
                 return Some(mount);
             }
-            at = split_last(at)?.0;
         }
+        None
     }
 
     /// Returns a mount at this path or below it.
@@ -514,7 +560,7 @@ fn collect_at_most<'a, T>(
     view: &'a (impl View + ?Sized),
     from: &Key,
     limit: usize,
-    item: impl Fn(&'a Key, &'a Value) -> Option<T>,
+    mut item: impl FnMut(&'a Key, &'a Value) -> Option<T>,
 ) -> Vec<T> {
     let mut found = Vec::new();
     view.scan(from, &mut |key, value| match item(key, value) {

@@ -1,12 +1,16 @@
 //! A transaction during its execution by the leader.
 
 use folkmoot_proto::batch::{Completion, Origin, Txn};
-use folkmoot_proto::codec::Compact;
+use folkmoot_proto::codec::{Compact, number_bytes};
 use folkmoot_proto::effect::{Effect, MountEvent, WaitEndCause};
-use folkmoot_proto::limits::{MOUNT_EVENT_BYTES_MAX, POLICY_CONFIG_BYTES_MAX, TXN_EFFECTS_MAX};
+use folkmoot_proto::limits::{
+    FRAME_BYTES_MAX, FRAME_ENVELOPE_BYTES, MOUNT_EVENT_BYTES_MAX, POLICY_CONFIG_BYTES_MAX,
+    TXN_EFFECTS_MAX,
+};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::{LogTime, MountId, RequestId, SessionId};
 
+use super::bounds::Bounds;
 use super::tree::{check_count, check_limit};
 use crate::mutation::{self, Mutation};
 use crate::state::{Savepoint, Speculative, Stamp, View, Wait, event_bytes, reply_bytes};
@@ -28,6 +32,7 @@ const WAIT_END_BYTES: u64 = 1024 + 2 * 48;
 #[derive(Debug)]
 pub(crate) struct TransactionBuilder {
     speculative: Box<Speculative>,
+    pub(super) bounds: Bounds,
     stamp: Stamp,
     clock: LogTime,
     effects: Vec<Effect>,
@@ -52,6 +57,7 @@ impl TransactionBuilder {
     pub(crate) fn new(speculative: Box<Speculative>, stamp: Stamp, clock: LogTime) -> Self {
         Self {
             state_bytes: speculative.counters().bytes,
+            bounds: Bounds::native(speculative.limits()),
             speculative,
             stamp,
             clock,
@@ -174,7 +180,16 @@ impl TransactionBuilder {
 
     /// Checks that the transaction has room for this reply to its request.
     pub(crate) fn check_reply(&self, reply: &Reply) -> Result<(), Refusal> {
-        let limit = usize::try_from(self.view().limits().txn_bytes_max).unwrap_or(usize::MAX);
+        self.check_with_reply(reply, self.bounds.txn_bytes)
+    }
+
+    /// Checks that a log entry has room for the transaction and the results of its operations.
+    /// These can use half of a frame's envelope, so that a value can fill the transaction.
+    pub(crate) fn check_results(&self, reply: &Reply) -> Result<(), Refusal> {
+        self.check_with_reply(reply, FRAME_BYTES_MAX - FRAME_ENVELOPE_BYTES / 2)
+    }
+
+    fn check_with_reply(&self, reply: &Reply, limit: usize) -> Result<(), Refusal> {
         let bytes = self.bytes + ENVELOPE_BYTES + reply_size(reply);
         check_count("bytes of a transaction with its reply", bytes, limit)
     }
@@ -320,8 +335,8 @@ impl TransactionBuilder {
     }
 
     fn grow(&mut self, bytes: usize) -> Result<(), Refusal> {
-        let limit = usize::try_from(self.view().limits().txn_bytes_max).unwrap_or(usize::MAX);
-        let fits = check_count("changes of a transaction", self.len() + 1, TXN_EFFECTS_MAX)
+        let (effects_max, limit) = (self.bounds.effects, self.bounds.txn_bytes);
+        let fits = check_count("changes of a transaction", self.len() + 1, effects_max)
             .and_then(|()| check_count("bytes of a transaction", self.bytes + bytes, limit));
         self.overflowed |= fits.is_err();
         self.bytes += bytes;
@@ -332,13 +347,33 @@ impl TransactionBuilder {
 /// The mount id of waits that the kernel itself completes.
 pub(crate) const KERNEL_MOUNT: MountId = MountId::ZERO;
 
-/// Returns an upper bound of an effect's encoded bytes.
+/// Returns an upper bound of an effect's encoded bytes. It is exact for nodes, because ZooKeeper's
+/// largest `multi` would not fit with an envelope for each.
 fn effect_bytes(effect: &Effect) -> usize {
+    let string = |bytes: &[u8]| number_bytes(bytes.len() as u64) + bytes.len();
+    let of_node = |path: &str, number: u64| 1 + string(path.as_bytes()) + number_bytes(number);
+    let optional = |number: Option<u64>| 1 + number.map_or(0, number_bytes);
     let variable = match effect {
-        Effect::CreateNode { path, data, .. } | Effect::SetNode { path, data, .. } => {
-            path.len() + data.len()
+        Effect::CreateNode {
+            path,
+            data,
+            owner,
+            parent_cversion,
+            parent_sequence,
+        } => {
+            let numbers = optional(owner.map(|owner| owner.0)) + optional(*parent_sequence);
+            return of_node(path, *parent_cversion) + string(data) + numbers;
         }
-        Effect::DeleteNode { path, .. } => path.len(),
+        Effect::SetNode {
+            path,
+            data,
+            version,
+        } => return of_node(path, *version) + string(data),
+        Effect::DeleteNode {
+            path,
+            parent_cversion,
+        } => return of_node(path, *parent_cversion),
+        Effect::SetAttributes { .. } => return compact_bytes(effect),
         Effect::DropCompletions { tickets, .. } => tickets.len() * 9,
         Effect::BeginWait { memo, .. } => memo.len(),
         Effect::SetTimer { name, payload, .. } => name.len() + payload.len(),
@@ -353,7 +388,6 @@ fn effect_bytes(effect: &Effect) -> usize {
         Effect::PutPartition { record, .. } => compact_bytes(record),
         Effect::Assign { assignment, .. } => compact_bytes(assignment),
         Effect::SplitPartition { parts, .. } => compact_bytes(parts),
-        Effect::SetAttributes { path, attributes } => path.len() + compact_bytes(attributes),
         Effect::NameOpener { process } => compact_bytes(process),
         _ => 0,
     };
@@ -366,5 +400,43 @@ fn compact_bytes(value: &impl Compact) -> usize {
 
 /// Returns an upper bound of a reply's encoded bytes.
 fn reply_size(reply: &Reply) -> usize {
-    usize::try_from(reply_bytes(reply)).unwrap_or(usize::MAX)
+    match reply {
+        // The estimate for a stat is several times its usual encoding.
+        Ok(Outcome::Written(results)) if results.len() > 1 => compact_bytes(reply),
+        _ => usize::try_from(reply_bytes(reply)).unwrap_or(usize::MAX),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sizes_of_effects_on_nodes_are_exact() {
+        for (length, number) in [(1, 0), (127, 127), (128, 128), (20_000, u64::MAX)] {
+            let (path, data) = ("/".repeat(length), vec![0; length - 1]);
+            let some = Some(number).filter(|number| *number > 0);
+            let effects = [
+                Effect::CreateNode {
+                    path: path.clone(),
+                    data: data.clone(),
+                    owner: some.map(SessionId),
+                    parent_cversion: number,
+                    parent_sequence: some,
+                },
+                Effect::DeleteNode {
+                    path: path.clone(),
+                    parent_cversion: number,
+                },
+                Effect::SetNode {
+                    path,
+                    data,
+                    version: number,
+                },
+            ];
+            for effect in effects {
+                assert_eq!(effect_bytes(&effect), compact_bytes(&effect), "{number}");
+            }
+        }
+    }
 }

@@ -2,8 +2,8 @@
 
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::limits::{
-    CHUNK_BYTES_MAX, COMPONENTS_MAX, NAME_BYTES_MAX, SESSION_UPLOADS_MAX, UPLOAD_CHUNK_BYTES_MIN,
-    UPLOADS_MAX,
+    CHUNK_BYTES_MAX, COMPONENTS_MAX, SESSION_UPLOADS_MAX, SHORT_NAME_BYTES_MAX,
+    UPLOAD_CHUNK_BYTES_MIN, UPLOADS_MAX,
 };
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{Digest, RequestId, SessionId, Ticket};
@@ -113,7 +113,11 @@ pub(crate) fn begin_install(
     digest: Digest,
     name: String,
 ) -> Result<Outcome, Refusal> {
-    check_count("bytes of a component's name", name.len(), NAME_BYTES_MAX)?;
+    check_count(
+        "bytes of a component's name",
+        name.len(),
+        SHORT_NAME_BYTES_MAX,
+    )?;
     if draft.view().component(digest).is_some() {
         return Ok(Outcome::Installed);
     }

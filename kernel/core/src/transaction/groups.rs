@@ -138,9 +138,7 @@ impl<'a> Member<'a> {
                 GROUP_MEMBERS_MAX,
             )?;
         }
-        let is_membership = |path: &String| member_of_live_path(path).is_some();
-        let ephemerals = draft.view().ephemerals(session);
-        let memberships = ephemerals.iter().filter(|path| is_membership(path)).count() + 1;
+        let memberships = draft.view().memberships(session).len() + 1;
         check_count(
             "memberships of a session",
             memberships,
@@ -184,7 +182,7 @@ impl<'a> Member<'a> {
             return Err(self.lives());
         }
         let fenced_until = draft.clock().plus_millis(u64::from(timeout_ms));
-        let memberships = draft.view().ephemerals(owner);
+        let memberships = draft.view().memberships(owner);
         end_session(draft, owner, false)?;
         for path in &memberships {
             let Some((group, member)) = member_of_live_path(path) else {

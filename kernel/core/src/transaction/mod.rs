@@ -1,7 +1,7 @@
 //! Transactions: each operation of a client is checked against the state that it sees, and becomes
 //! effects. Only the leader executes them; every server applies the effects.
 //!
-//! - `builder`: a transaction during its execution.
+//! - `builder`: a transaction during its execution. `bounds`: how much it can write.
 //! - [`detectors`]: the failure detector of each group. [`maps`]: the record of a partition map.
 //! - [`servers`]: the nodes that list the servers.
 //! - [`tree`]: nodes and guards. [`groups`]: members. [`sessions`]: the end of a session.
@@ -10,6 +10,7 @@
 //! - [`components`]: uploads and installed components. [`policies`]: questions to policies.
 
 pub(crate) mod below_mounts;
+mod bounds;
 mod builder;
 pub(crate) mod components;
 pub(crate) mod detectors;

@@ -2,27 +2,78 @@
 
 use std::collections::BTreeMap;
 
-use folkmoot_proto::effect::{Effect, MountEvent, WaitEndCause};
+use folkmoot_proto::effect::{Effect, MountEvent, SessionEnd, WaitEndCause};
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{MountId, SessionId};
 
-use super::TransactionBuilder;
+use super::bounds::{Bounds, deletion_bytes};
 use super::groups::live_node_removed;
 use super::revocations;
 use super::tree::delete_unchecked;
+use super::{TransactionBuilder, below_mounts};
 use crate::mutation::{self, Mutation};
-use crate::state::View;
+use crate::state::{LEVEL_OF_LARGE_WRITES, Session, View};
 
-/// Closes an open session. The same transaction ends its waits and deletes its ephemeral nodes and
-/// unfinished uploads; the affected plugins get an event afterwards, so that a faulty one cannot
-/// prevent it (rule R12). It always fits into a transaction, because what a session can own is
-/// limited (rule R32).
+/// The nodes that one step of a session's end deletes, which takes a few milliseconds.
+const STEP_NODES: usize = 2048;
+/// The bytes of paths after which a step ends, so that its batch has room for requests.
+const STEP_PATH_BYTES: usize = 96 * 1024;
+
+/// Ends an open session without a request of its own. See [`advance_end`].
 pub(crate) fn end_session(
     draft: &mut TransactionBuilder,
     session: SessionId,
     expired: bool,
 ) -> Result<(), Refusal> {
+    let request = None;
+    advance_end(draft, session, SessionEnd { expired, request })
+}
+
+/// Closes an open session, or takes the next step towards it if its nodes do not fit into the
+/// transaction (rule R32). The first step ends its waits and memberships, and makes the end final.
+pub(crate) fn advance_end(
+    draft: &mut TransactionBuilder,
+    session: SessionId,
+    end: SessionEnd,
+) -> Result<(), Refusal> {
+    let begun = draft.view().ending(session);
+    let end = begun.unwrap_or(end);
     end_waits(draft, session)?;
+    if ends_at_once(draft, session) {
+        return close(draft, session, end.expired);
+    }
+    draft.bounds = Bounds::WIDEST;
+    if begun.is_none() {
+        draft.effect(Effect::BeginSessionEnd { session, end })?;
+    }
+    for path in draft.view().memberships(session) {
+        delete_unchecked(draft, &path)?;
+        live_node_removed(draft, &path, end.expired)?;
+    }
+    let view = draft.view();
+    for path in view.first_ephemerals(session, STEP_NODES, STEP_PATH_BYTES) {
+        delete_unchecked(draft, &path)?;
+    }
+    below_mounts::notify(draft, &[])
+}
+
+/// Returns whether one transaction can delete the nodes of a session. Only ZooKeeper's clients can
+/// have more.
+fn ends_at_once(draft: &TransactionBuilder, session: SessionId) -> bool {
+    let view = draft.view();
+    let fits = |session: &Session| {
+        let bytes = deletion_bytes(session.ephemerals, session.ephemeral_bytes);
+        let bounds = Bounds::native(view.limits());
+        session.ephemerals as usize <= bounds.effects / 2 && bytes <= bounds.deletion_bytes
+    };
+    view.session(session).is_none_or(fits)
+        || view.feature_level() < LEVEL_OF_LARGE_WRITES
+        || mutation::is_on(Mutation::SessionEndsAtOnce)
+}
+
+/// Closes a session without waits, and deletes its ephemeral nodes and unfinished uploads. The
+/// affected plugins get an event afterwards, so that a faulty one cannot prevent it (rule R12).
+fn close(draft: &mut TransactionBuilder, session: SessionId, expired: bool) -> Result<(), Refusal> {
     let mut removed: BTreeMap<MountId, Vec<String>> = BTreeMap::new();
     for mount in draft.view().followers(session) {
         removed.insert(mount, Vec::new());

@@ -4,24 +4,22 @@
 
 use folkmoot_proto::client::{Guard, Stat, TreeOperation};
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::limits::{GUARDS_MAX, MULTI_OPERATIONS_MAX};
+use folkmoot_proto::limits::{
+    GUARDS_MAX, MULTI_OPERATIONS_MAX, SHORT_NAME_BYTES_MAX, SHORT_PATH_BYTES_MAX,
+    SHORT_PATH_DEPTH_MAX,
+};
 use folkmoot_proto::reply::{Refusal, TreeOutcome};
 use folkmoot_proto::{NodePath, PathError, SessionId, split_last};
 
 use super::TransactionBuilder;
 use super::below_mounts::check_not_waiting;
+use super::bounds::deletion_bytes;
 use crate::mutation::{self, Mutation};
 use crate::state::kernel_nodes::is_reserved;
-use crate::state::{View, ephemeral_bytes};
+use crate::state::{LEVEL_OF_LARGE_WRITES, View, ephemeral_bytes};
 
 /// Characters of an invalid path that its refusal repeats.
 const ECHO_CHARS: usize = 128;
-
-/// Bytes that the end of a session writes for an ephemeral node, besides its path. The path is
-/// written twice: in the deletion, and in the event for the mount. These can fill half a
-/// transaction. The other half is for the session's waits and the events of the mounts (rule R32,
-/// `Limits::check`).
-const DELETION_BYTES: u64 = 64;
 
 /// A created node.
 #[derive(Debug)]
@@ -47,6 +45,9 @@ pub(crate) fn create(
     } else {
         (writable(path)?, None)
     };
+    if draft.view().feature_level() < LEVEL_OF_LARGE_WRITES {
+        check_short(&path, "a path, until all servers run this release")?;
+    }
     let Some((parent_path, _)) = path.split_last() else {
         return Err(Refusal::NodeExists {
             path: path.to_string(),
@@ -264,6 +265,19 @@ pub(crate) fn parse(text: &str) -> Result<NodePath, Refusal> {
     NodePath::parse(text).map_err(|error| bad_path(text, error))
 }
 
+/// Checks that a path [is short](NodePath::is_short). `what` names it in the refusal.
+pub(crate) fn check_short(path: &NodePath, what: &str) -> Result<(), Refusal> {
+    if path.is_short() {
+        return Ok(());
+    }
+    let (bytes, depth) = (path.as_str().len(), path.components().count());
+    let name = path.components().map(str::len).max().unwrap_or(0);
+    check_count(&format!("bytes of {what}"), bytes, SHORT_PATH_BYTES_MAX)?;
+    check_count(&format!("names in {what}"), depth, SHORT_PATH_DEPTH_MAX)?;
+    let what = format!("bytes of a name in {what}");
+    check_count(&what, name, SHORT_NAME_BYTES_MAX)
+}
+
 pub(crate) fn check_count(what: &str, actual: usize, limit: usize) -> Result<(), Refusal> {
     let as_u64 = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
     check_limit(what, as_u64(actual), as_u64(limit))
@@ -331,8 +345,7 @@ fn sequential_path(
 }
 
 pub(crate) fn check_value(draft: &TransactionBuilder, data: &[u8]) -> Result<(), Refusal> {
-    let limit = usize::try_from(draft.view().limits().value_bytes_max).unwrap_or(usize::MAX);
-    check_count("bytes of a value", data.len(), limit)
+    check_count("bytes of a value", data.len(), draft.bounds.value_bytes)
 }
 
 /// Checks that `owner` is open and can own another ephemeral node at `path` (rule R32).
@@ -347,12 +360,9 @@ pub(crate) fn check_owner(
     if mutation::is_on(Mutation::EphemeralsUncapped) {
         return Ok(());
     }
-    let limits = draft.view().limits();
-    let count = u64::from(session.ephemerals) + 1;
-    let count_max = u64::from(limits.session_ephemerals_max);
-    check_limit("ephemeral nodes of a session", count, count_max)?;
-    let paths = session.ephemeral_bytes + ephemeral_bytes(path);
-    let bytes = paths * 2 + count * DELETION_BYTES;
+    let (count, count_max) = (session.ephemerals + 1, draft.bounds.ephemerals);
+    check_count("ephemeral nodes of a session", count as usize, count_max)?;
+    let bytes = deletion_bytes(count, session.ephemeral_bytes + ephemeral_bytes(path));
     let what = "bytes to delete the ephemeral nodes of a session";
-    check_limit(what, bytes, u64::from(limits.txn_bytes_max / 2))
+    check_limit(what, bytes, draft.bounds.deletion_bytes)
 }

@@ -2,6 +2,8 @@
 //! numbers of sequential nodes, and its results. The order of the checks is that of ZooKeeper, so
 //! that a request with several errors is refused for the same reason.
 
+use std::collections::BTreeSet;
+
 use folkmoot_proto::client::{NodeKind, TreeOperation};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::limits::ACL_ENTRIES_MAX;
@@ -13,8 +15,49 @@ use folkmoot_proto::zookeeper::{
 use folkmoot_proto::{NodePath, SessionId};
 
 use super::TransactionBuilder;
+use super::bounds::Bounds;
 use super::tree::{self, check_count};
-use crate::state::View;
+use crate::state::{LEVEL_OF_LARGE_WRITES, View};
+
+/// The number of comparisons from which the result of a check is kept for the rest of a request.
+const COMPARISONS_REPEATED_MAX: usize = 64;
+
+/// The client of a request.
+struct Writer<'a> {
+    identities: &'a [Identity],
+    /// The permissions that it has on nodes with long access control lists. A `multi` would
+    /// otherwise search such a list for each of its operations.
+    permitted: BTreeSet<(String, u32)>,
+}
+
+impl Writer<'_> {
+    /// Returns the stat of a node on which the client has a permission.
+    fn permitted(
+        &mut self,
+        draft: &TransactionBuilder,
+        path: &str,
+        permission: u32,
+    ) -> Result<AclStat, Refusal> {
+        let stat = stat_of(draft, path)?;
+        let comparisons = draft.view().acl(path).len() * self.identities.len().max(1);
+        if comparisons <= COMPARISONS_REPEATED_MAX
+            || self.permitted.insert((path.to_owned(), permission))
+        {
+            // A refusal ends the request.
+            check_permission(draft, path, self.identities, permission)?;
+        }
+        Ok(stat)
+    }
+
+    /// Forgets the permissions on a node whose list may change.
+    fn forget(&mut self, path: &str) {
+        for bit in 0..permission::ALL.count_ones() {
+            if !self.permitted.is_empty() {
+                self.permitted.remove(&(path.to_owned(), 1 << bit));
+            }
+        }
+    }
+}
 
 /// Executes all operations or none.
 pub(crate) fn execute(
@@ -22,30 +65,38 @@ pub(crate) fn execute(
     session: SessionId,
     write: Write,
 ) -> Result<Outcome, Refusal> {
-    let execute = |operation| execute_one(draft, session, &write.identities, operation);
+    if draft.view().feature_level() >= LEVEL_OF_LARGE_WRITES {
+        draft.bounds = Bounds::zookeeper(draft.view().limits());
+    }
+    let mut writer = Writer {
+        identities: &write.identities,
+        permitted: BTreeSet::new(),
+    };
+    let execute = |operation| execute_one(draft, session, &mut writer, operation);
     tree::multi(write.operations, execute).map(Outcome::Written)
 }
 
 fn execute_one(
     draft: &mut TransactionBuilder,
     session: SessionId,
-    identities: &[Identity],
+    writer: &mut Writer<'_>,
     operation: WriteOperation,
 ) -> Result<Written, Refusal> {
     // ZooKeeper compares versions before all checks of the tree, which thus has none to compare.
     let expected = None;
     let changed = match operation {
         WriteOperation::Refused(refusal) => return Err(refusal),
-        WriteOperation::Create(new) => return create(draft, session, identities, new),
+        WriteOperation::Create(new) => return create(draft, session, writer, new),
         WriteOperation::Delete { path, version } => {
-            permitted(draft, parent_of(&path), identities, permission::DELETE)?;
+            writer.permitted(draft, parent_of(&path), permission::DELETE)?;
+            writer.forget(&path);
             check_version(&path, version, stat_of(draft, &path)?.stat.version)?;
             tree::execute(draft, session, TreeOperation::Delete { path, expected })?;
             return Ok(Written::Deleted);
         }
         WriteOperation::Check { path, version } => {
             tree::parse(&path)?;
-            let node = permitted(draft, &path, identities, permission::READ)?;
+            let node = writer.permitted(draft, &path, permission::READ)?;
             return check_version(&path, version, node.stat.version).map(|()| Written::Checked);
         }
         WriteOperation::Set {
@@ -54,7 +105,7 @@ fn execute_one(
             version,
         } => {
             tree::parse(&path)?;
-            let before = permitted(draft, &path, identities, permission::WRITE)?;
+            let before = writer.permitted(draft, &path, permission::WRITE)?;
             check_version(&path, version, before.stat.version)?;
             let (is_null, data) = (data.is_none(), data.unwrap_or_default());
             let is_empty = data.is_empty();
@@ -64,7 +115,8 @@ fn execute_one(
                 expected,
             };
             tree::execute(draft, session, set)?;
-            if is_empty {
+            let was_null = draft.view().attributes(&path).map(|node| node.is_null);
+            if is_empty && is_null != was_null.unwrap_or(false) {
                 change_attributes(draft, &path, |node| node.is_null = is_null)?;
             }
             path
@@ -72,7 +124,8 @@ fn execute_one(
         WriteOperation::SetAcl { path, acl, version } => {
             tree::writable(&path)?;
             check_entries(&acl)?;
-            let before = permitted(draft, &path, identities, permission::ADMIN)?;
+            let before = writer.permitted(draft, &path, permission::ADMIN)?;
+            writer.forget(&path);
             check_version(&path, version, u64::from(before.acl_version))?;
             change_attributes(draft, &path, |node| {
                 (node.acl, node.acl_version) = (acl, before.acl_version.wrapping_add(1));
@@ -93,15 +146,15 @@ fn execute_one(
 fn create(
     draft: &mut TransactionBuilder,
     session: SessionId,
-    identities: &[Identity],
+    writer: &mut Writer<'_>,
     new: NewNode,
 ) -> Result<Written, Refusal> {
     check_entries(&new.acl)?;
     let parent = parent_of(&new.path).to_owned();
-    let Ok(directory) = stat_of(draft, &parent) else {
-        return Err(Refusal::NoParent { path: parent });
-    };
-    check_permission(draft, &parent, identities, permission::CREATE)?;
+    let directory = match writer.permitted(draft, &parent, permission::CREATE) {
+        Err(Refusal::NoNode { path }) => Err(Refusal::NoParent { path }),
+        found => found,
+    }?;
     folkmoot_proto::zookeeper::check_characters(&new.path)?;
     let sequence = new.sequential.then(|| {
         let earlier = draft.view().attributes(&parent);
@@ -192,17 +245,6 @@ fn change_attributes(
     }
     let path = path.to_owned();
     draft.effect(Effect::SetAttributes { path, attributes })
-}
-
-/// Returns the stat of a node on which the identities have a permission.
-fn permitted(
-    draft: &TransactionBuilder,
-    path: &str,
-    identities: &[Identity],
-    permission: u32,
-) -> Result<AclStat, Refusal> {
-    let stat = stat_of(draft, path)?;
-    check_permission(draft, path, identities, permission).map(|()| stat)
 }
 
 /// Returns the stat of a node. There is none at an invalid path.

@@ -277,7 +277,9 @@ fn operation_bytes(operation: &Operation) -> usize {
         Operation::CheckPolicy { choice } => choice.configuration.len(),
         Operation::ZooKeeper(write) => {
             let operations = write.operations.iter();
-            let operations = operations.map(|operation| FIXED_BYTES + operation.bytes());
+            // The largest `multi` of a ZooKeeper client fits only if this bound is close.
+            let fixed = size_of::<rkyv::Archived<crate::zookeeper::WriteOperation>>() + 8;
+            let operations = operations.map(|operation| fixed + operation.bytes());
             write.identities.bytes() + operations.sum::<usize>()
         }
         Operation::ZooKeeperCall(call) => {

@@ -15,7 +15,11 @@ fn expect_warning(cluster: &mut Cluster, texts: &[&str]) {
 
 #[test]
 fn a_request_can_have_as_many_bytes_as_in_zookeeper() {
-    for (setting, bytes_max) in [("", 0xf_ffff), ("request_bytes_max = 1000", 1000)] {
+    for (setting, bytes_max) in [
+        ("", 0xf_ffff),
+        ("request_bytes_max = 1000", 1000),
+        ("request_bytes_max = '4MiB'", 4 << 20),
+    ] {
         let (mut cluster, gateways) = start(1, setting);
         let mut client = session(&gateways[0]);
         // The id, the operation, the path, the length of the value, and the version.

@@ -4,6 +4,7 @@ mod bad_input;
 mod failover;
 mod large_reads;
 mod limits;
+mod large_writes;
 mod memory;
 mod names;
 mod rare_requests;

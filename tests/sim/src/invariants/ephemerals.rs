@@ -1,4 +1,4 @@
-//! The transaction that closes a session also deletes its ephemeral nodes (rules R12, R32).
+//! A closed session has no ephemeral nodes (rules R12, R32).
 
 use folkmoot_proto::Zxid;
 use folkmoot_proto::batch::Txn;

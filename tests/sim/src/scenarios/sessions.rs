@@ -5,6 +5,7 @@ use folkmoot_proto::RequestId;
 use folkmoot_proto::client::{Operation, ServerFrame};
 use folkmoot_proto::limits::{Limits, TXN_BYTES_MIN};
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
+use folkmoot_proto::zookeeper::{Identities, Life, NewNode, Write, WriteOperation};
 
 use super::leader::{Leader, create, request};
 use crate::server::engine::all_records;
@@ -188,6 +189,48 @@ pub(super) fn a_sessions_end_fits_one_entry() -> Result<(), String> {
     match refused {
         true => Ok(()),
         false => Err("the session owns 1,200 nodes, and none was refused".to_owned()),
+    }
+}
+
+/// The session of a ZooKeeper client can have more nodes than one entry can delete. It ends in steps,
+/// and its client cannot return to the remaining nodes, even with another leader (rule R32).
+pub(super) fn a_large_session_ends_in_steps() -> Result<(), String> {
+    let mut leader = Leader::with_limits(Limits {
+        txn_bytes_max: TXN_BYTES_MIN,
+        ..Limits::default()
+    })?;
+    leader.raise_feature_level()?;
+    let mut client = leader.open(1)?;
+    for number in 0..200 {
+        let node = NewNode {
+            path: format!("/{}{number}", "n".repeat(8000)),
+            data: Some(Vec::new()),
+            acl: Vec::new(),
+            ephemeral: true,
+            sequential: false,
+            life: Life::Unlimited,
+        };
+        let write = Operation::ZooKeeper(Box::new(Write {
+            identities: Identities::default(),
+            operations: vec![WriteOperation::Create(node)],
+        }));
+        let created = leader.call(&mut client, write)?;
+        created.map_err(|refusal| refusal.to_string())?;
+    }
+    leader.holds_proposals = true;
+    leader.ask(&mut client, Operation::CloseSession);
+    leader.run()?;
+    leader.append()?;
+    leader.elect()?;
+    let returned = leader.ask_again(&client);
+    leader.run()?;
+    leader.commit()?;
+    if leader.execution.state().session(client.session).is_some() {
+        return Err("the closed session still exists".to_owned());
+    }
+    match leader.frames(returned).as_slice() {
+        [ServerFrame::AttachRefused(_)] => Ok(()),
+        other => Err(format!("a client that returns receives {other:?}")),
     }
 }
 

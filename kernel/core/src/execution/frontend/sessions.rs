@@ -8,6 +8,9 @@ use folkmoot_proto::session::{LISTED_PATHS_MAX, PAGE_SESSIONS_MAX, SessionInfo, 
 use crate::state::{Key, Session, Value, View};
 use crate::transaction::revocations;
 
+/// The bytes of paths after which a page or a list of nodes ends, so that it fits into a frame.
+const LISTED_BYTES_MAX: usize = 1024 * 1024;
+
 /// Returns the sessions that a query asks for.
 pub(super) fn list(view: &impl View, query: SessionQuery) -> Vec<SessionInfo> {
     let one = |id| view.session(id).map(|session| describe(view, session));
@@ -16,8 +19,7 @@ pub(super) fn list(view: &impl View, query: SessionQuery) -> Vec<SessionInfo> {
         SessionQuery::One(id) => one(id).into_iter().collect(),
         SessionQuery::WithPaths(id) => {
             let with_paths = one(id).map(|mut info| {
-                let mut paths = view.ephemerals(id);
-                paths.truncate(LISTED_PATHS_MAX);
+                let paths = view.first_ephemerals(id, LISTED_PATHS_MAX, LISTED_BYTES_MAX);
                 info.paths = Some(paths);
                 info
             });
@@ -27,16 +29,18 @@ pub(super) fn list(view: &impl View, query: SessionQuery) -> Vec<SessionInfo> {
 }
 
 fn page(view: &impl View, after: SessionId) -> Vec<SessionInfo> {
-    /// The revoked paths after which a page ends, so that it fits into a frame.
-    const REVOKED_MAX: usize = 1000;
     let (mut page, mut revoked) = (Vec::new(), 0);
     view.scan(&Key::Session(after), &mut |_, value| match value {
         Value::Session(session) if session.id == after => ControlFlow::Continue(()),
         Value::Session(session)
-            if page.len() < PAGE_SESSIONS_MAX as usize && revoked < REVOKED_MAX =>
+            if page.len() < PAGE_SESSIONS_MAX as usize && revoked < LISTED_BYTES_MAX =>
         {
             let info = describe(view, session);
-            revoked += info.revoked.len();
+            revoked += info
+                .revoked
+                .iter()
+                .map(|path| 8 + path.len())
+                .sum::<usize>();
             page.push(info);
             ControlFlow::Continue(())
         }

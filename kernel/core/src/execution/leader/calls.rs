@@ -21,7 +21,7 @@ use crate::plugin::{
 };
 use crate::state::kernel_nodes::{self, is_reserved};
 use crate::state::{Component, Mount, NodeLayout, View, reply_bytes};
-use crate::transaction::tree::{self, check_count, parse};
+use crate::transaction::tree::{self, check_count, check_short, parse};
 use crate::transaction::zookeeper::check_permission;
 use crate::transaction::{KERNEL_MOUNT, TransactionBuilder};
 
@@ -357,6 +357,7 @@ fn mountable(
             path: path.to_string(),
         });
     }
+    check_short(&path, "a mount's path")?;
     let limits = draft.view().limits();
     let value_max = usize::try_from(limits.value_bytes_max).unwrap_or(usize::MAX);
     check_count("bytes of a configuration", config.len(), value_max)?;

@@ -4,6 +4,7 @@
 //! - `executor`: transactions on the overlay, and the batches in which they are proposed.
 //! - `requests`: the clients' requests. `operations` and `calls` execute them.
 //! - `touches` and `expiry`: heartbeats, and the end of sessions without them.
+//! - `endings`: the end of sessions with very many nodes.
 //! - `lives`: containers and nodes with a time to live.
 //! - `events`: events and timers of mounts. `health`: the limits of each mount. `usage`: what
 //!   plugins have used, for operators. `examinations`: uploaded components.
@@ -12,6 +13,7 @@
 mod batch;
 mod calls;
 mod due;
+mod endings;
 mod events;
 mod examinations;
 mod executor;
@@ -345,6 +347,7 @@ impl Leader {
         let (wall_time, check_ms) = (cx.now().wall, cx.config.container_check_ms);
         let mut turn = LeaderTurn::new(cx, &mut self.executor);
         due::run(&mut turn);
+        endings::run(&mut turn);
         examinations::drop_due_uploads(&mut turn);
         self.lives.run(&mut turn, wall_time, check_ms);
         self.publish_servers(cx);

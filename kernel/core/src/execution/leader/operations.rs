@@ -1,14 +1,14 @@
 //! Operations that the kernel executes itself.
 
 use folkmoot_proto::client::{Guard, Operation};
-use folkmoot_proto::effect::{Effect, WaitEndCause};
+use folkmoot_proto::effect::{Effect, SessionEnd, WaitEndCause};
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::{RequestId, SessionId, Ticket};
 
 use crate::partitions;
 use crate::state::View;
-use crate::transaction::sessions::end_session;
+use crate::transaction::sessions::advance_end;
 use crate::transaction::tree::{self, check_count, parse};
 use crate::transaction::{
     TransactionBuilder, below_mounts, components, detectors, groups, policies, revocations,
@@ -40,7 +40,8 @@ pub(super) fn execute(
         Operation::CancelWait { request } => cancel_wait(draft, session, request),
         Operation::AcknowledgeCompletions { tickets } => acknowledge(draft, session, tickets),
         Operation::CloseSession => {
-            end_session(draft, session, false)?;
+            let (expired, request) = (false, Some(request));
+            advance_end(draft, session, SessionEnd { expired, request })?;
             Ok(Outcome::SessionClosed)
         }
         Operation::UploadChunk {
@@ -84,9 +85,9 @@ fn write(
     body: impl FnOnce(&mut TransactionBuilder) -> Result<Outcome, Refusal>,
 ) -> Result<Outcome, Refusal> {
     let receipts = below_mounts::receipts(draft.view(), guards);
-    let outcome = body(draft)?;
+    let reply = Ok(body(draft)?);
     below_mounts::notify(draft, &receipts)?;
-    Ok(outcome)
+    draft.check_results(&reply).and(reply)
 }
 
 fn cancel_wait(

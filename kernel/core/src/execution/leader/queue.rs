@@ -18,9 +18,10 @@ const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// milliseconds, after which new input is read. The request that exceeds the limit is the last one
 /// of the step.
 pub(super) const KEYS_PER_STEP: u64 = 16 * 1024;
-/// Keys that a request can touch without a pause for its session: more than the largest `multi`
-/// does.
+/// Keys that a request can touch without a pause for its session.
 const KEYS_WITHOUT_PAUSE: u64 = 64 * 1024;
+/// Further keys for each operation of a `multi`: more than any of them touches.
+const KEYS_PER_OPERATION: u64 = 64;
 /// Length of the pause for each touched key, in nanoseconds. It is several times the time needed to
 /// execute and apply, so that one client gets only a small part of the leader's time.
 const PAUSE_NANOS_PER_KEY: u64 = 2_000;
@@ -282,6 +283,16 @@ pub(super) fn calls_guest(operation: &Operation) -> bool {
 #[derive(Debug, Default)]
 pub(super) struct Pauses {
     until: BTreeMap<SessionId, Tick>,
+}
+
+/// Returns the keys that do not count towards a pause, because the request's size reflects them.
+pub(super) fn keys_allowed(operation: &Operation) -> u64 {
+    let operations = match operation {
+        Operation::Multi(operations) => operations.len(),
+        Operation::ZooKeeper(write) => write.operations.len(),
+        _ => 0,
+    };
+    operations as u64 * KEYS_PER_OPERATION
 }
 
 impl Pauses {

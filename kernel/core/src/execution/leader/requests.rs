@@ -8,7 +8,7 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{ConnEpoch, RequestId, SecretHash, ServerId, SessionId};
 
-use super::queue::{KEYS_PER_STEP, QueuedCommand, Sender, calls_guest};
+use super::queue::{KEYS_PER_STEP, QueuedCommand, Sender, calls_guest, keys_allowed};
 use super::{Attempt, Leader, examinations, operations};
 use crate::execution::context::Context;
 use crate::execution::request::{least_growth, takes_room};
@@ -136,7 +136,9 @@ impl Leader {
             }
             return;
         };
-        if session.secret != secret {
+        let is_ending =
+            cx.overlay().ending(id).is_some() && !mutation::is_on(Mutation::AttachEnding);
+        if session.secret != secret || is_ending {
             return;
         }
         let (epoch, timeout_ms) = (session.epoch, session.timeout_ms);
@@ -187,8 +189,9 @@ impl Leader {
             RequestCheck::Paused => refuse(cx, sender, request.id, NotAdmitted::Overloaded),
             RequestCheck::Execute => {
                 let began = cx.overlay().touched();
+                let allowance = keys_allowed(&request.operation);
                 let called = self.execute(cx, session, request, plugins);
-                let keys = cx.overlay().touched() - began;
+                let keys = (cx.overlay().touched() - began).saturating_sub(allowance);
                 self.rewinds_sent.remove(&session);
                 self.pauses.executed(session, cx.tick(), keys);
                 return called;
@@ -279,6 +282,11 @@ impl Leader {
             self.turn(cx).abandon(draft);
             cx.unlogged.push((session, id, reply));
             return calls_guest;
+        }
+        if reply == Ok(Outcome::SessionClosed) && draft.view().ending(session).is_some() {
+            // The client gets its reply when all its nodes are gone (rule R32).
+            self.turn(cx).commit(draft, None);
+            return false;
         }
         let origin = Origin {
             session,

@@ -17,6 +17,7 @@ mod policies;
 mod batching;
 mod bounds;
 mod groups;
+mod large_writes;
 mod listeners;
 mod partitions;
 mod policy_requests;

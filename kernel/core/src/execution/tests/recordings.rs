@@ -6,7 +6,7 @@ use folkmoot_proto::client::{
     NodeKind, Operation, Query, ReadOutcome, ReadRefusal, RecordingEnd, RecordingPart, ServerFrame,
     TreeOperation,
 };
-use folkmoot_proto::limits::{Limits, MULTI_OPERATIONS_MAX};
+use folkmoot_proto::limits::Limits;
 use folkmoot_proto::{Digest, RequestId, SessionId, Ticket};
 use rand_core::{Rng, SeedableRng};
 use rand_pcg::Pcg64;
@@ -222,7 +222,7 @@ fn record_anything(seed: u64, (nodes, rounds): (usize, u64)) -> Reader {
     let paths: Vec<_> = (0..nodes)
         .map(|number| format!("/c/plain/{number}"))
         .collect();
-    for paths in paths.chunks(MULTI_OPERATIONS_MAX) {
+    for paths in paths.chunks(1024) {
         let kind = NodeKind::PERSISTENT;
         let creates = paths.iter();
         let creates = creates.map(|path| TreeOperation::create(path.as_str(), "", kind));

@@ -14,7 +14,7 @@ fn ann() -> Identity {
     Identity::new("digest", "ann:x")
 }
 
-fn node(path: &str) -> NewNode {
+pub(super) fn node(path: &str) -> NewNode {
     NewNode {
         path: path.to_owned(),
         data: None,

@@ -180,6 +180,7 @@ fn apply_strictly<S: Store>(
             nodes::set_attributes(store, path, attributes)
         }
         Effect::NameOpener { process } => sessions::name_opener(store, stamp, process),
+        Effect::BeginSessionEnd { session, end } => sessions::begin_end(store, *session, *end),
     }
 }
 

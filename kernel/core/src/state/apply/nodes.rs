@@ -156,7 +156,7 @@ pub(super) fn set_attributes<S: Store>(
     if store.node(path).is_none() {
         return Err(refused(path, NodeProblem::Missing));
     }
-    let value = Value::Attributes(Box::new(attributes.clone()));
+    let value = Value::Attributes(attributes.clone().into());
     store.put(Key::Attributes(PathKey::new(path)), Some(value));
     Ok(())
 }

@@ -1,5 +1,5 @@
 use folkmoot_proto::batch::{Completion, Origin, Txn};
-use folkmoot_proto::effect::Effect;
+use folkmoot_proto::effect::{Effect, SessionEnd};
 use folkmoot_proto::session::{ClientProcess, Opener};
 use folkmoot_proto::{ConnEpoch, MountId, RequestId, SecretHash, ServerId, SessionId, Ticket};
 
@@ -80,6 +80,18 @@ pub(super) fn attach<S: Store>(
     Ok(())
 }
 
+/// Marks a session as ending. With the next epoch, the leader drops its requests and heartbeats.
+pub(super) fn begin_end<S: Store>(
+    store: &mut S,
+    id: SessionId,
+    end: SessionEnd,
+) -> Result<(), ApplyError> {
+    let session = expect(store, id)?;
+    attach(store, id, session.epoch.next(), session.server)?;
+    store.put(Key::Ending(id), Some(Value::Ending(end)));
+    Ok(())
+}
+
 pub(super) fn close<S: Store>(store: &mut S, id: SessionId) -> Result<(), ApplyError> {
     let session = expect(store, id)?;
     let (acked_up_to, last_id) = (session.acked_up_to, session.last_id);
@@ -108,8 +120,10 @@ pub(super) fn close<S: Store>(store: &mut S, id: SessionId) -> Result<(), ApplyE
             super::components::drop_upload(store, digest)?;
         }
     }
-    if store.value(&Key::Opener(id)).is_some() {
-        store.put(Key::Opener(id), None);
+    for key in [Key::Opener(id), Key::Ending(id)] {
+        if store.value(&key).is_some() {
+            store.put(key, None);
+        }
     }
     write(store, Key::Session(id), None);
     Ok(())

@@ -61,7 +61,7 @@ struct Slot {
     parent: NodeId,
     /// The row in the side table, or [`NO_EXTRA`].
     extra: u32,
-    name_len: u8,
+    name_len: u16,
     /// Whether the next checkpoint writes this node.
     dirty: bool,
     /// Whether a checkpoint has this node, so that its removal must be written, too.
@@ -545,11 +545,8 @@ impl Tree {
     }
 
     fn add_slot(&mut self, parent: NodeId, name: &str, fixed: NodeFixed, data: &[u8]) -> NodeId {
-        let Ok(name_len) = u8::try_from(name.len()) else {
-            panic!(
-                "a name can have at most 255 bytes, but {name:?} has {}",
-                name.len()
-            );
+        let Ok(name_len) = u16::try_from(name.len()) else {
+            panic!("a name of {} bytes is longer than any path", name.len());
         };
         let extra = match fixed.owner {
             Some(owner) => add_extra(&mut self.extras, &mut self.free_extras, Extra::Owner(owner)),

@@ -5,8 +5,8 @@ use folkmoot_proto::RequestId;
 use folkmoot_proto::client::{NodeKind, NotAdmitted, Operation, ServerFrame, TreeOperation};
 use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::limits::{
-    Limits, MAP_PARTITIONS_MAX, MAP_PERMITS_MAX, MULTI_OPERATIONS_MAX, PARTITIONS_MAX,
-    PERMIT_MEMBERS_MAX, PERMIT_MS_MAX, SESSION_MEMBERSHIPS_MAX, TXN_BYTES_MIN,
+    Limits, MAP_PARTITIONS_MAX, MAP_PERMITS_MAX, PARTITIONS_MAX, PERMIT_MEMBERS_MAX, PERMIT_MS_MAX,
+    SESSION_MEMBERSHIPS_MAX, TXN_BYTES_MIN,
 };
 use folkmoot_proto::partition::{Layout, MapConfig, MapOperation, PartitionId};
 use folkmoot_proto::reply::{Outcome, Refusal};
@@ -75,9 +75,9 @@ fn r7_requests_on_large_maps_do_not_delay_other_clients() {
 fn r7_a_pause_follows_only_a_small_expensive_request() {
     let (mut cluster, mut client) = Cluster::with_client(1, server(1));
     let ephemeral = |number: usize| {
-        TreeOperation::create(format!("/n{number}"), vec![7; 1_000], NodeKind::EPHEMERAL)
+        TreeOperation::create(format!("/n{number}"), vec![7; 100], NodeKind::EPHEMERAL)
     };
-    let operations = (0..MULTI_OPERATIONS_MAX).map(ephemeral).collect();
+    let operations = (0..10_000).map(ephemeral).collect();
     cluster.send(&mut client, Operation::Multi(operations));
     cluster.submit(&mut client, create_map("g", 16 * 1024));
     assert_eq!(replies(&cluster.frames(&client)).len(), 2);
