@@ -3,8 +3,6 @@
 pub(crate) mod args;
 pub(crate) mod call;
 mod import;
-#[allow(dead_code)]
-mod import_files;
 mod watch;
 
 use std::io::Read;

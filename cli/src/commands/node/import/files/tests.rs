@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use super::*;
 
 fn fixture(name: &str) -> PathBuf {
-    let fixtures = "src/commands/node/import_files/fixtures";
+    let fixtures = "src/commands/node/import/files/fixtures";
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join(fixtures)
         .join(name)

@@ -3,6 +3,9 @@
 //! Nodes are copied in groups: the requests of a group are sent together, and its writes are one
 //! transaction. The copy can be repeated at any time, because it changes only what differs.
 
+#[allow(dead_code)]
+mod files;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::{Pin, pin};
 use std::time::Duration;
