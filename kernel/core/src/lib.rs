@@ -36,3 +36,5 @@ mod transaction;
 mod turn;
 
 pub use folkmoot_mutation as mutation;
+
+pub use transaction::import::can_import;

@@ -48,6 +48,8 @@ mutations! {
     OverlayKeepsApplied = "R3",
     /// A leader continues to execute on its overlay after a batch was refused.
     KeepOverlay = "R3",
+    /// The transaction with which the zxid jumps joins the open batch.
+    JumpJoinsBatch = "R3",
     /// A new leader executes requests before it has applied its own first entry.
     ExecuteBeforeOwnEntry = "R4",
     /// A batch is proposed although its bytes do not decode to what was applied.
@@ -74,6 +76,8 @@ mutations! {
     GuardByPresence = "R13",
     /// Writes through a lock's guarded session carry no guard.
     HandleWithoutGuards = "R13",
+    /// An import can give the node of a grant an earlier token.
+    ImportBelowMount = "R13",
     /// Warm instances are kept when the overlay that they remember is discarded.
     KeepInstances = "R14",
     /// A warm instance is kept after a call whose writes were undone.

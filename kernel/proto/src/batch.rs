@@ -5,7 +5,8 @@
 //!
 //! | bytes | in a batch |
 //! |---|---|
-//! | 1 | [`FORMAT`] |
+//! | 1 | [`FORMAT`] or [`FORMAT_WITH_JUMP`] |
+//! | number | only with a jump: the count of unused zxids after the base zxid |
 //! | numbers | term, base zxid, log time, wall time, count of transactions |
 //! | byte strings | the transactions |
 //!
@@ -28,7 +29,7 @@ pub struct Batch {
     pub term: Term,
     /// The last zxid of the state on which the batch was executed (rule R3).
     pub base_zxid: Zxid,
-    /// Always `base_zxid + 1`.
+    /// `base_zxid + 1`, unless an import has made the zxid jump (rule R3).
     pub first_zxid: Zxid,
     /// The log time of all transactions (rule R9).
     pub log_time: LogTime,
@@ -73,6 +74,8 @@ pub struct Completion {
 
 /// The version of the encoding, which is the first byte of each batch.
 pub const FORMAT: u8 = 1;
+/// The version of a batch that does not begin right after its base zxid. Since feature level 2.
+pub const FORMAT_WITH_JUMP: u8 = 2;
 
 /// The short count which means that the actual count of effects follows as a number.
 const MANY_EFFECTS: u8 = 7;
@@ -98,17 +101,23 @@ impl BatchHeader {
     /// Encodes a batch from transactions that are already encoded.
     #[must_use]
     pub fn encode_with<T: AsRef<[u8]>>(&self, txns: &[T]) -> Vec<u8> {
-        let mut out = self.begin(txns.len());
+        let mut out = self.begin(0, txns.len());
         for txn in txns {
             put_byte_string(&mut out, txn.as_ref());
         }
         out
     }
 
-    /// Returns the bytes before the first of this many transactions.
-    fn begin(&self, txns: usize) -> Vec<u8> {
+    /// Returns the bytes before the first of this many transactions, which follow `skipped` unused
+    /// zxids.
+    fn begin(&self, skipped: u64, txns: usize) -> Vec<u8> {
         let mut out = Vec::with_capacity(txns * TXN_BYTES_USUAL);
-        out.push(FORMAT);
+        if skipped == 0 {
+            out.push(FORMAT);
+        } else {
+            out.push(FORMAT_WITH_JUMP);
+            put_number(&mut out, skipped);
+        }
         self.term.encode(&mut out);
         self.base_zxid.encode(&mut out);
         self.log_time.encode(&mut out);
@@ -132,13 +141,13 @@ impl Batch {
     /// Returns the zxid of the last transaction.
     #[must_use]
     pub fn last_zxid(&self) -> Zxid {
-        Zxid(self.base_zxid.0 + self.txns.len() as u64)
+        Zxid(self.first_zxid.0 + self.txns.len() as u64 - 1)
     }
 
-    /// Encodes the batch, without `first_zxid`, which follows from `base_zxid`.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = self.header().begin(self.txns.len());
+        let skipped = (self.first_zxid.0.saturating_sub(self.base_zxid.0)).saturating_sub(1);
+        let mut out = self.header().begin(skipped, self.txns.len());
         let mut encoded = Vec::with_capacity(TXN_BYTES_USUAL);
         for txn in &self.txns {
             encoded.clear();
@@ -156,19 +165,23 @@ impl Batch {
     /// The bytes are not exactly the encoding of a batch with at least one transaction.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut input = Input::new(bytes);
-        match input.byte()? {
-            FORMAT => {}
+        let skipped = match input.byte()? {
+            FORMAT => 0,
+            FORMAT_WITH_JUMP => match input.number()? {
+                0 => return Err(DecodeError::BadNumber),
+                skipped => skipped,
+            },
             tag => {
                 let what = "batch";
                 return Err(DecodeError::UnknownTag { what, tag });
             }
-        }
+        };
         let term = Term::decode(&mut input)?;
         let base_zxid = Zxid::decode(&mut input)?;
         let log_time = LogTime::decode(&mut input)?;
         let wall_time = WallTime::decode(&mut input)?;
         let count = input.count()?;
-        let room = u64::MAX - base_zxid.0;
+        let room = (u64::MAX - base_zxid.0).saturating_sub(skipped);
         if count == 0 || count as u64 >= room {
             return Err(DecodeError::Contradiction {
                 what: "the count of transactions",
@@ -182,7 +195,7 @@ impl Batch {
         Ok(Self {
             term,
             base_zxid,
-            first_zxid: base_zxid.next(),
+            first_zxid: Zxid(base_zxid.0 + skipped).next(),
             log_time,
             wall_time,
             txns,

@@ -449,7 +449,7 @@ pub struct Change {
     pub kind: ChangeKind,
     /// The new value; empty for a deletion, and unless the watch asks for values.
     pub data: Vec<u8>,
-    /// The new version; 0 for a creation and for a deletion.
+    /// The new version; 0 for a deletion, and for a creation except by `folkmoot import`.
     pub version: u64,
 }
 

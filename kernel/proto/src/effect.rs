@@ -4,6 +4,7 @@
 //! fails if its preconditions do not hold. [`crate::batch`] describes the compact encoding. Tags
 //! are never reused.
 
+use crate::import::History;
 use crate::partition::{
     Assignment, Layout, MapLedger, MapRecord, MemberIndex, PartitionId, PartitionRecord,
 };
@@ -227,6 +228,12 @@ pub enum Effect {
         session: SessionId,
         end: SessionEnd,
     },
+    /// Replaces the zxids, times and versions of an imported node, which must not be ephemeral. The
+    /// zxids are below that of the transaction. Since feature level 2.
+    SetHistory {
+        path: String,
+        history: Box<History>,
+    },
 }
 
 /// How a session ends.
@@ -332,6 +339,7 @@ crate::compact_enum!(Effect {
     32 = SetAttributes { path, attributes },
     33 = NameOpener { process },
     34 = BeginSessionEnd { session, end },
+    35 = SetHistory { path, history },
 });
 
 crate::compact_enum!(MountEvent {

@@ -12,7 +12,7 @@
 //! - [`partition`]: partition maps.
 //! - [`detector`]: the configured failure detectors.
 //! - [`bootstrap`]: the first entry of the log. [`servers`]: the servers since then.
-//! - [`zookeeper`]: requests of the gateway for ZooKeeper's clients.
+//! - [`zookeeper`]: requests of the gateway for ZooKeeper's clients. [`import`]: copies of its nodes.
 //! - [`codec`]: the primitives of the compact encoding.
 //! - [`record`]: the records of checkpoints and snapshots.
 //! - [`limits`]: every limit, with its reason.
@@ -32,6 +32,7 @@ pub mod group;
 pub mod handshake;
 pub mod health;
 pub mod ids;
+pub mod import;
 pub mod limits;
 pub mod partition;
 pub mod path;

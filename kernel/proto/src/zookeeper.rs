@@ -296,7 +296,8 @@ pub enum WriteOperation {
     },
     /// An operation that the gateway refuses. It takes its place in the order of the others.
     Refused(Refusal),
-    /// Makes a node the same as one of another cluster. Changes only what differs.
+    /// Makes a node the same as one of another cluster, except for its stat. Changes only what
+    /// differs. Only `folkmoot import` of 6c3d24b sends this and the next one: see [`crate::import`].
     Copy(NewNode),
     /// Sets the number of children that a copied node has ever had, which is the next sequence
     /// number.

@@ -102,10 +102,10 @@ fn an_empty_batch_and_another_format_are_refused() {
         Err(DecodeError::Contradiction { what })
     );
     let mut other = batch(vec![Txn::default()]).encode();
-    other[0] = 2;
+    other[0] = 3;
     let error = DecodeError::UnknownTag {
         what: "batch",
-        tag: 2,
+        tag: 3,
     };
     assert_eq!(Batch::decode(&other), Err(error));
 }
@@ -114,6 +114,8 @@ fn an_empty_batch_and_another_format_are_refused() {
 fn zxids_do_not_overflow() {
     let mut last = batch(vec![Txn::default()]);
     last.base_zxid = Zxid(u64::MAX);
+    assert!(Batch::decode(&last.encode()).is_err());
+    (last.base_zxid, last.first_zxid) = (Zxid(7), Zxid(u64::MAX));
     assert!(Batch::decode(&last.encode()).is_err());
 }
 
@@ -133,6 +135,11 @@ fn golden_encodings() {
     let whole = golden_batch();
     lines.push(samples::line("the batch", &whole.encode()));
     assert_eq!(Batch::decode(&whole.encode()), Ok(whole));
+    let mut jump = batch(vec![Txn::default(); 2]);
+    jump.first_zxid = Zxid(1 << 36);
+    assert_eq!(jump.last_zxid(), jump.first_zxid.next());
+    lines.push(samples::line("a jump", &jump.encode()));
+    assert_eq!(Batch::decode(&jump.encode()), Ok(jump));
     samples::compare_with_golden("batch-1.txt", &(lines.join("\n") + "\n"));
 }
 
@@ -287,6 +294,18 @@ fn every_effect() -> Vec<Effect> {
                 expired: false,
                 request: Some(RequestId(9)),
             },
+        },
+        Effect::SetHistory {
+            path: path(),
+            history: Box::new(folkmoot_proto::import::History {
+                czxid: Zxid(1),
+                mzxid: Zxid(2),
+                pzxid: Zxid(3),
+                ctime: WallTime(4),
+                mtime: WallTime(5),
+                version: 6,
+                cversion: u32::MAX,
+            }),
         },
     ]);
     effects

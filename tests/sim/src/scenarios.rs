@@ -8,6 +8,7 @@ mod detection;
 mod execution;
 mod followers;
 mod gateway;
+mod imports;
 mod leader;
 mod log;
 mod maps;
@@ -58,6 +59,8 @@ pub const ALL: &[Scenario] = scenarios! {
     "R23" => log::a_loss_raises_the_term_once,
     "R23" => log::a_segment_continues_its_own_log,
     "R25" => log::a_checkpoint_ahead_of_its_log_is_refused,
+    "R3" => imports::the_zxid_jumps_between_two_batches,
+    "R13" => imports::an_import_revives_no_grant,
     "R3" => execution::a_refused_batch_discards_the_overlay,
     "R6" => execution::a_deletion_shows_in_the_parent,
     "R3" => execution::an_applied_transaction_leaves_the_overlay,

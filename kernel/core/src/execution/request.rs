@@ -2,6 +2,7 @@
 
 use folkmoot_proto::client::{Operation, TreeOperation};
 use folkmoot_proto::group::GroupOperation;
+use folkmoot_proto::import::COPY;
 use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::zookeeper::WriteOperation;
@@ -37,7 +38,9 @@ pub(in crate::execution) fn takes_room(operation: &Operation) -> bool {
         | Operation::CloseSession
         | Operation::Unmount { .. }
         | Operation::RemoveComponent { .. } => false,
-        Operation::Invoke { mount, .. } => mount != KERNEL,
+        Operation::Invoke {
+            mount, operation, ..
+        } => mount != KERNEL || operation == COPY,
         Operation::Group { operation, .. } => {
             !matches!(operation, GroupOperation::Leave | GroupOperation::Forget)
         }

@@ -34,7 +34,7 @@ pub struct NodeChange {
     pub kind: ChangeKind,
     /// The new value; empty for a deletion.
     pub data: Bytes,
-    /// The new version; 0 for a creation or a deletion.
+    /// The new version; 0 for a deletion, and for a creation except by an import.
     pub version: u64,
     /// The access control lists of the node and its parent, unless both are open.
     pub acls: Option<Box<ChangedAcls>>,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapError};
 use folkmoot_proto::codec::Input;
+use folkmoot_proto::import::History;
 use folkmoot_proto::servers::{FIRST_FEATURE_LEVEL, Servers};
 use folkmoot_proto::zookeeper::Attributes;
 use folkmoot_proto::{LogIndex, LogTime, RequestId, SessionId, Term, Zxid};
@@ -485,6 +486,13 @@ impl Store for State {
         let before = self.tree.node(id).data;
         self.counters.count_node(path, Some(before), Some(data));
         self.tree.set_data(id, data, version, stamp);
+        self.after_node(path, id);
+    }
+
+    fn set_history(&mut self, path: &str, history: &History) {
+        let id = self.node_to_change(path);
+        self.before_node(path, id);
+        self.tree.set_history(id, history);
         self.after_node(path, id);
     }
 

@@ -130,6 +130,11 @@ impl State {
             {
                 created.acls = self.acls(path);
             }
+            if let Effect::SetHistory { path, history } = effect
+                && let Some(copied) = changes.last_mut().filter(|change| change.path == *path)
+            {
+                copied.version = history.version.into();
+            }
         }
         finish_txn(self, stamp, &txn)?;
         Ok(AppliedTxn {

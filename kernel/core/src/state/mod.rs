@@ -30,13 +30,14 @@ mod views;
 pub use applied::{AppliedTxn, ChangedAcls, NodeChange, Notice, SharedAcl};
 pub use apply::{ApplyError, NodeProblem, Stamp, ephemeral_bytes};
 pub use checkpoint::{Delta, FEATURE_LEVEL};
-pub(crate) use checkpoint::{LEVEL_OF_LARGE_WRITES, LEVEL_OF_REVOCATIONS};
+pub(crate) use checkpoint::{LEVEL_OF_IMPORTS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_REVOCATIONS};
 pub use committed::{Position, State};
 pub use description::NodeLayout;
 pub(crate) use key::common_prefix;
 pub use key::{BadKey, Due, Key, PathKey, compare_paths, is_within};
 pub use record::RestoreError;
 pub(crate) use recorded::{decode_recorded, encode_recorded};
+pub use size::copied_bytes;
 pub(crate) use size::{ITEM_BYTES, PARTITION_BYTES};
 pub use speculative::{Savepoint, Speculative};
 pub use value::{

@@ -3,6 +3,7 @@
 //! A size depends only on the record, so that all servers have the same sum, and the sum over a
 //! subtree or a mount is the size of that part. It approximates the memory that the record takes.
 
+use folkmoot_proto::import::CopiedNode;
 use folkmoot_proto::partition::{PartitionKey, PartitionRecord};
 use folkmoot_proto::zookeeper::AclEntry;
 
@@ -19,6 +20,16 @@ pub(crate) const PARTITION_BYTES: u64 = 3 * RECORD_BYTES;
 /// Returns the size of a node.
 pub(crate) fn node_bytes(path: &str, data: &[u8]) -> u64 {
     RECORD_BYTES + (path.len() + data.len()) as u64
+}
+
+/// Returns the size that an imported node has at least, with its attributes.
+#[must_use]
+pub fn copied_bytes(node: &CopiedNode) -> u64 {
+    let attributes = match node.acl.is_empty() && node.data.is_some() {
+        true => 0,
+        false => node_bytes(&node.path, &[]) + node.acl.iter().map(acl_entry_bytes).sum::<u64>(),
+    };
+    node_bytes(&node.path, node.data.as_deref().unwrap_or_default()) + attributes
 }
 
 /// Returns the size of a record or an index entry. A session includes its unacknowledged replies.

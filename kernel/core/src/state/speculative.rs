@@ -9,6 +9,7 @@ use folkmoot_proto::batch::Txn;
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::client::Stat;
 use folkmoot_proto::effect::Effect;
+use folkmoot_proto::import::History;
 use folkmoot_proto::zookeeper::Attributes;
 use folkmoot_proto::{LogTime, Zxid};
 
@@ -222,7 +223,7 @@ impl Speculative {
         writes.map(|write| &write.key)
     }
 
-    /// Moves to the given position. For replays of recorded calls.
+    /// Moves to the given position, for the replay of a recorded call or a jump of the zxid.
     pub(crate) fn move_to(&mut self, zxid: Zxid, log_time: LogTime) {
         self.overlay.tip = Some(Tip {
             zxid,
@@ -439,6 +440,16 @@ impl Store for Speculative {
         let mut counters = self.counters();
         counters.count_node(path, Some(node.data), Some(data));
         self.replace_node(path, Node { data, stat, ..node }.to_record(), counters);
+    }
+
+    fn set_history(&mut self, path: &str, history: &History) {
+        let mut node = self.node_to_change(path);
+        (node.fixed.czxid, node.mzxid) = (history.czxid, history.mzxid);
+        (node.fixed.ctime, node.mtime) = (history.ctime, history.mtime);
+        node.version = history.version.into();
+        node.directory.pzxid = history.pzxid;
+        node.directory.cversion = history.cversion.into();
+        self.replace_node(path, node, self.counters());
     }
 
     fn set_directory(&mut self, path: &str, directory: Directory) {

@@ -1,6 +1,7 @@
 //! Write access to a state, for applying effects: the committed state or the overlay.
 
 use folkmoot_proto::MapId;
+use folkmoot_proto::import::History;
 use folkmoot_proto::partition::{MemberIndex, PartitionId, PartitionRecord};
 use folkmoot_proto::zookeeper::ROOT;
 
@@ -20,6 +21,9 @@ pub(crate) trait Store: View {
 
     /// Sets the value of a node.
     fn set_data(&mut self, path: &str, data: &[u8], version: u64, stamp: Stamp);
+
+    /// Sets the zxids, times and versions of a node that is not ephemeral.
+    fn set_history(&mut self, path: &str, history: &History);
 
     /// Sets the fields of a node that depend on its children.
     fn set_directory(&mut self, path: &str, directory: Directory);

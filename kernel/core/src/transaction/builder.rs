@@ -388,6 +388,7 @@ fn effect_bytes(effect: &Effect) -> usize {
         Effect::PutPartition { record, .. } => compact_bytes(record),
         Effect::Assign { assignment, .. } => compact_bytes(assignment),
         Effect::SplitPartition { parts, .. } => compact_bytes(parts),
+        Effect::SetHistory { path, history } => path.len() + size_of_val(&**history),
         Effect::NameOpener { process } => compact_bytes(process),
         _ => 0,
     };

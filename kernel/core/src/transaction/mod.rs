@@ -6,7 +6,7 @@
 //! - [`servers`]: the nodes that list the servers.
 //! - [`tree`]: nodes and guards. [`groups`]: members. [`sessions`]: the end of a session.
 //! - [`below_mounts`]: writes to the nodes of plugins. [`revocations`]: demands of operators.
-//! - [`zookeeper`]: what ZooKeeper adds to the operations of the tree.
+//! - [`zookeeper`]: what ZooKeeper adds to the operations of the tree. [`import`]: copies of its nodes.
 //! - [`components`]: uploads and installed components. [`policies`]: questions to policies.
 
 pub(crate) mod below_mounts;
@@ -15,6 +15,7 @@ mod builder;
 pub(crate) mod components;
 pub(crate) mod detectors;
 pub(crate) mod groups;
+pub(crate) mod import;
 pub(crate) mod maps;
 pub(crate) mod policies;
 pub(crate) mod revocations;

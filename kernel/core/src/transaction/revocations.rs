@@ -96,11 +96,7 @@ fn store(
     session: SessionId,
     revocations: &Revocations,
 ) -> Result<(), Refusal> {
-    if draft.view().feature_level() < LEVEL_OF_REVOCATIONS {
-        let message = "this needs all servers to have run this release together: upgrade or start \
-                       those that `folkmoot cluster status` names";
-        return Err(rejected("upgrade-needed", message.to_owned()));
-    }
+    check_level(draft.view(), LEVEL_OF_REVOCATIONS)?;
     if draft.view().node(REVOCATIONS).is_none() {
         put(draft, REVOCATIONS, Vec::new(), None)?;
     }
@@ -150,7 +146,16 @@ fn arguments<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Refusal> {
     })
 }
 
-fn rejected(code: &str, message: String) -> Refusal {
+pub(super) fn check_level(view: &impl View, level: u32) -> Result<(), Refusal> {
+    if view.feature_level() >= level {
+        return Ok(());
+    }
+    let message = "this needs all servers to have run this release together: upgrade or start \
+                   those that `folkmoot cluster status` names";
+    Err(rejected("upgrade-needed", message.to_owned()))
+}
+
+pub(super) fn rejected(code: &str, message: String) -> Refusal {
     Refusal::Rejected {
         code: code.to_owned(),
         message,

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use folkmoot_proto::client::{NodeKind, TreeOperation};
+use folkmoot_proto::client::{NodeKind, Stat, TreeOperation};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::limits::ACL_ENTRIES_MAX;
 use folkmoot_proto::reply::{Outcome, Refusal};
@@ -135,7 +135,8 @@ fn execute_one(
         WriteOperation::Copy(new) => copy(draft, new)?,
         WriteOperation::CountChildren { path, children } => {
             tree::writable(&path)?;
-            let earlier = children.wrapping_sub(children_ever(&path, &stat_of(draft, &path)?));
+            let stat = stat_of(draft, &path)?.stat;
+            let earlier = children.wrapping_sub(children_ever(&path, &stat));
             change_attributes(draft, &path, |node| node.earlier_children = earlier)?;
             path
         }
@@ -159,7 +160,7 @@ fn create(
     let sequence = new.sequential.then(|| {
         let earlier = draft.view().attributes(&parent);
         let earlier = earlier.map_or(0, |attributes| attributes.earlier_children);
-        children_ever(&parent, &directory).wrapping_add(earlier)
+        children_ever(&parent, &directory.stat).wrapping_add(earlier)
     });
     let path = match sequence {
         Some(number) => format!("{}{:010}", new.path, number.cast_signed()),
@@ -207,12 +208,12 @@ fn copy(draft: &mut TransactionBuilder, new: NewNode) -> Result<String, Refusal>
 }
 
 /// Returns the number of children that a node has ever had in this cluster.
-fn children_ever(path: &str, node: &AclStat) -> u32 {
+pub(super) fn children_ever(path: &str, stat: &Stat) -> u32 {
     // `cversion` counts creations and deletions, and the children are those that were not deleted.
-    let created = (node.stat.cversion + node.stat.num_children) / 2;
+    let created = (stat.cversion + stat.num_children) / 2;
     match path {
         // ZooKeeper does not count its own node `/zookeeper`.
-        ROOT => created.saturating_sub(1) as u32,
+        ROOT => (created as u32).wrapping_sub(1),
         _ => created as u32,
     }
 }
@@ -226,13 +227,13 @@ fn parent_of(path: &str) -> &str {
     }
 }
 
-fn check_entries(acl: &[AclEntry]) -> Result<(), Refusal> {
+pub(super) fn check_entries(acl: &[AclEntry]) -> Result<(), Refusal> {
     let what = "entries of an access control list";
     check_count(what, acl.len(), ACL_ENTRIES_MAX)
 }
 
 /// Changes the attributes of a node. There is no effect if they stay the same.
-fn change_attributes(
+pub(super) fn change_attributes(
     draft: &mut TransactionBuilder,
     path: &str,
     change: impl FnOnce(&mut Attributes),

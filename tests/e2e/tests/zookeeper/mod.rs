@@ -3,8 +3,8 @@
 mod bad_input;
 mod failover;
 mod large_reads;
-mod limits;
 mod large_writes;
+mod limits;
 mod memory;
 mod names;
 mod rare_requests;

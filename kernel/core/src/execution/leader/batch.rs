@@ -10,6 +10,7 @@ use folkmoot_proto::{LogTime, Term, Tick, WallTime, Zxid};
 
 use crate::consensus::ProposedBatch;
 use crate::mutation::{self, Mutation};
+use crate::state::Stamp;
 
 /// The number of transactions, or of bytes, from which on a batch waits for no further ones.
 const LARGE_TXNS: usize = 64;
@@ -41,6 +42,7 @@ struct InFlight {
 #[derive(Debug)]
 struct OpenBatch {
     base_zxid: Zxid,
+    first_zxid: Zxid,
     log_time: LogTime,
     wall_time: WallTime,
     txns: Vec<Txn>,
@@ -92,23 +94,25 @@ impl Batches {
 
     /// Adds the transaction after `base_zxid`. The first one of a batch sets the batch's times. A
     /// transaction that does not fit into the open batch begins another. A large one travels alone,
-    /// so that every batch fits into a frame.
+    /// so that every batch fits into a frame. The zxid jumps only at the beginning of a batch.
     pub(super) fn push(
         &mut self,
         base_zxid: Zxid,
-        times: (LogTime, WallTime),
+        stamp: Stamp,
         txn: Txn,
         bytes: usize,
         due: Tick,
     ) {
-        let fits = |open: &mut OpenBatch| open.bytes + bytes <= BATCH_BYTES_TARGET;
+        let follows = stamp.zxid == base_zxid.next() || mutation::is_on(Mutation::JumpJoinsBatch);
+        let fits = |open: &mut OpenBatch| follows && open.bytes + bytes <= BATCH_BYTES_TARGET;
         if let Some(full) = self.open.take_if(|open| !fits(open)) {
             self.full.push_back(full);
         }
         let open = self.open.get_or_insert_with(|| OpenBatch {
             base_zxid,
-            log_time: times.0,
-            wall_time: times.1,
+            first_zxid: stamp.zxid,
+            log_time: stamp.log_time,
+            wall_time: stamp.wall_time,
             txns: Vec::new(),
             bytes: 0,
             is_urgent: false,
@@ -150,7 +154,7 @@ impl Batches {
         let batch = Batch {
             term: self.term,
             base_zxid: open.base_zxid,
-            first_zxid: open.base_zxid.next(),
+            first_zxid: open.first_zxid,
             log_time: open.log_time,
             wall_time: open.wall_time,
             txns: open.txns,

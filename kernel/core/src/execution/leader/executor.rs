@@ -36,6 +36,8 @@ pub(in crate::execution) struct Executor {
     active: ActiveClock,
     /// Transactions that are executed and not applied yet.
     batches: Batches,
+    /// The zxid before the present transaction, if that one has skipped some.
+    jumped_from: Option<Zxid>,
     /// The recording of a mount's calls, which every transaction can add to.
     pub(super) recorder: Recorder,
 }
@@ -55,6 +57,7 @@ impl Executor {
             clock: None,
             active: ActiveClock::starting(now),
             batches: Batches::new(term, batches_in_flight_max),
+            jumped_from: None,
             recorder: Recorder::default(),
         }
     }
@@ -212,6 +215,18 @@ impl<'a> LeaderTurn<'a> {
         TransactionBuilder::new(speculative, stamp, clock)
     }
 
+    /// Begins the next transaction, with a zxid above `floor`. It must not be abandoned.
+    pub(super) fn begin_above(&mut self, floor: Zxid) -> TransactionBuilder {
+        let (last, log_time) = (self.cx.overlay().zxid(), self.cx.overlay().log_time());
+        if floor > last {
+            let mut speculative = self.cx.take_overlay();
+            speculative.move_to(floor, log_time);
+            self.cx.return_overlay(speculative);
+            self.executor.jumped_from = Some(last);
+        }
+        self.begin()
+    }
+
     /// Adds the transaction to the open batch.
     pub(super) fn commit(&mut self, draft: TransactionBuilder, origin: Option<Origin>) {
         let stamp = draft.stamp();
@@ -219,10 +234,10 @@ impl<'a> LeaderTurn<'a> {
         let now = self.cx.tick();
         self.executor.recorder.committed(now, &speculative);
         self.cx.return_overlay(speculative);
-        let base = Zxid(stamp.zxid.0 - 1);
-        let times = (stamp.log_time, stamp.wall_time);
+        let jumped_from = self.executor.jumped_from.take();
+        let base = jumped_from.unwrap_or(Zxid(stamp.zxid.0 - 1));
         let due = now.plus_millis(self.cx.config.batch_linger_ms);
-        self.executor.batches.push(base, times, txn, bytes, due);
+        self.executor.batches.push(base, stamp, txn, bytes, due);
     }
 
     /// Abandons a transaction without effects, which consumes no zxid.

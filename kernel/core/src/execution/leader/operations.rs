@@ -11,7 +11,7 @@ use crate::state::View;
 use crate::transaction::sessions::advance_end;
 use crate::transaction::tree::{self, check_count, parse};
 use crate::transaction::{
-    TransactionBuilder, below_mounts, components, detectors, groups, policies, revocations,
+    TransactionBuilder, below_mounts, components, detectors, groups, import, policies, revocations,
     zookeeper,
 };
 
@@ -35,7 +35,10 @@ pub(super) fn execute(
             mount,
             operation,
             payload,
-        } if mount == KERNEL => revocations::call(draft, session, &operation, &payload),
+        } if mount == KERNEL => match import::is_operation(&operation) {
+            true => import::call(draft, &operation, &payload),
+            false => revocations::call(draft, session, &operation, &payload),
+        },
         Operation::Sync => Ok(Outcome::Synced),
         Operation::CancelWait { request } => cancel_wait(draft, session, request),
         Operation::AcknowledgeCompletions { tickets } => acknowledge(draft, session, tickets),

@@ -15,6 +15,7 @@ use crate::execution::request::{least_growth, takes_room};
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
 use crate::state::{Session, View};
+use crate::transaction::import;
 use crate::transaction::tree::check_guards;
 use crate::turn::Turn;
 
@@ -241,7 +242,8 @@ impl Leader {
         plugins: &mut dyn PluginRuntime,
     ) -> bool {
         let (id, acked_up_to) = (request.id, request.acked_up_to);
-        let mut draft = self.turn(cx).begin();
+        let floor = import::floor_of(&request, cx.overlay());
+        let mut draft = self.turn(cx).begin_above(floor.unwrap_or_default());
         let kept = draft.view().session(session);
         let acked_up_to = kept.map_or(RequestId::ZERO, |kept| acknowledged(kept, acked_up_to));
         let mark = draft.mark();

@@ -17,6 +17,7 @@ mod policies;
 mod batching;
 mod bounds;
 mod groups;
+mod imports;
 mod large_writes;
 mod listeners;
 mod partitions;

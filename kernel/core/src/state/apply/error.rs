@@ -114,6 +114,8 @@ pub enum NodeProblem {
     EphemeralParent,
     #[error("the node has children")]
     NotEmpty,
+    #[error("the node is ephemeral, or its copied zxids are not in the past")]
+    BadHistory,
     #[error("got version {got}, expected {expected}")]
     BadVersion { expected: u64, got: u64 },
     /// The parent's new `cversion` or sequence is not the next value.

@@ -179,6 +179,7 @@ fn apply_strictly<S: Store>(
         Effect::SetAttributes { path, attributes } => {
             nodes::set_attributes(store, path, attributes)
         }
+        Effect::SetHistory { path, history } => nodes::set_history(store, stamp, path, history),
         Effect::NameOpener { process } => sessions::name_opener(store, stamp, process),
         Effect::BeginSessionEnd { session, end } => sessions::begin_end(store, *session, *end),
     }

@@ -1,4 +1,5 @@
 use folkmoot_proto::group::member_of_live_path;
+use folkmoot_proto::import::History;
 use folkmoot_proto::limits::MEMBER_RECORD_BYTES_MAX;
 use folkmoot_proto::zookeeper::Attributes;
 use folkmoot_proto::{NodePath, SessionId, split_last};
@@ -158,6 +159,26 @@ pub(super) fn set_attributes<S: Store>(
     }
     let value = Value::Attributes(attributes.clone().into());
     store.put(Key::Attributes(PathKey::new(path)), Some(value));
+    Ok(())
+}
+
+pub(super) fn set_history<S: Store>(
+    store: &mut S,
+    stamp: Stamp,
+    path: &str,
+    history: &History,
+) -> Result<(), ApplyError> {
+    if NodePath::check(path).is_err() {
+        return Err(refused(path, NodeProblem::BadPath));
+    }
+    not_reserved(path)?;
+    let Some(node) = store.node(path) else {
+        return Err(refused(path, NodeProblem::Missing));
+    };
+    if node.is_ephemeral() || history.last_zxid() >= stamp.zxid {
+        return Err(refused(path, NodeProblem::BadHistory));
+    }
+    store.set_history(path, history);
     Ok(())
 }
 

@@ -10,6 +10,7 @@ mod index;
 use core::hint::black_box;
 
 use folkmoot_proto::client::Stat;
+use folkmoot_proto::import::History;
 use folkmoot_proto::{SessionId, WallTime, Zxid, split_last};
 
 use self::children::Children;
@@ -282,6 +283,18 @@ impl Tree {
         slot.version = version;
         slot.mzxid = stamp.zxid;
         slot.mtime = stamp.wall_time;
+    }
+
+    pub(super) fn set_history(&mut self, id: NodeId, history: &History) {
+        let slot = self.slot_mut(id);
+        (slot.czxid, slot.mzxid) = (history.czxid, history.mzxid);
+        (slot.ctime, slot.mtime) = (history.ctime, history.mtime);
+        slot.version = history.version.into();
+        // A node that has never had a child needs no row in the side table.
+        if slot.extra != NO_EXTRA || history.pzxid != history.czxid || history.cversion != 0 {
+            let directory = self.directory_of(id);
+            (directory.pzxid, directory.cversion) = (history.pzxid, history.cversion.into());
+        }
     }
 
     /// Sets the fields of a node that depend on its children. `children` must be their actual

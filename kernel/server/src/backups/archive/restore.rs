@@ -79,7 +79,7 @@ impl Target {
         match self {
             Self::Zxid(last) if batch.first_zxid > last => Ok(None),
             Self::Zxid(last) if batch.last_zxid() > last => {
-                let count = usize::try_from(last.0 - batch.base_zxid.0).unwrap_or(usize::MAX);
+                let count = usize::try_from(last.0 - batch.first_zxid.0 + 1).unwrap_or(usize::MAX);
                 batch.txns.truncate(count);
                 Ok(Some(Entry {
                     last_zxid: last,

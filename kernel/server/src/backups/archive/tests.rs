@@ -168,6 +168,28 @@ fn name(file: &Path) -> &str {
 }
 
 #[tokio::test]
+async fn a_restore_ends_at_its_zxid_on_either_side_of_a_jump() {
+    let folder = Folder::new();
+    folder.backup(1, 2);
+    let mut batch = Batch::decode(&entry(3).payload).unwrap();
+    (batch.first_zxid, batch.txns) = (Zxid(100), vec![Txn::default(); 3]);
+    let jump = Entry {
+        last_zxid: batch.last_zxid(),
+        payload: batch.encode().into(),
+        ..entry(3)
+    };
+    let writes = [entry(1), entry(2), jump].map(|entry| encode_entries(&vec![entry]));
+    fs::write(folder.log(1, 1..=3), log_file(&writes)).unwrap();
+    for (target, reached) in [(50, 1), (100, 100), (101, 101), (102, 102)] {
+        let mut archives = folder.open().await;
+        let restored = archives.restore(Target::Zxid(Zxid(target))).await.unwrap();
+        let zxid = restored.state.position().zxid;
+        assert_eq!((zxid, restored.loss), (Zxid(reached), None));
+    }
+    assert_eq!(folder.verify().await, "");
+}
+
+#[tokio::test]
 async fn damage_is_reported_and_never_makes_a_restore_silently_old() {
     let (folder, _) = with_abandoned_archive();
     assert_eq!(folder.restore(Target::Latest).await, (40, false, 0));

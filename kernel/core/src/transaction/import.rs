@@ -1,0 +1,200 @@
+//! The calls of `folkmoot import`, which [`folkmoot_proto::import`] describes.
+//!
+//! A copy is an ordinary creation or write, so that watches report it under the zxid of its
+//! transaction. Another effect then replaces the stat.
+
+use folkmoot_proto::client::{Operation, Request};
+use folkmoot_proto::codec::Compact;
+use folkmoot_proto::effect::Effect;
+use folkmoot_proto::import::{
+    ADVANCE, COMPARE, COPY, CopiedNode, Difference, History, Present, REMOVE, ZXID_MAX,
+    decode_items,
+};
+use folkmoot_proto::limits::Limits;
+use folkmoot_proto::reply::{Outcome, Refusal};
+use folkmoot_proto::session::KERNEL;
+use folkmoot_proto::zookeeper::{Attributes, ROOT};
+use folkmoot_proto::{NodePath, Zxid};
+
+use super::TransactionBuilder;
+use super::bounds::Bounds;
+use super::revocations::{check_level, rejected};
+use super::tree;
+use super::zookeeper::{change_attributes, check_entries, children_ever};
+use crate::mutation::{self, Mutation};
+use crate::state::{LEVEL_OF_IMPORTS, View, is_within};
+
+/// Returns whether a cluster with these limits accepts the size of an imported node.
+#[must_use]
+pub fn can_import(node: &CopiedNode, limits: &Limits) -> bool {
+    let bounds = Bounds::zookeeper(limits);
+    node.data.as_ref().map_or(0, Vec::len) <= bounds.value_bytes
+        && node.transaction_bytes() <= bounds.txn_bytes
+}
+
+pub(crate) fn is_operation(operation: &str) -> bool {
+    [ADVANCE, COPY, REMOVE, COMPARE].contains(&operation)
+}
+
+/// Returns the zxid that the transaction of a request must exceed, if it is a valid [`ADVANCE`].
+pub(crate) fn floor_of(request: &Request, view: &impl View) -> Option<Zxid> {
+    let Operation::Invoke {
+        mount,
+        operation,
+        payload,
+    } = &request.operation
+    else {
+        return None;
+    };
+    // Guards are checked within the transaction, when it is too late to refuse the jump.
+    let is_valid = mount == KERNEL
+        && operation == ADVANCE
+        && request.guards.is_empty()
+        && view.feature_level() >= LEVEL_OF_IMPORTS;
+    let floor = is_valid.then(|| Zxid::from_compact(payload).ok())?;
+    floor.filter(|floor| *floor <= ZXID_MAX)
+}
+
+pub(crate) fn call(
+    draft: &mut TransactionBuilder,
+    operation: &str,
+    payload: &[u8],
+) -> Result<Outcome, Refusal> {
+    check_level(draft.view(), LEVEL_OF_IMPORTS)?;
+    draft.bounds = Bounds::zookeeper(draft.view().limits());
+    let mut reply = Vec::new();
+    match operation {
+        ADVANCE => {
+            if !Zxid::from_compact(payload).is_ok_and(|floor| floor < draft.stamp().zxid) {
+                let message = format!("this takes a zxid of at most {ZXID_MAX}, and no guards");
+                return Err(bad_arguments(message));
+            }
+        }
+        COPY => {
+            for node in items(payload)? {
+                copy(draft, node)?;
+            }
+        }
+        REMOVE => {
+            for path in items::<String>(payload)? {
+                remove(draft, &path)?;
+            }
+        }
+        _ => {
+            for (index, node) in (0..).zip(items::<CopiedNode>(payload)?) {
+                tree::parse(&node.path)?;
+                let present = present(draft.view(), &node);
+                if !present.is_some_and(|present| is_same(&present, &node)) {
+                    Difference { index, present }.encode(&mut reply);
+                }
+            }
+        }
+    }
+    Ok(Outcome::Invoked(reply))
+}
+
+fn copy(draft: &mut TransactionBuilder, node: CopiedNode) -> Result<(), Refusal> {
+    let (path, history) = (&node.path, node.history);
+    check_path(draft.view(), path)?;
+    check_entries(&node.acl)?;
+    // A later node could otherwise get the same token (rule R13).
+    if history.last_zxid() >= draft.stamp().zxid {
+        let message = format!("{path} has a zxid that the cluster has not reached");
+        return Err(bad_arguments(message));
+    }
+    let before = present(draft.view(), &node);
+    let is_null = node.data.is_none();
+    let data = node.data.unwrap_or_default();
+    let of_value = |history: History| (history.czxid, history.mzxid, history.version);
+    let is_written = match before {
+        Some(before) if before.is_ephemeral => {
+            let message = format!("{path} belongs to a session of this cluster");
+            return Err(bad_arguments(message));
+        }
+        Some(before) if before.has_same_value && of_value(before.history) == of_value(history) => {
+            false
+        }
+        Some(_) => tree::set(draft, path, data, None).map(|_| true)?,
+        None => tree::create(draft, path, data, None, false).map(|_| true)?,
+    };
+    if is_written || before.is_some_and(|before| before.history != history) {
+        let (path, history) = (path.clone(), Box::new(history));
+        draft.effect(Effect::SetHistory { path, history })?;
+    }
+    let same_node = before.filter(|before| before.history.czxid == history.czxid);
+    let life = node.life.or(same_node.map(|before| before.life));
+    let earlier_children = node.next_child.and_then(|next| {
+        let stat = draft.view().node(path)?.stat;
+        Some(next.wrapping_sub(children_ever(path, &stat)))
+    });
+    change_attributes(draft, path, |attributes| {
+        *attributes = Attributes {
+            acl: node.acl,
+            acl_version: node.acl_version,
+            is_null,
+            life: life.unwrap_or_default(),
+            earlier_children: earlier_children.unwrap_or(attributes.earlier_children),
+        };
+    })
+}
+
+fn remove(draft: &mut TransactionBuilder, path: &str) -> Result<(), Refusal> {
+    check_path(draft.view(), path)?;
+    match draft.view().node(path).map(|node| node.stat.num_children) {
+        Some(0) => tree::delete(draft, path, None),
+        _ => Ok(()),
+    }
+}
+
+/// Describes the node at the valid path of `copied`.
+fn present(view: &impl View, copied: &CopiedNode) -> Option<Present> {
+    let node = view.node(&copied.path)?;
+    let none = Attributes::default();
+    let attributes = view.attributes(&copied.path).unwrap_or(&none);
+    let is_null = attributes.is_null && node.data.is_empty();
+    let children = children_ever(&copied.path, &node.stat);
+    Some(Present {
+        has_same_value: (!is_null).then_some(node.data) == copied.data.as_deref(),
+        has_same_acl: attributes.acl == copied.acl,
+        is_ephemeral: node.is_ephemeral(),
+        acl_version: attributes.acl_version,
+        history: History::of(&node.stat),
+        life: attributes.life,
+        next_child: children.wrapping_add(attributes.earlier_children),
+    })
+}
+
+fn is_same(present: &Present, node: &CopiedNode) -> bool {
+    present.has_same_value
+        && present.has_same_acl
+        && !present.is_ephemeral
+        && (present.history, present.acl_version) == (node.history, node.acl_version)
+        && node.life.is_none_or(|life| life == present.life)
+        && node
+            .next_child
+            .is_none_or(|next| next == present.next_child)
+}
+
+/// Checks that an import can change a node. The `czxid` of a plugin's node can be a fencing token,
+/// which must not return once its grant has ended (rule R13).
+fn check_path(view: &impl View, path: &str) -> Result<(), Refusal> {
+    if NodePath::check(path).is_err() || !is_within(path, ROOT) {
+        let path = tree::parse(path)?;
+        return Err(bad_arguments(format!("{path} is outside {ROOT}")));
+    }
+    match view.mount_covering(path) {
+        Some(mount) if !mutation::is_on(Mutation::ImportBelowMount) => Err(bad_arguments(format!(
+            "{path} belongs to the plugin at {}",
+            mount.path
+        ))),
+        _ => Ok(()),
+    }
+}
+
+fn items<T: Compact>(payload: &[u8]) -> Result<Vec<T>, Refusal> {
+    decode_items(payload).map_err(|error| bad_arguments(error.to_string()))
+}
+
+fn bad_arguments(message: String) -> Refusal {
+    rejected("bad-arguments", message)
+}
