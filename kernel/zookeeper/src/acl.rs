@@ -130,7 +130,7 @@ pub(crate) fn write(list: &[AclEntry], shows_hashes: bool, out: &mut Vec<u8>) {
     }
 }
 
-fn open() -> AclEntry {
+pub(crate) fn open() -> AclEntry {
     AclEntry {
         permissions: permission::ALL,
         identity: Identity::new("world", "anyone"),

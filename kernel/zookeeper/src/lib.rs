@@ -12,6 +12,7 @@
 //! - `acl`: identities, and access control lists. [`sasl`]: users with passwords.
 //! - [`words`]: the commands with four letters, such as `srvr`. `statistics`: their numbers.
 //! - [`saved`]: the files of a ZooKeeper, for `folkmoot import`.
+//! - [`source`]: the requests with which an import reads a running ZooKeeper.
 //!
 //! The caller passes in time, bytes, random passwords, and the actions of execution in their order,
 //! and carries out the [`Action`]s. It must subscribe to the changes below
@@ -26,6 +27,7 @@ mod lease;
 mod records;
 pub mod sasl;
 pub mod saved;
+pub mod source;
 mod statistics;
 #[cfg(test)]
 mod tests;

@@ -24,7 +24,7 @@ pub(crate) use self::replies::{
 /// The id of pings.
 pub(crate) const PING: i32 = -2;
 /// The id of events in place of that of a request.
-const EVENT: i32 = -1;
+pub(crate) const EVENT: i32 = -1;
 /// The beginning of the name of a node whose creation calls a recipe.
 const CALL: &str = "call:";
 /// The parent of the nodes with the results of calls.
@@ -37,38 +37,38 @@ pub(crate) const OWN: [&str; 4] = [
     RESULTS,
 ];
 /// Ends the operations and results of a `multi`.
-const END: i32 = -1;
+pub(crate) const END: i32 = -1;
 
-mod operation {
-    pub(super) const CREATE: i32 = 1;
-    pub(super) const DELETE: i32 = 2;
-    pub(super) const EXISTS: i32 = 3;
-    pub(super) const GET_DATA: i32 = 4;
-    pub(super) const SET_DATA: i32 = 5;
-    pub(super) const GET_ACL: i32 = 6;
-    pub(super) const SET_ACL: i32 = 7;
-    pub(super) const GET_CHILDREN: i32 = 8;
-    pub(super) const SYNC: i32 = 9;
-    pub(super) const PING: i32 = 11;
-    pub(super) const GET_CHILDREN_2: i32 = 12;
-    pub(super) const CHECK: i32 = 13;
-    pub(super) const MULTI: i32 = 14;
-    pub(super) const CREATE_2: i32 = 15;
-    pub(super) const RECONFIG: i32 = 16;
-    pub(super) const CHECK_WATCHES: i32 = 17;
-    pub(super) const REMOVE_WATCHES: i32 = 18;
-    pub(super) const CREATE_CONTAINER: i32 = 19;
-    pub(super) const CREATE_TTL: i32 = 21;
-    pub(super) const MULTI_READ: i32 = 22;
-    pub(super) const AUTH: i32 = 100;
-    pub(super) const SET_WATCHES: i32 = 101;
-    pub(super) const SASL: i32 = 102;
-    pub(super) const GET_EPHEMERALS: i32 = 103;
-    pub(super) const COUNT_BELOW: i32 = 104;
-    pub(super) const SET_WATCHES_2: i32 = 105;
-    pub(super) const ADD_WATCH: i32 = 106;
-    pub(super) const WHO_AM_I: i32 = 107;
-    pub(super) const CLOSE: i32 = -11;
+pub(crate) mod operation {
+    pub(crate) const CREATE: i32 = 1;
+    pub(crate) const DELETE: i32 = 2;
+    pub(crate) const EXISTS: i32 = 3;
+    pub(crate) const GET_DATA: i32 = 4;
+    pub(crate) const SET_DATA: i32 = 5;
+    pub(crate) const GET_ACL: i32 = 6;
+    pub(crate) const SET_ACL: i32 = 7;
+    pub(crate) const GET_CHILDREN: i32 = 8;
+    pub(crate) const SYNC: i32 = 9;
+    pub(crate) const PING: i32 = 11;
+    pub(crate) const GET_CHILDREN_2: i32 = 12;
+    pub(crate) const CHECK: i32 = 13;
+    pub(crate) const MULTI: i32 = 14;
+    pub(crate) const CREATE_2: i32 = 15;
+    pub(crate) const RECONFIG: i32 = 16;
+    pub(crate) const CHECK_WATCHES: i32 = 17;
+    pub(crate) const REMOVE_WATCHES: i32 = 18;
+    pub(crate) const CREATE_CONTAINER: i32 = 19;
+    pub(crate) const CREATE_TTL: i32 = 21;
+    pub(crate) const MULTI_READ: i32 = 22;
+    pub(crate) const AUTH: i32 = 100;
+    pub(crate) const SET_WATCHES: i32 = 101;
+    pub(crate) const SASL: i32 = 102;
+    pub(crate) const GET_EPHEMERALS: i32 = 103;
+    pub(crate) const COUNT_BELOW: i32 = 104;
+    pub(crate) const SET_WATCHES_2: i32 = 105;
+    pub(crate) const ADD_WATCH: i32 = 106;
+    pub(crate) const WHO_AM_I: i32 = 107;
+    pub(crate) const CLOSE: i32 = -11;
 }
 
 /// The first frame of a client.

@@ -59,9 +59,10 @@ pub(crate) enum Node {
     },
     /// Print the changes of a node until interrupted.
     Watch(Watch),
-    /// Copy the nodes of a running ZooKeeper, and follow its changes until interrupted.
+    /// Copy the nodes of a ZooKeeper, and follow its changes until interrupted.
     ///
-    /// The nodes appear below /zk, where ZooKeeper's clients find them under the same paths.
+    /// The nodes appear below /zk, where ZooKeeper's clients find them under the same paths and
+    /// with the same stats. Nothing is written before all nodes are checked.
     /// Ephemeral nodes are not copied, because their sessions stay in ZooKeeper.
     Import(Import),
     /// Call an operation of a plugin and print its reply.

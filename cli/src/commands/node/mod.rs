@@ -60,8 +60,8 @@ struct Children<'a> {
 
 pub(crate) async fn run(global: &Global, command: Node, out: Output) -> Result<(), Failure> {
     let input = input(&command)?;
-    let interrupts = match command {
-        Node::Import(_) => Interrupts::HandledByCommand,
+    let interrupts = match &command {
+        Node::Import(options) if options.follows() => Interrupts::HandledByCommand,
         _ => Interrupts::End,
     };
     let body = async |session: &Session| match command {
@@ -98,7 +98,7 @@ pub(crate) async fn run(global: &Global, command: Node, out: Output) -> Result<(
             None => Err(ReadError::Refused(ReadRefusal::NoNode { path }).into()),
         },
         Node::Watch(arguments) => watch::run(session, arguments, out).await,
-        Node::Import(options) => import::run(session, &options, out).await,
+        Node::Import(options) => import::run(global, session, &options, out).await,
         Node::Call {
             mount,
             operation,

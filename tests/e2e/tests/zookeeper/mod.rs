@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod failover;
+mod import;
 mod large_reads;
 mod large_writes;
 mod limits;
@@ -261,67 +262,5 @@ fn a_leader_that_is_killed_costs_the_clients_of_others_nothing() {
         drop(lock);
         waits.await.unwrap();
         assert_eq!(state.state(), SessionState::SyncConnected);
-    });
-}
-
-/// Another cluster takes the place of ZooKeeper.
-#[test]
-fn an_import_copies_nodes_and_follows_changes() {
-    with_gateways(1, async |_, gateways| {
-        let source = connect(&gateways[0]).await;
-        let sequential = CreateMode::PersistentSequential.with_acls(Acls::anyone_all());
-        for path in ["/app", "/app/queue", "/app/old"] {
-            source.create(path, b"1", &PERSISTENT).await.unwrap();
-        }
-        for _ in 0..2 {
-            let item = source.create("/app/queue/n-", b"item", &sequential);
-            item.await.unwrap();
-        }
-        source
-            .delete("/app/queue/n-0000000000", None)
-            .await
-            .unwrap();
-        let read_only = CreateMode::Container.with_acls(Acls::anyone_read());
-        source.create("/app/closed", b"", &read_only).await.unwrap();
-        source.create("/app/mine", b"", &EPHEMERAL).await.unwrap();
-
-        let (cluster, copies) = start(1, "");
-        cluster.cli().run_ok(&["create", "/zk"]);
-        cluster.cli().run_ok(&["create", "/zk/surplus"]);
-        let mut import =
-            cluster
-                .cli()
-                .start(&["import", "--delete", "--from-zookeeper", &gateways[0]]);
-        import.note("the copy", |line| line.contains("following changes"));
-        let copy = connect(&copies[0]).await;
-        let (item, _) = copy.get_data("/app/queue/n-0000000001").await.unwrap();
-        assert_eq!(item, b"item");
-        assert!(copy.check_stat("/app/mine").await.unwrap().is_none());
-        let refused = copy.create("/app/closed/x", b"", &PERSISTENT).await;
-        assert_eq!(refused.unwrap_err(), Error::NoAuth);
-
-        let mode = AddWatchMode::PersistentRecursive;
-        let mut watcher = copy.watch("/app", mode).await.unwrap();
-        source.set_data("/app", b"2", None).await.unwrap();
-        assert_eq!(
-            watcher.changed().await.event_type,
-            EventType::NodeDataChanged
-        );
-        source.delete("/app/old", None).await.unwrap();
-        assert_eq!(watcher.changed().await.path, "/app/old");
-        source.create("/app/new", b"3", &PERSISTENT).await.unwrap();
-        assert_eq!(watcher.changed().await.path, "/app/new");
-
-        import.signal(Signal::INT);
-        let counted = import.end().succeeded().json();
-        assert_eq!(counted["nodes"], 6, "{counted}");
-        assert_eq!(counted["ephemeral_nodes"], 1, "{counted}");
-        assert!(copy.check_stat("/surplus").await.unwrap().is_none());
-        // The next item comes after all those of the source.
-        let next = copy
-            .create("/app/queue/n-", b"", &sequential)
-            .await
-            .unwrap();
-        assert_eq!(next.1.to_string(), "0000000002");
     });
 }

@@ -1,49 +1,62 @@
-//! `folkmoot import`: copies the nodes of a running ZooKeeper, and follows its changes.
+//! `folkmoot import`: copies the nodes of a ZooKeeper with their stats, or compares them.
 //!
-//! Nodes are copied in groups: the requests of a group are sent together, and its writes are one
-//! transaction. The copy can be repeated at any time, because it changes only what differs.
+//! Each pass reads the whole source into a [`Tree`], from a running ZooKeeper ([`live`]) or from its
+//! [`files`]. It then [`check`]s all nodes, and only then writes to the [`target`]. The cluster changes
+//! only what differs, so a pass can be repeated at any time.
 
-#[allow(dead_code)]
+mod check;
+mod connection;
 mod files;
+mod findings;
+mod live;
+mod progress;
+mod target;
+mod tree;
+mod verify;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use clap::Args;
-use folkmoot_client::{Refusal, Session, WriteError};
-use folkmoot_proto::zookeeper::{AclEntry, Identity, Life, NewNode, WriteOperation};
-use folkmoot_zookeeper::kernel_path;
-use tokio::time::{Instant, timeout_at};
-use zookeeper_client::{
-    Acl, Acls, AddWatchMode, Client, Error, EventType, Permission, PersistentWatcher, Stat,
-};
+use clap::{ArgGroup, Args};
+use folkmoot_client::{ClientConfig, Session};
+use folkmoot_proto::split_last;
+use folkmoot_proto::zookeeper::ROOT;
+use serde::Serialize;
 
-use crate::connect::interrupt;
+use self::check::{Checked, LeftOut, OWN, QUOTA, add_own_node, check, is_reserved};
+use self::findings::{Finding, Kind};
+use self::live::Live;
+use self::progress::Progress;
+use self::target::Target;
+use self::tree::{Tree, shown};
+use self::verify::Difference;
+use crate::args::Global;
+use crate::connect::{self, interrupt};
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
-/// The number of nodes in a group.
-const GROUP: usize = 100;
-/// The size of the values in a transaction, beyond which another one begins.
-const VALUE_BYTES_MAX: usize = 1024 * 1024;
-/// The time for which events are collected before their nodes are copied.
-const COLLECT: Duration = Duration::from_millis(50);
 /// The pause before another connection to ZooKeeper.
 const RETRY: Duration = Duration::from_secs(1);
-/// The time between two notes about the progress.
-const NOTE_EVERY: Duration = Duration::from_secs(5);
-/// ZooKeeper's own nodes, which are not copied.
-const OWN: &str = "/zookeeper";
+/// The attempts to read a running ZooKeeper, unless the command follows its changes.
+const ATTEMPTS_MAX: u32 = 10;
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("source").required(true))]
 pub(crate) struct Import {
     /// Addresses of the ZooKeeper servers: HOST:PORT, separated by commas.
-    #[arg(long, value_name = "HOST:PORT")]
-    from_zookeeper: String,
+    #[arg(long, value_name = "HOST:PORT", group = "source")]
+    from_zookeeper: Option<String>,
+    /// Read the files in ZooKeeper's dataDir, which also show containers and times to live.
+    #[arg(long, value_name = "DIR", group = "source")]
+    from_snapshot: Option<PathBuf>,
+    /// ZooKeeper's dataLogDir, if it has one.
+    #[arg(long, value_name = "DIR", conflicts_with = "from_zookeeper")]
+    data_log_dir: Option<PathBuf>,
     /// User of the scheme `digest` who may read all nodes and their access control lists, for
     /// example ZooKeeper's superuser.
-    #[arg(long, value_name = "USER:PASSWORD")]
+    #[arg(long, value_name = "USER:PASSWORD", conflicts_with = "from_snapshot")]
     auth: Option<String>,
     /// Exit after the copy, and do not follow changes.
     #[arg(long)]
@@ -51,391 +64,312 @@ pub(crate) struct Import {
     /// Delete nodes below /zk that ZooKeeper does not have.
     #[arg(long)]
     delete: bool,
+    /// Copy the rest if some nodes cannot be kept.
+    #[arg(long)]
+    accept_loss: bool,
+    /// Change nothing, and list the differences between both trees.
+    #[arg(long, conflicts_with = "delete")]
+    verify: bool,
 }
 
 impl Import {
-    async fn connect(&self) -> Result<Client, Failure> {
-        let from = &self.from_zookeeper;
-        let mut connector = Client::connector();
-        if let Some(credentials) = &self.auth {
-            connector = connector.with_auth("digest", credentials.as_bytes());
+    /// Returns whether the command runs until an interrupt, and then copies the last changes.
+    pub(crate) fn follows(&self) -> bool {
+        self.from_zookeeper.is_some() && !self.once && !self.verify
+    }
+
+    fn source(&self) -> String {
+        let directory = self.from_snapshot.as_deref().map(Path::display);
+        let directory = directory.map(|directory| directory.to_string());
+        (self.from_zookeeper.clone().or(directory)).unwrap_or_default()
+    }
+
+    async fn connect(&self) -> Result<Live, Failure> {
+        Live::connect(&self.source(), self.auth.as_deref()).await
+    }
+
+    /// Reads the whole source.
+    async fn read(&self) -> Result<Tree, Failure> {
+        if let Some(directory) = &self.from_snapshot {
+            let mut progress = Progress::new();
+            let mut show = |done: u64, all: u64| {
+                progress.show(|| format!("read {} of {} MiB", done >> 20, all >> 20));
+            };
+            let (tree, warnings) = files::read(directory, self.data_log_dir.as_deref(), &mut show)?;
+            for warning in warnings {
+                note(format!("warning: {warning}"));
+            }
+            return Ok(tree.into());
         }
-        let connected = connector.connect(from).await;
-        connected.map_err(|error| failed(&format!("cannot connect to ZooKeeper at {from}"), &error))
+        let mut attempts = 1;
+        let mut live = Ok(self.connect().await?);
+        loop {
+            let failure = match live {
+                Ok(mut live) => match live.read_all().await {
+                    Err(failure) if failure.code == Code::ZookeeperDisconnected => failure,
+                    tree => {
+                        live.close().await;
+                        return tree;
+                    }
+                },
+                Err(failure) => failure,
+            };
+            if attempts == ATTEMPTS_MAX {
+                return Err(failure);
+            }
+            note(format!("{failure}: connecting again"));
+            tokio::time::sleep(RETRY).await;
+            (live, attempts) = (self.connect().await, attempts + 1);
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Copied<'a> {
+    nodes: usize,
+    ephemeral_nodes: usize,
+    findings: Vec<Finding<'a>>,
+}
+
+#[derive(Serialize)]
+struct Compared<'a> {
+    nodes: usize,
+    differences: &'a [Difference],
+    findings: Vec<Finding<'a>>,
+}
+
+pub(crate) async fn run(
+    global: &Global,
+    session: &Session,
+    options: &Import,
+    out: Output,
+) -> Result<(), Failure> {
+    // It is polled from the beginning, so that no signal is lost.
+    let mut interrupted = pin!(interrupt());
+    let mut copier = Copier {
+        session,
+        options,
+        config: connect::config(global)?,
+        copied: BTreeSet::new(),
+    };
+    if options.follows() {
+        copier.follow(interrupted.as_mut()).await?;
+        interrupted.set(interrupt());
+    }
+    let last_pass = async {
+        target::check_level(session).await?;
+        let tree = options.read().await?;
+        if options.verify {
+            return copier.verify(tree, out).await;
+        }
+        let checked = copier.copy_all(tree, true).await?.checked;
+        let document = Copied {
+            nodes: checked.count(),
+            ephemeral_nodes: checked.findings.count(Kind::Ephemeral),
+            findings: checked.findings.list(),
+        };
+        let text = format!("copied {} nodes from {}", document.nodes, options.source());
+        out.print(&text, &document)
+    };
+    tokio::select! {
+        biased;
+        () = interrupted => Err(Failure::interrupted()),
+        result = last_pass => result,
     }
 }
 
 /// The state of an import.
 struct Copier<'a> {
-    source: Client,
     session: &'a Session,
-    /// The stat of each node that was copied.
-    copied: BTreeMap<String, Stat>,
-    /// The paths that the present copy has found.
-    found: BTreeSet<String>,
-    /// The ephemeral nodes, which stay with their sessions.
-    ephemeral: BTreeSet<String>,
-    /// Parents whose children have changed, with the number of children that they have ever had.
-    parents: BTreeMap<String, u32>,
-    /// Whether this is the last copy. Until then, containers and nodes with a time to live are
-    /// ordinary nodes, because only ZooKeeper decides when they end.
-    is_last: bool,
-    noted: Instant,
+    options: &'a Import,
+    config: ClientConfig,
+    /// The nodes that were copied while following. They are deleted with their originals.
+    copied: BTreeSet<String>,
 }
 
-pub(crate) async fn run(session: &Session, options: &Import, out: Output) -> Result<(), Failure> {
-    let mut copier = Copier {
-        source: options.connect().await?,
-        session,
-        copied: BTreeMap::new(),
-        found: BTreeSet::new(),
-        ephemeral: BTreeSet::new(),
-        parents: BTreeMap::new(),
-        is_last: false,
-        noted: Instant::now(),
-    };
-    let mut interrupted = pin!(interrupt());
-    loop {
-        let result = match options.once || copier.is_last {
-            true => copier
-                .finish(options.delete)
-                .await
-                .map(|()| Ended::Complete),
-            false => copier.follow(interrupted.as_mut()).await,
-        };
-        match result {
-            Ok(Ended::Complete) => break,
-            Ok(Ended::Interrupted) => copier.is_last = true,
-            Err(failure) if failure.code == Code::ZookeeperDisconnected => {
-                note(format!("{failure}: connecting again"));
-                tokio::select! {
-                    source = reconnect(options) => copier.source = source,
-                    () = interrupt() => return Err(Failure::interrupted()),
-                }
-            }
-            Err(failure) => return Err(failure),
-        }
-    }
-    let from = &options.from_zookeeper;
-    let text = format!("copied {} from {from}", copier.summary());
-    let document = Copied {
-        nodes: copier.copied.len(),
-        ephemeral_nodes: copier.ephemeral.len(),
-    };
-    out.print(&text, &document)
-}
-
-#[derive(serde::Serialize)]
-struct Copied {
-    nodes: usize,
-    ephemeral_nodes: usize,
-}
-
-enum Ended {
-    Complete,
-    Interrupted,
-}
-
-async fn reconnect(options: &Import) -> Client {
-    loop {
-        tokio::time::sleep(RETRY).await;
-        if let Ok(source) = options.connect().await {
-            return source;
-        }
-    }
-}
-
-/// Returns the paths of the next changes.
-async fn next_changes(watcher: &mut PersistentWatcher) -> Result<BTreeSet<String>, Failure> {
-    let mut paths = BTreeSet::new();
-    let mut event = watcher.changed().await;
-    let until = Instant::now() + COLLECT;
-    loop {
-        if event.event_type == EventType::Session {
-            // Events may be lost.
-            let message = "the connection to ZooKeeper is lost";
-            return Err(Code::ZookeeperDisconnected.because(message));
-        }
-        // The number of the next sequential child belongs to the parent.
-        let parent = event.path.rsplit_once('/').map(|(parent, _)| parent);
-        paths.insert(
-            parent
-                .filter(|path| !path.is_empty())
-                .unwrap_or("/")
-                .to_owned(),
-        );
-        paths.insert(event.path);
-        match timeout_at(until, watcher.changed()).await {
-            Ok(next) => event = next,
-            Err(_) => return Ok(paths),
-        }
-    }
+/// Both trees.
+struct Pass {
+    checked: Checked,
+    left_out: LeftOut,
+    target: Target,
+    /// The nodes that only the cluster has, in the order of their paths.
+    surplus: Vec<String>,
 }
 
 impl Copier<'_> {
+    async fn examine(&self, tree: Tree) -> Result<Pass, Failure> {
+        let (target, mut left_out) = (Target::read(self.session).await?, LeftOut::default());
+        let mut checked = check(tree, &target, &mut left_out)?;
+        if self.options.from_zookeeper.is_some() {
+            checked.findings.add_for_all(Kind::HiddenLife);
+        }
+        let is_surplus = |path: &&String| {
+            let is_own = [OWN, QUOTA].contains(&path.as_str()) || is_reserved(path);
+            !checked.has(path) && !is_own && !left_out.covers(path)
+        };
+        let surplus = target.nodes.keys().filter(is_surplus).cloned().collect();
+        Ok(Pass {
+            checked,
+            left_out,
+            target,
+            surplus,
+        })
+    }
+
+    async fn verify(&self, tree: Tree, out: Output) -> Result<(), Failure> {
+        let pass = self.examine(tree).await?;
+        let mut differences = verify::compare(self.session, &pass.checked, &pass.left_out).await?;
+        let surplus = pass.surplus.iter();
+        differences.extend(surplus.map(|path| Difference::of_node(shown(path), "is only here")));
+        let findings = pass.checked.findings.list();
+        for Finding { kind, paths, .. } in &findings {
+            if kind.leaves_out() && !self.options.accept_loss {
+                let message = format!("cannot be compared: {}", kind.message());
+                differences.extend(paths.iter().map(|path| Difference::of_node(path, &message)));
+            }
+        }
+        differences.sort_by(|a, b| a.path.cmp(&b.path));
+        pass.checked.findings.warn();
+        let (nodes, count) = (pass.checked.count(), differences.len());
+        let line = |one: &Difference| format!("{}: {} {}", one.path, one.field, one.message);
+        let from = self.options.source();
+        let summary = format!("compared {nodes} nodes with {from}: {count} differences");
+        let document = Compared {
+            nodes,
+            differences: &differences,
+            findings,
+        };
+        out.print_lines(differences.iter().map(line).chain([summary]), &document)?;
+        match count {
+            0 => Ok(()),
+            // The report has the details.
+            _ => Err(Code::TreesDiffer.because("")),
+        }
+    }
+
+    /// Copies the whole source. Only the last pass deletes nodes that were never copied.
+    async fn copy_all(&mut self, mut tree: Tree, is_last: bool) -> Result<Pass, Failure> {
+        tree.has_changed &= is_last;
+        let mut pass = self.examine(tree).await?;
+        let (checked, target) = (&mut pass.checked, &pass.target);
+        add_own_node(checked, target);
+        let mut removed = Vec::new();
+        for path in pass.surplus.iter().filter(|path| !target.is_needed(path)) {
+            match (self.options.delete && is_last) || self.copied.contains(path) {
+                true => removed.push(path.clone()),
+                false if self.options.delete => {}
+                false => checked.findings.add(Kind::OnlyHere, path),
+            }
+        }
+        if target.lacks_room(self.config.clone(), &checked.nodes).await {
+            checked.findings.add_for_all(Kind::Memory);
+        }
+        if !self.options.accept_loss {
+            checked.findings.refuse_loss()?;
+        }
+        checked.findings.warn();
+        if !is_last {
+            let paths = checked.nodes.iter().map(|node| node.path.clone());
+            self.copied.append(&mut paths.collect());
+        }
+        self.write(checked, &removed).await?;
+        Ok(pass)
+    }
+
     /// Copies all nodes, and then each change, until an interrupt.
     async fn follow(
         &mut self,
         mut interrupted: Pin<&mut impl Future<Output = ()>>,
-    ) -> Result<Ended, Failure> {
+    ) -> Result<(), Failure> {
+        let mut has_copied = false;
+        let following = async {
+            target::check_level(self.session).await?;
+            let mut live = self.options.connect().await?;
+            loop {
+                let Err(failure) = self.follow_connection(&mut live, &mut has_copied).await;
+                // The cluster deletes an empty container whose original has ephemeral children.
+                if ![Code::ZookeeperDisconnected, Code::NoParent].contains(&failure.code) {
+                    return Err::<(), _>(failure);
+                }
+                note(format!("{failure}: connecting again"));
+                live = loop {
+                    tokio::time::sleep(RETRY).await;
+                    if let Ok(live) = self.options.connect().await {
+                        break live;
+                    }
+                };
+            }
+        };
+        tokio::select! {
+            biased;
+            () = interrupted.as_mut() => {}
+            failed = following => return failed,
+        }
+        has_copied.then_some(()).ok_or_else(Failure::interrupted)
+    }
+
+    async fn follow_connection(
+        &mut self,
+        live: &mut Live,
+        has_copied: &mut bool,
+    ) -> Result<std::convert::Infallible, Failure> {
         // Changes during the copy are events, too.
-        let watched = self.source.watch("/", AddWatchMode::PersistentRecursive);
-        let watched = watched.await;
-        let mut watcher = watched.map_err(|error| failed("cannot follow changes", &error))?;
-        self.copy_all().await?;
+        live.watch().await?;
+        let Pass {
+            checked,
+            mut left_out,
+            target,
+            ..
+        } = self.copy_all(live.read_all().await?, false).await?;
+        let nodes = checked.count();
+        drop(checked);
+        *has_copied = true;
         note(format!(
-            "copied {}: following changes until Ctrl-C",
-            self.summary()
+            "copied {nodes} nodes: following changes until Ctrl-C"
         ));
         loop {
-            let paths = tokio::select! {
-                paths = next_changes(&mut watcher) => paths?,
-                () = interrupted.as_mut() => return Ok(Ended::Interrupted),
-            };
-            self.found.clear();
-            self.copy(paths.into_iter().collect()).await?;
-            self.count_children().await?;
+            let paths = live.changes().await?;
+            let tree = live.read_some(&paths).await?;
+            self.copy_changes(tree, &target, &mut left_out).await?;
         }
     }
 
-    /// Copies the last changes, and examines the nodes that ZooKeeper does not have.
-    async fn finish(&mut self, deletes: bool) -> Result<(), Failure> {
-        self.is_last = true;
-        // The connected server may be behind the others.
-        let synced = self.source.sync("/").await;
-        synced.map_err(|error| failed("cannot read the last changes", &error))?;
-        self.copy_all().await?;
-        let mut surplus = Vec::new();
-        let mut parents = vec!["/".to_owned()];
-        while let Some(parent) = parents.pop() {
-            let names = self.session.children(&kernel_path(&parent)).await?.names;
-            for name in names {
-                let path = format!("{}/{name}", parent.trim_end_matches('/'));
-                if !is_own(&path) {
-                    if !self.copied.contains_key(&path) {
-                        surplus.push(path.clone());
-                    }
-                    parents.push(path);
-                }
+    async fn copy_changes(
+        &mut self,
+        tree: Tree,
+        target: &Target,
+        left_out: &mut LeftOut,
+    ) -> Result<(), Failure> {
+        let mut removed = BTreeSet::new();
+        for path in tree.gone.iter().chain(&tree.ephemeral) {
+            let below = self.copied.range(format!("{path}/")..format!("{path}0"));
+            removed.extend(below.chain(self.copied.get(path)).cloned());
+            left_out.remove(path);
+        }
+        for node in &tree.nodes {
+            left_out.remove(&node.path);
+        }
+        let mut checked = check(tree, target, left_out)?;
+        // The last pass fails if the cause still exists then.
+        checked.findings.warn_of_loss();
+        checked.nodes.retain(|node| {
+            // A parent that was created after it was read has an event of its own, as has the node.
+            let has_parent = |parent| self.copied.contains(parent) && !removed.contains(parent);
+            let parent = split_last(&node.path).map_or("/", |(parent, _)| parent);
+            let is_kept = node.path == ROOT || has_parent(parent);
+            if is_kept {
+                self.copied.insert(node.path.clone());
             }
-        }
-        surplus.sort_unstable();
-        if deletes {
-            for path in surplus.iter().rev() {
-                self.delete(path).await?;
-            }
-        } else if let Some(first) = surplus.first() {
-            note(format!(
-                "{} nodes exist only here, such as {}: pass --delete to delete them",
-                surplus.len(),
-                kernel_path(first)
-            ));
-        }
-        Ok(())
-    }
-
-    /// Copies all nodes that have changed, and deletes those that are gone.
-    async fn copy_all(&mut self) -> Result<(), Failure> {
-        self.found.clear();
-        self.ephemeral.clear();
-        let mut level = vec!["/".to_owned()];
-        while !level.is_empty() {
-            level = self.copy(level).await?;
-        }
-        let gone = self
-            .copied
-            .keys()
-            .filter(|path| !self.found.contains(*path));
-        let gone: Vec<_> = gone.cloned().collect();
-        self.delete_all(gone).await?;
-        self.count_children().await
-    }
-
-    /// Copies these nodes, or deletes them if they are gone. Returns the paths of their children.
-    async fn copy(&mut self, paths: Vec<String>) -> Result<Vec<String>, Failure> {
-        let (mut below, mut gone) = (Vec::new(), Vec::new());
-        for group in paths.chunks(GROUP) {
-            let group = group.iter().filter(|path| !is_own(path));
-            let asked = group.map(|path| {
-                let children = self.source.get_children(path);
-                let (data, acl) = (self.source.get_data(path), self.source.get_acl(path));
-                (path, children, data, acl)
-            });
-            let (mut writes, mut bytes, mut read_now) = (Vec::new(), 0, Vec::new());
-            for (path, children, data, acl) in asked.collect::<Vec<_>>() {
-                let (children, data, acl) = (children.await, data.await, acl.await);
-                let read = children.and_then(|children| Ok((children, data?, acl?)));
-                let ((names, directory), (data, stat), (acl, _)) = match read {
-                    Ok(read) => read,
-                    Err(Error::NoNode) => {
-                        self.ephemeral.remove(path);
-                        gone.push(path.clone());
-                        continue;
-                    }
-                    Err(error) => return Err(failed(&format!("cannot read {path}"), &error)),
-                };
-                let Some(life) = life_of(&stat) else {
-                    self.ephemeral.insert(path.clone());
-                    // An earlier node at this path may have been another kind.
-                    gone.push(path.clone());
-                    continue;
-                };
-                self.found.insert(path.clone());
-                let parent = path.trim_end_matches('/');
-                below.extend(names.iter().map(|name| format!("{parent}/{name}")));
-                let stat = Stat {
-                    cversion: directory.cversion,
-                    ..stat
-                };
-                read_now.push((path.clone(), stat));
-                let before = self.copied.get(path);
-                if before.is_none_or(|before| before.cversion != directory.cversion) {
-                    let ever = (directory.cversion.wrapping_add(directory.num_children)) / 2;
-                    self.parents.insert(path.clone(), ever.cast_unsigned());
-                }
-                let version = |stat: &Stat| (stat.czxid, stat.mzxid, stat.aversion);
-                let is_same = before.is_some_and(|before| version(before) == version(&stat));
-                if is_same && (life == Life::Unlimited || !self.is_last) {
-                    continue;
-                }
-                if bytes + data.len() > VALUE_BYTES_MAX {
-                    self.write(std::mem::take(&mut writes)).await?;
-                    bytes = 0;
-                }
-                bytes += data.len();
-                writes.push(WriteOperation::Copy(NewNode {
-                    path: kernel_path(path),
-                    data: Some(data),
-                    acl: copied_acl(path, &acl)?,
-                    ephemeral: false,
-                    sequential: false,
-                    life: if self.is_last { life } else { Life::Unlimited },
-                }));
-            }
-            self.write(writes).await?;
-            self.copied.extend(read_now);
-            if self.noted.elapsed() > NOTE_EVERY {
-                self.noted = Instant::now();
-                note(format!("copied {} so far", self.summary()));
-            }
-        }
-        self.delete_all(gone).await?;
-        Ok(below)
-    }
-
-    /// Sets the numbers of the next sequential children, so that they follow those of ZooKeeper.
-    async fn count_children(&mut self) -> Result<(), Failure> {
-        let parents = std::mem::take(&mut self.parents).into_iter();
-        let parents = parents.filter(|(path, _)| self.copied.contains_key(path));
-        let writes: Vec<_> = parents
-            .map(|(path, children)| WriteOperation::CountChildren {
-                path: kernel_path(&path),
-                children,
-            })
-            .collect();
-        for group in writes.chunks(GROUP) {
-            self.write(group.to_vec()).await?;
-        }
-        Ok(())
-    }
-
-    async fn write(&self, writes: Vec<WriteOperation>) -> Result<(), Failure> {
-        if !writes.is_empty() {
-            self.session.write_as_zookeeper(writes).await?;
-        }
-        Ok(())
-    }
-
-    /// Deletes the copies of these nodes.
-    async fn delete_all(&mut self, mut paths: Vec<String>) -> Result<(), Failure> {
-        // Children come before their parents.
-        paths.sort_unstable();
-        for path in paths.iter().rev() {
-            if self.copied.contains_key(path) && self.delete(path).await? {
-                self.copied.remove(path);
-            }
-        }
-        Ok(())
-    }
-
-    /// Deletes a node, and returns whether it is gone. A node with children stays until they are
-    /// gone, too.
-    async fn delete(&self, path: &str) -> Result<bool, Failure> {
-        let delete = WriteOperation::Delete {
-            path: kernel_path(path),
-            version: None,
-        };
-        match self.session.write_as_zookeeper(vec![delete]).await {
-            Ok(_) => Ok(true),
-            Err(WriteError::Refused(Refusal::MultiRefused { code, .. })) => Ok(code == "no-node"),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    fn summary(&self) -> String {
-        let ephemeral = match self.ephemeral.len() {
-            0 => String::new(),
-            count => format!(" (not {count} ephemeral ones, which stay with their sessions)"),
-        };
-        format!("{} nodes{ephemeral}", self.copied.len())
-    }
-}
-
-fn is_own(path: &str) -> bool {
-    let below = path.strip_prefix(OWN);
-    below.is_some_and(|below| below.is_empty() || below.starts_with('/'))
-}
-
-/// Returns the life of a node, which ZooKeeper encodes in the owner; `None` for an ephemeral one.
-fn life_of(stat: &Stat) -> Option<Life> {
-    let owner = stat.ephemeral_owner.cast_unsigned();
-    match owner {
-        0 => Some(Life::Unlimited),
-        0x8000_0000_0000_0000 => Some(Life::Container),
-        owner if owner >> 56 == 0xff => Some(Life::TimeToLive {
-            millis: owner & 0xff_ffff_ffff,
-        }),
-        _ => None,
-    }
-}
-
-fn copied_acl(path: &str, acl: &[Acl]) -> Result<Vec<AclEntry>, Failure> {
-    if acl == &Acls::anyone_all()[..] {
-        return Ok(Vec::new());
-    }
-    let bits = [
-        (Permission::READ, 1),
-        (Permission::WRITE, 2),
-        (Permission::CREATE, 4),
-        (Permission::DELETE, 8),
-        (Permission::ADMIN, 16),
-    ];
-    let mut entries = Vec::new();
-    for entry in acl {
-        if entry.scheme() == "digest" && entry.id().ends_with(":x") {
-            let message = format!(
-                "ZooKeeper hides the access control list of {path}: pass --auth with a user who \
-                 may change it"
-            );
-            return Err(Code::Zookeeper.because(message));
-        }
-        let permission = entry.permission();
-        let bits = bits.iter().filter(|(needed, _)| permission.has(*needed));
-        entries.push(AclEntry {
-            permissions: bits.map(|(_, bit)| bit).sum(),
-            identity: Identity::new(entry.scheme(), entry.id()),
+            is_kept
         });
+        self.write(&checked, &Vec::from_iter(removed)).await
     }
-    Ok(entries)
-}
 
-fn failed(what: &str, error: &Error) -> Failure {
-    let (code, advice) = match error {
-        Error::NoAuth => (Code::Zookeeper, ": pass --auth with a user who may"),
-        Error::ConnectionLoss | Error::SessionExpired | Error::ClientClosed => {
-            (Code::ZookeeperDisconnected, "")
+    async fn write(&mut self, checked: &Checked, removed: &[String]) -> Result<(), Failure> {
+        target::write(self.session, checked, removed).await?;
+        for path in removed {
+            self.copied.remove(path);
         }
-        _ => (Code::Zookeeper, ""),
-    };
-    code.because(format!("{what}: {error}{advice}"))
+        Ok(())
+    }
 }

@@ -1,0 +1,159 @@
+//! The report on everything that a copy cannot keep.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::tree::shown;
+use crate::failure::{Code, Failure};
+use crate::ui::note;
+
+/// The number of paths in a warning for people. JSON has all of them.
+const EXAMPLES: usize = 5;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Kind {
+    Unreadable,
+    BadPath,
+    LargeValue,
+    LargeAcl,
+    BadZxid,
+    Mounted,
+    EphemeralHere,
+    HiddenAcl,
+    UnknownScheme,
+    Memory,
+    Ephemeral,
+    Sasl,
+    Quota,
+    Reserved,
+    HiddenLife,
+    Changed,
+    OnlyHere,
+}
+
+impl Kind {
+    /// Returns whether the node is not copied, and neither are those below it.
+    pub(super) fn leaves_out(self) -> bool {
+        self <= Self::EphemeralHere
+    }
+
+    /// Returns whether the import needs `--accept-loss`.
+    fn is_loss(self) -> bool {
+        self <= Self::Memory
+    }
+
+    pub(super) fn message(self) -> &'static str {
+        match self {
+            Self::Unreadable => {
+                "ZooKeeper does not permit reading the node: pass --auth with its superuser, or use \
+                 --from-snapshot"
+            }
+            Self::BadPath => "the path is too long, or has characters that the cluster refuses",
+            Self::LargeValue => {
+                "the node exceeds the cluster's value_bytes_max or txn_bytes_max: create a cluster \
+                 with higher limits"
+            }
+            Self::LargeAcl => "the access control list has too many entries",
+            Self::BadZxid => "the node has a negative zxid",
+            Self::Mounted => "a plugin is mounted here: remove the mount",
+            Self::EphemeralHere => "the cluster has an ephemeral node here: stop its client",
+            Self::HiddenAcl => {
+                "ZooKeeper hides the hashes in the access control list, so that its users would lose \
+                 access: pass --auth with its superuser, or use --from-snapshot"
+            }
+            Self::UnknownScheme => {
+                "no client can match an entry of the access control list: use the schemes world, \
+                 digest, ip, x509 and sasl"
+            }
+            Self::Memory => "the servers have too little memory for all nodes: give them more",
+            Self::Ephemeral => "ephemeral nodes are not copied: their clients create them again",
+            Self::Sasl => {
+                "access control lists name sasl users: configure these users on all servers \
+                 (DIGEST-MD5 only, not Kerberos)"
+            }
+            Self::Quota => "quotas are copied, but not enforced",
+            Self::Reserved => "the content of the gateway's own nodes is not copied",
+            Self::HiddenLife => {
+                "a running ZooKeeper does not show which nodes are containers or have a time to \
+                 live, so their copies are permanent: --from-snapshot keeps them"
+            }
+            Self::Changed => {
+                "ZooKeeper has changed while it was read: stop its clients, and repeat the command"
+            }
+            Self::OnlyHere => "nodes exist only here: pass --delete to delete them",
+        }
+    }
+}
+
+/// The affected paths for each kind. Some kinds concern the whole tree, and have none.
+#[derive(Debug, Default)]
+pub(super) struct Findings(BTreeMap<Kind, Vec<String>>);
+
+#[derive(Serialize)]
+pub(super) struct Finding<'a> {
+    pub(super) kind: Kind,
+    message: &'static str,
+    /// As ZooKeeper's clients see them.
+    pub(super) paths: &'a [String],
+}
+
+impl Findings {
+    pub(super) fn add(&mut self, kind: Kind, path: &str) {
+        self.0.entry(kind).or_default().push(shown(path).to_owned());
+    }
+
+    pub(super) fn add_for_all(&mut self, kind: Kind) {
+        self.0.entry(kind).or_default();
+    }
+
+    pub(super) fn count(&self, kind: Kind) -> usize {
+        self.0.get(&kind).map_or(0, Vec::len)
+    }
+
+    pub(super) fn list(&self) -> Vec<Finding<'_>> {
+        let finding = |(&kind, paths)| Finding {
+            kind,
+            message: Kind::message(kind),
+            paths: Vec::as_slice(paths),
+        };
+        self.0.iter().map(finding).collect()
+    }
+
+    /// Fails with the whole report if something would be lost.
+    pub(super) fn refuse_loss(&self) -> Result<(), Failure> {
+        if !self.0.keys().any(|kind| kind.is_loss()) {
+            return Ok(());
+        }
+        let text = "the import cannot keep everything, and has not copied these changes: remove the \
+                    causes, or pass --accept-loss to copy the rest";
+        Err(Code::ImportLoses
+            .because(text)
+            .and_all(self.lines(|_| true)))
+    }
+
+    /// Prints all findings to stderr.
+    pub(super) fn warn(&self) {
+        self.lines(|_| true).into_iter().for_each(note);
+    }
+
+    pub(super) fn warn_of_loss(&self) {
+        self.lines(Kind::is_loss).into_iter().for_each(note);
+    }
+
+    fn lines(&self, is_wanted: impl Fn(Kind) -> bool) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (kind, paths) in self.0.iter().filter(|(kind, _)| is_wanted(**kind)) {
+            let label = if kind.is_loss() { "loss" } else { "warning" };
+            lines.push(format!("{label}: {}", kind.message()));
+            let listed = if kind.is_loss() { usize::MAX } else { EXAMPLES };
+            lines.extend(paths.iter().take(listed).map(|path| format!("  {path}")));
+            if paths.len() > listed {
+                let more = paths.len() - listed;
+                lines.push(format!("  and {more} more, which --output json lists"));
+            }
+        }
+        lines
+    }
+}

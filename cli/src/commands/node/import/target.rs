@@ -1,0 +1,209 @@
+//! The cluster's side of an import: its present nodes, and the calls that change them.
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::time::{Duration, Instant};
+
+use folkmoot_client::{Call, ClientConfig, Session, WatchError, WatchOptions};
+use folkmoot_core::state::{copied_bytes, is_within};
+use folkmoot_proto::codec::Compact;
+use folkmoot_proto::import::{ADVANCE, COMPARE, COPY, CopiedNode, ITEMS_MAX, REMOVE};
+use folkmoot_proto::limits::{Limits, TXN_BYTES_MIN};
+use folkmoot_proto::session::KERNEL;
+use folkmoot_proto::split_last;
+use folkmoot_proto::zookeeper::ROOT;
+
+use super::check::Checked;
+use super::progress::Progress;
+use crate::commands::job::revoke::of_kernel;
+use crate::failure::{Code, Failure};
+
+/// The size of a call's transaction, unless it has only one node. It fits in every cluster.
+const CALL_BYTES_MAX: usize = TXN_BYTES_MIN as usize / 2;
+/// Calls without a reply. The leader then executes the next one while the disks write.
+const PENDING_MAX: usize = 4;
+/// The growth of the state from which on the servers are asked for their room.
+const GROWTH_BYTES_MIN: u64 = 1024 * 1024;
+/// The time for their answers. A server that is down must not delay the import.
+const STATUS_WITHIN: Duration = Duration::from_secs(1);
+/// The time that a new cluster gets to raise its feature level.
+const LEVEL_WITHIN: Duration = Duration::from_secs(5);
+
+/// The cluster before an import.
+pub(super) struct Target {
+    pub(super) limits: Limits,
+    /// The paths of all mounts.
+    pub(super) mounts: Vec<String>,
+    /// The nodes that ZooKeeper's clients see, and whether each is ephemeral.
+    pub(super) nodes: BTreeMap<String, bool>,
+}
+
+/// Checks that all servers support imports.
+pub(super) async fn check_level(session: &Session) -> Result<(), Failure> {
+    let began = Instant::now();
+    loop {
+        let nothing = session.call(KERNEL, COMPARE, Vec::new()).await;
+        match nothing.map(drop).map_err(of_kernel) {
+            Err(early) if early.code == Code::UpgradeNeeded && began.elapsed() < LEVEL_WITHIN => {
+                tokio::time::sleep(LEVEL_WITHIN / 50).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+impl Target {
+    pub(super) async fn read(session: &Session) -> Result<Self, Failure> {
+        session.sync().await?;
+        let limits = session.get("/folkmoot/limits").await?.data;
+        let limits = serde_json::from_slice(&limits).map_err(|error| {
+            Code::BadReply.because(format!("cannot read the cluster's limits: {error}"))
+        })?;
+        let mounts = session.mounts().await?.into_iter();
+        let (snapshot, _) = match session.watch_and_read(WatchOptions::recursive(ROOT)).await {
+            Err(error @ WatchError::TimedOut { .. }) => {
+                let advice = "The cluster lists all nodes below /zk: pass a longer --timeout";
+                return Err(Failure::from(error).and(advice));
+            }
+            read => read?,
+        };
+        let nodes = snapshot.nodes.into_iter();
+        let nodes = nodes.map(|node| (node.path, node.stat.ephemeral_owner.is_some()));
+        Ok(Self {
+            limits,
+            mounts: mounts.map(|mount| mount.path).collect(),
+            nodes: nodes.collect(),
+        })
+    }
+
+    pub(super) fn is_mounted(&self, path: &str) -> bool {
+        self.mounts.iter().any(|mount| is_within(path, mount))
+    }
+
+    /// Returns whether a mount needs this node.
+    pub(super) fn is_needed(&self, path: &str) -> bool {
+        self.is_mounted(path) || self.mounts.iter().any(|mount| is_within(mount, path))
+    }
+
+    pub(super) fn is_ephemeral(&self, path: &str) -> bool {
+        self.nodes.get(path) == Some(&true)
+    }
+
+    /// Returns whether a server reports too little memory for the new nodes (rule R51).
+    pub(super) async fn lacks_room(&self, mut config: ClientConfig, nodes: &[CopiedNode]) -> bool {
+        let is_new = |node: &&CopiedNode| !self.nodes.contains_key(&node.path);
+        let growth: u64 = nodes.iter().filter(is_new).map(copied_bytes).sum();
+        if growth < GROWTH_BYTES_MIN {
+            return false;
+        }
+        config.connect_timeout = STATUS_WITHIN;
+        let report = folkmoot_client::cluster_report(config).await;
+        let status = report.map(folkmoot_admin::status::ClusterStatus::from);
+        let status = status.unwrap_or_default();
+        let mut healths = status.servers().filter_map(|server| server.health.as_ref());
+        healths.any(|health| health.state_bytes + growth > health.state_bytes_max)
+    }
+}
+
+/// Copies the nodes, and deletes those at `removed`, which are in the order of their paths.
+pub(super) async fn write(
+    session: &Session,
+    checked: &Checked,
+    removed: &[String],
+) -> Result<(), Failure> {
+    let advanced = session.call(KERNEL, ADVANCE, checked.floor.to_compact());
+    advanced.await.map_err(of_kernel)?;
+    let paths = checked.nodes.iter().map(|node| &node.path).chain(removed);
+    let parents: HashSet<_> = paths.filter_map(|path| Some(split_last(path)?.0)).collect();
+    let is_parent = |node: &&CopiedNode| parents.contains(node.path.as_str());
+
+    let (mut calls, mut progress) = (Calls::new(session, COPY), Progress::new());
+    for (done, node) in checked.nodes.iter().enumerate() {
+        let bytes = node.transaction_bytes();
+        if is_parent(&node) {
+            // An empty container could be deleted before its children arrive.
+            let unfinished = CopiedNode {
+                life: None,
+                next_child: None,
+                ..node.clone()
+            };
+            calls.add(&unfinished, bytes).await?;
+        } else {
+            calls.add(node, bytes).await?;
+        }
+        progress.show(|| format!("copied {done} of {} nodes", checked.nodes.len()));
+    }
+    calls.finish().await?;
+
+    let mut calls = Calls::new(session, REMOVE);
+    for (done, path) in removed.iter().rev().enumerate() {
+        calls.add(path, 64 + path.len()).await?;
+        progress.show(|| format!("deleted {done} of {} nodes", removed.len()));
+    }
+    calls.finish().await?;
+
+    // Creations and deletions have changed the stats of the parents.
+    let mut calls = Calls::new(session, COPY);
+    for (done, node) in checked.nodes.iter().rev().filter(is_parent).enumerate() {
+        calls.add(node, node.transaction_bytes()).await?;
+        progress.show(|| format!("completed {done} of {} parents", parents.len()));
+    }
+    calls.finish().await.map(drop)
+}
+
+/// Calls of one operation, each with many items. The cluster executes them in order.
+pub(super) struct Calls<'a> {
+    session: &'a Session,
+    operation: &'static str,
+    payload: Vec<u8>,
+    /// The number of items in `payload`, and the size of their transaction.
+    items: usize,
+    bytes: usize,
+    pending: VecDeque<(usize, Call)>,
+    replies: Vec<(usize, Vec<u8>)>,
+}
+
+impl<'a> Calls<'a> {
+    pub(super) fn new(session: &'a Session, operation: &'static str) -> Self {
+        Self {
+            session,
+            operation,
+            payload: Vec::new(),
+            items: 0,
+            bytes: 0,
+            pending: VecDeque::new(),
+            replies: Vec::new(),
+        }
+    }
+
+    /// Adds an item that takes `bytes` in the transaction.
+    pub(super) async fn add(&mut self, item: &impl Compact, bytes: usize) -> Result<(), Failure> {
+        if self.items == ITEMS_MAX || self.bytes + bytes > CALL_BYTES_MAX {
+            self.send(PENDING_MAX).await?;
+        }
+        item.encode(&mut self.payload);
+        (self.items, self.bytes) = (self.items + 1, self.bytes + bytes);
+        Ok(())
+    }
+
+    /// Returns the number of items and the reply of each call.
+    pub(super) async fn finish(mut self) -> Result<Vec<(usize, Vec<u8>)>, Failure> {
+        self.send(0).await?;
+        Ok(self.replies)
+    }
+
+    /// Sends the items so far, and waits until at most `pending_max` calls have no reply.
+    async fn send(&mut self, pending_max: usize) -> Result<(), Failure> {
+        if self.items > 0 {
+            let payload = std::mem::take(&mut self.payload);
+            let call = self.session.begin_call(KERNEL, self.operation, payload);
+            self.pending.push_back((self.items, call.await?));
+            (self.items, self.bytes) = (0, 0);
+        }
+        while self.pending.len() > pending_max
+            && let Some((items, mut call)) = self.pending.pop_front()
+        {
+            self.replies.push((items, call.reply().await?));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,140 @@
+//! The nodes of either source, under the kernel's paths.
+
+use std::collections::HashMap;
+
+use folkmoot_proto::import::{CopiedNode, History, ZXID_MAX};
+use folkmoot_proto::zookeeper::ROOT;
+use folkmoot_proto::{WallTime, Zxid, split_last};
+use folkmoot_zookeeper::{kernel_path, saved};
+
+use crate::failure::{Code, Failure};
+
+/// The number of ZooKeeper's epochs that the cluster skips. Clients that are still connected to
+/// ZooKeeper see its later zxids, and each election begins an epoch, also while it is shut down.
+const EPOCHS_SKIPPED: u64 = 16;
+
+/// All nodes of the source, or those that have changed.
+#[derive(Debug, Default)]
+pub(super) struct Tree {
+    /// The last transaction of the source.
+    zxid: i64,
+    /// In the order of their paths, so that parents come first.
+    pub(super) nodes: Vec<CopiedNode>,
+    pub(super) ephemeral: Vec<String>,
+    pub(super) unreadable: Vec<String>,
+    /// Nodes that were listed or reported, and do not exist any more.
+    pub(super) gone: Vec<String>,
+    /// Whether the nodes are of different moments.
+    pub(super) has_changed: bool,
+}
+
+impl Tree {
+    pub(super) fn at(zxid: i64) -> Self {
+        Self {
+            zxid: zxid.max(0),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn see(&mut self, zxid: i64) {
+        self.zxid = self.zxid.max(zxid);
+    }
+
+    pub(super) fn push(&mut self, node: CopiedNode) {
+        self.see(node.history.last_zxid().0.cast_signed());
+        self.nodes.push(node);
+    }
+
+    pub(super) fn sorted(mut self) -> Self {
+        self.nodes.sort_unstable_by(|a, b| a.path.cmp(&b.path));
+        self
+    }
+
+    /// Returns the zxid above which the cluster continues. It is the same throughout an epoch, so
+    /// that a repeated import skips no further zxids.
+    pub(super) fn floor(&self) -> Result<Zxid, Failure> {
+        let zxid = self.zxid.cast_unsigned();
+        let floor = Zxid(((zxid >> 32) + EPOCHS_SKIPPED) << 32);
+        if floor > ZXID_MAX {
+            let text = format!("ZooKeeper's zxid {zxid:#x} leaves too few for the cluster");
+            return Err(Code::Zookeeper.because(text));
+        }
+        Ok(floor)
+    }
+}
+
+impl From<saved::Tree> for Tree {
+    fn from(saved: saved::Tree) -> Self {
+        let mut children: HashMap<String, u32> = HashMap::new();
+        for (parent, _) in saved.nodes.keys().filter_map(|path| split_last(path)) {
+            match children.get_mut(parent) {
+                Some(count) => *count += 1,
+                None => _ = children.insert(parent.to_owned(), 1),
+            }
+        }
+        let mut tree = Self::at(saved.zxid);
+        for (path, node) in saved.nodes {
+            if node.ephemeral_owner != 0 {
+                tree.ephemeral.push(kernel_path(&path));
+                continue;
+            }
+            let history = History {
+                czxid: Zxid(node.czxid.cast_unsigned()),
+                mzxid: Zxid(node.mzxid.cast_unsigned()),
+                pzxid: Zxid(node.pzxid.cast_unsigned()),
+                ctime: WallTime(node.ctime.cast_unsigned()),
+                mtime: WallTime(node.mtime.cast_unsigned()),
+                version: node.version.cast_unsigned(),
+                cversion: node.cversion.cast_unsigned(),
+            };
+            let children = children.get(&path).copied().unwrap_or_default();
+            tree.push(CopiedNode {
+                path: kernel_path(&path),
+                data: node.data,
+                acl: node.acl,
+                acl_version: node.aversion.cast_unsigned(),
+                history,
+                life: Some(node.life),
+                next_child: Some(next_child(history.cversion, children)),
+            });
+        }
+        tree
+    }
+}
+
+/// Returns the number of a node's next sequential child. ZooKeeper stores this number, and shows
+/// twice as much, less the number of children, as `cversion`.
+pub(super) fn next_child(cversion: u32, children: u32) -> u32 {
+    cversion.wrapping_add(children) / 2
+}
+
+/// Returns the path that ZooKeeper's clients use.
+pub(super) fn shown(path: &str) -> &str {
+    let below = path.strip_prefix(ROOT).unwrap_or(path);
+    if below.is_empty() { "/" } else { below }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_next_number_survives_a_wrapped_cversion() {
+        let of = |stored: i32, children: i32| {
+            let cversion = stored.wrapping_mul(2).wrapping_sub(children);
+            next_child(cversion.cast_unsigned(), children.cast_unsigned()).cast_signed()
+        };
+        for (stored, children) in [(0, 1), (7, 3), (1 << 30, 0), (i32::MAX, 5)] {
+            assert_eq!(of(stored, children), stored);
+        }
+    }
+
+    #[test]
+    fn the_floor_changes_only_with_the_epoch() {
+        let floor = |zxid| Tree::at(zxid).floor().ok();
+        assert_eq!(floor(3 << 32), floor((4 << 32) - 1));
+        assert!(floor(4 << 32) > floor(3 << 32));
+        assert!(floor(3 << 32) > Some(Zxid(4 << 32)));
+        assert_eq!(floor(i64::MAX), None);
+    }
+}
