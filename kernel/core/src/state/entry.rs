@@ -115,7 +115,8 @@ impl State {
     fn apply_txn(&mut self, stamp: Stamp, mut txn: Txn) -> Result<AppliedTxn, ApplyError> {
         let mut changes = Vec::with_capacity(txn.effects.len());
         let mut notices = Vec::new();
-        for effect in &mut txn.effects {
+        for (done, effect) in txn.effects.iter_mut().enumerate() {
+            super::progress::report(done);
             let acls = match effect {
                 Effect::CreateNode { path, .. }
                 | Effect::SetNode { path, .. }

@@ -15,6 +15,7 @@ mod first_release;
 pub mod kernel_nodes;
 mod key;
 mod map_copy;
+pub mod progress;
 mod record;
 mod recorded;
 mod replies;

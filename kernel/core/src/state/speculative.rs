@@ -196,6 +196,7 @@ impl Speculative {
         let is_applied = |write: &mut Write| write.zxid.0 + kept <= zxid.0;
         while let Some(write) = overlay.writes.pop_front_if(is_applied) {
             overlay.forgotten += 1;
+            super::progress::report(overlay.writes.len());
             overlay
                 .slots
                 .remove_if(&write.key, |slot| slot.zxid <= zxid);

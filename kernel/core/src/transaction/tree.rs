@@ -16,7 +16,7 @@ use super::below_mounts::check_not_waiting;
 use super::bounds::deletion_bytes;
 use crate::mutation::{self, Mutation};
 use crate::state::kernel_nodes::is_reserved;
-use crate::state::{LEVEL_OF_LARGE_WRITES, View, ephemeral_bytes};
+use crate::state::{LEVEL_OF_LARGE_WRITES, View, ephemeral_bytes, progress};
 
 /// Characters of an invalid path that its refusal repeats.
 const ECHO_CHARS: usize = 128;
@@ -230,6 +230,7 @@ pub(crate) fn multi<T, R>(
     check_count(what, operations.len(), MULTI_OPERATIONS_MAX)?;
     let mut results = Vec::with_capacity(operations.len());
     for (index, operation) in (0..).zip(operations) {
+        progress::report(results.len());
         results.push(execute(operation).map_err(|refusal| Refusal::MultiRefused {
             index,
             reason: refusal.to_string(),

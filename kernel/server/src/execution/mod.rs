@@ -83,7 +83,7 @@ pub(crate) struct ExecutionView {
     status: Mutex<ExecutionStatus>,
     /// Bytes that the next checkpoint would write.
     dirty_bytes: AtomicU64,
-    /// The start of the present turn in microseconds; 0 between turns.
+    /// The start of the present turn, or its last progress, in microseconds; 0 between turns.
     busy_since: AtomicU64,
     /// Whether this server cannot run a plugin that the cluster uses.
     lacks_plugin: AtomicBool,
@@ -159,6 +159,8 @@ impl ExecutionThread {
         let mut progress = Progress::Idle;
         let (mut reviewed, mut reported) = (Instant::now(), Instant::now());
         let view = self.services.view.clone();
+        let observer = view.clone();
+        folkmoot_core::state::progress::observe(move || observer.begin_turn(clock::now().tick));
         while let Some(items) = self.receive(progress) {
             view.begin_turn(clock::now().tick);
             for item in items {

@@ -1,5 +1,7 @@
 //! Writes at the limits for ZooKeeper's clients, and the end of sessions with very many nodes.
 
+use std::cell::Cell;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use folkmoot_proto::client::{AttachRefused, Operation, ServerFrame, request_bytes};
@@ -14,7 +16,7 @@ use folkmoot_proto::{Digest, RequestId};
 use super::clients::{Client, create, create_sized, invoke, join_at, mount, of_member, replies};
 use super::cluster::{Cluster, Proposals, assert_same_state, server};
 use super::zookeeper::node;
-use crate::state::{State, View};
+use crate::state::{State, View, progress};
 
 fn upgraded(servers: u64, limits: Limits) -> (Cluster, Client) {
     let mut cluster = Cluster::with_limits(servers, limits);
@@ -139,6 +141,21 @@ fn the_largest_multi_of_each_kind_fits_into_a_request_and_an_entry() {
     let too_many = multi((0..=MULTI_OPERATIONS_MAX).map(check));
     let refused = call(&mut cluster, &mut client, too_many);
     assert_refused(refused, "operations of a multi");
+}
+
+#[test]
+fn r19_only_a_large_transaction_reports_its_progress() {
+    let (mut cluster, mut client) = upgraded(1, Limits::default());
+    let reports = Rc::new(Cell::new(0));
+    let counter = reports.clone();
+    progress::observe(move || counter.set(counter.get() + 1));
+    cluster.call_ok(&mut client, ephemerals("/small", 10));
+    assert_eq!(reports.get(), 0);
+    cluster.proposals = Proposals::Hold;
+    cluster.submit(&mut client, ephemerals("/large", 2000));
+    assert!(reports.take() >= 3, "while the leader executes it");
+    cluster.commit_one();
+    assert!(reports.take() >= 3, "while a server applies it");
 }
 
 #[test]

@@ -1,0 +1,25 @@
+//! Reports of progress within a large transaction (rule R19).
+//!
+//! A leader whose execution stalls transfers its leadership, and the client then repeats its request.
+//! If a large `multi` counted as a stall on a slow machine, it would depose one leader after the other.
+
+use core::cell::RefCell;
+
+/// The operations or effects between two reports, which take a few milliseconds.
+const ITEMS_PER_REPORT: usize = 512;
+
+thread_local! {
+    static OBSERVER: RefCell<Option<Box<dyn Fn()>>> = const { RefCell::new(None) };
+}
+
+/// Calls `observer` whenever a large transaction on this thread advances. It cannot affect the state.
+pub fn observe(observer: impl Fn() + 'static) {
+    OBSERVER.set(Some(Box::new(observer)));
+}
+
+/// Records that `done` operations or effects of a transaction are done.
+pub(crate) fn report(done: usize) {
+    if done > 0 && done.is_multiple_of(ITEMS_PER_REPORT) {
+        OBSERVER.with_borrow(|observer| observer.iter().for_each(|observer| observer()));
+    }
+}
