@@ -4,7 +4,9 @@
 use folkmoot_client_core::WatchError;
 use folkmoot_proto::PathError;
 use folkmoot_proto::client::{Guard, Operation, Query, ReadRefusal, WatchEnd, request_bytes};
-use folkmoot_proto::limits::{GUARDS_MAX, PATH_BYTES_MAX, REQUEST_BYTES_MAX, SHORT_PATH_BYTES_MAX};
+use folkmoot_proto::limits::{
+    GUARDS_MAX, PATH_BYTES_MAX, REQUEST_BYTES_MAX, SHORT_PATH_BYTES_MAX, TXN_EFFECTS_MAX,
+};
 use folkmoot_proto::reply::Refusal;
 
 /// Rejects a request that a server would refuse by closing the stream.
@@ -13,6 +15,11 @@ pub(crate) fn request(operation: &Operation, guards: &[Guard]) -> Result<(), Ref
     let guarded = guards.iter().map(|guard| guard.path.as_str());
     for path in guarded.chain(path_of(operation)) {
         check_length(path).map_err(|(path, error)| Refusal::BadPath { path, error })?;
+    }
+    if let Operation::ZooKeeper(write) = operation {
+        // The results of more operations do not fit into a frame.
+        let operations = write.operations.len();
+        check_limit("operations of a multi", operations, TXN_EFFECTS_MAX)?;
     }
     let bytes = request_bytes(operation, guards);
     check_limit("bytes of a request", bytes, REQUEST_BYTES_MAX)

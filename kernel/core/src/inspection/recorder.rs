@@ -274,7 +274,7 @@ impl Recording {
                 break;
             };
             let record = encode_recorded(view, &record_key(&next));
-            bytes += record.1.as_ref().map_or(0, Vec::len);
+            bytes += record.0.len() + record.1.as_ref().map_or(0, Vec::len);
             records.push(record);
             self.progress = Progress::UpTo(next);
         }

@@ -74,6 +74,10 @@ pub enum Notice {
         /// The server that it is attached to now.
         server: ServerId,
     },
+    /// A session has begun to end in steps, although its client has not closed it (rule R32).
+    SessionEnding {
+        session: SessionId,
+    },
     SessionClosed {
         session: SessionId,
         /// False if the client closed it.

@@ -208,6 +208,9 @@ fn notice_of(stamp: Stamp, effect: &Effect) -> Option<Notice> {
             epoch,
             server,
         },
+        Effect::BeginSessionEnd { session, end } if end.request.is_none() => {
+            Notice::SessionEnding { session }
+        }
         Effect::CloseSession { session, expired } => Notice::SessionClosed { session, expired },
         Effect::QueueEvent { mount, .. } => Notice::EventQueued { mount },
         Effect::PutMount { mount, .. } => Notice::MountPut { mount },

@@ -25,6 +25,10 @@ pub(crate) fn end_session(
     session: SessionId,
     expired: bool,
 ) -> Result<(), Refusal> {
+    if draft.view().ending(session).is_some() {
+        // The leader takes the further steps, because the last one may have to answer a request.
+        return Ok(());
+    }
     let request = None;
     advance_end(draft, session, SessionEnd { expired, request })
 }

@@ -56,7 +56,15 @@ impl Listings {
             Ok(limit) => limit,
         };
         let wanted = limit.min(PAGE_NAMES_MAX + 1);
-        let names = cx.state().children(path.as_str(), after.as_deref(), wanted);
+        let mut copied = 0;
+        let has_room = |name: &&str| {
+            let before = copied;
+            copied += name.len();
+            before <= CHUNK_BYTES_MAX
+        };
+        let names = cx.state().child_names(path.as_str(), after.as_deref());
+        let names = names.take(wanted).take_while(has_room);
+        let names: Vec<_> = names.map(str::to_owned).collect();
         if names.len() <= PAGE_NAMES_MAX && bytes_of(&names) <= CHUNK_BYTES_MAX {
             let more = false;
             return Ok(ReadOutcome::Children { names, stat, more });

@@ -106,6 +106,13 @@ impl Frontend {
                 attached.retain(|(other, _)| *other != session);
                 self.attached_elsewhere(cx, session, attached.len() < before);
             }
+            Notice::SessionEnding { session } => {
+                // The client must not work with the remaining nodes. It learns of the end when it
+                // resumes the session.
+                if let Some(stream) = self.streams.serving(session) {
+                    self.close_stream(cx, stream, "the session is ending");
+                }
+            }
             Notice::SessionClosed { session, expired } => {
                 if let Some(stream) = self.streams.serving(session) {
                     self.finish_watches(cx, stream);

@@ -10,10 +10,13 @@ use folkmoot_proto::limits::{
     ZOOKEEPER_VALUE_BYTES_MAX,
 };
 use folkmoot_proto::reply::{Outcome, Reply};
+use folkmoot_proto::session::{EXPIRE, KERNEL};
 use folkmoot_proto::zookeeper::{AclEntry, Identity, NewNode, Write, WriteOperation, permission};
 use folkmoot_proto::{Digest, RequestId};
 
-use super::clients::{Client, create, create_sized, invoke, join_at, mount, of_member, replies};
+use super::clients::{
+    Client, create, create_sized, invoke, invoke_with, join_at, mount, of_member, replies,
+};
 use super::cluster::{Cluster, Proposals, assert_same_state, server};
 use super::zookeeper::node;
 use crate::state::{State, View, progress};
@@ -280,9 +283,18 @@ fn r32_a_large_session_ends_in_steps_and_its_client_gets_the_reply_afterwards() 
     assert_ne!(left(&cluster), 0);
     assert_restores(&mut cluster);
 
+    // An operator's demands take none of the steps, and so not the one that answers the request.
+    let payload = serde_json::json!({"session": client.session, "now": true}).to_string();
+    for _ in 0..30 {
+        cluster.submit(
+            &mut other,
+            invoke_with(KERNEL, EXPIRE, payload.clone().into()),
+        );
+    }
     cluster.proposals = Proposals::Commit;
     cluster.take_all();
     cluster.run();
+    assert_matches!(replies(&cluster.frames(&other)).first(), Some((_, Ok(_))));
     let frames = cluster.frames(&client);
     assert_eq!(replies(&frames), [(close.0, Ok(Outcome::SessionClosed))]);
     let ended = ServerFrame::SessionEnded { expired: false };
@@ -303,6 +315,8 @@ fn r32_a_new_leader_completes_an_expiry_and_the_client_cannot_return() {
     while left(&cluster) == 400 {
         cluster.commit_one();
     }
+    let frames = cluster.frames(&client);
+    assert_matches!(frames.last(), Some(ServerFrame::Closing { .. }));
     cluster.proposed.clear();
     cluster.change_leader(server(2));
     cluster.heartbeat(&client, 1);
@@ -316,6 +330,4 @@ fn r32_a_new_leader_completes_an_expiry_and_the_client_cannot_return() {
     assert!(cluster.acknowledged(&client).is_empty());
     let refused = ServerFrame::AttachRefused(AttachRefused::UnknownSession);
     assert_eq!(cluster.frames_of(returned), [refused]);
-    let ended = ServerFrame::SessionEnded { expired: true };
-    assert_eq!(cluster.frames(&client).last(), Some(&ended));
 }
