@@ -209,6 +209,11 @@ impl Client {
         self.reading.is_held_up() || self.backlog.has_large()
     }
 
+    /// Returns whether the server keeps the client's reads waiting. Its pings can be behind them.
+    pub(crate) fn awaits_turn(&self) -> bool {
+        self.reading.awaits_turn()
+    }
+
     /// Describes the connection for operators.
     pub(crate) fn describe(&self) -> Connection<'_> {
         Connection {
@@ -327,8 +332,10 @@ impl Client {
                 if self.lacks_sasl(cx) {
                     request = Request::Local(Local::LacksSasl);
                 }
-                self.outstanding_bytes += bytes.len();
-                self.waiting.push_back((xid, bytes.len(), request));
+                // Entries for `auth` can make a write far larger than its frame.
+                let size = bytes.len().max(request.written_bytes());
+                self.outstanding_bytes += size;
+                self.waiting.push_back((xid, size, request));
                 self.proceed(now, cx);
             }
         }

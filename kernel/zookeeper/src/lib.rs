@@ -412,7 +412,7 @@ impl Gateway {
         if self
             .clients
             .get(&id)
-            .is_none_or(|client| client.heard <= sent)
+            .is_none_or(|client| client.heard <= sent && !client.awaits_turn())
         {
             self.heard.remove(&id);
         }

@@ -171,6 +171,18 @@ pub(crate) enum Purpose {
     SetWatches(u64),
 }
 
+impl Request {
+    /// Returns the size of the paths, values and access control lists that a write contains.
+    pub(crate) fn written_bytes(&self) -> usize {
+        match self {
+            Self::Write(change) | Self::Call(Call { change, .. }) => {
+                change.operations.iter().map(WriteOperation::bytes).sum()
+            }
+            _ => 0,
+        }
+    }
+}
+
 /// A read.
 #[derive(Clone, Debug)]
 pub(crate) struct Item {
@@ -287,14 +299,14 @@ pub(crate) fn read_request(
                 replies: Vec::new(),
                 is_multi: true,
             };
-            let mut bytes = 0;
+            let (mut bytes, mut is_refused) = (0, false);
             while let Some(kind) = read_header(&mut body)? {
                 if kind == operation::SET_ACL {
                     return Err(Malformed);
                 }
                 // Each entry for `auth` copies the identities. Beyond this size, the request is
                 // refused anyway.
-                let identities = if bytes > REQUEST_BYTES_MAX {
+                let identities = if is_refused || bytes > REQUEST_BYTES_MAX {
                     &[]
                 } else {
                     identities
@@ -304,9 +316,13 @@ pub(crate) fn read_request(
                 {
                     return Err(Malformed);
                 }
-                bytes += operation.bytes();
-                change.operations.push(operation);
                 change.replies.push((kind, path));
+                // The kernel executes nothing after a refused operation.
+                if !is_refused {
+                    is_refused = matches!(operation, WriteOperation::Refused(_));
+                    bytes += operation.bytes();
+                    change.operations.push(operation);
+                }
             }
             Request::Write(change)
         }

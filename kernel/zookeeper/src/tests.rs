@@ -256,3 +256,50 @@ fn a_client_that_receives_a_large_reply_keeps_its_session() {
     assert!(is_heard_after(&[(2, None), (3, Some(1_000_000))]));
     assert!(!is_heard_after(&[(2, Some(1000))]));
 }
+
+#[test]
+fn a_client_keeps_its_session_while_its_reads_wait_for_a_turn() {
+    let mut gateway = serving();
+    let is_touched_again = |gateway: &mut Gateway| {
+        let (session, _) = gateway.clients[&CLIENT].session().expect("a session");
+        gateway.confirmed(NOW, session, NOW);
+        gateway.heard.contains(&CLIENT)
+    };
+    gateway.received(NOW, CLIENT, &GET_DATA, || [0; 16]);
+    from_kernel(&mut gateway, NOW, value(2, None));
+    sent(&mut gateway);
+    assert!(is_touched_again(&mut gateway));
+    from_kernel(&mut gateway, NOW, value(3, Some(1_000_000)));
+    assert!(!is_touched_again(&mut gateway));
+}
+
+#[test]
+fn a_request_costs_no_more_than_is_counted_for_it() {
+    let text = |text: &[u8]| [&(text.len() as u32).to_be_bytes(), text].concat();
+    let int = |number: i32| number.to_be_bytes().to_vec();
+    let receive = |gateway: &mut Gateway, kind, body: &[Vec<u8>]| {
+        let frame = [int(1), int(kind), body.concat()].concat();
+        gateway.received(NOW, CLIENT, &frame, || [0; 16]);
+        sent(gateway)
+    };
+    let node = |scheme: &[u8]| {
+        let acl = [int(1), int(31), text(scheme), text(b"")].concat();
+        [text(b"/a"), text(b""), acl, int(0)].concat()
+    };
+
+    let paths = [int(1000), text(b"/a").repeat(1000)].concat();
+    let set_watches = [vec![0; 8], paths, int(0), int(0)];
+    assert_eq!(receive(&mut serving(), 101, &set_watches).1, 1);
+
+    let invalid = [int(1), vec![0], int(-1), node(b"none")].concat();
+    let multi = [invalid.repeat(1000), int(-1), vec![1], int(-1)];
+    let (requests, _) = receive(&mut serving(), 14, &multi);
+    let operation = &requests[0].operation;
+    assert!(matches!(operation, Operation::ZooKeeper(write) if write.operations.len() == 1));
+
+    let mut gateway = serving();
+    let user = [&[b'a'; 10_000][..], b":secret"].concat();
+    receive(&mut gateway, 100, &[int(0), text(b"digest"), text(&user)]);
+    receive(&mut gateway, 1, &[node(b"auth")]);
+    assert!(gateway.outstanding(CLIENT).1 > 10_000);
+}

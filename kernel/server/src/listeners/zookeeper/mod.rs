@@ -181,10 +181,10 @@ impl State {
                     limit,
                     reason,
                 } => self.refused(address, limit, &reason),
-                Action::NotAuthenticated { address, failure } => tracing::warn!(
-                    client = %address,
-                    "a ZooKeeper client is not authenticated, because {failure}"
-                ),
+                Action::NotAuthenticated { address, failure } => {
+                    let reason = format!("it is not authenticated, because {failure}");
+                    self.refused(address, "sasl", &reason);
+                }
                 Action::Event(event) => self.inputs.push(ExecutionInput::Client(event).into()),
             }
         }
