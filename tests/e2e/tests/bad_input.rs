@@ -146,9 +146,9 @@ fn refuse_large_values_and_paths(cli: &Cli, folder: &Path) {
         cli.run(&["set", "/app/config/port", "--file", &file])
             .failed(1, "too-large", says);
     }
-    let deep = "/a".repeat(33);
+    let deep = "/a".repeat(16 * 1024 + 1);
     cli.run(&["create", &deep])
-        .failed(1, "bad-path", "32 components");
+        .failed(1, "bad-path", "32768 bytes");
 }
 
 fn refuse_calls(cli: &Cli) {

@@ -161,7 +161,7 @@ fn a_client_that_reads_no_replies_delays_only_itself() {
 }
 
 #[test]
-fn a_long_access_control_list_is_refused_and_not_shortened() {
+fn a_long_access_control_list_is_not_shortened() {
     let (_cluster, gateways) = start(1, "");
     let mut client = session(&gateways[0]);
     let acl = |start: Body, entries: i32| {
@@ -171,14 +171,13 @@ fn a_long_access_control_list_is_refused_and_not_shortened() {
         })
     };
     let create = |path: &str, entries| acl(body().text(path).text(""), entries).int(0);
-    client.ask(CREATE, create("/full", 100)).unwrap();
-    // One too many, and nearly as many as fit into a frame.
-    for entries in [101, 35_000] {
-        let created = client.ask(CREATE, create("/long", entries));
-        assert_eq!(created, Err(BAD_ARGUMENTS));
-        let change = acl(body().text("/full"), entries).int(-1);
-        assert_eq!(client.ask(SET_ACL, change), Err(BAD_ARGUMENTS));
+    // Nearly as many entries as fit into a frame.
+    client.ask(CREATE, create("/created", 35_000)).unwrap();
+    client.ask(CREATE, create("/changed", 1)).unwrap();
+    let change = acl(body().text("/changed"), 35_000).int(-1);
+    client.ask(SET_ACL, change).unwrap();
+    for path in ["/created", "/changed"] {
+        let stored = client.ask(GET_ACL, body().text(path)).unwrap();
+        assert!(stored.0.starts_with(&acl(body(), 35_000).0), "{path}");
     }
-    let stored = client.ask(GET_ACL, body().text("/full")).unwrap();
-    assert!(stored.0.starts_with(&acl(body(), 100).0));
 }
