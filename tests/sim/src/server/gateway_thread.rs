@@ -81,6 +81,8 @@ impl Server {
                 Action::Close { client } => ctx.send_to_visitor(client, None),
                 // Nothing waits to be sent.
                 Action::Silence { .. } | Action::Keeps { .. } => {}
+                // Worlds fill disks, but their clients stay within all other limits.
+                Action::Refused { limit: "disk", .. } => {}
                 Action::Refused { reason, .. } => panic!("a client has met a limit: {reason}"),
                 Action::NotAuthenticated { .. } => panic!("simulated clients do not use SASL"),
                 Action::Event(event) => {
