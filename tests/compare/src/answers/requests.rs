@@ -110,7 +110,8 @@ impl Choices {
             }
             SET_WATCHES => (0..3).fold(body(), |lists, _| {
                 let mut paths: Vec<_> = (0..self.roll(3)).map(|_| self.path()).collect();
-                paths.retain(|path| may_read(path));
+                // ZooKeeper's event repeats a character beyond U+FFFF as invalid UTF-8.
+                paths.retain(|path| may_read(path) && path.chars().all(|c| c.len_utf16() == 1));
                 watched.extend(paths.iter().cloned());
                 paths.iter().fold(lists.int(paths.len() as i32), Body::text)
             }),
