@@ -287,10 +287,6 @@ fn a_request_costs_no_more_than_is_counted_for_it() {
         [text(b"/a"), text(b""), acl, int(0)].concat()
     };
 
-    let paths = [int(1000), text(b"/a").repeat(1000)].concat();
-    let set_watches = [vec![0; 8], paths, int(0), int(0)];
-    assert_eq!(receive(&mut serving(), 101, &set_watches).1, 1);
-
     let invalid = [int(1), vec![0], int(-1), node(b"none")].concat();
     let multi = [invalid.repeat(1000), int(-1), vec![1], int(-1)];
     let (requests, _) = receive(&mut serving(), 14, &multi);

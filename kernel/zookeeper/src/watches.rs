@@ -14,7 +14,7 @@ use folkmoot_proto::zookeeper::{AclEntry, CALL_RESULTS};
 use crate::words::WatchCounts;
 
 /// The watches of a client at one path, as bits.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Kinds(u8);
 
 impl Kinds {

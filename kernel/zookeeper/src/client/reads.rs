@@ -3,7 +3,7 @@
 //! The kernel answers reads in their order. If it refuses one because of its size, all later ones are
 //! repeated with it, so that none sees an older state. [`crate::turns`] decides when.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use folkmoot_core::execution::{ClientEvent, ReadsAtOnce};
 use folkmoot_proto::client::{ClientFrame, Query, Read, ReadOutcome, ReadRefusal};
@@ -104,11 +104,6 @@ impl ReadsUnderWay {
                 order.push(position);
                 position == next
             });
-        }
-        if let Purpose::SetWatches(_) = purpose {
-            // Each repetition would search the node's access control list again.
-            let mut seen = BTreeSet::new();
-            items.retain(|item| seen.insert((item.path.clone(), item.kind as u8, item.watch)));
         }
         Self {
             purpose,

@@ -1,6 +1,7 @@
 //! Reads of ZooKeeper's clients, which check the access control lists.
 
 use core::ops::ControlFlow;
+use std::collections::BTreeMap;
 
 use folkmoot_proto::client::{ReadOutcome, ReadRefusal};
 use folkmoot_proto::zookeeper::{
@@ -19,11 +20,16 @@ const LOOKUP_BYTES: usize = 128;
 
 /// Answers reads in their order, as far as their limits permit.
 pub(super) fn answer(cx: &mut Context, reads: ReadsAtOnce) {
-    let mut bytes = 0;
+    let (mut bytes, is_several) = (0, reads.reads.len() > 1);
+    // A `setWatches` can repeat a path thousands of times, and the list of its node can be long.
+    let mut stats = BTreeMap::new();
     for (id, read) in (reads.first.0..).zip(reads.reads) {
-        let result = match bytes < reads.bytes_target {
-            true => find(cx, reads.session, read, reads.bytes_max - bytes),
-            false => Err(ReadRefusal::TooManyReads),
+        let path = (is_several && read.kind == ReadKind::Exists).then(|| read.path.clone());
+        let find = || find(cx, reads.session, read, reads.bytes_max - bytes);
+        let result = match path {
+            _ if bytes >= reads.bytes_target => Err(ReadRefusal::TooManyReads),
+            Some(path) => stats.entry(path).or_insert_with(find).clone(),
+            None => find(),
         };
         let is_last = matches!(result, Err(ReadRefusal::TooManyReads));
         bytes += result.as_ref().map_or(0, read_bytes);
