@@ -32,7 +32,7 @@ pub(crate) fn query(query: &Query) -> Result<(), ReadRefusal> {
         Query::Children { path, after, .. } => (path, after.as_deref()),
         Query::Recording(part) => (&part.mount, None),
         Query::ZooKeeper(read) => (&read.path, None),
-        Query::Sessions(_) => return Ok(()),
+        Query::Sessions(_) | Query::Access(_) => return Ok(()),
     };
     for text in [Some(path.as_str()), after].into_iter().flatten() {
         check_length(text).map_err(|(path, error)| ReadRefusal::BadPath { path, error })?;

@@ -648,7 +648,7 @@ fn adapt(frame: &mut ClientFrame, version: Version) {
             frame.name_process(|_| crate::session::sessions::this_process())
         }
         // An earlier release would close the connection. It refuses this read instead.
-        ClientFrame::Read(read) if matches!(read.query, Query::Sessions(_)) => {
+        ClientFrame::Read(read) if matches!(read.query, Query::Sessions(_) | Query::Access(_)) => {
             let path = "/folkmoot/sessions".to_owned();
             read.query = Query::Get { path };
         }

@@ -5,6 +5,7 @@
 //!
 //! - [`mutation`]: switches that turn off single rules, to prove that a check notices.
 //! - [`state`]: the replicated state, the leader's overlay, and how effects are applied.
+//! - [`access`]: the rights that each request needs.
 //! - [`log`]: how log records are encoded in segments, and how they are recovered.
 //! - [`checkpoint`]: the interface to the storage that keeps the state between restarts.
 //! - [`consensus`]: Raft, independent of nodes and plugins.
@@ -21,6 +22,7 @@
 //! Time, seeds and bytes are passed in as arguments, and work is returned as actions. Nothing here
 //! reads a clock, draws random numbers, starts a thread, does I/O or iterates in hash order.
 
+pub mod access;
 pub mod checkpoint;
 pub mod consensus;
 pub mod detection;

@@ -7,6 +7,7 @@
 mod request;
 mod status;
 
+use crate::access::AccessQuery;
 use crate::health::ServerHealth;
 use crate::partition::{MapDetail, MapUpdate, PartitionLoad};
 use crate::reply::Reply;
@@ -213,6 +214,8 @@ pub enum Query {
     ZooKeeper(Box<zookeeper::Read>),
     /// Open sessions. Since version 3.
     Sessions(Box<SessionQuery>),
+    /// Rights. Since version 3.
+    Access(Box<AccessQuery>),
 }
 
 /// A part of a recording. It is boxed in frames, whose encoding would otherwise change.
@@ -288,6 +291,8 @@ pub enum ReadOutcome {
     ZooKeeper(Box<zookeeper::Found>),
     /// The reply to `Sessions`. An empty one ends a list.
     Sessions(Vec<SessionInfo>),
+    /// The reply to `Access`, as JSON.
+    Access(Vec<u8>),
 }
 
 /// The nodes whose changes a watch delivers.
@@ -528,9 +533,18 @@ pub enum ReadRefusal {
     NoLeader,
     #[error("{reason}")]
     NotRecorded { reason: RecordingEnd },
-    /// The access control list does not permit the read.
-    #[error("the access control list of {path} does not permit this")]
+    /// The access control list does not permit the read. Or the identity lacks a right, and `path`
+    /// is the explanation: see [`ReadRefusal::is_access_denied`].
+    #[error("{}", crate::reply::forbidden(path))]
     Forbidden { path: String },
+}
+
+impl ReadRefusal {
+    /// Returns whether the identity lacks a right.
+    #[must_use]
+    pub fn is_access_denied(&self) -> bool {
+        matches!(self, Self::Forbidden { path } if crate::reply::is_denial(path))
+    }
 }
 
 /// The reason why calls are not recorded, or not any more.
@@ -573,8 +587,9 @@ pub enum WatchEnd {
         /// The oldest zxid from which a watch can resume on this server.
         floor: Zxid,
     },
-    /// The client read too slowly: more events were waiting for it than the limit allows.
-    #[error("the client read too slowly: more than {limit} bytes of events were waiting for it")]
+    /// The client read too slowly: more events were waiting for it than the limit allows. With the
+    /// limit 0, this is [`WatchEnd::ACCESS_DENIED`].
+    #[error("{}", too_slow(*limit))]
     TooSlow {
         /// In bytes.
         limit: u32,
@@ -586,4 +601,23 @@ pub enum WatchEnd {
     TooMany,
     #[error("the session ended before the watch had caught up")]
     SessionEnded,
+}
+
+impl WatchEnd {
+    /// The identity may not read the watched nodes, or not any more. Released programs match the
+    /// variants of this type, so there is no new one.
+    pub const ACCESS_DENIED: Self = Self::TooSlow { limit: 0 };
+}
+
+fn too_slow(limit: u32) -> String {
+    match limit {
+        0 => {
+            "access denied: this identity needs read on the watched path, as `folkmoot auth can-i \
+              read PATH` explains"
+                .to_owned()
+        }
+        _ => format!(
+            "the client read too slowly: more than {limit} bytes of events were waiting for it"
+        ),
+    }
 }

@@ -4,6 +4,9 @@
 //! fails if its preconditions do not hold. [`crate::batch`] describes the compact encoding. Tags
 //! are never reused.
 
+use std::sync::Arc;
+
+use crate::access::{Access, Credential};
 use crate::import::History;
 use crate::partition::{
     Assignment, Layout, MapLedger, MapRecord, MemberIndex, PartitionId, PartitionRecord,
@@ -234,6 +237,16 @@ pub enum Effect {
         path: String,
         history: Box<History>,
     },
+    /// Records the credential with which a session was last opened or attached. The record is
+    /// deleted with the session. Since feature level 2.
+    IdentifySession {
+        session: SessionId,
+        credential: Box<Credential>,
+    },
+    /// Replaces the access document by its next version (rule R54). Since feature level 2.
+    SetAccess {
+        access: Arc<Access>,
+    },
 }
 
 /// How a session ends.
@@ -340,6 +353,8 @@ crate::compact_enum!(Effect {
     33 = NameOpener { process },
     34 = BeginSessionEnd { session, end },
     35 = SetHistory { path, history },
+    36 = IdentifySession { session, credential },
+    37 = SetAccess { access },
 });
 
 crate::compact_enum!(MountEvent {

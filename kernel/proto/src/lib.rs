@@ -8,6 +8,7 @@
 //! - [`reply`]: outcomes and refusals of writes.
 //! - [`entry`], [`batch`] and [`effect`]: the entries of the log, in a compact encoding.
 //! - [`session`]: sessions as operators see them, and revocations.
+//! - [`access`]: identities, rights and quotas.
 //! - [`group`]: members of groups.
 //! - [`partition`]: partition maps.
 //! - [`detector`]: the configured failure detectors.
@@ -20,6 +21,7 @@
 //! Frames between processes are encoded with rkyv, and validated with bytecheck before they are
 //! read.
 
+pub mod access;
 pub mod batch;
 pub mod bootstrap;
 pub mod client;

@@ -5,10 +5,12 @@
 //! but messages on one can overtake those on the other, and any message can be lost with the
 //! connection.
 
+use crate::access::Credential;
 use crate::client::{NotAdmitted, ReadOutcome, ReadRefusal, RecordingPart, Request};
 use crate::entry::Entry;
 use crate::partition::PartitionLoad;
 use crate::record::StateMeta;
+use crate::session::ClientProcess;
 use crate::{
     ClusterId, ConnEpoch, Digest, Incarnation, LogIndex, ReadId, RequestId, SecretHash, ServerId,
     SessionId, Term, Tick, Zxid,
@@ -295,15 +297,22 @@ pub enum LeaderMessage {
     },
     /// A client reads the next part of a recording (`Query::Recording`).
     ReadRecording(Box<(RecordingReader, RecordingPart)>),
-    /// Does the same as `OpenSession`, and names the client's process. Since feature level 2.
-    OpenSessionFor(
-        Box<(
-            SecretHash,
-            u32,
-            AttachAttempt,
-            crate::session::ClientProcess,
-        )>,
-    ),
+    /// Does the same as `OpenSession`, and names the client. Since feature level 2.
+    OpenSessionFor(Box<OpenSessionFor>),
+    /// Does the same as `AttachSession`, and names the client. Since feature level 2.
+    AttachSessionFor(Box<(SessionId, SecretHash, AttachAttempt, Credential)>),
+    /// Names the client of a session that was attached below feature level 2.
+    IdentifySession(Box<(SessionId, ConnEpoch, Credential)>),
+}
+
+/// The fields of [`LeaderMessage::OpenSession`], and the client.
+#[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct OpenSessionFor {
+    pub secret: SecretHash,
+    pub timeout_ms: u32,
+    pub attempt: AttachAttempt,
+    pub process: Option<Box<ClientProcess>>,
+    pub credential: Credential,
 }
 
 impl LeaderMessage {

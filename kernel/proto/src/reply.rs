@@ -260,8 +260,9 @@ pub enum Refusal {
         /// The number of partitions that all maps would have together.
         actual: u64,
     },
-    /// The access control list does not permit the operation.
-    #[error("the access control list of {path} does not permit this")]
+    /// The access control list does not permit the operation. Or the identity lacks a right, and
+    /// `path` is the explanation: see [`Refusal::is_access_denied`].
+    #[error("{}", forbidden(path))]
     Forbidden { path: String },
     #[error("invalid access control list")]
     BadAcl,
@@ -290,6 +291,22 @@ pub(crate) fn nothing_mounted(path: &str) -> String {
              mount add {path} {name}` if a node exists there"
         ),
         None => format!("nothing is mounted at {path}"),
+    }
+}
+
+/// The code of a refusal for lack of a right.
+pub const ACCESS_DENIED: &str = "access-denied";
+
+/// Returns whether the `path` of a refusal `Forbidden` is an explanation. Released programs match the
+/// variants of refusals, so there is no new one.
+pub(crate) fn is_denial(path: &str) -> bool {
+    !path.starts_with('/')
+}
+
+pub(crate) fn forbidden(path: &str) -> String {
+    match is_denial(path) {
+        true => format!("access denied: {path}"),
+        false => format!("the access control list of {path} does not permit this"),
     }
 }
 
@@ -323,6 +340,12 @@ impl Refusal {
     #[must_use]
     pub fn is_memory_full(&self) -> bool {
         matches!(self, Self::TooLarge { what, .. } if what == STATE_BYTES)
+    }
+
+    /// Returns whether the identity lacks a right. The code is then `access-denied`.
+    #[must_use]
+    pub fn is_access_denied(&self) -> bool {
+        matches!(self, Self::Forbidden { path } if is_denial(path))
     }
 
     /// Returns the name of the refusal, which the command line prints in JSON. It is part of the
@@ -370,6 +393,7 @@ impl Refusal {
             Self::DiskFull => "disk-full",
             Self::BadTimeout { .. } => "bad-timeout",
             Self::TooManyPartitions { .. } => "too-many-partitions",
+            Self::Forbidden { .. } if self.is_access_denied() => ACCESS_DENIED,
             Self::Forbidden { .. } => "forbidden",
             Self::BadAcl => "bad-acl",
             Self::BadArguments { .. } => "bad-arguments",

@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::Proof;
 use crate::{LogTime, ServerId, SessionId, WallTime, Zxid};
 
 /// The mount whose operations the kernel executes itself.
@@ -122,6 +123,12 @@ pub enum SessionQuery {
 #[non_exhaustive]
 pub struct SessionInfo {
     pub id: SessionId,
+    /// The identity of its client. `None` until it is attached after an upgrade.
+    pub identity: Option<String>,
+    /// The key or token with which it was last attached.
+    pub proof: Proof,
+    /// The reason why the access document cuts it off. It then expires.
+    pub cut: Option<String>,
     /// The server to which it was last attached.
     pub server: ServerId,
     pub timeout_ms: u32,

@@ -288,6 +288,15 @@ fn every_effect() -> Vec<Effect> {
     effects.extend([
         Effect::QueueEvent { mount, event },
         Effect::NameOpener { process },
+        Effect::IdentifySession {
+            session: SessionId(300),
+            credential: Box::new(samples::credential()),
+        },
+        Effect::SetAccess {
+            access: folkmoot_proto::access::Access::new(2, Default::default())
+                .unwrap()
+                .into(),
+        },
         Effect::BeginSessionEnd {
             session: SessionId(300),
             end: folkmoot_proto::effect::SessionEnd {

@@ -13,8 +13,10 @@ mod writes;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use folkmoot_core::execution::{ClientEvent, StreamId};
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{AttachRefused, ClientFrame, Operation, ServerFrame};
 use folkmoot_proto::reply::Reply;
 use folkmoot_proto::zookeeper::{self, Identities};
@@ -48,6 +50,8 @@ pub(crate) struct Client {
     id: StreamId,
     pub(crate) address: SocketAddr,
     pub(crate) identities: Identities,
+    /// Its identity for the cluster's roles. The others are for access control lists.
+    pub(crate) credential: Arc<Credential>,
     phase: Phase,
     pub(crate) is_read_only: bool,
     sasl: Exchange,
@@ -159,12 +163,14 @@ impl Client {
         id: StreamId,
         address: SocketAddr,
         identities: Identities,
+        credential: Credential,
         now: Tick,
     ) -> Self {
         Self {
             id,
             address,
             identities,
+            credential: Arc::new(credential),
             phase: Phase::New,
             is_read_only: false,
             sasl: Exchange::default(),
@@ -549,6 +555,7 @@ impl Client {
         cx.act(Action::Event(ClientEvent::Frame {
             connection: cx.config.connection,
             stream: self.id,
+            credential: self.credential.clone(),
             frame,
         }));
     }

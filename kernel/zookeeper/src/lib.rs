@@ -40,6 +40,7 @@ use std::net::SocketAddr;
 
 use folkmoot_core::execution::{ClientEvent, ConnectionId, ExecutionAction, StreamId};
 use folkmoot_core::state::NodeChange;
+use folkmoot_proto::access::{Credential, Proof, ZOOKEEPER};
 use folkmoot_proto::client::{ControlReply, ServerFrame};
 use folkmoot_proto::zookeeper::{Identity, permission, permits};
 use folkmoot_proto::{ServerId, SessionId, Tick, Zxid};
@@ -221,8 +222,16 @@ impl Gateway {
         certificate: Option<String>,
     ) {
         let mut identities = vec![Identity::new("ip", address.ip().to_canonical().to_string())];
+        let credential = Credential {
+            identity: match &certificate {
+                Some(subject) => format!("{ZOOKEEPER}:{subject}"),
+                None => ZOOKEEPER.to_owned(),
+            },
+            proof: Proof::None,
+            address: Some(address.to_string()),
+        };
         identities.extend(certificate.map(|subject| Identity::new("x509", subject)));
-        let client = Client::new(id, address, identities.into(), now);
+        let client = Client::new(id, address, identities.into(), credential, now);
         self.due.extend(client.timeout().map(|due| (due, id)));
         self.clients.insert(id, Box::new(client));
     }

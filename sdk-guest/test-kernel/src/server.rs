@@ -442,6 +442,7 @@ impl Server {
         let event = ClientEvent::Frame {
             connection,
             stream,
+            credential: folkmoot_proto::access::Credential::client(),
             frame,
         };
         self.execution.handle_client(self.now, event);

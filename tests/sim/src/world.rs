@@ -375,6 +375,7 @@ impl World {
         let event = match up {
             Up::Frame(stream, frame) => ClientEvent::Frame {
                 connection,
+                credential: folkmoot_proto::access::Credential::client(),
                 stream,
                 frame,
             },

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use folkmoot_proto::access::{Access, Credential};
 use folkmoot_proto::client::{ClientFrame, ControlReply, PluginUsage, ServerFrame};
 use folkmoot_proto::peer::{ExecutionMessage, ReadContext};
 use folkmoot_proto::record::StateMeta;
@@ -92,6 +93,7 @@ impl ExecutionConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadsAtOnce {
     pub stream: StreamId,
+    pub credential: Arc<Credential>,
     /// Zero if the stream has no session.
     pub session: SessionId,
     /// The id of the first read. The others have the next ones.
@@ -110,6 +112,8 @@ pub enum ClientEvent {
     Frame {
         connection: ConnectionId,
         stream: StreamId,
+        /// The client, which is the same in all frames of a stream.
+        credential: Arc<Credential>,
         frame: ClientFrame,
     },
     /// Opens a session in place of a stream's first frame. The listener has its own range of
@@ -117,6 +121,7 @@ pub enum ClientEvent {
     Open {
         connection: ConnectionId,
         stream: StreamId,
+        credential: Arc<Credential>,
         secret: SecretHash,
         timeout_ms: u32,
         process: Box<ClientProcess>,
@@ -243,6 +248,8 @@ pub struct ExecutionStatus {
     pub zookeeper: ZooKeeperCounters,
     /// The size of the state (rule R51).
     pub state_bytes: u64,
+    /// The access document at that transaction, with which listeners decide on control requests.
+    pub access: Option<Arc<Access>>,
     /// The watches of this server's clients.
     pub watches: u64,
     /// Transactions that were executed here and not yet applied.

@@ -308,6 +308,7 @@ pub(super) fn read_bytes(outcome: &ReadOutcome) -> usize {
             Found::Stat(_) | Found::Count(_) => 0,
         },
         ReadOutcome::Sessions(sessions) => size_of_val(&**sessions),
+        ReadOutcome::Access(json) => json.len(),
         ReadOutcome::Exists(_) | ReadOutcome::Recording { .. } => 0,
     }
 }

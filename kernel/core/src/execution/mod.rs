@@ -310,6 +310,7 @@ impl Execution {
             nodes: counters.nodes,
             zookeeper: counters.zookeeper,
             state_bytes: counters.bytes,
+            access: state.access().cloned(),
             watches: self.frontend.watches(),
             overlay_txns: u64::try_from(self.cx.overlay().overlay_txns()).unwrap_or(u64::MAX),
             next_timeout: self.poll_timeout(),

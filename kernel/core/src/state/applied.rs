@@ -83,6 +83,8 @@ pub enum Notice {
         /// False if the client closed it.
         expired: bool,
     },
+    /// The access document was replaced.
+    AccessChanged,
     /// A mount was created or changed.
     MountPut {
         mount: MountId,

@@ -20,6 +20,8 @@ pub(crate) const LEVEL_OF_REVOCATIONS: u32 = 2;
 pub(crate) const LEVEL_OF_LARGE_WRITES: u32 = 2;
 /// The level that adds jumps of the zxid, and copies of a stat.
 pub(crate) const LEVEL_OF_IMPORTS: u32 = 2;
+/// The level from which sessions have identities, and the cluster can have an access document.
+pub(crate) const LEVEL_OF_ACCESS: u32 = 2;
 
 /// The changes that one step of a checkpoint writes in one atomic batch.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -212,6 +212,7 @@ fn notice_of(stamp: Stamp, effect: &Effect) -> Option<Notice> {
             Notice::SessionEnding { session }
         }
         Effect::CloseSession { session, expired } => Notice::SessionClosed { session, expired },
+        Effect::SetAccess { .. } => Notice::AccessChanged,
         Effect::QueueEvent { mount, .. } => Notice::EventQueued { mount },
         Effect::PutMount { mount, .. } => Notice::MountPut { mount },
         Effect::RemoveMount { mount } => Notice::MountRemoved { mount },

@@ -24,6 +24,8 @@
 //! | 17 | attributes | the path of the node, as for a node |
 //! | 18 | opener | session |
 //! | 19 | ending | session |
+//! | 20 | credential | session |
+//! | 21 | access | none |
 //!
 //! Numbers are big-endian, so that their bytes sort in numeric order. Index keys are derived from
 //! other records: they have no tag, and checkpoints do not contain them.
@@ -186,6 +188,10 @@ pub enum Key {
     Opener(SessionId),
     /// A session whose end has begun (rule R32).
     Ending(SessionId),
+    /// The credential with which a session was last attached.
+    Credential(SessionId),
+    /// The access document (rule R54).
+    Access,
     /// Index: sessions by secret.
     SessionBySecret(SecretHash),
     /// Index: the ephemeral nodes of a session.
@@ -235,6 +241,8 @@ impl Key {
             Self::Attributes(path) => encode_path(17, path.as_str(), out),
             Self::Opener(session) => numbers(out, 18, &[session.0]),
             Self::Ending(session) => numbers(out, 19, &[session.0]),
+            Self::Credential(session) => numbers(out, 20, &[session.0]),
+            Self::Access => out.push(21),
             Self::Session(session) => numbers(out, 2, &[session.0]),
             Self::Reply(session, request) => numbers(out, 3, &[session.0, request.0]),
             Self::Completion(session, ticket) => numbers(out, 4, &[session.0, ticket.0]),
@@ -348,6 +356,8 @@ fn decode(bytes: &[u8]) -> Option<Key> {
         17 => Key::Attributes(decode_path(rest)?),
         18 => Key::Opener(SessionId(one(rest)?)),
         19 => Key::Ending(SessionId(one(rest)?)),
+        20 => Key::Credential(SessionId(one(rest)?)),
+        21 if rest.is_empty() => Key::Access,
         _ => return None,
     })
 }

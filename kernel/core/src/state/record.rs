@@ -68,6 +68,8 @@ pub(super) fn encode_value(value: &Value, out: &mut Vec<u8>) {
         Value::Attributes(attributes) => attributes.encode(out),
         Value::Opener(opener) => opener.encode(out),
         Value::Ending(end) => end.encode(out),
+        Value::Credential(credential) => credential.encode(out),
+        Value::Access(access) => access.encode(out),
         Value::Present | Value::SessionId(_) | Value::MountId(_) | Value::MapId(_) => {}
     }
 }
@@ -93,6 +95,8 @@ pub(super) fn decode_value(key: &Key, bytes: &[u8]) -> Result<Value, RestoreErro
             .map(Arc::new)
             .map(Value::Attributes),
         Key::Ending(_) => Compact::from_compact(bytes).map(Value::Ending),
+        Key::Credential(_) => boxed(bytes).map(Value::Credential),
+        Key::Access => Compact::from_compact(bytes).map(Value::Access),
         Key::Opener(_) => boxed(bytes).map(Value::Opener),
         Key::Follow(..) if bytes.is_empty() => Ok(Value::Present),
         _ => Err(DecodeError::Trailing { bytes: bytes.len() }),

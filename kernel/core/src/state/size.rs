@@ -77,6 +77,8 @@ fn value_bytes(value: &Value) -> u64 {
         Value::Partition(partition) => RECORD_BYTES + partition_bytes(partition),
         Value::Attributes(attributes) => attributes.acl.iter().map(acl_entry_bytes).sum(),
         Value::Opener(_) => RECORD_BYTES,
+        Value::Credential(credential) => bytes(credential.identity.len()),
+        Value::Access(access) => bytes(access.bytes()),
         Value::Reply(_)
         | Value::EventQueue(_)
         | Value::Upload(_)

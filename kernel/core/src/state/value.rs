@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use folkmoot_proto::access::{Access, Credential};
 use folkmoot_proto::client::Stat;
 use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::effect::{MountEvent, SessionEnd};
@@ -327,6 +328,8 @@ pub enum Value {
     Attributes(Arc<Attributes>),
     Opener(Box<Opener>),
     Ending(SessionEnd),
+    Credential(Box<Credential>),
+    Access(Arc<Access>),
     /// The value of [`Key::Follow`](super::Key::Follow) and of all index keys without a value of
     /// their own.
     Present,

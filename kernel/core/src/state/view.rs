@@ -1,7 +1,9 @@
 //! Reading a state: the committed one, or the leader's speculative one.
 
 use core::ops::ControlFlow;
+use std::sync::Arc;
 
+use folkmoot_proto::access::{Access, Credential};
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::effect::{MountEvent, SessionEnd};
 use folkmoot_proto::group::{GROUPS, live_path};
@@ -69,6 +71,22 @@ pub trait View {
     fn session(&self, id: SessionId) -> Option<&Session> {
         match self.value(&Key::Session(id))? {
             Value::Session(session) => Some(session),
+            _ => None,
+        }
+    }
+
+    /// Returns the credential of a session, unless it was last attached below feature level 2.
+    fn credential(&self, session: SessionId) -> Option<&Credential> {
+        match self.value(&Key::Credential(session))? {
+            Value::Credential(credential) => Some(credential),
+            _ => None,
+        }
+    }
+
+    /// Returns the access document, if the cluster has one.
+    fn access(&self) -> Option<&Arc<Access>> {
+        match self.value(&Key::Access)? {
+            Value::Access(access) => Some(access),
             _ => None,
         }
     }

@@ -390,6 +390,8 @@ fn effect_bytes(effect: &Effect) -> usize {
         Effect::SplitPartition { parts, .. } => compact_bytes(parts),
         Effect::SetHistory { path, history } => path.len() + size_of_val(&**history),
         Effect::NameOpener { process } => compact_bytes(process),
+        Effect::IdentifySession { credential, .. } => compact_bytes(credential),
+        Effect::SetAccess { access } => access.bytes(),
         _ => 0,
     };
     ENVELOPE_BYTES + variable

@@ -9,6 +9,7 @@
 //! - [`zookeeper`]: what ZooKeeper adds to the operations of the tree. [`import`]: copies of its nodes.
 //! - [`components`]: uploads and installed components. [`policies`]: questions to policies.
 
+pub(crate) mod access;
 pub(crate) mod below_mounts;
 mod bounds;
 mod builder;

@@ -100,8 +100,23 @@ fn add_frames_of_sessions(lines: &mut Lines) {
         result: Ok(ReadOutcome::Sessions(vec![info])),
     }]);
     let attempt = AttachAttempt { run: 1, stream: 2 };
-    let open = LeaderMessage::OpenSessionFor(Box::new((HASH, 3, attempt, process)));
-    lines.extend([PeerMessage::Execution(ExecutionMessage::ToLeader(open))]);
+    let credential = samples::credential();
+    let open = folkmoot_proto::peer::OpenSessionFor {
+        secret: HASH,
+        timeout_ms: 3,
+        attempt,
+        process: Some(Box::new(process)),
+        credential: credential.clone(),
+    };
+    let (session, epoch) = (SessionId(4), folkmoot_proto::ConnEpoch(5));
+    let messages = [
+        LeaderMessage::OpenSessionFor(Box::new(open)),
+        LeaderMessage::AttachSessionFor(Box::new((session, HASH, attempt, credential.clone()))),
+        LeaderMessage::IdentifySession(Box::new((session, epoch, credential))),
+    ];
+    lines.extend(
+        messages.map(|message| PeerMessage::Execution(ExecutionMessage::ToLeader(message))),
+    );
 }
 
 fn add_frames_of_health(lines: &mut Lines) {

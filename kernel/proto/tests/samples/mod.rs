@@ -211,3 +211,11 @@ fn every_refusal() -> Vec<Refusal> {
     ]);
     refusals
 }
+
+pub(crate) fn credential() -> folkmoot_proto::access::Credential {
+    folkmoot_proto::access::Credential {
+        identity: "pay/api".to_owned(),
+        proof: folkmoot_proto::access::Proof::Key(folkmoot_proto::Digest([7; 32])),
+        address: Some("10.0.0.1:80".to_owned()),
+    }
+}

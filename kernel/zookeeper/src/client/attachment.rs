@@ -39,6 +39,7 @@ impl Client {
             cx.act(Action::Event(ClientEvent::Open {
                 connection: cx.config.connection,
                 stream: self.id,
+                credential: self.credential.clone(),
                 secret: secret_of(&password).hash(),
                 timeout_ms: Lease::of_kernel(hello.timeout_ms),
                 process: Box::new(ClientProcess::default().at(self.address)),

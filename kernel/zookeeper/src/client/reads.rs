@@ -229,6 +229,7 @@ impl Client {
     ) {
         cx.act(Action::Event(ClientEvent::Reads(ReadsAtOnce {
             stream: self.id,
+            credential: self.credential.clone(),
             session: self.session.map_or(SessionId::ZERO, |(session, _)| session),
             first,
             reads,

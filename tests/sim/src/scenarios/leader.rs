@@ -282,6 +282,7 @@ impl Leader {
     pub(super) fn frame(&mut self, stream: StreamId, frame: ClientFrame) {
         let event = ClientEvent::Frame {
             connection: ConnectionId(stream.0),
+            credential: folkmoot_proto::access::Credential::client(),
             stream,
             frame,
         };

@@ -3,24 +3,24 @@
 //! its client.
 
 use folkmoot_proto::client::{AttachRefused, ServerFrame};
-use folkmoot_proto::peer::{AttachAttempt, LeaderMessage, ReadContext};
+use folkmoot_proto::peer::{AttachAttempt, LeaderMessage, OpenSessionFor, ReadContext};
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{ConnEpoch, LogIndex, SecretHash, SessionId, Zxid};
 
 use super::Frontend;
 use super::loads::LoadsReported;
-use super::streams::{Attachment, Phase, Served, Stream};
+use super::streams::{Attachment, Client, Phase, Served, Stream};
 use crate::execution::context::Context;
-use crate::execution::{ConnectionId, ExecutionAction, StreamId};
+use crate::execution::{ExecutionAction, StreamId};
 use crate::mutation::{self, Mutation};
-use crate::state::{LEVEL_OF_REVOCATIONS, View};
+use crate::state::{LEVEL_OF_ACCESS, View};
 
 impl Frontend {
     /// Handles a first frame that opens a session.
     pub(super) fn open_stream(
         &mut self,
         cx: &mut Context,
-        connection: ConnectionId,
+        client: Client,
         id: StreamId,
         (secret, timeout_ms): (SecretHash, u32),
         process: Option<Box<ClientProcess>>,
@@ -30,14 +30,14 @@ impl Frontend {
         if timeout_ms < min_ms || timeout_ms > max_ms {
             return self.refuse_stream(cx, id, AttachRefused::BadTimeout { min_ms, max_ms });
         }
-        self.open_unchecked(cx, connection, id, (secret, timeout_ms), process);
+        self.open_unchecked(cx, client, id, (secret, timeout_ms), process);
     }
 
     /// Opens a session with any timeout. Leaders of all releases accept it.
     pub(super) fn open_unchecked(
         &mut self,
         cx: &mut Context,
-        connection: ConnectionId,
+        client: Client,
         id: StreamId,
         (secret, timeout_ms): (SecretHash, u32),
         process: Option<Box<ClientProcess>>,
@@ -47,7 +47,7 @@ impl Frontend {
             timeout_ms,
             process,
         };
-        self.streams.insert(id, Stream::new(connection, phase));
+        self.streams.insert(id, Stream::new(client, phase));
         self.ask_attachment(cx, id);
     }
 
@@ -55,7 +55,7 @@ impl Frontend {
     pub(super) fn resume_stream(
         &mut self,
         cx: &mut Context,
-        connection: ConnectionId,
+        client: Client,
         id: StreamId,
         (session, secret): (SessionId, SecretHash),
         last_seen: Zxid,
@@ -68,7 +68,7 @@ impl Frontend {
             barrier: None,
             read_index: None,
         };
-        self.streams.insert(id, Stream::new(connection, phase));
+        self.streams.insert(id, Stream::new(client, phase));
         if let Some(reason) = self.attach_refusal(cx, id) {
             return self.refuse_stream(cx, id, reason);
         }
@@ -87,16 +87,26 @@ impl Frontend {
             run: cx.config.run,
             stream: id.0,
         };
+        // Below this level, the leader can have an earlier release.
+        let is_named = cx.state().feature_level() >= LEVEL_OF_ACCESS;
+        let credential = || (*stream.credential).clone();
         let message = match stream.phase {
             Phase::Attached(_) => return,
-            // Below this level, the leader can have an earlier release.
             Phase::Opening {
                 secret,
                 timeout_ms,
-                process: Some(ref process),
-            } if cx.state().feature_level() >= LEVEL_OF_REVOCATIONS => {
-                let process = ClientProcess::clone(process);
-                LeaderMessage::OpenSessionFor(Box::new((secret, timeout_ms, attempt, process)))
+                ref process,
+            } if is_named => LeaderMessage::OpenSessionFor(Box::new(OpenSessionFor {
+                secret,
+                timeout_ms,
+                attempt,
+                process: process.clone(),
+                credential: credential(),
+            })),
+            Phase::Resuming {
+                session, secret, ..
+            } if is_named => {
+                LeaderMessage::AttachSessionFor(Box::new((session, secret, attempt, credential())))
             }
             Phase::Opening {
                 secret, timeout_ms, ..

@@ -17,6 +17,7 @@ mod maps;
 mod publish;
 mod reads;
 mod recordings;
+mod rights;
 mod sessions;
 mod streams;
 mod watching;
@@ -32,11 +33,11 @@ use self::listings::Listings;
 use self::maps::MapWatches;
 use self::reads::Reads;
 use self::recordings::Recordings;
-use self::streams::Streams;
+use self::streams::{Client, Streams};
 use super::context::Context;
 use super::listener::Subscriptions;
 use super::watch::BufferFull;
-use super::{ClientEvent, ConnectionId, ExecutionAction, StreamId, Watches};
+use super::{ClientEvent, ExecutionAction, StreamId, Watches};
 use crate::detection::REPORT_MS;
 use crate::mutation::{self, Mutation};
 use crate::state::{State, View};
@@ -107,15 +108,20 @@ impl Frontend {
             ClientEvent::Frame {
                 connection,
                 stream,
+                credential,
                 frame,
-            } => self.handle_frame(cx, connection, stream, frame),
+            } => self.handle_frame(cx, (connection, credential), stream, frame),
             ClientEvent::Open {
                 connection,
                 stream,
+                credential,
                 secret,
                 timeout_ms,
                 process,
-            } => self.open_unchecked(cx, connection, stream, (secret, timeout_ms), Some(process)),
+            } => {
+                let client = (connection, credential);
+                self.open_unchecked(cx, client, stream, (secret, timeout_ms), Some(process));
+            }
             ClientEvent::Reads(reads) => zookeeper::answer(cx, reads),
             ClientEvent::StreamClosed { stream, by_client } => {
                 self.stream_closed(cx, stream, by_client);
@@ -153,13 +159,13 @@ impl Frontend {
     fn handle_frame(
         &mut self,
         cx: &mut Context,
-        connection: ConnectionId,
+        client: Client,
         stream: StreamId,
         frame: ClientFrame,
     ) {
         let session = match self.streams.stream(stream) {
             Some(known) => known.session(),
-            None => return self.first_frame(cx, connection, stream, frame),
+            None => return self.first_frame(cx, client, stream, frame),
         };
         let Some(session) = session else {
             return self.close_stream(cx, stream, "the session is not attached yet");
@@ -194,13 +200,13 @@ impl Frontend {
     fn first_frame(
         &mut self,
         cx: &mut Context,
-        connection: ConnectionId,
+        client: Client,
         stream: StreamId,
         frame: ClientFrame,
     ) {
         match frame {
             ClientFrame::Open { secret, timeout_ms } => {
-                self.open_stream(cx, connection, stream, (secret.hash(), timeout_ms), None);
+                self.open_stream(cx, client, stream, (secret.hash(), timeout_ms), None);
             }
             ClientFrame::OpenFor {
                 secret,
@@ -208,7 +214,7 @@ impl Frontend {
                 process,
             } => {
                 let session = (secret.hash(), timeout_ms);
-                self.open_stream(cx, connection, stream, session, Some(process));
+                self.open_stream(cx, client, stream, session, Some(process));
             }
             ClientFrame::Resume {
                 session,
@@ -216,7 +222,7 @@ impl Frontend {
                 last_seen,
             } => {
                 let session = (session, secret.hash());
-                self.resume_stream(cx, connection, stream, session, last_seen);
+                self.resume_stream(cx, client, stream, session, last_seen);
             }
             _ => self.close_stream(cx, stream, "the first frame must open or resume a session"),
         }

@@ -8,7 +8,7 @@ use folkmoot_proto::client::{Query, Read, ReadOutcome, ReadRefusal};
 use folkmoot_proto::peer::ReadContext;
 use folkmoot_proto::{LogIndex, NodePath, ReadId, RequestId, SessionId};
 
-use super::{Frontend, sessions, zookeeper};
+use super::{Frontend, rights, sessions, zookeeper};
 use crate::execution::StreamId;
 use crate::execution::context::Context;
 use crate::state::View;
@@ -298,6 +298,7 @@ impl Frontend {
                 self.listings.list(cx, stream, id, &path, after, limit)
             }
             Query::Sessions(query) => Ok(ReadOutcome::Sessions(sessions::list(state, *query))),
+            Query::Access(query) => Ok(ReadOutcome::Access(rights::answer(state, session, *query))),
             Query::ZooKeeper(read) => zookeeper::find(cx, session, *read, usize::MAX),
             Query::Recording(_) => Err(ReadRefusal::NoLeader),
         }

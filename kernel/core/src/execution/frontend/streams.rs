@@ -1,7 +1,9 @@
 //! The session streams of the clients that are connected to this server.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::peer::ReadContext;
 use folkmoot_proto::{ConnEpoch, LogIndex, RequestId, SecretHash, SessionId, Tick, Zxid};
 
@@ -37,9 +39,13 @@ pub(super) struct Streams {
     by_index: BTreeSet<(LogIndex, StreamId)>,
 }
 
+/// The connection of a stream, and the credential that its listener has verified.
+pub(super) type Client = (ConnectionId, Arc<Credential>);
+
 #[derive(Clone, Debug)]
 pub(super) struct Stream {
     pub(super) connection: ConnectionId,
+    pub(super) credential: Arc<Credential>,
     pub(super) phase: Phase,
     /// How often the leader was asked to attach the stream.
     asked: u32,
@@ -119,9 +125,10 @@ impl Attachment {
 
 impl Stream {
     /// Creates a stream that is not attached yet.
-    pub(super) fn new(connection: ConnectionId, phase: Phase) -> Self {
+    pub(super) fn new((connection, credential): Client, phase: Phase) -> Self {
         Self {
             connection,
+            credential,
             phase,
             asked: 0,
             ask_at: Tick::ZERO,

@@ -197,17 +197,31 @@ impl Leader {
                     secret,
                     timeout_ms,
                     process: None,
+                    credential: None,
                 },
             ),
             LeaderMessage::OpenSessionFor(open) => {
-                let (secret, timeout_ms, attempt, process) = *open;
                 let command = QueuedCommand::Open {
-                    attempt: (from, attempt),
-                    secret,
-                    timeout_ms,
-                    process: Some(Box::new(process)),
+                    attempt: (from, open.attempt),
+                    secret: open.secret,
+                    timeout_ms: open.timeout_ms,
+                    process: open.process,
+                    credential: Some(Box::new(open.credential)),
                 };
                 self.enqueue(cx, command);
+            }
+            LeaderMessage::AttachSessionFor(attach) => {
+                let (session, secret, attempt, credential) = *attach;
+                let command = QueuedCommand::Attach {
+                    attempt: (from, attempt),
+                    session,
+                    secret,
+                    credential: Some(Box::new(credential)),
+                };
+                self.enqueue(cx, command);
+            }
+            LeaderMessage::IdentifySession(named) => {
+                self.enqueue(cx, QueuedCommand::Identify(named))
             }
             LeaderMessage::AttachSession {
                 session,
@@ -219,6 +233,7 @@ impl Leader {
                     attempt: (from, attempt),
                     session,
                     secret,
+                    credential: None,
                 },
             ),
             LeaderMessage::Requests {

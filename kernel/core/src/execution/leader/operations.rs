@@ -1,5 +1,6 @@
 //! Operations that the kernel executes itself.
 
+use folkmoot_proto::access::SET_ACCESS;
 use folkmoot_proto::client::{Guard, Operation};
 use folkmoot_proto::effect::{Effect, SessionEnd, WaitEndCause};
 use folkmoot_proto::reply::{Outcome, Refusal};
@@ -11,8 +12,8 @@ use crate::state::View;
 use crate::transaction::sessions::advance_end;
 use crate::transaction::tree::{self, check_count, parse};
 use crate::transaction::{
-    TransactionBuilder, below_mounts, components, detectors, groups, import, policies, revocations,
-    zookeeper,
+    TransactionBuilder, access, below_mounts, components, detectors, groups, import, policies,
+    revocations, zookeeper,
 };
 
 /// Executes an operation that needs no guest, and whose `guards` hold. After a refusal, the caller
@@ -37,6 +38,7 @@ pub(super) fn execute(
             payload,
         } if mount == KERNEL => match import::is_operation(&operation) {
             true => import::call(draft, &operation, &payload),
+            false if operation == SET_ACCESS => access::set(draft, session, &payload),
             false => revocations::call(draft, session, &operation, &payload),
         },
         Operation::Sync => Ok(Outcome::Synced),

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{Operation, Request, TreeOperation, request_bytes};
 use folkmoot_proto::session::{ClientProcess, KERNEL};
 use folkmoot_proto::zookeeper::WriteOperation;
@@ -40,13 +41,18 @@ pub(super) enum QueuedCommand {
         secret: SecretHash,
         timeout_ms: u32,
         process: Option<Box<ClientProcess>>,
+        /// `None` from a server that has not applied feature level 2.
+        credential: Option<Box<Credential>>,
     },
     /// A client at a server resumes a session.
     Attach {
         attempt: Attempt,
         session: SessionId,
         secret: SecretHash,
+        credential: Option<Box<Credential>>,
     },
+    /// A server names the client of a session that was attached without a credential.
+    Identify(Box<(SessionId, ConnEpoch, Credential)>),
     Request {
         sender: Sender,
         request: Request,
@@ -84,7 +90,9 @@ impl QueuedCommand {
     fn session(&self) -> Option<SessionId> {
         match self {
             Self::Request { sender, .. } => Some(sender.session),
-            Self::Attach { .. } | Self::Open { .. } | Self::Examined { .. } => None,
+            Self::Attach { .. } | Self::Open { .. } | Self::Identify(_) | Self::Examined { .. } => {
+                None
+            }
         }
     }
 
@@ -390,6 +398,7 @@ mod tests {
             attempt: (ServerId(2), AttachAttempt { run: 1, stream: 1 }),
             session: SessionId(1),
             secret: SecretHash([0; 32]),
+            credential: None,
         };
         let mut queue = queue([call(1, "/busy"), attach, call(2, "/quiet")]);
         let first = queue.pop(true, |mount| mount == "/busy");

@@ -1,5 +1,6 @@
 //! The clients' requests: the check of each, and the transaction that executes it.
 
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::batch::Origin;
 use folkmoot_proto::client::{AttachRefused, NotAdmitted, Request};
 use folkmoot_proto::effect::Effect;
@@ -15,8 +16,8 @@ use crate::execution::request::{least_growth, takes_room};
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
 use crate::state::{Session, View};
-use crate::transaction::import;
 use crate::transaction::tree::check_guards;
+use crate::transaction::{TransactionBuilder, import};
 use crate::turn::Turn;
 
 /// Maximum number of attached streams that the leader remembers for a session. A client can leave
@@ -75,12 +76,15 @@ impl Leader {
                     secret,
                     timeout_ms,
                     process,
-                } => self.open(cx, attempt, (secret, timeout_ms), process),
+                    credential,
+                } => self.open(cx, attempt, (secret, timeout_ms), process, credential),
                 QueuedCommand::Attach {
                     attempt,
                     session,
                     secret,
-                } => self.attach(cx, attempt, session, secret),
+                    credential,
+                } => self.attach(cx, attempt, (session, secret), credential),
+                QueuedCommand::Identify(named) => self.identify(cx, *named),
                 QueuedCommand::Request { sender, request } => {
                     called |= self.run_request(cx, sender, request, plugins)
                 }
@@ -98,9 +102,10 @@ impl Leader {
         attempt: Attempt,
         (secret, timeout_ms): (SecretHash, u32),
         process: Option<Box<ClientProcess>>,
+        credential: Option<Box<Credential>>,
     ) {
         if let Some(session) = cx.overlay().session_by_secret(secret) {
-            return self.attach(cx, attempt, session, secret);
+            return self.attach(cx, attempt, (session, secret), credential);
         }
         let (server, _) = attempt;
         let sessions_max = u64::from(cx.overlay().limits().sessions_max);
@@ -116,9 +121,11 @@ impl Leader {
         let opened = self.turn(cx).transact(|draft| {
             draft.effect(effect)?;
             // The sender has applied a feature level that permits this, and so the log contains it.
-            process.map_or(Ok(()), |process| {
-                draft.effect(Effect::NameOpener { process })
-            })
+            if let Some(process) = process {
+                draft.effect(Effect::NameOpener { process })?;
+            }
+            let session = SessionId(draft.stamp().zxid.0);
+            identify(draft, session, credential)
         });
         if let Some(stamp) = opened {
             let id = SessionId(stamp.zxid.0);
@@ -129,7 +136,13 @@ impl Leader {
     /// Attaches a session that is open in the overlay, if the secret is right. In all other cases
     /// the client's server answers from its applied state: only a committed entry ends a session
     /// for its client (rule R15).
-    fn attach(&mut self, cx: &mut Context, attempt: Attempt, id: SessionId, secret: SecretHash) {
+    fn attach(
+        &mut self,
+        cx: &mut Context,
+        attempt: Attempt,
+        (id, secret): (SessionId, SecretHash),
+        credential: Option<Box<Credential>>,
+    ) {
         let (server, _) = attempt;
         let Some(session) = cx.overlay().session(id) else {
             if mutation::is_on(Mutation::ExpiredBeforeCommit) {
@@ -156,9 +169,24 @@ impl Leader {
             epoch: epoch.next(),
             server,
         };
-        let attached = self.turn(cx).transact(|draft| draft.effect(effect));
+        let attached = self.turn(cx).transact(|draft| {
+            draft.effect(effect)?;
+            identify(draft, id, credential)
+        });
         if attached.is_some() {
             self.attached(cx, id, attempt, timeout_ms);
+        }
+    }
+
+    /// Names a session that was attached below feature level 2, unless it has moved on since.
+    fn identify(&mut self, cx: &mut Context, named: (SessionId, ConnEpoch, Credential)) {
+        let (id, epoch, credential) = named;
+        let session = cx.overlay().session(id);
+        if session.is_some_and(|open| open.epoch == epoch) && cx.overlay().credential(id).is_none()
+        {
+            let credential = Some(Box::new(credential));
+            self.turn(cx)
+                .transact(|draft| identify(draft, id, credential));
         }
     }
 
@@ -329,6 +357,20 @@ impl Leader {
         }
         attempts.push_back(attempt);
     }
+}
+
+/// Records the credential with which a session is attached.
+fn identify(
+    draft: &mut TransactionBuilder,
+    session: SessionId,
+    credential: Option<Box<Credential>>,
+) -> Result<(), Refusal> {
+    credential.map_or(Ok(()), |credential| {
+        draft.effect(Effect::IdentifySession {
+            session,
+            credential,
+        })
+    })
 }
 
 /// Refuses a request without consuming its id.

@@ -54,6 +54,7 @@ impl Cluster {
         let now = self.now();
         let event = ClientEvent::Frame {
             connection: ConnectionId(stream.0),
+            credential: folkmoot_proto::access::Credential::client(),
             stream,
             frame,
         };

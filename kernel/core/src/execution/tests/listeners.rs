@@ -49,6 +49,7 @@ fn reads_without_a_session_need_no_leader_and_end_at_their_limits() {
         };
         let reads = ClientEvent::Reads(ReadsAtOnce {
             stream,
+            credential: folkmoot_proto::access::Credential::client(),
             session: SessionId::ZERO,
             first: ReadId(1),
             reads: vec![read; 3],

@@ -6,6 +6,8 @@ use folkmoot_proto::{
 /// means that the state of this server is wrong, and that the server must stop.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
+    #[error("the access document has version {got}, expected {expected}")]
+    AccessVersion { expected: u64, got: u64 },
     #[error("got entry {got}, expected {expected}")]
     NotNextEntry { expected: LogIndex, got: LogIndex },
     /// The entry's term is lower than the previous one, or differs from that of its batch.

@@ -8,6 +8,9 @@ mod mounts;
 mod nodes;
 mod sessions;
 
+use std::sync::Arc;
+
+use folkmoot_proto::access::Access;
 use folkmoot_proto::batch::Txn;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::{LogTime, Ticket, WallTime, Zxid};
@@ -16,8 +19,9 @@ pub use error::{ApplyError, NodeProblem};
 pub use nodes::ephemeral_bytes;
 
 use super::applied::NodeChange;
+use super::key::Key;
 use super::store::Store;
-use super::value::{Mount, Timer, Wait};
+use super::value::{Mount, Timer, Value, Wait};
 use crate::mutation::{self, Mutation};
 
 /// The identity and the time of a transaction.
@@ -181,8 +185,23 @@ fn apply_strictly<S: Store>(
         }
         Effect::SetHistory { path, history } => nodes::set_history(store, stamp, path, history),
         Effect::NameOpener { process } => sessions::name_opener(store, stamp, process),
+        Effect::IdentifySession {
+            session,
+            credential,
+        } => sessions::identify(store, *session, credential),
+        Effect::SetAccess { access } => set_access(store, access),
         Effect::BeginSessionEnd { session, end } => sessions::begin_end(store, *session, *end),
     }
+}
+
+fn set_access<S: Store>(store: &mut S, access: &Arc<Access>) -> Result<(), ApplyError> {
+    let expected = store.access().map_or(0, |former| former.version()) + 1;
+    if access.version() != expected {
+        let got = access.version();
+        return Err(ApplyError::AccessVersion { expected, got });
+    }
+    store.put(Key::Access, Some(Value::Access(access.clone())));
+    Ok(())
 }
 
 /// Applies the rest of a transaction after its effects: the completions, the request id, the reply

@@ -1,3 +1,4 @@
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::batch::{Completion, Origin, Txn};
 use folkmoot_proto::effect::{Effect, SessionEnd};
 use folkmoot_proto::session::{ClientProcess, Opener};
@@ -53,6 +54,17 @@ pub(super) fn name_opener<S: Store>(
         opened: stamp.wall_time,
     };
     store.put(Key::Opener(id), Some(Value::Opener(Box::new(opener))));
+    Ok(())
+}
+
+pub(super) fn identify<S: Store>(
+    store: &mut S,
+    session: SessionId,
+    credential: &Credential,
+) -> Result<(), ApplyError> {
+    expect(store, session)?;
+    let credential = Value::Credential(Box::new(credential.clone()));
+    write(store, Key::Credential(session), Some(credential));
     Ok(())
 }
 
@@ -120,9 +132,9 @@ pub(super) fn close<S: Store>(store: &mut S, id: SessionId) -> Result<(), ApplyE
             super::components::drop_upload(store, digest)?;
         }
     }
-    for key in [Key::Opener(id), Key::Ending(id)] {
+    for key in [Key::Opener(id), Key::Ending(id), Key::Credential(id)] {
         if store.value(&key).is_some() {
-            store.put(key, None);
+            write(store, key, None);
         }
     }
     write(store, Key::Session(id), None);

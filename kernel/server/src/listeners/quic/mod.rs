@@ -248,6 +248,7 @@ async fn serve_streams(connection: quinn::Connection, budget: Budget, context: C
     let opened = Connection {
         handle: connection.clone(),
         version,
+        credential: folkmoot_proto::access::Credential::client(),
         control,
         unread: budget.unread.clone(),
     };

@@ -1,9 +1,11 @@
 //! The open connections and streams of clients, as the network thread's loop knows them.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::{ClientEvent, ConnectionId, StreamId};
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{ClientFrame, ControlReply, ServerFrame};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::{ServerId, frame};
@@ -43,6 +45,7 @@ pub(crate) struct Clients {
 pub(crate) struct Connection {
     pub(super) handle: quinn::Connection,
     pub(super) version: Version,
+    pub(super) credential: Arc<Credential>,
     pub(super) control: Outgoing,
     /// Bytes that wait for the client on all its streams.
     pub(super) unread: Meter,
@@ -154,9 +157,10 @@ impl Clients {
         permit: Option<OwnedSemaphorePermit>,
         inputs: &mut Vec<ToExecution>,
     ) {
-        if !self.streams.contains_key(&stream) {
+        let is_open = self.streams.contains_key(&stream);
+        let Some(client) = self.connections.get(&connection).filter(|_| is_open) else {
             return;
-        }
+        };
         // The permit covers all frames, so it is passed on with the last one.
         let mut frames = frames.into_iter().peekable();
         let mut permit = permit;
@@ -164,6 +168,7 @@ impl Clients {
             let event = ClientEvent::Frame {
                 connection,
                 stream,
+                credential: client.credential.clone(),
                 frame,
             };
             let permit = permit.take_if(|_| frames.peek().is_none());
