@@ -11,6 +11,7 @@
 //! - [`Group`] registers application processes and finds them.
 //! - [`PartitionMap`] assigns partitions to the members of a group, [`PartitionOwner`] tracks those
 //!   of this member, and [`Router`] finds the owner of a key.
+//! - [`access::AccessControl`] explains rights, and reads and replaces the access document.
 //! - [`cluster_status`] returns the status of every server, even without a leader, and
 //!   [`change_servers`] adds, replaces and removes servers.
 //!
@@ -45,6 +46,7 @@
 
 #![warn(missing_docs)]
 
+pub mod access;
 mod client;
 mod config;
 mod error;

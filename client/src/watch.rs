@@ -133,7 +133,8 @@ impl Session {
     ///
     /// # Errors
     ///
-    /// - [`WatchError::Ended`]: the path is not valid, or the session has too many watches.
+    /// - [`WatchError::Ended`]: the path is not valid, the session has too many watches, or its
+    ///   identity may not read the nodes.
     /// - [`WatchError::Compacted`]: no server that can be reached still has the events after
     ///   [`WatchOptions::from`].
     /// - [`WatchError::TimedOut`]: no server started the watch within

@@ -20,7 +20,7 @@ pub enum WatchError {
         /// The oldest zxid from which a watch could resume.
         floor: Zxid,
     },
-    /// The server ended the watch.
+    /// The server ended the watch. [`WatchEnd::ACCESS_DENIED`] means that the identity lacks `read`.
     #[error(transparent)]
     Ended(WatchEnd),
     /// The program did not read the events fast enough. Retry from the last position; read faster,
@@ -58,7 +58,7 @@ impl WatchError {
         match self {
             Self::ConsumerTooSlow { .. } | Self::TimedOut { .. } => true,
             Self::Ended(end) => match end {
-                WatchEnd::TooSlow { .. } => true,
+                WatchEnd::TooSlow { .. } => *end != WatchEnd::ACCESS_DENIED,
                 WatchEnd::CancelledByClient
                 | WatchEnd::Compacted { .. }
                 | WatchEnd::BadPath { .. }

@@ -242,6 +242,7 @@ fn errors_of_reads_and_watches_report_retries() {
             }),
             false,
         ),
+        (WatchError::Ended(WatchEnd::ACCESS_DENIED), false),
         (WatchError::Ended(WatchEnd::TooMany), false),
         (WatchError::Ended(WatchEnd::SessionEnded), false),
         (WatchError::ConsumerTooSlow { limit: 1 }, true),
