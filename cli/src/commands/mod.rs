@@ -1,5 +1,6 @@
 //! The commands, in one folder for each noun.
 
+pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod cluster;
@@ -106,6 +107,8 @@ pub(crate) enum Command {
     /// List, inspect and end the sessions of clients.
     #[command(subcommand)]
     Session(session::SessionCommand),
+    /// Manage identities and their rights.
+    Auth(auth::args::Auth),
     /// Create, test, install, observe, compare and remove plugins.
     #[command(subcommand)]
     Plugin(plugin::args::Plugin),
@@ -162,6 +165,7 @@ impl Command {
             Self::Node(command) => node::run(global, command, out).await?,
             Self::Job(command) => return job::run(global, command, out).await,
             Self::Session(command) => session::run(global, command, out).await?,
+            Self::Auth(arguments) => return auth::run(global, arguments, out).await,
             Self::Plugin(command) => plugin::run(global, command, out).await?,
             Self::Mount(command) => mount::run(global, command, out).await?,
             Self::Member(command) => return member::run(global, command, out).await,

@@ -4,6 +4,7 @@
 //! Every result is a type whose JSON is that of `--output json`. Nothing here prints, parses
 //! arguments or exits.
 
+pub mod access;
 pub mod addresses;
 pub mod backups;
 pub mod certificates;

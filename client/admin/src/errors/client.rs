@@ -1,5 +1,6 @@
 //! The codes of the client library's errors.
 
+use folkmoot_client::access::AccessError;
 use folkmoot_client::{
     BackupError, CallError, ChangeError, ConfigError, ConnectError, InstallError, MapError,
     NoResponse, ReadError, ReadRefusal, RecordingEnd, Refusal, WatchEnd, WatchError, WriteError,
@@ -11,6 +12,24 @@ use super::{Code, Failure};
 /// Returns the failure of a session that has ended without a refusal of the cluster.
 fn session_ended(error: impl std::fmt::Display) -> Failure {
     Code::SessionEnded.because(error).with_exit(NO_CLUSTER)
+}
+
+/// Returns the failure of a request for which the identity lacks a right.
+fn denied(error: impl std::fmt::Display) -> Failure {
+    let hint = "`folkmoot auth whoami` lists your rights, and `folkmoot auth apply` changes them";
+    Code::AccessDenied.because(error).and(hint)
+}
+
+impl From<AccessError> for Failure {
+    fn from(error: AccessError) -> Self {
+        match error {
+            AccessError::UpgradeNeeded => Code::UpgradeNeeded.because(error),
+            AccessError::Changed => Code::DocumentChanged.because(error),
+            AccessError::Read(error) => error.into(),
+            AccessError::Replace(error) => error.into(),
+            _ => Code::Rejected.because(error),
+        }
+    }
 }
 
 impl From<ConnectError> for Failure {
@@ -67,6 +86,7 @@ impl From<WriteError> for Failure {
     fn from(error: WriteError) -> Self {
         match &error {
             WriteError::Refused(Refusal::Rejected { code, .. }) => Self::rejected(code, &error),
+            WriteError::Refused(refusal) if refusal.is_access_denied() => denied(refusal),
             WriteError::Refused(refusal) => Self::rejected(refusal.code(), refusal),
             WriteError::NoResponse(unanswered) => unanswered.clone().into(),
         }
@@ -95,6 +115,7 @@ impl From<CallError> for Failure {
 impl From<ReadError> for Failure {
     fn from(error: ReadError) -> Self {
         let code = match &error {
+            ReadError::Refused(refusal) if refusal.is_access_denied() => return denied(error),
             ReadError::Refused(ReadRefusal::NoNode { .. }) => Code::NoNode,
             ReadError::Refused(ReadRefusal::BadPath { .. }) => Code::BadPath,
             ReadError::Refused(ReadRefusal::TooManyViews) => Code::TooManyViews,
@@ -118,6 +139,7 @@ impl From<WatchError> for Failure {
     fn from(error: WatchError) -> Self {
         let code = match &error {
             WatchError::Compacted { .. } => Code::Compacted,
+            WatchError::Ended(end) if *end == WatchEnd::ACCESS_DENIED => return denied(error),
             WatchError::Ended(WatchEnd::BadPath { .. }) => Code::BadPath,
             WatchError::Ended(_) | WatchError::ConsumerTooSlow { .. } => Code::WatchEnded,
             WatchError::TimedOut { .. } => Code::NoAnswer,

@@ -105,6 +105,13 @@ codes! {
         MapRefused "map-refused" [REFUSED] "The group's name is invalid, or the session watches too many maps."
         MemberLeft "member-left" [REFUSED] "The member has left: join again."
     }
+    "Access control" {
+        AccessDenied "access-denied" [REFUSED] "The identity lacks the right that the message names: see `auth whoami`."
+        InvalidDocument "invalid-document" [REFUSED] "The access document has a mistake, or is too large: correct it."
+        DocumentChanged "document-changed" [REFUSED] "Others keep changing the access document: try again."
+        LockOut "lock-out" [REFUSED] "The document takes `cluster:access` from you: keep it, or use `--authority`."
+        NoDocument "no-document" [REFUSED] "Tokens and revocations need an access document: apply one."
+    }
     "Clients and connections" {
         Configuration "configuration" [CONFIGURATION, REFUSED] "An option or file is invalid or unusable: correct it."
         NoServerReachable "no-server-reachable" [NO_CLUSTER] "No server answers: check addresses and certificates."

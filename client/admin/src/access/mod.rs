@@ -1,0 +1,196 @@
+//! Changes of the access document: roles and quotas from files, tokens and revocations.
+
+pub mod files;
+mod review;
+
+use std::collections::BTreeSet;
+use std::time::SystemTime;
+
+use folkmoot_client::Session;
+use folkmoot_client::access::AccessControl;
+use folkmoot_proto::WallTime;
+use folkmoot_proto::access::{Access, CLIENT, CutSession, Document, Role, Versioned, ZOOKEEPER};
+use serde::{Deserialize, Serialize};
+
+pub use self::review::{Change, items_of_role};
+use crate::retry::retry_transient;
+use crate::status::{Answer, ClusterStatus};
+use crate::{Admin, Code, Failure};
+
+/// A change of the document, and its consequences.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Report {
+    /// The version that the cluster has now.
+    pub version: u64,
+    /// False after a dry run, and if nothing changes.
+    pub applied: bool,
+    pub changes: Vec<Change>,
+    /// The number of open sessions that the change cuts off.
+    pub cut: u64,
+    /// The first of these.
+    pub sessions: Vec<CutSession>,
+    pub warnings: Vec<String>,
+    /// The refusal that a dry run predicts.
+    #[serde(skip)]
+    pub refused: Option<Failure>,
+}
+
+/// Returns a document with which programs can do the same as without one.
+#[must_use]
+pub fn first_document() -> Document {
+    let shared = Role {
+        members: vec![CLIENT.to_owned()],
+        manage: vec!["*".to_owned()],
+        ..Role::default()
+    };
+    let zookeeper = Role {
+        members: vec![ZOOKEEPER.to_owned(), format!("{ZOOKEEPER}:*")],
+        write: vec!["/zk".to_owned()],
+        ..Role::default()
+    };
+    Document {
+        role: [("admin".into(), shared), (ZOOKEEPER.into(), zookeeper)].into(),
+        ..Document::default()
+    }
+}
+
+impl Admin<'_> {
+    /// Replaces the roles and quotas by those of `wanted`. The tokens and revocations of the cluster
+    /// remain, and those of `wanted` are added.
+    pub async fn apply_access(
+        &self,
+        session: &Session,
+        wanted: &Document,
+        is_dry_run: bool,
+    ) -> Result<Report, Failure> {
+        let edit = |former: Option<&Document>| Ok(merged(former, wanted.clone(), now()));
+        self.change_access(session, is_dry_run, edit).await
+    }
+
+    /// Edits the present document, and again if somebody else changes it in the meantime.
+    async fn change_access(
+        &self,
+        session: &Session,
+        is_dry_run: bool,
+        edit: impl Fn(Option<&Document>) -> Result<Document, Failure>,
+    ) -> Result<Report, Failure> {
+        let control = AccessControl::new(session);
+        let attempt = async || {
+            let present = control.document().await?;
+            let next = edit(present.document.as_ref())?;
+            replace(&control, present, next, is_dry_run).await
+        };
+        let is_conflict = |failure: &Failure| failure.code == Code::DocumentChanged;
+        match retry_transient(self.config.connect_timeout, is_conflict, attempt).await {
+            Err(failure) if failure.code == Code::UpgradeNeeded => {
+                let status = self.status().await.unwrap_or_default();
+                Err(failure.and_all(missing_servers(&status)))
+            }
+            result => result,
+        }
+    }
+}
+
+async fn replace(
+    control: &AccessControl,
+    Versioned { version, document }: Versioned,
+    next: Document,
+    is_dry_run: bool,
+) -> Result<Report, Failure> {
+    let changes = review::changes(document.as_ref().unwrap_or(&Document::default()), &next);
+    let former = document.and_then(|document| Access::new(version, document).ok());
+    let next = Access::new(version + 1, next);
+    let next = next.map_err(|error| Code::InvalidDocument.because(error))?;
+    let mut report = Report {
+        version,
+        applied: false,
+        changes,
+        cut: 0,
+        sessions: Vec::new(),
+        warnings: review::warnings(former.as_ref(), &next),
+        refused: None,
+    };
+    if report.changes.is_empty() {
+        return Ok(report);
+    }
+    let preview = control.preview(version, next.document()).await?;
+    (report.cut, report.sessions) = (preview.cut, preview.sessions);
+    if !is_dry_run {
+        report.version = control.replace(version, next.document()).await?;
+        report.applied = true;
+    } else if let Some(text) = preview.refused {
+        // The text of a rejection begins with its code.
+        let (code, message) = text.split_once(": ").unwrap_or(("rejected", &text));
+        let refused = Failure::rejected(code, message);
+        if matches!(refused.code, Code::DocumentChanged | Code::UpgradeNeeded) {
+            return Err(refused);
+        }
+        report.refused = Some(refused);
+    }
+    Ok(report)
+}
+
+/// Adds the tokens and revocations of the cluster to a document from files.
+fn merged(former: Option<&Document>, mut next: Document, now: WallTime) -> Document {
+    // An old export must not bring back the tokens that were dropped since.
+    next.token.retain(|_, token| token.expires > now);
+    if let Some(former) = former {
+        next.revoked.extend(&former.revoked);
+        next.token.extend(former.token.clone());
+    }
+    next.token.retain(|hash, _| !next.revoked.contains(hash));
+    next
+}
+
+/// Names the servers that keep the cluster below the feature level of access control.
+fn missing_servers(status: &ClusterStatus) -> Vec<String> {
+    let listed: Vec<_> = status.servers().flat_map(|own| &own.servers).collect();
+    let lines = status.endpoints.iter().filter_map(|asked| {
+        let endpoint = &asked.endpoint;
+        let (server, problem) = match &asked.answer {
+            Answer::Server(own) if own.health.is_some() => return None,
+            Answer::Server(own) => (Some(own.server), "has an earlier release: upgrade it"),
+            Answer::Unreachable { .. } => {
+                let found = listed.iter().find(|own| own.client_address == *endpoint);
+                let problem = "cannot be reached: start it with this release, or remove it";
+                (found.map(|own| own.server), problem)
+            }
+        };
+        let name = server.map_or("the server".to_owned(), |id| format!("server {id}"));
+        Some(format!("  {name} at {endpoint} {problem}"))
+    });
+    lines.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+fn now() -> WallTime {
+    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    WallTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_proto::Digest;
+    use folkmoot_proto::access::Token;
+
+    use super::*;
+
+    #[test]
+    fn files_neither_remove_nor_revive_tokens_and_revocations() {
+        let token = |name: &str, expires| {
+            let (identity, expires) = (name.to_owned(), WallTime(expires));
+            (Digest::of(name.as_bytes()), Token { identity, expires })
+        };
+        let cluster = Document {
+            token: [token("new", 20), token("expired", 5)].into(),
+            revoked: [Digest::of(b"lost")].into(),
+            ..first_document()
+        };
+        let old_export = Document {
+            token: [token("lost", 20), token("dropped", 5)].into(),
+            ..first_document()
+        };
+        for files in [first_document(), old_export, cluster.clone()] {
+            assert_eq!(merged(Some(&cluster), files, WallTime(10)), cluster);
+        }
+    }
+}
