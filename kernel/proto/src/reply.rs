@@ -296,6 +296,8 @@ pub(crate) fn nothing_mounted(path: &str) -> String {
 
 /// The code of a refusal for lack of a right.
 pub const ACCESS_DENIED: &str = "access-denied";
+/// The beginning of its message, also in frames that have only a text.
+pub const DENIED: &str = "access denied: ";
 
 /// Returns whether the `path` of a refusal `Forbidden` is an explanation. Released programs match the
 /// variants of refusals, so there is no new one.
@@ -305,7 +307,7 @@ pub(crate) fn is_denial(path: &str) -> bool {
 
 pub(crate) fn forbidden(path: &str) -> String {
     match is_denial(path) {
-        true => format!("access denied: {path}"),
+        true => format!("{DENIED}{path}"),
         false => format!("the access control list of {path} does not permit this"),
     }
 }
@@ -346,6 +348,16 @@ impl Refusal {
     #[must_use]
     pub fn is_access_denied(&self) -> bool {
         matches!(self, Self::Forbidden { path } if is_denial(path))
+    }
+
+    /// Returns the refusal of a `multi` whose operation at `index` is refused in this way.
+    #[must_use]
+    pub fn in_multi(&self, index: u32) -> Self {
+        Self::MultiRefused {
+            index,
+            reason: self.to_string(),
+            code: self.code().to_owned(),
+        }
     }
 
     /// Returns the name of the refusal, which the command line prints in JSON. It is part of the

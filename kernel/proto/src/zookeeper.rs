@@ -19,6 +19,16 @@ pub const ROOT: &str = "/zk";
 /// The parent of the nodes with the results of calls. Everybody may read it, whatever its access
 /// control list says, but finds only the children that they may read.
 pub const CALL_RESULTS: &str = "/zk/zookeeper/calls";
+/// The node with the addresses of the servers.
+pub const CONFIG: &str = "/zk/zookeeper/config";
+/// The nodes that the gateway creates for itself, each after its parent.
+pub const GATEWAY_NODES: [&str; 5] = [
+    ROOT,
+    "/zk/zookeeper",
+    CONFIG,
+    "/zk/zookeeper/quota",
+    CALL_RESULTS,
+];
 
 /// Checks a path for the characters that ZooKeeper refuses, although the kernel accepts them. Java
 /// stores those beyond U+FFFF as surrogates, which it refuses too.

@@ -2,7 +2,7 @@
 
 use folkmoot_proto::PathError;
 use folkmoot_proto::client::ReadRefusal;
-use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::reply::{ACCESS_DENIED, Refusal};
 
 pub(crate) const RUNTIME_INCONSISTENCY: i32 = -2;
 pub(crate) const MARSHALLING: i32 = -5;
@@ -26,7 +26,7 @@ pub(crate) fn of_refusal(refusal: &Refusal) -> (i32, usize) {
     };
     let code = match code {
         "no-node" | "no-parent" | "unknown-mount" => NO_NODE,
-        "forbidden" => NO_AUTH,
+        "forbidden" | ACCESS_DENIED => NO_AUTH,
         "bad-version" => -103,
         "ephemeral-parent" => -108,
         "node-exists" => NODE_EXISTS,
@@ -50,6 +50,7 @@ pub(crate) fn limit_of(refusal: &Refusal) -> Option<(&'static str, String)> {
         "too-large" => "size",
         "memory-full" => "memory",
         "disk-full" => "disk",
+        ACCESS_DENIED => "access",
         "bad-path" if reason.ends_with(&PathError::TooLong.to_string()) => "path",
         _ => return None,
     };

@@ -40,7 +40,7 @@ use std::net::SocketAddr;
 
 use folkmoot_core::execution::{ClientEvent, ConnectionId, ExecutionAction, StreamId};
 use folkmoot_core::state::NodeChange;
-use folkmoot_proto::access::{Credential, Proof, ZOOKEEPER};
+use folkmoot_proto::access::{Access, Credential, Proof, Right, Rights, Target, ZOOKEEPER};
 use folkmoot_proto::client::{ControlReply, ServerFrame};
 use folkmoot_proto::zookeeper::{Identity, permission, permits};
 use folkmoot_proto::{ServerId, SessionId, Tick, Zxid};
@@ -337,9 +337,14 @@ impl Gateway {
             ExecutionAction::CloseStream { stream } => {
                 self.with_client(stream, |client, shared| client.close(shared));
             }
-            ExecutionAction::NodesChanged { zxid, changes, .. } => {
+            ExecutionAction::NodesChanged {
+                zxid,
+                changes,
+                access,
+                ..
+            } => {
                 self.shared.see(zxid);
-                self.publish(now, &changes);
+                self.publish(now, &changes, access.as_deref());
             }
             ExecutionAction::ToAllControls {
                 reply: ControlReply::Leader { leader },
@@ -386,16 +391,22 @@ impl Gateway {
     }
 
     /// Sends the events of a transaction.
-    fn publish(&mut self, now: Tick, changes: &[NodeChange]) {
+    fn publish(&mut self, now: Tick, changes: &[NodeChange], access: Option<&Access>) {
         // Thousands of changes can share one long list, which is checked once for each client.
         let mut checked = BTreeMap::new();
         for change in changes {
             let clients = &self.clients;
-            let events = self.shared.watches.fire(change, |id, acl| {
-                let may_read = || {
-                    let client = clients.get(&id);
-                    client.is_some_and(|client| permits(acl, &client.identities, permission::READ))
+            let events = self.shared.watches.fire(change, |id, path, acl| {
+                let Some(client) = clients.get(&id) else {
+                    return false;
                 };
+                let has_right = |rights: Rights<'_>| rights.has(Right::Read, Target::Path(path));
+                if access.is_some()
+                    && !Rights::admit(access, &client.credential).is_ok_and(has_right)
+                {
+                    return false;
+                }
+                let may_read = || permits(acl, &client.identities, permission::READ);
                 match acl.len() {
                     ..LONG_ACL_ENTRIES => may_read(),
                     _ => *checked.entry((id, acl.as_ptr())).or_insert_with(may_read),

@@ -236,12 +236,12 @@ impl Watches {
     }
 
     /// Returns the events of a change, and ends the watches that deliver only one. `may_read` tells
-    /// whether a client may read a node with this access control list. A client receives no event
+    /// whether a client may read the node with this path and access control list. A client receives no event
     /// of a node that it may not read.
     pub(crate) fn fire(
         &mut self,
         change: &NodeChange,
-        mut may_read: impl FnMut(StreamId, &[AclEntry]) -> bool,
+        mut may_read: impl FnMut(StreamId, &str, &[AclEntry]) -> bool,
     ) -> Vec<Event> {
         let mut events = Vec::new();
         if !self.is_watched(change) {
@@ -259,7 +259,7 @@ impl Watches {
             clients.extend(self.watching(ancestor, Kinds::RECURSIVE));
         }
         for client in clients {
-            let is_visible = acls.is_none_or(|acls| may_read(client, &acls.node));
+            let is_visible = may_read(client, path, acls.map_or(&[], |acls| &acls.node));
             events.extend(self.trigger(client, kind, path, is_visible));
         }
         if let Some(parent) = changed_parent(change) {
@@ -268,7 +268,7 @@ impl Watches {
             let kind = EventKind::ChildrenChanged;
             let clients = self.watching(parent, kind.ends().and(Kinds::PERSISTENT));
             for client in clients.collect::<Vec<_>>() {
-                let is_visible = acls.is_none_or(|acls| may_read(client, &acls.parent));
+                let is_visible = may_read(client, parent, acls.map_or(&[], |acls| &acls.parent));
                 events.extend(self.trigger(client, kind, parent, is_visible));
             }
         }
@@ -328,7 +328,9 @@ mod tests {
     }
 
     fn fired(watches: &mut Watches, path: &str, kind: ChangeKind) -> Vec<(u64, EventKind, String)> {
-        let events = watches.fire(&change(path, kind), |_, _| true).into_iter();
+        let events = watches
+            .fire(&change(path, kind), |_, _, _| true)
+            .into_iter();
         events
             .map(|event| (event.client.0, event.kind, event.path))
             .collect()
@@ -396,7 +398,7 @@ mod tests {
             node: SharedAcl(None),
             parent: SharedAcl(Some(attributes.into())),
         }));
-        let may_read = |_, acl: &[AclEntry]| acl.is_empty();
+        let may_read = |_, _: &str, acl: &[AclEntry]| acl.is_empty();
         let events = watches.fire(&change, may_read);
         assert_eq!(events.len(), 1, "{events:?}");
         assert_eq!(

@@ -11,8 +11,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use folkmoot_core::execution::ExecutionStatus;
+use folkmoot_proto::access::{Access, Right, Rights, Target, ZOOKEEPER};
 use folkmoot_proto::ids::Now;
 use folkmoot_proto::servers::{ServerRecord, ServerRole};
+use folkmoot_proto::zookeeper::ROOT;
 use folkmoot_proto::{ServerId, SessionId, Tick};
 
 use crate::Gateway;
@@ -243,6 +245,13 @@ impl Report<'_> {
                 "{} {NOT_PERMITTED} Set `dump = true` in the section [zookeeper].",
                 name.map_or("", |(name, _)| name),
             ),
+            _ if word.reveals_nodes() && !reads_everything(execution.access.as_deref()) => {
+                writeln!(
+                    text,
+                    "{} {NOT_PERMITTED} The identity {ZOOKEEPER} needs read on {ROOT}.",
+                    name.map_or("", |(name, _)| name),
+                )
+            }
             (Word::Ruok, _) => write!(text, "imok"),
             (Word::Gtmk | Word::Stmk, _) => write!(text, "{}", details.trace_mask),
             (Word::Envi, _) => {
@@ -328,4 +337,9 @@ impl Report<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns whether a client without a certificate may read all of ZooKeeper's nodes.
+fn reads_everything(access: Option<&Access>) -> bool {
+    Rights::of(access, ZOOKEEPER).has(Right::Read, Target::Path(ROOT))
 }

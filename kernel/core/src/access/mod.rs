@@ -3,14 +3,26 @@
 //! [`Rights`] evaluates the document. This module maps requests to its questions. It matches every
 //! variant and names every field, so a new one does not compile without a decision. Only this module
 //! creates a [`Permitted`], and the code that executes requests accepts nothing else.
+//!
+//! - `writes`: checked by the leader, on its overlay.
+//! - `reads`: checked by each server when it serves them, and watches again after each change.
+//! - `sessions`: who can attach a session, and when a document cuts one off.
 
 #![deny(clippy::wildcard_enum_match_arm)]
+
+mod reads;
+mod sessions;
+mod writes;
 
 use core::ops::Deref;
 
 use folkmoot_proto::SessionId;
 use folkmoot_proto::access::{CLIENT, Rights};
 
+pub(crate) use self::reads::{Reader, Sight, frame, read, recording, zookeeper_read};
+pub use self::sessions::cut;
+pub(crate) use self::sessions::{NoSession, admit, cut_by, may_own};
+pub(crate) use self::writes::{conceal, write};
 use crate::state::View;
 
 /// A request for which its sender has the rights.

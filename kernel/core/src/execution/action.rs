@@ -174,6 +174,8 @@ pub enum ExecutionAction {
         listener: ListenerId,
         zxid: Zxid,
         changes: Vec<NodeChange>,
+        /// The document that decides who may learn of them: the one after their entry.
+        access: Option<Arc<Access>>,
     },
     /// Send a frame on a connection's control stream.
     ToControl {

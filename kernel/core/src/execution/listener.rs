@@ -7,7 +7,7 @@ use folkmoot_proto::Zxid;
 
 use super::ExecutionAction;
 use super::context::Context;
-use crate::state::{NodeChange, is_within};
+use crate::state::{NodeChange, View, is_within};
 
 /// The number of bits of an id that a listener chooses. The others name the listener.
 const OWN_BITS: u32 = u64::BITS - u8::BITS;
@@ -73,10 +73,12 @@ impl Subscriptions {
             };
             changes.retain(|change| is_within(&change.path, subtree));
             if !changes.is_empty() {
+                let access = cx.state().access().cloned();
                 cx.act(ExecutionAction::NodesChanged {
                     listener,
                     zxid,
                     changes,
+                    access,
                 });
             }
         }

@@ -129,6 +129,7 @@ impl Recorder {
         session: SessionId,
         part: &RecordingPart,
     ) -> Result<ReadOutcome, ReadRefusal> {
+        crate::access::recording(view, session, &part.mount)?;
         let refused = |reason| Err(ReadRefusal::NotRecorded { reason });
         let reader = (session, part.recording);
         let present = self.recording.as_ref();

@@ -1,5 +1,5 @@
-//! The kernel's own nodes under `/folkmoot`. Every client can read and watch them; only the kernel
-//! writes them. Servers, limits, mounts and plugins are JSON nodes, written from the typed records
+//! The kernel's own nodes under `/folkmoot`. Clients read and watch them (rule R54); only the
+//! kernel writes them. Servers, limits, mounts and plugins are JSON nodes, written from the typed records
 //! in the same transaction, and therefore replicated and hashed like all others. The nodes of
 //! groups, failure detectors and revocations are written by ordinary effects, and so are those of
 //! servers once the servers have changed.
@@ -23,7 +23,7 @@ pub(crate) const SERVERS: &str = "/folkmoot/servers";
 /// The same nodes as below [`SERVERS`], only in clusters that the first release has created.
 pub(crate) const MEMBERS: &str = "/folkmoot/members";
 const LIMITS: &str = "/folkmoot/limits";
-const MOUNTS: &str = "/folkmoot/mounts";
+pub(crate) const MOUNTS: &str = "/folkmoot/mounts";
 const PLUGINS: &str = "/folkmoot/plugins";
 
 #[derive(serde::Serialize)]

@@ -1,5 +1,6 @@
-//! The replacement of the access document (rule R54).
+//! The replacement of the access document, and what it means for waits (rule R54).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use folkmoot_proto::SessionId;
@@ -8,14 +9,15 @@ use folkmoot_proto::access::{
     SetAccess, Target,
 };
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::reply::{Outcome, Refusal};
+use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 
-use super::TransactionBuilder;
 use super::bounds::Bounds;
 use super::groups::json;
-use super::revocations::{check_level, rejected};
-use crate::access::identity_of;
-use crate::state::{LEVEL_OF_ACCESS, View};
+use super::policies::memo_of;
+use super::revocations::{check_level, let_expire, rejected};
+use super::{KERNEL_MOUNT, TransactionBuilder};
+use crate::access::{identity_of, rights_of};
+use crate::state::{LEVEL_OF_ACCESS, View, Wait};
 
 /// Executes the kernel's operation `set-access`.
 pub(crate) fn set(
@@ -28,6 +30,7 @@ pub(crate) fn set(
     let version = access.version();
     // An operator's low limit for transactions must not stand in the way of a revocation.
     draft.bounds = Bounds::WIDEST;
+    end_inquiries(draft, &access)?;
     let access = Arc::new(access);
     draft.effect(Effect::SetAccess { access })?;
     Ok(Outcome::Invoked(json(&Applied { version })))
@@ -73,4 +76,56 @@ pub(crate) fn check_keeps_control(
         );
         rejected(LOCK_OUT, message)
     })
+}
+
+/// Ends the previews and shadows of identities that lose a grant. Their waits do not name a target.
+fn end_inquiries(draft: &mut TransactionBuilder, next: &Access) -> Result<(), Refusal> {
+    for ticket in draft.view().waits_of_mount(KERNEL_MOUNT) {
+        let view = draft.view();
+        let Some(wait) = memo_of(view, ticket).and(view.wait(ticket)).cloned() else {
+            continue;
+        };
+        let before = rights_of(view, wait.session);
+        let after = Rights::of(Some(next), before.identity());
+        let managed = |rights: &Rights<'_>| -> BTreeSet<String> {
+            rights
+                .roles()
+                .flat_map(|(_, role)| role.manage.clone())
+                .collect()
+        };
+        let keeps_all = !before.is_unlimited() && managed(&before).is_subset(&managed(&after));
+        if !(keeps_all || after.is_unlimited() || managed(&after).contains("*")) {
+            let denial = after.denial("has lost a right while this request waited: send it again");
+            draft.complete(&wait, Err(denial.into()))?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the result that a wait gets. A session that has lost `call` at the mount gets nothing
+/// from the plugin. It then expires, even if the right returns: it may hold a grant that its client
+/// does not know.
+pub(super) fn result_for(
+    draft: &mut TransactionBuilder,
+    wait: &Wait,
+    reply: Reply,
+) -> Result<Reply, Refusal> {
+    let view = draft.view();
+    let is_of_plugin = matches!(reply, Ok(_) | Err(Refusal::Rejected { .. }));
+    let Some(mount) = view
+        .access()
+        .filter(|_| is_of_plugin)
+        .and_then(|_| view.mount(wait.mount))
+    else {
+        return Ok(reply);
+    };
+    let Err(denial) = rights_of(view, wait.session).check(Right::Call, Target::Path(&mount.path))
+    else {
+        return Ok(reply);
+    };
+    if reply.is_ok() && view.session(wait.session).is_some() && view.ending(wait.session).is_none()
+    {
+        let_expire(draft, wait.session)?;
+    }
+    Ok(Err(denial.into()))
 }

@@ -196,6 +196,7 @@ impl TransactionBuilder {
 
     /// Ends a wait with its result.
     pub(crate) fn complete(&mut self, wait: &Wait, reply: Reply) -> Result<(), Refusal> {
+        let reply = super::access::result_for(self, wait, reply)?;
         self.grow(ENVELOPE_BYTES + reply_size(&reply))?;
         self.effect(Effect::EndWait {
             ticket: wait.ticket,

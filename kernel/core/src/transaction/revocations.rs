@@ -83,12 +83,19 @@ fn expire(
         end_session(draft, session, true)?;
         return Ok(session);
     }
+    let_expire(draft, session).map(|()| session)
+}
+
+/// Keeps the leader from extending the lease of a session.
+pub(super) fn let_expire(
+    draft: &mut TransactionBuilder,
+    session: SessionId,
+) -> Result<(), Refusal> {
     let revocations = Revocations {
         expiring: true,
         ..of_session(draft.view(), session)
     };
-    store(draft, session, &revocations)?;
-    Ok(session)
+    store(draft, session, &revocations)
 }
 
 fn store(

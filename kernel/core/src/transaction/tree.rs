@@ -14,6 +14,7 @@ use folkmoot_proto::{NodePath, PathError, SessionId, split_last};
 use super::TransactionBuilder;
 use super::below_mounts::check_not_waiting;
 use super::bounds::deletion_bytes;
+use crate::access::{cut, may_own, rights_of};
 use crate::mutation::{self, Mutation};
 use crate::state::kernel_nodes::is_reserved;
 use crate::state::{LEVEL_OF_LARGE_WRITES, View, ephemeral_bytes, progress};
@@ -231,11 +232,7 @@ pub(crate) fn multi<T, R>(
     let mut results = Vec::with_capacity(operations.len());
     for (index, operation) in (0..).zip(operations) {
         progress::report(results.len());
-        results.push(execute(operation).map_err(|refusal| Refusal::MultiRefused {
-            index,
-            reason: refusal.to_string(),
-            code: refusal.code().to_owned(),
-        })?);
+        results.push(execute(operation).map_err(|refusal| refusal.in_multi(index))?);
     }
     Ok(results)
 }
@@ -358,6 +355,14 @@ pub(crate) fn check_owner(
     let Some(session) = draft.view().session(owner) else {
         return Err(Refusal::OwnerSessionClosed);
     };
+    // A plugin could otherwise cut off a session that it follows, and that has lost its right here.
+    let view = draft.view();
+    if view.access().is_some()
+        && !may_own(&rights_of(view, owner), path)
+        && cut(view, owner).is_none()
+    {
+        return Err(Refusal::OwnerSessionClosed);
+    }
     if mutation::is_on(Mutation::EphemeralsUncapped) {
         return Ok(());
     }

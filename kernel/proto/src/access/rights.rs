@@ -15,6 +15,7 @@ use crate::detector::{DETECTORS, group_of_node};
 use crate::group::GROUPS;
 use crate::reply::Refusal;
 use crate::servers::JOIN_SECRET_PREFIX;
+use crate::zookeeper::{CALL_RESULTS, CONFIG};
 
 /// The subtrees that every identity with a role can read.
 const PUBLIC: [&str; 4] = [
@@ -212,6 +213,14 @@ impl<'a> Rights<'a> {
         names.filter(|name| is_path && !name.is_empty()).collect()
     }
 
+    /// Returns whether a path is the top of one of its grants, or above one.
+    #[must_use]
+    pub fn is_on_way(&self, path: &str) -> bool {
+        let prefix = format!("{}/", path.strip_suffix('/').unwrap_or(path));
+        let leads_on = |role: &&IndexedRole| role.grants.beginning_with(&prefix).next().is_some();
+        path.starts_with('/') && self.roles.iter().any(leads_on)
+    }
+
     /// Returns the largest subtree around a path in which a role grants this right.
     #[must_use]
     pub fn subtree_with(&self, right: Right, path: &str) -> Option<&'a str> {
@@ -285,11 +294,19 @@ impl<'a> Rights<'a> {
                 _ => self.grant(Right::Manage, Target::Cluster(ClusterPart::Servers)),
             };
         }
-        // The gateway confines its clients to its own subtree.
-        if right != Right::Read || is_of_zookeeper(self.identity) {
+        if right != Right::Read {
             return None;
         }
         let below = |top: &str| path.strip_prefix(top)?.strip_prefix('/')?.split('/').next();
+        let is_within = |top: &&str| path == *top || below(top).is_some();
+        let public = |tops: &[&str]| {
+            let is_public = tops.iter().any(is_within) && !self.roles.is_empty();
+            is_public.then_some(Source::Rule("every role can read this"))
+        };
+        if is_of_zookeeper(self.identity) {
+            // Access control lists protect the results of calls.
+            return public(&[CONFIG, CALL_RESULTS]);
+        }
         if let Some(group) = below(GROUPS) {
             return self.grant(right, Target::Group(group));
         }
@@ -298,10 +315,7 @@ impl<'a> Rights<'a> {
             Some(group) => return self.grant(right, Target::Group(group)),
             None => {}
         }
-        let is_public = PUBLIC
-            .iter()
-            .any(|top| path == *top || below(top).is_some());
-        (is_public && !self.roles.is_empty()).then_some(Source::Rule("every role can read this"))
+        public(&PUBLIC)
     }
 }
 

@@ -132,6 +132,7 @@ mod tests {
                     listener: ListenerId(id),
                     zxid: Zxid(1),
                     changes: Vec::new(),
+                    access: None,
                 },
             ];
             (own, received)

@@ -120,6 +120,7 @@ pub(super) fn a_client_is_sent_nothing_without_its_leader() -> Result<(), String
         listener: ListenerId(0),
         zxid: Zxid(8),
         changes: vec![change],
+        access: None,
     };
     client.gateway.handle_execution(at(3100), changed);
     client.run(at(3100));

@@ -77,6 +77,9 @@ impl Frontend {
 
     /// Asks the leader to log the attachment of a stream.
     fn ask_attachment(&mut self, cx: &mut Context, id: StreamId) {
+        if !self.admit(cx, id) {
+            return;
+        }
         let Some(leader) = self.known_leader else {
             return self.refuse_stream(cx, id, AttachRefused::NoLeader);
         };
@@ -235,6 +238,10 @@ impl Frontend {
         let Some(secret) = cx.state().session(session).map(|open| open.secret) else {
             return;
         };
+        // The attachment can have been logged for another stream that knows the secret.
+        for id in self.streams.all_asking_for(session, secret) {
+            self.admit(cx, id);
+        }
         let Some(id) = self.streams.asking_for(session, secret) else {
             return self.adopt_epoch(cx, session, epoch);
         };
@@ -286,6 +293,12 @@ impl Frontend {
         let owed = usize::try_from(owed).unwrap_or(usize::MAX);
         if self.streams.serve(id, attachment) == Served::Resumed {
             self.watches.resumes(id, owed);
+        }
+        if !self.admit(cx, id) {
+            return;
+        }
+        if cx.state().credential(session).is_none() {
+            self.unnamed.sessions.insert(session);
         }
         let zxid = cx.state().zxid();
         cx.send_frame(

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use folkmoot_proto::access::Denial;
 use folkmoot_proto::client::{ReadOutcome, ReadRefusal, ServerFrame, Stat};
 use folkmoot_proto::limits::CHUNK_BYTES_MAX;
 use folkmoot_proto::{NodePath, ReadId, Tick, Zxid};
 
 use crate::execution::StreamId;
 use crate::execution::context::Context;
-use crate::state::{Span, View, ViewId};
+use crate::state::{Span, State, View, ViewId};
 
 /// Names in one page: as many names of 16 bytes as fit into a chunk.
 const PAGE_NAMES_MAX: usize = CHUNK_BYTES_MAX / 16;
@@ -26,6 +27,7 @@ pub(super) struct Listings {
 
 #[derive(Debug)]
 struct Listing {
+    path: String,
     view: ViewId,
     zxid: Zxid,
     stat: Stat,
@@ -73,6 +75,7 @@ impl Listings {
         let view = cx.state_mut().open_view(span);
         let view = view.map_err(|_| ReadRefusal::TooManyViews)?;
         let listing = Listing {
+            path: path.to_string(),
             view,
             zxid: cx.state().zxid(),
             stat,
@@ -127,6 +130,22 @@ impl Listings {
     /// Ends the listings of a stream that ended.
     pub(super) fn forget(&mut self, cx: &mut Context, stream: StreamId) {
         self.end_where(cx, |other, _| other == stream);
+    }
+
+    /// Refuses the rest of the listings that have lost their right.
+    pub(super) fn end_denied(
+        &mut self,
+        cx: &mut Context,
+        denial: impl Fn(&State, StreamId, &str) -> Option<Denial>,
+    ) {
+        self.open.retain(|&(stream, id), listing| {
+            let Some(denial) = denial(cx.state(), stream, &listing.path) else {
+                return true;
+            };
+            cx.state_mut().close_view(listing.view);
+            cx.send_read(stream, id, Err(denial.into()));
+            false
+        });
     }
 
     /// Ends listings whose next page has not been requested for too long.

@@ -6,7 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use folkmoot_proto::client::ServerFrame;
+use folkmoot_proto::access::Denial;
+use folkmoot_proto::client::{ReadRefusal, ServerFrame};
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::group::{
     GROUPS, MemberRecord, MemberSpec, check_name, live_path, members_path,
@@ -21,7 +22,7 @@ use folkmoot_proto::{MapId, Zxid};
 use crate::execution::StreamId;
 use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
-use crate::state::{AppliedTxn, Notice, View};
+use crate::state::{AppliedTxn, Notice, State, View};
 
 /// Partitions in one update. A map with more is sent in several.
 const PARTITIONS_PER_UPDATE: usize = 4096;
@@ -110,6 +111,33 @@ impl MapWatches {
             receiver.watched.remove(&(group.to_owned(), detail));
         }
         self.remove(group, (stream, detail));
+    }
+
+    /// Ends the watches that have lost their right.
+    pub(super) fn end_denied(
+        &mut self,
+        cx: &mut Context,
+        denial: impl Fn(&State, StreamId, &str) -> Option<Denial>,
+    ) {
+        let watches = self
+            .groups
+            .iter()
+            .flat_map(|(group, watchers)| watchers.keys().map(move |key| (group, *key)));
+        let denied = watches.filter_map(|(group, key)| {
+            Some((group.clone(), key, denial(cx.state(), key.0, group)?))
+        });
+        for (group, (stream, detail), denial) in denied.collect::<Vec<_>>() {
+            self.unwatch(stream, &group, detail);
+            let reason = ReadRefusal::from(denial).to_string();
+            cx.send_frame(
+                stream,
+                ServerFrame::MapRefused {
+                    group,
+                    detail,
+                    reason,
+                },
+            );
+        }
     }
 
     /// Records that bytes of a stream were sent.

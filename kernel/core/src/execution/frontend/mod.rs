@@ -2,12 +2,14 @@
 //! Every server has one.
 //!
 //! - `attach`: opening and resuming sessions. `streams`: the streams of the sessions.
+//! - `admission`: their identities. `rights`: questions about these.
 //! - `forward`: requests on their way to the leader. `heartbeats` and `loads`: the same for these.
 //! - `reads` and `listings`: reads of applied state. `recordings`: reads that only the leader can
 //!   answer. `zookeeper`: reads of ZooKeeper's clients.
 //! - `publish`: replies, completions and events of applied transactions. `watching` and `maps`:
 //!   watches of nodes and of partition maps.
 
+mod admission;
 mod attach;
 mod forward;
 mod heartbeats;
@@ -28,6 +30,7 @@ use folkmoot_proto::limits::REQUEST_BYTES_MAX;
 use folkmoot_proto::peer::{FrontendMessage, LeaderMessage, ReadContext};
 use folkmoot_proto::{LogIndex, ServerId, SessionId, Tick, Zxid};
 
+use self::admission::Unnamed;
 use self::heartbeats::Heartbeats;
 use self::listings::Listings;
 use self::maps::MapWatches;
@@ -38,6 +41,7 @@ use super::context::Context;
 use super::listener::Subscriptions;
 use super::watch::BufferFull;
 use super::{ClientEvent, ExecutionAction, StreamId, Watches};
+use crate::access::{self, Permitted};
 use crate::detection::REPORT_MS;
 use crate::mutation::{self, Mutation};
 use crate::state::{State, View};
@@ -51,6 +55,7 @@ pub(super) struct Frontend {
     /// The current leader, which can be this server.
     known_leader: Option<ServerId>,
     streams: Streams,
+    unnamed: Unnamed,
     heartbeats: Heartbeats,
     /// The size of the requests in the last message to the leader.
     joined_bytes: usize,
@@ -71,6 +76,7 @@ impl Frontend {
         Self {
             known_leader: None,
             streams: Streams::default(),
+            unnamed: Unnamed::default(),
             heartbeats: Heartbeats::default(),
             joined_bytes: 0,
             reads: Reads::default(),
@@ -170,7 +176,20 @@ impl Frontend {
         let Some(session) = session else {
             return self.close_stream(cx, stream, "the session is not attached yet");
         };
-        match frame {
+        match access::frame(cx.state(), session, frame) {
+            Ok(frame) => self.session_frame(cx, (stream, session), frame),
+            Err(Some(refusal)) => cx.send_frame(stream, *refusal),
+            Err(None) => {}
+        }
+    }
+
+    fn session_frame(
+        &mut self,
+        cx: &mut Context,
+        (stream, session): (StreamId, SessionId),
+        frame: Permitted<ClientFrame>,
+    ) {
+        match frame.into_inner() {
             ClientFrame::Open { .. } | ClientFrame::OpenFor { .. } | ClientFrame::Resume { .. } => {
                 self.close_stream(cx, stream, "the stream already has a session");
             }
@@ -181,7 +200,7 @@ impl Frontend {
             }
             ClientFrame::Request(request) => self.take_request(cx, session, request),
             ClientFrame::Read(read) => self.read(cx, stream, session, read),
-            ClientFrame::Watch(watch) => self.watch(cx, stream, &watch),
+            ClientFrame::Watch(watch) => self.watch(cx, (stream, session), &watch),
             ClientFrame::Unwatch { watch } => self.unwatch(cx, stream, watch),
             ClientFrame::More { read } => self.listings.send_more(cx, stream, read),
             ClientFrame::WatchMap {
@@ -342,6 +361,7 @@ impl Frontend {
             self.end_idle_snapshots(cx);
             self.mark_watches(cx);
         }
+        self.name_sessions(cx);
         self.report(cx);
         self.ask_for_new_reads(cx);
         self.pump_watches(cx)
@@ -391,7 +411,13 @@ impl Frontend {
 
     /// Removes a stream. Its session stays open.
     fn forget_stream(&mut self, cx: &mut Context, stream: StreamId) {
-        self.streams.remove(stream);
+        if let Some(session) = self
+            .streams
+            .remove(stream)
+            .and_then(|ended| ended.session())
+        {
+            self.unnamed.sessions.remove(&session);
+        }
         self.reads.forget(stream);
         self.recordings.forget(stream);
         self.listings.forget(cx, stream);

@@ -19,6 +19,12 @@ impl Frontend {
     /// Sends everything that clients of this server get because of an applied entry.
     pub(in crate::execution) fn applied(&mut self, cx: &mut Context, txns: Vec<AppliedTxn>) {
         let mut attached: Vec<AttachedHere> = Vec::new();
+        if txns
+            .iter()
+            .any(|txn| txn.notices.contains(&Notice::AccessChanged))
+        {
+            self.check_again(cx);
+        }
         self.maps.publish(cx, &txns);
         for txn in txns {
             let late_events = mutation::is_on(Mutation::ReplyBeforeEvents).then(|| txn.clone());

@@ -4,11 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use folkmoot_proto::client::{Query, Read, ReadOutcome, ReadRefusal};
+use folkmoot_proto::client::{Query, Read, ReadOutcome, ReadRefusal, Stat};
 use folkmoot_proto::peer::ReadContext;
 use folkmoot_proto::{LogIndex, NodePath, ReadId, RequestId, SessionId};
 
 use super::{Frontend, rights, sessions, zookeeper};
+use crate::access::{self, Permitted, Reader, Sight};
 use crate::execution::StreamId;
 use crate::execution::context::Context;
 use crate::state::View;
@@ -128,6 +129,9 @@ impl Frontend {
         read: Read,
     ) {
         if let Query::Recording(part) = read.query {
+            if let Err(denial) = access::recording(cx.state(), session, &part.mount) {
+                return cx.send_read(stream, read.id, Err(denial.into()));
+            }
             let (leader, reader) = (self.known_leader, (stream, read.id));
             return self.recordings.read(cx, leader, reader, session, *part);
         }
@@ -246,7 +250,8 @@ impl Frontend {
         } = waiting;
         let result = match read.query {
             _ if cx.read_bytes >= cx.config.read_bytes_max => Err(ReadRefusal::TooManyReads),
-            query => self.query(cx, (stream, read.id), session, query),
+            query => access::read(cx.state(), session, query)
+                .and_then(|query| self.query(cx, (stream, read.id), session, query)),
         };
         cx.send_read(stream, read.id, result);
     }
@@ -277,9 +282,9 @@ impl Frontend {
         cx: &mut Context,
         (stream, id): (StreamId, ReadId),
         session: SessionId,
-        query: Query,
+        query: Permitted<(Query, Sight)>,
     ) -> Result<ReadOutcome, ReadRefusal> {
-        let state = cx.state();
+        let (state, (query, sight)) = (cx.state(), query.into_inner());
         match query {
             Query::Get { path } => {
                 let path = parse(path)?;
@@ -291,15 +296,46 @@ impl Frontend {
             }
             Query::Exists { path } => {
                 let node = state.node(parse(path)?.as_str());
-                Ok(ReadOutcome::Exists(node.map(|node| node.stat)))
+                Ok(ReadOutcome::Exists(
+                    node.and_then(|node| sight.stat(node.stat)),
+                ))
+            }
+            Query::Children { path, after, limit } if sight != Sight::All => {
+                let path = parse(path)?;
+                state.node(path.as_str()).ok_or_else(|| no_node(&path))?;
+                let names = Reader::of(state, session)
+                    .children_on_way(path.as_str())
+                    .into_iter();
+                let names = names.filter(|name| after.as_ref().is_none_or(|after| name > after));
+                let limit = if limit == 0 {
+                    usize::MAX
+                } else {
+                    limit as usize
+                };
+                Ok(ReadOutcome::Children {
+                    names: names.take(limit).collect(),
+                    stat: Stat::default(),
+                    more: false,
+                })
             }
             Query::Children { path, after, limit } => {
                 let path = parse(path)?;
                 self.listings.list(cx, stream, id, &path, after, limit)
             }
-            Query::Sessions(query) => Ok(ReadOutcome::Sessions(sessions::list(state, *query))),
+            Query::Sessions(query) => {
+                let reader = (sight != Sight::All).then(|| Reader::of(state, session));
+                Ok(ReadOutcome::Sessions(sessions::list(
+                    state,
+                    reader.as_ref(),
+                    *query,
+                )))
+            }
             Query::Access(query) => Ok(ReadOutcome::Access(rights::answer(state, session, *query))),
-            Query::ZooKeeper(read) => zookeeper::find(cx, session, *read, usize::MAX),
+            Query::ZooKeeper(read) => {
+                let credential = self.streams.stream(stream).map(|of| of.credential.clone());
+                let credential = credential.ok_or(ReadRefusal::NoLeader)?;
+                zookeeper::find(cx, (session, &credential), *read, usize::MAX)
+            }
             Query::Recording(_) => Err(ReadRefusal::NoLeader),
         }
     }

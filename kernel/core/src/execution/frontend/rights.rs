@@ -2,13 +2,17 @@
 
 use folkmoot_proto::SessionId;
 use folkmoot_proto::access::{
-    AccessQuery, Credential, Decision, Preview, Rights, Role, Target, Versioned, Whoami,
+    AccessQuery, ClusterPart, Credential, CutSession, Decision, Preview, Right, Rights, Role,
+    Target, Versioned, Whoami,
 };
 
-use crate::access::{identity_of, rights_of};
+use crate::access::{cut_by, identity_of, rights_of};
 use crate::state::{State, View};
 use crate::transaction::access::{check_keeps_control, next};
 use crate::transaction::groups::json;
+
+/// The sessions that a preview names.
+const CUT_SESSIONS_MAX: usize = 100;
 
 /// Returns the reply, as JSON.
 pub(super) fn answer(state: &State, session: SessionId, query: AccessQuery) -> Vec<u8> {
@@ -59,9 +63,31 @@ pub(super) fn answer(state: &State, session: SessionId, query: AccessQuery) -> V
 }
 
 fn preview(state: &State, session: SessionId, payload: &[u8]) -> Preview {
-    let checked = next(state, payload).and_then(|next| check_keeps_control(state, session, &next));
-    Preview {
-        refused: checked.err().map(|refusal| refusal.to_string()),
-        ..Preview::default()
+    let mut preview = Preview::default();
+    let next = match next(state, payload) {
+        Ok(next) => next,
+        Err(refusal) => {
+            preview.refused = Some(refusal.to_string());
+            return preview;
+        }
+    };
+    // A check in CI can use an identity that only reads.
+    if rights_of(state, session).has(Right::Manage, Target::Cluster(ClusterPart::Access)) {
+        let kept = check_keeps_control(state, session, &next);
+        preview.refused = kept.err().map(|refusal| refusal.to_string());
     }
+    for session in state.sessions() {
+        let Some(denial) = cut_by(state, &next, session, state.credential(session)) else {
+            continue;
+        };
+        preview.cut += 1;
+        if preview.sessions.len() < CUT_SESSIONS_MAX {
+            preview.sessions.push(CutSession {
+                session,
+                identity: identity_of(state, session).to_owned(),
+                reason: denial.to_string(),
+            });
+        }
+    }
+    preview
 }

@@ -5,41 +5,75 @@ use core::ops::ControlFlow;
 use folkmoot_proto::SessionId;
 use folkmoot_proto::session::{LISTED_PATHS_MAX, PAGE_SESSIONS_MAX, SessionInfo, SessionQuery};
 
+use crate::access::{self, Reader};
 use crate::state::{Key, Session, Value, View};
 use crate::transaction::revocations;
 
 /// The bytes of paths after which a page or a list of nodes ends, so that it fits into a frame.
 const LISTED_BYTES_MAX: usize = 1024 * 1024;
 
-/// Returns the sessions that a query asks for.
-pub(super) fn list(view: &impl View, query: SessionQuery) -> Vec<SessionInfo> {
-    let one = |id| view.session(id).map(|session| describe(view, session));
-    match query {
-        SessionQuery::After(id) => page(view, id),
-        SessionQuery::One(id) => one(id).into_iter().collect(),
-        SessionQuery::WithPaths(id) => {
-            let with_paths = one(id).map(|mut info| {
-                let paths = view.first_ephemerals(id, LISTED_PATHS_MAX, LISTED_BYTES_MAX);
-                info.paths = Some(paths);
-                info
-            });
-            with_paths.into_iter().collect()
-        }
+/// Returns the sessions that a query asks for. `reader` is given if it may not see all of them.
+pub(super) fn list<V: View>(
+    view: &V,
+    reader: Option<&Reader<'_, V>>,
+    query: SessionQuery,
+) -> Vec<SessionInfo> {
+    let is_shown = |id| reader.is_none_or(|reader| reader.has_identity_of(id));
+    let (id, with_paths) = match query {
+        SessionQuery::After(id) => return page(view, id, is_shown),
+        SessionQuery::One(id) => (id, false),
+        SessionQuery::WithPaths(id) => (id, true),
+    };
+    let Some(mut info) = view.session(id).map(|session| describe(view, session)) else {
+        return Vec::new();
+    };
+    info.paths = with_paths.then(|| view.first_ephemerals(id, LISTED_PATHS_MAX, LISTED_BYTES_MAX));
+    match reader {
+        Some(reader) if !is_shown(id) => reader
+            .knows(id)
+            .then(|| foreign(reader, info))
+            .into_iter()
+            .collect(),
+        _ => vec![info],
     }
 }
 
-fn page(view: &impl View, after: SessionId) -> Vec<SessionInfo> {
-    let (mut page, mut revoked) = (Vec::new(), 0);
+/// Keeps what a team learns about another's session that holds something of its own.
+fn foreign(reader: &Reader<'_, impl View>, whole: SessionInfo) -> SessionInfo {
+    let readable = |mut paths: Vec<String>| {
+        paths.retain(|path| reader.may_read(path));
+        paths
+    };
+    let mut info = SessionInfo::default();
+    (info.id, info.server, info.timeout_ms) = (whole.id, whole.server, whole.timeout_ms);
+    (info.identity, info.opened, info.process) = (whole.identity, whole.opened, whole.process);
+    (info.revoked, info.paths) = (readable(whole.revoked), whole.paths.map(readable));
+    info
+}
+
+fn page(
+    view: &impl View,
+    after: SessionId,
+    is_shown: impl Fn(SessionId) -> bool,
+) -> Vec<SessionInfo> {
+    let (mut page, mut bytes) = (Vec::new(), 0);
     view.scan(&Key::Session(after), &mut |_, value| match value {
-        Value::Session(session) if session.id == after => ControlFlow::Continue(()),
+        Value::Session(session) if session.id == after || !is_shown(session.id) => {
+            ControlFlow::Continue(())
+        }
         Value::Session(session)
-            if page.len() < PAGE_SESSIONS_MAX as usize && revoked < LISTED_BYTES_MAX =>
+            if page.len() < PAGE_SESSIONS_MAX as usize && bytes < LISTED_BYTES_MAX =>
         {
             let info = describe(view, session);
-            revoked += info
+            bytes += info
                 .revoked
                 .iter()
                 .map(|path| 8 + path.len())
+                .sum::<usize>();
+            bytes += [&info.identity, &info.cut]
+                .into_iter()
+                .flatten()
+                .map(String::len)
                 .sum::<usize>();
             page.push(info);
             ControlFlow::Continue(())
@@ -56,6 +90,10 @@ fn describe(view: &impl View, session: &Session) -> SessionInfo {
     if let Some(Value::Opener(opener)) = view.value(&Key::Opener(session.id)) {
         (info.opened, info.process) = (Some(opener.opened), opener.process.clone());
     }
+    if let Some(credential) = view.credential(session.id) {
+        (info.identity, info.proof) = (Some(credential.identity.clone()), credential.proof);
+    }
+    info.cut = access::cut(view, session.id).map(|denial| denial.to_string());
     let revocations = revocations::of_session(view, session.id);
     info.expiring = revocations.expiring;
     let revoked = revocations.grants.into_iter().take(LISTED_PATHS_MAX);

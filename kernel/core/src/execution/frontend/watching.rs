@@ -1,9 +1,10 @@
 //! Connects the watches of this server's clients with the execution machine.
 
-use folkmoot_proto::WatchId;
 use folkmoot_proto::client::Watch;
+use folkmoot_proto::{SessionId, WatchId};
 
 use super::Frontend;
+use crate::access::Reader;
 use crate::execution::context::Context;
 use crate::execution::{StreamId, Watches};
 use crate::state::{AppliedTxn, State};
@@ -12,8 +13,16 @@ use crate::state::{AppliedTxn, State};
 const CHUNKS_PER_STEP: usize = 16;
 
 impl Frontend {
-    pub(super) fn watch(&mut self, cx: &mut Context, stream: StreamId, watch: &Watch) {
-        self.with_watches(cx, |watches, state| watches.register(state, stream, watch));
+    pub(super) fn watch(
+        &mut self,
+        cx: &mut Context,
+        (stream, session): (StreamId, SessionId),
+        watch: &Watch,
+    ) {
+        let ends_with_node = !Reader::of(cx.state(), session).may_read(&watch.path);
+        self.with_watches(cx, |watches, state| {
+            watches.begin(state, stream, watch, ends_with_node)
+        });
         self.serve_released(cx);
     }
 
@@ -72,7 +81,8 @@ impl Frontend {
         self.with_watches(cx, |watches, _| watches.mark_progress());
     }
 
-    fn with_watches<R>(
+    /// Calls `with`, and sends the frames that result.
+    pub(super) fn with_watches<R>(
         &mut self,
         cx: &mut Context,
         with: impl FnOnce(&mut Watches, &mut State) -> R,

@@ -1,14 +1,16 @@
-//! Reads of ZooKeeper's clients, which check the access control lists.
+//! Reads of ZooKeeper's clients, which check the roles and then the access control lists.
 
 use core::ops::ControlFlow;
 use std::collections::BTreeMap;
 
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{ReadOutcome, ReadRefusal};
 use folkmoot_proto::zookeeper::{
-    AclEntry, CALL_RESULTS, Found, Read, ReadKind, permission, permits,
+    AclEntry, AclStat, CALL_RESULTS, Found, Read, ReadKind, permission, permits,
 };
 use folkmoot_proto::{NodePath, ReadId, SessionId};
 
+use crate::access::{self, Reader, Sight};
 use crate::execution::ReadsAtOnce;
 use crate::execution::context::{Context, read_bytes};
 use crate::state::{Key, PathKey, View};
@@ -25,7 +27,14 @@ pub(super) fn answer(cx: &mut Context, reads: ReadsAtOnce) {
     let mut stats = BTreeMap::new();
     for (id, read) in (reads.first.0..).zip(reads.reads) {
         let path = (is_several && read.kind == ReadKind::Exists).then(|| read.path.clone());
-        let find = || find(cx, reads.session, read, reads.bytes_max - bytes);
+        let find = || {
+            find(
+                cx,
+                (reads.session, &reads.credential),
+                read,
+                reads.bytes_max - bytes,
+            )
+        };
         let result = match path {
             _ if bytes >= reads.bytes_target => Err(ReadRefusal::TooManyReads),
             Some(path) => stats.entry(path).or_insert_with(find).clone(),
@@ -44,16 +53,18 @@ pub(super) fn answer(cx: &mut Context, reads: ReadsAtOnce) {
 /// bytes of values and names, and copies no more than that.
 pub(super) fn find(
     cx: &mut Context,
-    session: SessionId,
+    (session, credential): (SessionId, &Credential),
     read: Read,
     bytes_max: usize,
 ) -> Result<ReadOutcome, ReadRefusal> {
+    cx.read_bytes += LOOKUP_BYTES;
+    let (read, sight) =
+        access::zookeeper_read(cx.state(), (session, credential), read)?.into_inner();
     let Read {
         identities,
         path,
         kind,
     } = read;
-    cx.read_bytes += LOOKUP_BYTES;
     let mut room = Room(bytes_max);
     if kind == ReadKind::Ephemerals {
         return ephemerals(cx.state(), session, &path, room).map(found);
@@ -68,6 +79,18 @@ pub(super) fn find(
     let (Some(node), Some(stat)) = (state.node(&path), acl_stat(state, &path)) else {
         return Err(ReadRefusal::NoNode { path });
     };
+    if sight != Sight::All {
+        let stat = AclStat::default();
+        if kind != ReadKind::Children {
+            return Ok(found(Found::Stat(stat)));
+        }
+        let names = Reader::admitted(state, session, credential)?.children_on_way(&path);
+        let names = names.iter().map(|name| room.copy(name));
+        return Ok(found(Found::Children(
+            names.collect::<Result<_, _>>()?,
+            stat,
+        )));
+    }
     let acl = state.acl(&path);
     let is_admin = kind == ReadKind::Acl && permits(acl, &identities, permission::ADMIN);
     let is_open = kind == ReadKind::Stat || path == CALL_RESULTS;

@@ -12,6 +12,7 @@ use folkmoot_proto::{Digest, MountId, NodePath, RequestId, SessionId, Ticket, Zx
 
 use super::Leader;
 use super::usage::Ended;
+use crate::access::Permitted;
 use crate::execution::ExecutionAction;
 use crate::execution::context::Context;
 use crate::inspection::Done;
@@ -47,9 +48,10 @@ impl Leader {
         cx: &mut Context,
         mut draft: TransactionBuilder,
         session: SessionId,
-        request: Request,
+        request: Permitted<Request>,
         plugins: &mut dyn PluginRuntime,
     ) -> (TransactionBuilder, Result<Outcome, Refusal>) {
+        let request = request.into_inner();
         let caller = Caller {
             session,
             request: request.id,

@@ -6,6 +6,7 @@ use folkmoot_proto::{ServerId, SessionId, Tick};
 
 use super::Leader;
 use super::queue::KEYS_PER_STEP;
+use crate::access;
 use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
 use crate::state::View;
@@ -86,9 +87,11 @@ impl Leader {
             .attached(session, (server, active), timeout_ms);
     }
 
-    /// Returns whether an operator's demand keeps a session from being extended (rule R49).
+    /// Returns whether an operator's demand or the access document keeps a session from being extended
+    /// (rules R49, R54).
     pub(super) fn is_cut_off(&self, cx: &Context, session: SessionId) -> bool {
         revocations::is_cut_off(cx.overlay(), session, self.executor.next_log_time(cx))
+            || access::cut(cx.overlay(), session).is_some()
     }
 
     /// Starts a full timeout for every session that has no deadline: this term has begun, or the

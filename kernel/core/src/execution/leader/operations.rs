@@ -1,12 +1,13 @@
 //! Operations that the kernel executes itself.
 
 use folkmoot_proto::access::SET_ACCESS;
-use folkmoot_proto::client::{Guard, Operation};
+use folkmoot_proto::client::{Guard, Operation, Request};
 use folkmoot_proto::effect::{Effect, SessionEnd, WaitEndCause};
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::{RequestId, SessionId, Ticket};
 
+use crate::access::Permitted;
 use crate::partitions;
 use crate::state::View;
 use crate::transaction::sessions::advance_end;
@@ -16,15 +17,19 @@ use crate::transaction::{
     revocations, zookeeper,
 };
 
-/// Executes an operation that needs no guest, and whose `guards` hold. After a refusal, the caller
+/// Executes an operation that needs no guest, and whose guards hold. After a refusal, the caller
 /// rolls the draft back.
 pub(super) fn execute(
     draft: &mut TransactionBuilder,
     session: SessionId,
-    request: RequestId,
-    operation: Operation,
-    guards: &[Guard],
+    request: Permitted<Request>,
 ) -> Result<Outcome, Refusal> {
+    let Request {
+        id: request,
+        ref guards,
+        operation,
+        ..
+    } = request.into_inner();
     match operation {
         Operation::Tree(operation) => write(draft, guards, |draft| {
             tree::execute(draft, session, operation).map(Outcome::Tree)

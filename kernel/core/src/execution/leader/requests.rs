@@ -11,6 +11,7 @@ use folkmoot_proto::{ConnEpoch, RequestId, SecretHash, ServerId, SessionId};
 
 use super::queue::{KEYS_PER_STEP, QueuedCommand, Sender, calls_guest, keys_allowed};
 use super::{Attempt, Leader, examinations, operations};
+use crate::access;
 use crate::execution::context::Context;
 use crate::execution::request::{least_growth, takes_room};
 use crate::mutation::{self, Mutation};
@@ -107,6 +108,9 @@ impl Leader {
         if let Some(session) = cx.overlay().session_by_secret(secret) {
             return self.attach(cx, attempt, (session, secret), credential);
         }
+        if !is_admitted(cx.overlay(), None, credential.as_deref()) {
+            return;
+        }
         let (server, _) = attempt;
         let sessions_max = u64::from(cx.overlay().limits().sessions_max);
         if cx.overlay().counters().sessions >= sessions_max {
@@ -152,7 +156,10 @@ impl Leader {
         };
         let is_ending =
             cx.overlay().ending(id).is_some() && !mutation::is_on(Mutation::AttachEnding);
-        if session.secret != secret || is_ending {
+        if session.secret != secret
+            || is_ending
+            || !is_admitted(cx.overlay(), Some(id), credential.as_deref())
+        {
             return;
         }
         let (epoch, timeout_ms) = (session.epoch, session.timeout_ms);
@@ -270,36 +277,37 @@ impl Leader {
         plugins: &mut dyn PluginRuntime,
     ) -> bool {
         let (id, acked_up_to) = (request.id, request.acked_up_to);
-        let floor = import::floor_of(&request, cx.overlay());
+        let request = access::write(cx.overlay(), session, request);
+        let floor = request.as_ref().ok();
+        let floor = floor.and_then(|request| import::floor_of(request, cx.overlay()));
         let mut draft = self.turn(cx).begin_above(floor.unwrap_or_default());
         let kept = draft.view().session(session);
         let acked_up_to = kept.map_or(RequestId::ZERO, |kept| acknowledged(kept, acked_up_to));
         let mark = draft.mark();
-        let takes_room = takes_room(&request.operation);
-        let (size, _) = draft.state_bytes();
-        let admitted = match self.takes_writes || !takes_room {
-            true => check_guards(&draft, &request.guards),
-            false => Err(Refusal::DiskFull),
-        };
-        let least = size + least_growth(&request.operation);
-        let admitted = admitted.and_then(|()| cx.room.check_growth(size, least));
-        let calls_guest = admitted.is_ok() && calls_guest(&request.operation);
-        let reply = match admitted {
+        let admitted =
+            request.and_then(|request| self.admit(cx, &draft, &request).map(|()| request));
+        let calls_guest = admitted
+            .as_ref()
+            .is_ok_and(|request| calls_guest(&request.operation));
+        let mut reply = match admitted {
             Err(refusal) => Err(refusal),
-            Ok(()) if calls_guest => {
+            Ok(request) if calls_guest => {
                 let reply;
                 (draft, reply) = self.call_for(cx, draft, session, request, plugins);
                 reply
             }
-            Ok(()) => {
-                let (operation, guards) = (request.operation, &request.guards);
-                let reply = operations::execute(&mut draft, session, id, operation, guards);
+            Ok(request) => {
+                let takes_room = takes_room(&request.operation);
+                let reply = operations::execute(&mut draft, session, request);
                 match takes_room {
                     true => cx.room.check_request(&draft, &reply).and(reply),
                     false => reply,
                 }
             }
         };
+        if let Err(refusal) = &mut reply {
+            access::conceal(draft.view(), session, refusal);
+        }
         // A call that was refused in this way leaves the step's guest call to another mount.
         let calls_guest = calls_guest && !matches!(reply, Err(Refusal::MountThrottled { .. }));
         match &reply {
@@ -326,6 +334,22 @@ impl Leader {
         };
         self.turn(cx).commit(draft, Some(origin));
         calls_guest
+    }
+
+    /// Checks the disks, the guards and the memory, before a request is executed.
+    fn admit(
+        &self,
+        cx: &Context,
+        draft: &TransactionBuilder,
+        request: &Request,
+    ) -> Result<(), Refusal> {
+        if !self.takes_writes && takes_room(&request.operation) {
+            return Err(Refusal::DiskFull);
+        }
+        check_guards(draft, &request.guards)?;
+        let (size, _) = draft.state_bytes();
+        cx.room
+            .check_growth(size, size + least_growth(&request.operation))
     }
 
     /// Asks a server to have a client resend its requests from `next` on.
@@ -356,6 +380,20 @@ impl Leader {
             attempts.pop_front();
         }
         attempts.push_back(attempt);
+    }
+}
+
+/// Returns whether a client may open a session, or attach this one (rule R54). Otherwise its server
+/// refuses it, once that has applied the reason.
+fn is_admitted(
+    view: &impl View,
+    session: Option<SessionId>,
+    credential: Option<&Credential>,
+) -> bool {
+    match credential {
+        Some(credential) => access::admit(view, session, credential).is_ok(),
+        // The server lags behind feature level 2. It asks again, and then names its client.
+        None => view.access().is_none() && session.is_none_or(|id| view.credential(id).is_none()),
     }
 }
 

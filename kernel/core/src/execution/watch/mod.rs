@@ -19,7 +19,7 @@ mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use folkmoot_proto::client::{ServerFrame, Watch, WatchEnd};
+use folkmoot_proto::client::{ChangeKind, ServerFrame, Watch, WatchEnd};
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::{NodePath, Tick, WatchId, Zxid};
 
@@ -167,6 +167,17 @@ impl Watches {
     /// Begins a watch on a stream. If this is not possible, the client gets a frame with the
     /// reason.
     pub fn register(&mut self, state: &mut State, stream: StreamId, watch: &Watch) {
+        self.begin(state, stream, watch, false);
+    }
+
+    /// The same. A watch that `ends_with_node` shows no later node at its path (rule R54).
+    pub(super) fn begin(
+        &mut self,
+        state: &mut State,
+        stream: StreamId,
+        watch: &Watch,
+        ends_with_node: bool,
+    ) {
         let key = (stream, watch.id);
         if let Err(error) = NodePath::check(&watch.path) {
             return self.end_frame(key, WatchEnd::BadPath { error });
@@ -184,7 +195,7 @@ impl Watches {
         }
         self.watcher_bytes = bytes;
         self.next_serial += 1;
-        let watcher = Watcher::new(watch, self.next_serial, self.applied);
+        let watcher = Watcher::new(watch, self.next_serial, self.applied, ends_with_node);
         self.scopes.insert(&watcher.path, watcher.scope, key);
         if watcher.phase == Phase::CatchingUp {
             self.holds.begin(key);
@@ -201,6 +212,21 @@ impl Watches {
     /// Ends a watch at the client's request. Does nothing if it has already ended.
     pub fn unwatch(&mut self, state: &mut State, stream: StreamId, watch: WatchId) {
         self.end(state, (stream, watch), WatchEnd::CancelledByClient);
+    }
+
+    /// Ends the watches that have lost their right. `is_denied` gets the stream and the path of each,
+    /// and whether it ends with its node.
+    pub(super) fn end_denied(
+        &mut self,
+        state: &mut State,
+        is_denied: impl Fn(&State, StreamId, &str, bool) -> bool,
+    ) {
+        let watchers = self.watchers.iter();
+        let denied = watchers
+            .filter(|((stream, _), of)| is_denied(state, *stream, &of.path, of.ends_with_node));
+        for key in denied.map(|(key, _)| *key).collect::<Vec<_>>() {
+            self.end(state, key, WatchEnd::ACCESS_DENIED);
+        }
     }
 
     /// Removes the watches and frames of a stream that has ended.
@@ -262,8 +288,18 @@ impl Watches {
                 affected.entry(key).or_default().push(change);
             });
         }
-        for (key, changes) in affected {
+        for (key, mut changes) in affected {
+            let ends = self
+                .watchers
+                .get(&key)
+                .filter(|watcher| watcher.ends_with_node);
+            let is_deletion = |change: &&NodeChange| change.kind == ChangeKind::Deleted;
+            let deletion = ends.and_then(|_| changes.iter().position(is_deletion));
+            changes.truncate(deletion.map_or(usize::MAX, |last| last + 1));
             self.send_live(state, key, txn.zxid, &changes);
+            if deletion.is_some() {
+                self.end(state, key, WatchEnd::ACCESS_DENIED);
+            }
         }
         self.applied = txn.zxid;
     }

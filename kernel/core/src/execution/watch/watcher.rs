@@ -12,6 +12,7 @@ pub(super) struct Watcher {
     pub(super) path: String,
     pub(super) scope: WatchScope,
     pub(super) with_data: bool,
+    pub(super) ends_with_node: bool,
     pub(super) phase: Phase,
     /// Everything up to this zxid was sent or is not wanted.
     pub(super) position: Zxid,
@@ -35,7 +36,7 @@ pub(super) enum Phase {
 }
 
 impl Watcher {
-    pub(super) fn new(watch: &Watch, serial: u64, applied: Zxid) -> Self {
+    pub(super) fn new(watch: &Watch, serial: u64, applied: Zxid, ends_with_node: bool) -> Self {
         let mut position = watch.from.unwrap_or(applied);
         if mutation::is_on(Mutation::ResumeInclusive) {
             position.0 = position.0.saturating_sub(1);
@@ -45,6 +46,7 @@ impl Watcher {
             path: watch.path.clone(),
             scope: watch.scope,
             with_data: watch.with_data,
+            ends_with_node,
             phase: if watch.with_snapshot {
                 Phase::Snapshot
             } else {

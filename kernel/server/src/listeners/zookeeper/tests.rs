@@ -33,6 +33,7 @@ fn unwatched_change(zxid: u64) -> ExecutionAction {
         listener: ListenerId(0),
         zxid: Zxid(zxid),
         changes: vec![change],
+        access: None,
     }
 }
 

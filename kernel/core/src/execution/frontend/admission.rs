@@ -1,0 +1,107 @@
+//! Keeps streams, watches and listings only as long as the access document permits (rule R54).
+
+use std::collections::BTreeSet;
+
+use folkmoot_proto::client::{AttachRefused, ReadRefusal};
+use folkmoot_proto::peer::LeaderMessage;
+use folkmoot_proto::{SessionId, Tick};
+
+use super::streams::{Phase, Stream};
+use super::{Frontend, ROUND_MS};
+use crate::access::{self, NoSession, Reader};
+use crate::execution::StreamId;
+use crate::execution::context::Context;
+use crate::state::{LEVEL_OF_ACCESS, State, View};
+
+/// The sessions that were attached here without a credential, below feature level 2.
+#[derive(Debug, Default)]
+pub(super) struct Unnamed {
+    pub(super) sessions: BTreeSet<SessionId>,
+    ask_at: Tick,
+}
+
+impl Frontend {
+    /// Closes a stream whose client may not have its session. Returns whether the stream is open.
+    pub(super) fn admit(&mut self, cx: &mut Context, id: StreamId) -> bool {
+        let Some(stream) = self.streams.stream(id) else {
+            return false;
+        };
+        match check(cx.state(), stream) {
+            Ok(()) => return true,
+            Err(NoSession::Foreign) if stream.session().is_none() => {
+                self.refuse_stream(cx, id, AttachRefused::WrongSecret);
+            }
+            Err(NoSession::Foreign) => {
+                self.close_stream(cx, id, "another identity has attached the session")
+            }
+            Err(NoSession::Denied(denial)) => {
+                self.close_stream(cx, id, &ReadRefusal::from(denial).to_string());
+            }
+        }
+        false
+    }
+
+    /// Ends what has lost its right. This precedes everything that the entry with the new document
+    /// sends, because the state is that after the whole entry.
+    pub(super) fn check_again(&mut self, cx: &mut Context) {
+        for id in self.streams.all() {
+            self.admit(cx, id);
+        }
+        let streams = &self.streams;
+        let session_of = |stream| {
+            streams
+                .stream(stream)
+                .and_then(Stream::session)
+                .unwrap_or_default()
+        };
+        self.listings.end_denied(cx, |state, stream, path| {
+            Reader::of(state, session_of(stream)).check_read(path).err()
+        });
+        self.maps.end_denied(cx, |state, stream, group| {
+            Reader::of(state, session_of(stream)).check_map(group).err()
+        });
+        self.watches
+            .end_denied(cx.state_mut(), |state, stream, path, ends_with_node| {
+                !Reader::of(state, session_of(stream)).keeps_watch(path, ends_with_node)
+            });
+        self.with_watches(cx, |_, _| ());
+    }
+
+    /// Tells the leader the identities of unnamed sessions, until the log has them.
+    pub(super) fn name_sessions(&mut self, cx: &mut Context) {
+        let Unnamed { sessions, ask_at } = &mut self.unnamed;
+        if sessions.is_empty()
+            || cx.tick() < *ask_at
+            || cx.state().feature_level() < LEVEL_OF_ACCESS
+        {
+            return;
+        }
+        *ask_at = cx.tick().plus_millis(ROUND_MS);
+        sessions.retain(|session| cx.state().credential(*session).is_none());
+        for &session in &self.unnamed.sessions {
+            let stream = self
+                .streams
+                .serving(session)
+                .and_then(|id| self.streams.stream(id));
+            if let Some((stream, attachment)) = stream.zip(self.streams.attachment(session)) {
+                let named = Box::new((session, attachment.epoch, (*stream.credential).clone()));
+                self.send_to_leader(cx, LeaderMessage::IdentifySession(named));
+            }
+        }
+    }
+}
+
+fn check(state: &State, stream: &Stream) -> Result<(), NoSession> {
+    let session = match stream.phase {
+        Phase::Opening { secret, .. } | Phase::Resuming { secret, .. } => {
+            state.session_by_secret(secret)
+        }
+        Phase::Attached(_) => stream.session(),
+    };
+    access::admit(state, session, &stream.credential)?;
+    // The stream must attach again if the log has a revoked key for its session.
+    let cut = stream
+        .session()
+        .and_then(|session| access::cut(state, session));
+    cut.map(NoSession::Denied).map_or(Ok(()), Err)
+}
