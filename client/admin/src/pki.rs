@@ -199,7 +199,7 @@ fn fields(sequence: &[u8]) -> Option<Vec<&[u8]>> {
 }
 
 const OWN_TOOLS: &str =
-    "issue the certificates with its own tools, as docs/operate/security.md describes";
+    "issue the certificates with its own tools, as docs/operate/certificates.md describes";
 
 fn not_created(reason: impl std::fmt::Display) -> Failure {
     Failure::configuration(format!("cannot create a certificate: {reason}"))
