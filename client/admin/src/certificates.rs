@@ -3,13 +3,20 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::time::Duration;
 
-use folkmoot_client::{ServerId, renew_certificate};
+use folkmoot_client::{ClientConfig, Context, Digest, ServerId, renew_certificate};
+use folkmoot_io::{certificate, pem};
+use folkmoot_proto::access::{ROOT, check_identity, is_built_in};
+use rustls::crypto::ring::sign;
 use serde::{Deserialize, Serialize};
 
-use crate::pki::Authority;
+use crate::pki::{self, Authority, Credentials, since_epoch};
 use crate::status::{Answer, Endpoint, Topic};
 use crate::{Admin, Code, Failure, files};
+
+/// The lifetime of a certificate of `root`.
+const ROOT_VALID_FOR: Duration = Duration::from_secs(600);
 
 /// The owner of a certificate.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -36,15 +43,77 @@ impl FromStr for Owner {
 pub struct Issued {
     pub certificate: PathBuf,
     pub key: PathBuf,
+    /// The context file, if one was written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub context: Option<PathBuf>,
 }
 
-/// Writes a new key to `out`, with a certificate of the authority in the directory `authority`.
-pub fn issue(authority: &Path, owner: Owner, out: &Path) -> Result<Issued, Failure> {
+/// The certificate of a new client.
+#[derive(Clone, Debug, Default)]
+pub struct NewClient {
+    /// Its identity. Without one, it is `client`, which all such certificates share.
+    pub name: Option<String>,
+    /// The default is a century.
+    pub valid_for: Option<Duration>,
+    /// The addresses for its context file.
+    pub endpoints: Vec<String>,
+}
+
+/// Writes a server's new key to `out`, with a certificate of the authority in the directory
+/// `authority`.
+pub fn issue_server(authority: &Path, server: ServerId, out: &Path) -> Result<Issued, Failure> {
+    write(&Authority::load(authority)?.server(server)?, out, "server")
+}
+
+/// Writes a client's new key to `out`, with a certificate of the authority in the directory
+/// `authority`. Adds `ca.pem` and a context file, unless it renews the shared certificate beside
+/// such files.
+pub fn issue_client(authority: &Path, new: &NewClient, out: &Path) -> Result<Issued, Failure> {
+    if let Some(name) = &new.name {
+        check_named(name, &new.endpoints, out)?;
+    }
     let authority = Authority::load(authority)?;
-    let (name, credentials) = match owner {
-        Owner::Client => ("client", authority.client()?),
-        Owner::Server(server) => ("server", authority.server(server)?),
+    let expires = new.valid_for.map(|time| since_epoch() + time);
+    let credentials = authority.client_until(new.name.as_deref(), expires)?;
+    let mut issued = write(&credentials, out, "client")?;
+    let [ca, context] = ["ca.pem", "context.toml"].map(|name| out.join(name));
+    if new.name.is_some() || !(new.endpoints.is_empty() || ca.exists() || context.exists()) {
+        files::replace(&ca, &authority.credentials.certificate)?;
+        files::replace(&context, &context_toml(new.endpoints.clone())?)?;
+        issued.context = Some(context);
+    }
+    Ok(issued)
+}
+
+fn check_named(name: &str, endpoints: &[String], out: &Path) -> Result<(), Failure> {
+    check_identity(name).map_err(Failure::configuration)?;
+    let problem = if is_built_in(name) {
+        format!("the identity {name} is built in: choose another name, such as ops/ann")
+    } else if !name.chars().all(|char| char.is_ascii_graphic()) {
+        format!("{name:?} does not fit into a certificate: use ASCII without spaces")
+    } else if out.join("ca.key").exists() {
+        let out = out.display();
+        format!("{out} contains ca.key, which no client may get: choose another directory")
+    } else if endpoints.is_empty() {
+        "the context file needs the addresses of the servers: pass --endpoints".to_owned()
+    } else {
+        return Ok(());
     };
+    Err(Failure::configuration(problem))
+}
+
+/// Returns a context file for the certificates in its own directory.
+pub(crate) fn context_toml(endpoints: Vec<String>) -> Result<String, Failure> {
+    let context = Context {
+        endpoints,
+        ca: PathBuf::from("ca.pem"),
+        certificate: PathBuf::from("client.pem"),
+        key: PathBuf::from("client.key"),
+    };
+    toml::to_string(&context).map_err(Failure::configuration)
+}
+
+fn write(credentials: &Credentials, out: &Path, name: &str) -> Result<Issued, Failure> {
     let [certificate, key] = ["pem", "key"].map(|kind| out.join(name).with_extension(kind));
     files::create_directory(out)?;
     // Both files are complete before either replaces a former one.
@@ -58,7 +127,48 @@ pub fn issue(authority: &Path, owner: Owner, out: &Path) -> Result<Issued, Failu
         fs::rename(new, file).map_err(|error| Failure::file(file, &error))?;
     }
     files::sync(out).map_err(|error| Failure::file(out, &error))?;
-    Ok(Issued { certificate, key })
+    Ok(Issued {
+        certificate,
+        key,
+        context: None,
+    })
+}
+
+/// Returns the configuration of a client that is `root` for ten minutes. Its key is never written.
+/// Without `endpoints`, those of the context file in the directory `authority` apply.
+pub fn root_config(authority: &Path, mut endpoints: Vec<String>) -> Result<ClientConfig, Failure> {
+    let context = authority.join("context.toml");
+    let authority = Authority::load(authority)?;
+    if endpoints.is_empty() && context.exists() {
+        endpoints = Context::load(Some(&context))?.endpoints;
+    }
+    let root = authority.client_until(Some(ROOT), Some(since_epoch() + ROOT_VALID_FOR))?;
+    let ca = authority.credentials.certificate;
+    Ok(ClientConfig::new(endpoints, ca, root.certificate, root.key))
+}
+
+/// Returns the hash by which a document revokes the key in a PEM file: that of its first certificate,
+/// or else its private key.
+pub fn key_hash(file: &Path) -> Result<Digest, Failure> {
+    let refuse = |reason| Failure::configuration(format!("{}: {reason}", file.display()));
+    let hash = match pki::read(file, pem::certificates) {
+        Ok((chain, _)) if chain.first().is_some_and(|own| is_authority(own)) => {
+            return Err(refuse(
+                "it is the certificate of an authority, which cannot be revoked: pass a client's",
+            ));
+        }
+        Ok((chain, _)) => chain.first().and_then(certificate::key_hash),
+        Err(failure) => {
+            let (key, _) = pki::read(file, pem::key).or(Err(failure))?;
+            let key = sign::any_supported_type(&key).ok();
+            key.and_then(|key| Some(Digest::of(&key.public_key()?)))
+        }
+    };
+    hash.ok_or_else(|| refuse("servers accept no such certificate or key: check the file"))
+}
+
+fn is_authority(certificate: &[u8]) -> bool {
+    x509_parser::parse_x509_certificate(certificate).is_ok_and(|(_, parsed)| parsed.is_ca())
 }
 
 impl Admin<'_> {
@@ -96,5 +206,63 @@ impl Admin<'_> {
             return Err(Code::CertificatesNotRenewed.because(text));
         }
         Ok(renewed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn authority() -> tempfile::TempDir {
+        let directory = tempfile::tempdir().unwrap();
+        let [ca, key] = ["ca.pem", "ca.key"].map(|name| directory.path().join(name));
+        let authority = Authority::generate().unwrap();
+        authority.credentials.write(&ca, &key).unwrap();
+        directory
+    }
+
+    fn named(name: &str) -> NewClient {
+        NewClient {
+            name: Some(name.to_owned()),
+            valid_for: None,
+            endpoints: vec!["a:1".to_owned()],
+        }
+    }
+
+    #[test]
+    fn a_certificate_and_its_key_have_the_same_hash() {
+        let directory = authority();
+        let issue = |out| {
+            issue_client(
+                directory.path(),
+                &named("pay/api"),
+                &directory.path().join(out),
+            )
+            .unwrap()
+        };
+        let (one, other) = (issue("one"), issue("other"));
+        assert_eq!(key_hash(&one.certificate), key_hash(&one.key));
+        assert_ne!(key_hash(&one.key).unwrap(), key_hash(&other.key).unwrap());
+        let refused = key_hash(&directory.path().join("ca.pem")).unwrap_err();
+        assert!(refused.message.contains("of an authority"), "{refused}");
+    }
+
+    #[test]
+    fn a_refused_name_writes_nothing() {
+        let directory = authority();
+        for (name, out, cause) in [
+            ("root", "out", "built in"),
+            ("client", "out", "built in"),
+            ("join", "out", "built in"),
+            ("zookeeper:CN=a", "out", "built in"),
+            ("pay/*", "out", "invalid identity"),
+            ("pay/müller", "out", "ASCII"),
+            ("pay/api", ".", "contains ca.key"),
+        ] {
+            let out = directory.path().join(out);
+            let refused = issue_client(directory.path(), &named(name), &out).unwrap_err();
+            assert!(refused.message.contains(cause), "{name}: {refused}");
+            assert_eq!(files::entries(directory.path()).unwrap(), 2);
+        }
     }
 }

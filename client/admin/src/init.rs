@@ -4,7 +4,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use folkmoot_client::Context;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::limits::{Limits, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 use folkmoot_proto::{ClusterId, Digest, WallTime, Zxid};
@@ -12,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Failure;
 use crate::addresses::{self, ServerSpec};
+use crate::certificates::context_toml;
 use crate::files::{self, PUBLIC, create_directory, write};
 use crate::pki::Authority;
 
@@ -138,13 +138,7 @@ fn write_all(plan: &Plan, directory: &Path) -> Result<ClusterId, Failure> {
     own.write(&directory.join("ca.pem"), &directory.join("ca.key"))?;
     let client = authority.client()?;
     client.write(&directory.join("client.pem"), &directory.join("client.key"))?;
-    let context = Context {
-        endpoints: plan.endpoints(),
-        ca: PathBuf::from("ca.pem"),
-        certificate: PathBuf::from("client.pem"),
-        key: PathBuf::from("client.key"),
-    };
-    let context = toml::to_string(&context).map_err(Failure::configuration)?;
+    let context = context_toml(plan.endpoints())?;
     write(&directory.join("context.toml"), context, PUBLIC)?;
     for server in &plan.servers {
         let own = directory.join(format!("server-{}", server.id));

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -20,7 +20,7 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 use crate::files::{self, PRIVATE, PUBLIC};
-use crate::pki::Authority;
+use crate::pki::{Authority, since_epoch};
 use crate::retry::retry_transient;
 use crate::servers::half_added;
 use crate::status::Server;
@@ -60,7 +60,7 @@ impl Token {
         valid_for: Duration,
     ) -> Result<Self, Failure> {
         let expires = since_epoch() + valid_for;
-        let client = authority.client_until(expires)?;
+        let client = authority.join(expires)?;
         let own = authority.server(server)?;
         let (secret, sealed_key) = seal(&own.key)
             .ok_or_else(|| Failure::configuration("cannot encrypt the key of the server"))?;
@@ -272,10 +272,6 @@ async fn in_session(
 
 fn secret_path(server: ServerId) -> String {
     format!("/{SECRET_PREFIX}{server}")
-}
-
-fn since_epoch() -> Duration {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 /// Encrypts `key` with a new secret. Returns the secret and the encrypted key.

@@ -7,6 +7,7 @@
 pub mod access;
 pub mod addresses;
 pub mod backups;
+pub mod bearer;
 pub mod certificates;
 pub mod errors;
 pub mod files;

@@ -1,21 +1,22 @@
 //! The certificates of a cluster, all issued by its own certificate authority.
 //!
 //! A server's certificate contains the name `server.folkmoot.internal` and the server's own name, a
-//! client's contains `client.folkmoot.internal`. Each side verifies the role of the other, so that
-//! a client's certificate is not accepted on the ports for servers.
+//! client's contains an identity or `client.folkmoot.internal`. Each side verifies the role of the
+//! other, so that a client's certificate is not accepted on the ports for servers.
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use folkmoot_io::certificate::{JOIN_SUBJECT, OWN_SCHEME};
 use folkmoot_io::{pem, text};
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::{CLIENT_NAME, SERVER_NAME, server_name};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, SignatureAlgorithm, date_time_ymd,
+    Issuer, KeyPair, KeyUsagePurpose, SanType, SignatureAlgorithm, date_time_ymd,
 };
 use rustls::crypto::ring::{default_provider, sign};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -27,6 +28,14 @@ use x509_parser::time::ASN1Time;
 
 use crate::Failure;
 use crate::files::{self, PRIVATE, PUBLIC};
+
+/// The length of a common name (RFC 5280, appendix A.1).
+const COMMON_NAME_MAX: usize = 64;
+
+/// Returns the time since 1970.
+pub(crate) fn since_epoch() -> Duration {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+}
 
 /// A certificate and its key, in PEM.
 pub(crate) struct Credentials {
@@ -113,16 +122,45 @@ impl Authority {
         self.issue(params(&format!("server {server}"), names)?, &usages)
     }
 
-    /// Issues a client's certificate.
+    /// Issues the certificate that all clients can share.
     pub(crate) fn client(&self) -> Result<Credentials, Failure> {
-        let usages = [ExtendedKeyUsagePurpose::ClientAuth];
-        self.issue(params("client", vec![CLIENT_NAME.to_owned()])?, &usages)
+        self.client_until(None, None)
+    }
+
+    /// Issues a client's certificate, for an identity or else the shared one. `expires` is the time
+    /// since 1970.
+    pub(crate) fn client_until(
+        &self,
+        identity: Option<&str>,
+        expires: Option<Duration>,
+    ) -> Result<Credentials, Failure> {
+        let Some(identity) = identity else {
+            return self.issue_client(params("client", vec![CLIENT_NAME.to_owned()])?, expires);
+        };
+        // With the name of the shared certificate, earlier releases would give it all rights.
+        let mut params = params(
+            identity.get(..COMMON_NAME_MAX).unwrap_or(identity),
+            Vec::new(),
+        )?;
+        let uri = format!("{OWN_SCHEME}{identity}").try_into();
+        params.subject_alt_names = vec![SanType::URI(uri.map_err(not_created)?)];
+        self.issue_client(params, expires)
     }
 
     /// Issues the client certificate of a join token. `expires` is the time since 1970.
-    pub(crate) fn client_until(&self, expires: Duration) -> Result<Credentials, Failure> {
-        let mut params = params("join token", vec![CLIENT_NAME.to_owned()])?;
-        params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_secs(expires.as_secs());
+    pub(crate) fn join(&self, expires: Duration) -> Result<Credentials, Failure> {
+        let params = params(JOIN_SUBJECT, vec![CLIENT_NAME.to_owned()])?;
+        self.issue_client(params, Some(expires))
+    }
+
+    fn issue_client(
+        &self,
+        mut params: CertificateParams,
+        expires: Option<Duration>,
+    ) -> Result<Credentials, Failure> {
+        if let Some(expires) = expires {
+            params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_secs(expires.as_secs());
+        }
         self.issue(params, &[ExtendedKeyUsagePurpose::ClientAuth])
     }
 
@@ -206,7 +244,7 @@ fn not_created(reason: impl std::fmt::Display) -> Failure {
 }
 
 /// Returns the content of a PEM file, and its text.
-fn read<T>(
+pub(crate) fn read<T>(
     path: &Path,
     parse: fn(&[u8]) -> Result<T, pem::PemError>,
 ) -> Result<(T, String), Failure> {

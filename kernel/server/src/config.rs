@@ -18,6 +18,10 @@
 //! certificate = "server.pem"
 //! key = "server.key"
 //!
+//! [[tls.client_authority]]     # optional: an outside authority of clients
+//! file = "spire-bundle.pem"
+//! prefix = "spiffe://example.org/ns/pay"
+//!
 //! [zookeeper]                  # optional: serves ZooKeeper's clients
 //! listen = "127.0.0.1:2181"
 //!
@@ -44,6 +48,7 @@
 //! `"64MiB"` and `"1h"`.
 
 mod sasl;
+mod tls;
 mod zookeeper;
 
 use std::net::SocketAddr;
@@ -58,6 +63,7 @@ use folkmoot_proto::handshake::Version;
 use folkmoot_proto::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 
 pub use self::sasl::ZooKeeperSasl;
+pub use self::tls::{ClientAuthority, Tls};
 pub use self::zookeeper::{ZooKeeper, ZooKeeperTls};
 use crate::backups::archive::Place;
 
@@ -175,16 +181,6 @@ impl Memory {
     fn is_default(&self) -> bool {
         *self == Self::default()
     }
-}
-
-/// Paths of PEM files.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Tls {
-    /// The certificate of the cluster's certificate authority.
-    pub ca: PathBuf,
-    pub certificate: PathBuf,
-    pub key: PathBuf,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -359,6 +355,9 @@ impl ServerConfig {
         ] {
             // Joining an absolute path gives that path.
             *path = directory.join(&*path);
+        }
+        for outside in &mut self.tls.client_authority {
+            outside.file = directory.join(&outside.file);
         }
         if let Some(backups) = &mut self.backups
             && !Place::is_url(&backups.directory)

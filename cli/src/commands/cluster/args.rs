@@ -42,6 +42,12 @@ pub(crate) struct Certificate {
     /// `client`, or the id of a server.
     #[arg(value_name = "OWNER")]
     pub(crate) owner: Owner,
+    /// Identity of the client, such as pay/api. [default: `client`, which all can share]
+    #[arg(long, value_name = "IDENTITY")]
+    pub(crate) name: Option<String>,
+    /// Time after which the client's certificate expires, such as 90d. [default: a century]
+    #[arg(long, value_name = "DURATION", value_parser = whole_seconds::<3_155_760_000>)]
+    pub(crate) valid_for: Option<u64>,
     /// Directory with ca.pem and ca.key, such as that of `folkmoot init`. [default: that of the context]
     #[arg(long, value_name = "DIR")]
     pub(crate) authority: Option<PathBuf>,

@@ -1,8 +1,9 @@
 //! `folkmoot certificate` and `folkmoot cluster rotate-certificates`: new certificates.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use folkmoot_admin::certificates;
+use folkmoot_admin::certificates::{self, NewClient, Owner};
 use folkmoot_admin::servers::Changed;
 use folkmoot_client::{Context, ServerId};
 
@@ -15,9 +16,37 @@ use crate::ui::Output;
 
 pub(crate) fn issue(global: &Global, options: &Certificate, out: Output) -> Result<(), Failure> {
     let authority = authority_directory(global, options.authority.clone())?;
-    let issued = certificates::issue(&authority, options.owner, &options.out)?;
+    let issued = match options.owner {
+        Owner::Client => {
+            let new = NewClient {
+                name: options.name.clone(),
+                valid_for: options.valid_for.map(Duration::from_secs),
+                endpoints: endpoints(global, &authority),
+            };
+            certificates::issue_client(&authority, &new, &options.out)?
+        }
+        Owner::Server(_) if options.name.is_some() || options.valid_for.is_some() => {
+            let text = "--name and --valid-for apply only to clients: omit them for a server";
+            return Err(Failure::configuration(text));
+        }
+        Owner::Server(server) => certificates::issue_server(&authority, server, &options.out)?,
+    };
     let (certificate, key) = (issued.certificate.display(), issued.key.display());
-    out.print(&format!("Wrote {certificate} and {key}"), &issued)
+    let mut lines = vec![format!("Wrote {certificate} and {key}")];
+    let connect = |file: &PathBuf| format!("Connect with --context {}", file.display());
+    lines.extend(issued.context.as_ref().map(connect));
+    out.print_lines(lines, &issued)
+}
+
+/// Returns the addresses of the authority's cluster, if they are known. The default context comes
+/// last, because it can belong to another cluster.
+fn endpoints(global: &Global, authority: &Path) -> Vec<String> {
+    if !global.endpoints.is_empty() {
+        return global.endpoints.clone();
+    }
+    let beside = Some(authority.join("context.toml")).filter(|file| file.exists());
+    let context = Context::load(global.context.clone().or(beside).as_deref());
+    context.map(|context| context.endpoints).unwrap_or_default()
 }
 
 pub(crate) async fn rotate(

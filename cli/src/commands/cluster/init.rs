@@ -26,8 +26,8 @@ pub(crate) fn run(init: &args::Init, output: Output) -> Result<(), Failure> {
         ));
     }
     lines.push(format!(
-        "Connect with --context {out}/context.toml. Keep {out}/ca.key secret: it can create \
-         certificates for servers and clients."
+        "Connect with --context {out}/context.toml. Never hand out this directory, because {out}/ca.key \
+         can create any certificate: `folkmoot certificate client` writes a directory for a client."
     ));
     lines.push(
         "Once the servers run, `folkmoot plugin install --standard` adds locks, elections and the \

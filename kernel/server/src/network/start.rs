@@ -149,7 +149,7 @@ fn open_endpoints(
         files: parts.config.tls.clone(),
         server: parts.config.id,
         protocol: identity.protocol,
-        used: identity.modified,
+        used: identity.modified.clone(),
         expiry: identity.expiry(),
         problems: parts.options.problems.clone(),
         peers: transport::endpoint(peers, &keys, identity.peer_server()?, Protocol::Peer)?,

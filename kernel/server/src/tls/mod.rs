@@ -1,12 +1,12 @@
-//! Authentication with certificates of a single authority, whose names contain the role of their
-//! owner.
+//! Authentication with certificates, whose names contain the role of their owner.
 //!
 //! A server's certificate has the names `server.folkmoot.internal` and
-//! `server-<ID>.folkmoot.internal`, a client's has `client.folkmoot.internal`. The handshake
-//! requires the name of the role. A client's certificate therefore cannot be used for the protocol
-//! between servers, nor a server's for that of clients, and certificates of another cluster, which
-//! has another authority, are rejected. The first release's certificates have `member` in place of
-//! `server`, which is accepted too.
+//! `server-<ID>.folkmoot.internal`, and comes from the cluster's authority. A client's certificate
+//! has an identity instead, and can come from an outside authority. So neither is accepted in place
+//! of the other, and certificates of another cluster are rejected. The first release's certificates
+//! have `member` in place of `server`, which is accepted too.
+
+pub(crate) mod clients;
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -18,7 +18,7 @@ use std::time::{Duration, SystemTime};
 use folkmoot_io::pem::{self, PemError};
 use folkmoot_io::verifier::ServerVerifier;
 use folkmoot_proto::ServerId;
-use folkmoot_proto::handshake::{CLIENT_NAME, Protocol, SERVER_NAME, Version, server_name};
+use folkmoot_proto::handshake::{Protocol, SERVER_NAME, Version, server_name};
 use folkmoot_proto::renamed::former_server_name;
 use ring::hmac;
 use rustls::client::danger::HandshakeSignatureValid;
@@ -29,6 +29,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
 
+use self::clients::ClientVerifier;
 use crate::config;
 use crate::data::private_file::sync_parent;
 
@@ -48,6 +49,12 @@ pub enum CertificateError {
     Unwritable { path: PathBuf, reason: String },
     #[error("{} does not contain the certificate of an authority: {reason}", path.display())]
     Authority { path: PathBuf, reason: String },
+    #[error(
+        "the outside authority in {} is also in tls.ca, where it can admit servers and issue any \
+         identity: remove it from there",
+        path.display()
+    )]
+    NotOutside { path: PathBuf },
     /// The certificate was not signed by the authority, or is not valid at present.
     #[error("the cluster's authority does not accept the certificate {}: {reason}", path.display())]
     NotTrusted { path: PathBuf, reason: String },
@@ -67,6 +74,8 @@ pub enum CertificateError {
 pub struct Identity {
     provider: Arc<CryptoProvider>,
     roots: Arc<RootCertStore>,
+    /// The outside authorities of clients, each with its prefix.
+    outside: Vec<(String, Arc<RootCertStore>)>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     key_path: PathBuf,
@@ -77,12 +86,14 @@ pub struct Identity {
     pub(crate) modified: Modified,
 }
 
-/// The times of the last changes of the authority's certificate, this server's, and its key.
-pub(crate) type Modified = [Option<SystemTime>; 3];
+/// The times of the last changes of the authorities' certificates, this server's, and its key.
+pub(crate) type Modified = Vec<Option<SystemTime>>;
 
 pub(crate) fn modified(tls: &config::Tls) -> Modified {
     let time = |file: &PathBuf| file.metadata().and_then(|meta| meta.modified()).ok();
-    [&tls.ca, &tls.certificate, &tls.key].map(time)
+    let outside = tls.client_authority.iter().map(|outside| &outside.file);
+    let own = [&tls.ca, &tls.certificate, &tls.key];
+    own.into_iter().chain(outside).map(time).collect()
 }
 
 /// Replaces the certificate and the key, if they belong to this server. New connections use them as
@@ -96,6 +107,7 @@ pub(crate) fn replace(
         ca: tls.ca.clone(),
         certificate: new_name(&tls.certificate),
         key: new_name(&tls.key),
+        client_authority: Vec::new(),
     };
     let write = |path: &PathBuf, content: &[u8]| {
         let mut options = OpenOptions::new();
@@ -160,7 +172,16 @@ impl Identity {
             read_certificates(&tls.ca)?,
             read_certificates(&tls.certificate)?,
         );
+        let read_outside = |config::ClientAuthority { file, prefix }: &config::ClientAuthority| {
+            let certificates = read_certificates(file)?;
+            if certificates.iter().any(|one| authorities.contains(one)) {
+                return Err(CertificateError::NotOutside { path: file.clone() });
+            }
+            Ok((prefix.clone(), roots(file, &certificates)?))
+        };
+        let outside = tls.client_authority.iter().map(read_outside);
         let identity = Self {
+            outside: outside.collect::<Result<_, _>>()?,
             expiry: earliest_expiry(tls, &authorities, &chain, &provider),
             provider,
             roots: roots(&tls.ca, &authorities)?,
@@ -189,7 +210,7 @@ impl Identity {
         let Some((own, intermediates)) = self.chain.split_first() else {
             return Err(not_trusted("the file is empty".to_owned()));
         };
-        self.verifier(SERVER_NAME)
+        self.peer_verifier()
             .and_then(|verifier| verifier.verify_client_cert(own, intermediates, UnixTime::now()))
             .map_err(|error| not_trusted(error.to_string()))?;
         // A server is on both sides of connections, and its certificate can be limited to one.
@@ -208,12 +229,24 @@ impl Identity {
 
     /// Returns the configuration of the endpoint for clients.
     pub(crate) fn client_server(&self) -> Result<rustls::ServerConfig, CertificateError> {
-        self.server(CLIENT_NAME, Protocol::Client)
+        let trusting = |roots| self.trusting(roots).map_err(|error| self.key_error(&error));
+        let mut verifier = ClientVerifier {
+            own: trusting(&self.roots)?,
+            outside: Vec::new(),
+        };
+        for (prefix, roots) in &self.outside {
+            verifier.outside.push((prefix.clone(), trusting(roots)?));
+        }
+        self.server(verifier, Protocol::Client)
     }
 
     /// Returns the configuration of the endpoint for other servers.
     pub(crate) fn peer_server(&self) -> Result<rustls::ServerConfig, CertificateError> {
-        self.server(SERVER_NAME, Protocol::Peer)
+        let verifier = self.peer_verifier();
+        self.server(
+            verifier.map_err(|error| self.key_error(&error))?,
+            Protocol::Peer,
+        )
     }
 
     /// Returns the configuration for connections to other servers.
@@ -247,12 +280,9 @@ impl Identity {
 
     fn server(
         &self,
-        role: &str,
+        verifier: impl ClientCertVerifier + 'static,
         protocol: Protocol,
     ) -> Result<rustls::ServerConfig, CertificateError> {
-        let verifier = self
-            .verifier(role)
-            .map_err(|error| self.key_error(&error))?;
         let mut config = rustls::ServerConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|error| self.key_error(&error))?
@@ -267,14 +297,18 @@ impl Identity {
         Ok(config)
     }
 
-    fn verifier(&self, role: &str) -> Result<RoleVerifier, rustls::Error> {
-        let inner =
-            WebPkiClientVerifier::builder_with_provider(self.roots.clone(), self.provider.clone())
-                .build()
-                .map_err(|error| rustls::Error::General(error.to_string()))?;
-        let role = ServerName::try_from(role.to_owned())
-            .map_err(|error| rustls::Error::General(error.to_string()))?;
-        Ok(RoleVerifier { inner, role })
+    fn peer_verifier(&self) -> Result<PeerVerifier, rustls::Error> {
+        let inner = self.trusting(&self.roots)?;
+        Ok(PeerVerifier { inner })
+    }
+
+    fn trusting(
+        &self,
+        roots: &Arc<RootCertStore>,
+    ) -> Result<Arc<dyn ClientCertVerifier>, rustls::Error> {
+        WebPkiClientVerifier::builder_with_provider(roots.clone(), self.provider.clone())
+            .build()
+            .map_err(|error| rustls::Error::General(error.to_string()))
     }
 
     fn key_error(&self, error: &rustls::Error) -> CertificateError {
@@ -313,17 +347,18 @@ pub(crate) fn provider() -> CryptoProvider {
     provider
 }
 
+fn not_after(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    let seconds = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0);
+    SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds))
+}
+
 fn earliest_expiry(
     tls: &config::Tls,
     authorities: &[CertificateDer<'static>],
     chain: &[CertificateDer<'static>],
     provider: &Arc<CryptoProvider>,
 ) -> Option<(PathBuf, SystemTime)> {
-    let not_after = |certificate: &CertificateDer<'_>| {
-        let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
-        let seconds = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0);
-        SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds))
-    };
     // Names do not suffice, because all authorities of `folkmoot init` have the same one.
     let has_issued = |authority: &&CertificateDer<'static>| {
         let alone = roots(&tls.ca, std::slice::from_ref(authority)).ok();
@@ -382,14 +417,13 @@ fn read<T>(
     parse(&file).map_err(|error| unreadable(error.to_string()))
 }
 
-/// Requires a chain to the cluster's authority, and the name of the role.
+/// Requires a chain to the cluster's authority, and the name of a server.
 #[derive(Debug)]
-struct RoleVerifier {
+struct PeerVerifier {
     inner: Arc<dyn ClientCertVerifier>,
-    role: ServerName<'static>,
 }
 
-impl ClientCertVerifier for RoleVerifier {
+impl ClientCertVerifier for PeerVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.inner.root_hint_subjects()
     }
@@ -403,7 +437,7 @@ impl ClientCertVerifier for RoleVerifier {
         let verified = self
             .inner
             .verify_client_cert(end_entity, intermediates, now)?;
-        check_name(end_entity, &self.role.to_str())?;
+        check_name(end_entity, SERVER_NAME)?;
         Ok(verified)
     }
 

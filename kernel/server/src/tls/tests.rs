@@ -33,6 +33,7 @@ fn write(directory: &Path, ca: &str, own: &[String; 2]) -> config::Tls {
         ca: directory.join("ca.pem"),
         certificate: directory.join("server.pem"),
         key: directory.join("server.pem"),
+        client_authority: Vec::new(),
     };
     fs::write(&tls.ca, ca).expect("writable");
     fs::write(&tls.certificate, own.concat()).expect("writable");

@@ -43,18 +43,19 @@ pub(crate) struct Certificates {
 impl Certificates {
     /// Reads the files again whenever they have changed, and uses them for new connections.
     pub(crate) async fn renew(self) {
-        let (mut used, mut warned) = (self.used, self.used);
+        let (mut used, mut warned) = (self.used.clone(), self.used.clone());
         let (mut expiry, mut days_left) = (self.expiry.clone(), None);
         let certificates = Arc::new(self);
         let problems = &certificates.problems;
         loop {
             days_left = warn_of(problems, &expiry, days_left);
             tokio::time::sleep(LOOK_EVERY).await;
-            let files = certificates.clone();
+            let (files, known) = (certificates.clone(), used.clone());
             // The files can be on a disk that does not answer.
             let look = tokio::task::spawn_blocking(move || {
                 let modified = tls::modified(&files.files);
-                (modified, (modified != used).then(|| files.read()))
+                let read = (modified != known).then(|| files.read());
+                (modified, read)
             });
             match look.await {
                 Ok((modified, Some(Ok(new)))) => {

@@ -218,6 +218,7 @@ fn configure(
             ca: directory.join("ca.pem"),
             certificate,
             key,
+            client_authority: Vec::new(),
         },
         log: Log {
             segment_bytes: SEGMENT_BYTES,

@@ -5,13 +5,16 @@ mod registry;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use folkmoot_core::execution::{ClientEvent, ConnectionId, StreamId};
+use folkmoot_io::certificate::key_hash;
+use folkmoot_proto::access::{Credential, Proof};
 use folkmoot_proto::client::{ClientFrame, ControlReply, ControlRequest};
 use folkmoot_proto::handshake::{Protocol, Version};
 use folkmoot_proto::servers::ServerChange;
 use folkmoot_proto::{ClusterId, ServerId};
+use rustls::pki_types::CertificateDer;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::RunError;
@@ -22,6 +25,7 @@ use crate::listeners::buffers::Meter;
 use crate::network::NetworkEvent;
 use crate::snapshots::transfer;
 use crate::threads::{Services, lock};
+use crate::tls::clients::Claim;
 use crate::transport::close::{Close, close};
 use crate::transport::stream::{FrameReader, Outgoing};
 use crate::{tls, transport};
@@ -237,6 +241,9 @@ async fn serve_streams(connection: quinn::Connection, budget: Budget, context: C
     let Some(version) = transport::version(&connection, Protocol::Client) else {
         return close(&connection, Close::Version);
     };
+    let Some(credential) = credential(&connection) else {
+        return close(&connection, Close::Gone);
+    };
     let greeting = greet(&connection, version, &budget, &context);
     let greeted = tokio::time::timeout(HELLO_TIMEOUT, greeting).await;
     let (control, reader) = match greeted {
@@ -248,7 +255,7 @@ async fn serve_streams(connection: quinn::Connection, budget: Budget, context: C
     let opened = Connection {
         handle: connection.clone(),
         version,
-        credential: folkmoot_proto::access::Credential::client(),
+        credential: Arc::new(credential),
         control,
         unread: budget.unread.clone(),
     };
@@ -272,6 +279,17 @@ async fn serve_streams(connection: quinn::Connection, budget: Budget, context: C
         by_client,
     };
     context.send(closed).await;
+}
+
+/// Returns the credential in the certificate that the handshake has verified.
+fn credential(connection: &quinn::Connection) -> Option<Credential> {
+    let chain = connection.peer_identity()?;
+    let certificate = chain.downcast_ref::<Vec<CertificateDer<'_>>>()?.first()?;
+    Some(Credential {
+        identity: Claim::of(certificate, SystemTime::now()).ok()?.identity,
+        proof: Proof::Key(key_hash(certificate)?),
+        address: Some(transport::canonical(connection.remote_address()).to_string()),
+    })
 }
 
 /// Reads the hello from the control stream, and answers it.
@@ -510,6 +528,7 @@ mod tests {
                 ca: PathBuf::new(),
                 certificate: PathBuf::new(),
                 key: PathBuf::new(),
+                client_authority: Vec::new(),
             }),
             server: ServerId(1),
             protocol: Version::NEWEST,

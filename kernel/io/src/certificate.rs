@@ -1,0 +1,18 @@
+//! The parts of a client's certificate on which issuers and servers must agree.
+
+use folkmoot_proto::Digest;
+use rustls::pki_types::CertificateDer;
+use rustls::server::ParsedCertificate;
+
+/// The beginning of the URI with which the cluster's authority names an identity.
+pub const OWN_SCHEME: &str = "folkmoot:";
+/// The common name in the certificate of a join token.
+pub const JOIN_SUBJECT: &str = "join token";
+
+/// Returns the hash by which the key of a certificate is revoked. Each certificate that TLS accepts
+/// has one.
+#[must_use]
+pub fn key_hash(certificate: &CertificateDer<'_>) -> Option<Digest> {
+    let parsed = ParsedCertificate::try_from(certificate).ok()?;
+    Some(Digest::of(&parsed.subject_public_key_info()))
+}

@@ -1,0 +1,157 @@
+//! The identities in the certificates of clients (rule R54).
+//!
+//! The content of a certificate alone determines its identity, and with that the authorities that
+//! must have issued it. So the handshake and the listener cannot disagree on either.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use folkmoot_io::certificate::{JOIN_SUBJECT, OWN_SCHEME};
+use folkmoot_proto::access::{CLIENT, JOIN, ROOT, check_identity, is_built_in};
+use folkmoot_proto::handshake::{CLIENT_NAME, SERVER_NAME};
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{DigitallySignedStruct, DistinguishedName, SignatureScheme};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
+
+use super::{has_name, not_after};
+
+/// The time that a certificate of `root` may have left. Nobody can revoke it.
+const ROOT_LIFETIME_MAX: Duration = Duration::from_secs(3600);
+
+/// The identity that a certificate names.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Claim {
+    pub(crate) identity: String,
+    pub(crate) expires: Option<SystemTime>,
+    /// Whether an outside authority must have issued it, and not the cluster's.
+    is_outside: bool,
+}
+
+impl Claim {
+    /// Reads a certificate, without verifying it. The error is a message for its owner.
+    pub(crate) fn of(certificate: &CertificateDer<'_>, now: SystemTime) -> Result<Self, String> {
+        // This parser refuses some certificates that TLS accepts. They can still be shared ones.
+        let parsed = x509_parser::parse_x509_certificate(certificate).ok();
+        let parsed = parsed.as_ref().map(|(_, parsed)| parsed);
+        let (uris, expires) = (parsed.map(uris).unwrap_or_default(), not_after(certificate));
+        let claim = |identity: &str, is_outside| Self {
+            identity: identity.to_owned(),
+            expires,
+            is_outside,
+        };
+        if has_name(certificate, CLIENT_NAME) {
+            // Its issuer means to limit it, but earlier releases would give it all rights.
+            if uris.iter().any(|uri| uri.starts_with(OWN_SCHEME)) {
+                return Err(format!(
+                    "it has both an identity and the name {CLIENT_NAME}"
+                ));
+            }
+            let subject = parsed.and_then(|parsed| parsed.subject().iter_common_name().next());
+            let is_join = subject.and_then(|name| name.as_str().ok()) == Some(JOIN_SUBJECT);
+            return Ok(claim(if is_join { JOIN } else { CLIENT }, false));
+        }
+        if has_name(certificate, SERVER_NAME) {
+            return Err("it belongs to a server".to_owned());
+        }
+        let [uri] = uris[..] else {
+            return Err(format!(
+                "it needs exactly one URI, or the name {CLIENT_NAME}, as its subject alternative name"
+            ));
+        };
+        let own = uri.strip_prefix(OWN_SCHEME);
+        if own == Some(ROOT) {
+            return match expires.is_some_and(|end| end <= now + ROOT_LIFETIME_MAX) {
+                true => Ok(claim(ROOT, false)),
+                false => Err("a certificate of root must expire within an hour".to_owned()),
+            };
+        }
+        let identity = own.unwrap_or(uri);
+        check_identity(identity)?;
+        match is_built_in(identity) {
+            true => Err(format!("the identity {identity} is built in")),
+            false => Ok(claim(identity, own.is_none())),
+        }
+    }
+}
+
+fn uris<'a>(certificate: &'a X509Certificate<'_>) -> Vec<&'a str> {
+    let names = certificate.subject_alternative_name().ok().flatten();
+    let names = names
+        .into_iter()
+        .flat_map(|names| &names.value.general_names);
+    let uri = |name: &'a GeneralName<'_>| match name {
+        GeneralName::URI(uri) => Some(*uri),
+        _ => None,
+    };
+    names.filter_map(uri).collect()
+}
+
+/// Returns whether a URI begins with all segments of a prefix.
+fn is_within(uri: &str, prefix: &str) -> bool {
+    let rest = uri.strip_prefix(prefix.trim_end_matches('/'));
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Requires an identity, and a chain to an authority that may issue it.
+#[derive(Debug)]
+pub(super) struct ClientVerifier {
+    pub(super) own: Arc<dyn ClientCertVerifier>,
+    /// The outside authorities, each with its prefix.
+    pub(super) outside: Vec<(String, Arc<dyn ClientCertVerifier>)>,
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        let time = SystemTime::UNIX_EPOCH + Duration::from_secs(now.as_secs());
+        let claim = Claim::of(end_entity, time).map_err(rustls::Error::General)?;
+        if !claim.is_outside {
+            return self.own.verify_client_cert(end_entity, intermediates, now);
+        }
+        let mut result = Err(rustls::Error::General(format!(
+            "no tls.client_authority of this server has a prefix for {}",
+            claim.identity
+        )));
+        for (prefix, authority) in &self.outside {
+            if result.is_err() && is_within(&claim.identity, prefix) {
+                result = authority.verify_client_cert(end_entity, intermediates, now);
+            }
+        }
+        result
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.own
+            .verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.own
+            .verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.own.supported_verify_schemes()
+    }
+}
