@@ -14,9 +14,9 @@ use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use super::bounds::Bounds;
 use super::groups::json;
 use super::policies::memo_of;
-use super::revocations::{check_level, let_expire, rejected};
+use super::revocations::{check_level, let_expire, of_session, rejected};
 use super::{KERNEL_MOUNT, TransactionBuilder};
-use crate::access::{identity_of, rights_of};
+use crate::access::{cut, identity_of, may_own, rights_of};
 use crate::state::{LEVEL_OF_ACCESS, View, Wait};
 
 /// Executes the kernel's operation `set-access`.
@@ -128,4 +128,14 @@ pub(super) fn result_for(
         let_expire(draft, wait.session)?;
     }
     Ok(Err(denial.into()))
+}
+
+/// Returns whether a session can get an ephemeral node. A plugin could otherwise cut off one that it
+/// follows, and that has lost its right there. One that is about to expire gets the node, so that a
+/// plugin can pass a lock on as usual.
+pub(super) fn accepts_node(view: &impl View, owner: SessionId, path: &str) -> bool {
+    view.access().is_none()
+        || may_own(&rights_of(view, owner), path)
+        || cut(view, owner).is_some()
+        || of_session(view, owner).expiring
 }

@@ -11,10 +11,9 @@ use folkmoot_proto::limits::{
 use folkmoot_proto::reply::{Refusal, TreeOutcome};
 use folkmoot_proto::{NodePath, PathError, SessionId, split_last};
 
-use super::TransactionBuilder;
 use super::below_mounts::check_not_waiting;
 use super::bounds::deletion_bytes;
-use crate::access::{cut, may_own, rights_of};
+use super::{TransactionBuilder, access};
 use crate::mutation::{self, Mutation};
 use crate::state::kernel_nodes::is_reserved;
 use crate::state::{LEVEL_OF_LARGE_WRITES, View, ephemeral_bytes, progress};
@@ -355,12 +354,7 @@ pub(crate) fn check_owner(
     let Some(session) = draft.view().session(owner) else {
         return Err(Refusal::OwnerSessionClosed);
     };
-    // A plugin could otherwise cut off a session that it follows, and that has lost its right here.
-    let view = draft.view();
-    if view.access().is_some()
-        && !may_own(&rights_of(view, owner), path)
-        && cut(view, owner).is_none()
-    {
+    if !access::accepts_node(draft.view(), owner, path) {
         return Err(Refusal::OwnerSessionClosed);
     }
     if mutation::is_on(Mutation::EphemeralsUncapped) {

@@ -173,7 +173,8 @@ impl MapWatches {
                 .changes
                 .iter()
                 .filter_map(|change| group_of_path(&change.path));
-            changed.extend(groups.map(str::to_owned));
+            let with_map = groups.filter(|group| cx.state().map_of(group).is_some());
+            changed.extend(with_map.map(str::to_owned));
         }
         for group in changed {
             if self.groups.contains_key(&group) {

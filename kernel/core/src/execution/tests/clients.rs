@@ -1,5 +1,6 @@
 //! The clients of a test cluster: the frames that they send and receive.
 
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{
     ClientFrame, ControlReply, Guard, NodeKind, Operation, Query, Read, Request, ServerFrame,
     TreeOperation, Watch,
@@ -54,7 +55,11 @@ impl Cluster {
         let now = self.now();
         let event = ClientEvent::Frame {
             connection: ConnectionId(stream.0),
-            credential: folkmoot_proto::access::Credential::client(),
+            credential: self
+                .credentials
+                .get(&stream)
+                .cloned()
+                .unwrap_or_else(Credential::client),
             stream,
             frame,
         };

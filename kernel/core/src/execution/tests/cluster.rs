@@ -1,8 +1,10 @@
 //! A test cluster in one thread: real execution machines, and a fake log that the test controls.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::client::{ControlReply, Operation, Request, ServerFrame};
 use folkmoot_proto::entry::{Entry, EntryKind};
@@ -59,6 +61,8 @@ pub(super) struct Cluster {
     pub(super) frames: BTreeMap<StreamId, VecDeque<ServerFrame>>,
     pub(super) controls: Vec<(ServerId, ConnectionId, ControlReply)>,
     pub(super) closed: BTreeSet<StreamId>,
+    /// Other streams have the identity `client`.
+    pub(super) credentials: BTreeMap<StreamId, Arc<Credential>>,
     pub(super) others: Vec<(ServerId, ExecutionAction)>,
     pub(super) now: Tick,
     pub(super) streams: u64,
@@ -129,6 +133,7 @@ impl Cluster {
             frames: BTreeMap::new(),
             controls: Vec::new(),
             closed: BTreeSet::new(),
+            credentials: BTreeMap::new(),
             others: Vec::new(),
             now,
             streams: 0,

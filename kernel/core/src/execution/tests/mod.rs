@@ -33,6 +33,7 @@ mod r43_detectors;
 mod r49_r50_revocations;
 mod r51_memory;
 mod r53_outages;
+mod r54_access;
 mod random;
 mod recordings;
 mod shadow;
