@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{assert_none, files};
 
 /// The modules of `kernel/core`. Each imports only those before it.
-const CORE: &str = "mutation state access log checkpoint consensus policy transaction plugin turn \
-    partitions detection inspection execution driver";
+const CORE: &str = "mutation state access log checkpoint consensus policy transaction audit plugin \
+    turn partitions detection inspection execution driver";
 
 const FILES_OF_A_TYPE_MAX: usize = 8;
 

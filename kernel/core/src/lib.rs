@@ -11,6 +11,7 @@
 //! - [`consensus`]: Raft, independent of nodes and plugins.
 //! - [`policy`]: the interface through which execution calls a policy.
 //! - `transaction`: what each operation checks and changes.
+//! - [`audit`]: the line of the audit log for each transaction.
 //! - [`plugin`]: the interface through which execution calls a recipe.
 //! - `turn`: the interface through which the next three modules work for the leader.
 //! - [`partitions`]: the controllers of partition maps.
@@ -23,6 +24,7 @@
 //! reads a clock, draws random numbers, starts a thread, does I/O or iterates in hash order.
 
 pub mod access;
+pub mod audit;
 pub mod checkpoint;
 pub mod consensus;
 pub mod detection;

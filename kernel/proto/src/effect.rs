@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use crate::access::{Access, Credential};
 use crate::import::History;
+use crate::intent::{Announcement, Intent};
 use crate::partition::{
     Assignment, Layout, MapLedger, MapRecord, MemberIndex, PartitionId, PartitionRecord,
 };
@@ -247,6 +248,15 @@ pub enum Effect {
     SetAccess {
         access: Arc<Access>,
     },
+    /// Changes nothing. It is the last effect of a request that the others do not show, and the only
+    /// one of a refusal (rule R57). Since feature level 2.
+    Intent {
+        intent: Box<Intent>,
+    },
+    /// Changes nothing, and logs a request that is no write (rule R57). Since feature level 2.
+    Announce {
+        announcement: Box<Announcement>,
+    },
 }
 
 /// How a session ends.
@@ -355,6 +365,8 @@ crate::compact_enum!(Effect {
     35 = SetHistory { path, history },
     36 = IdentifySession { session, credential },
     37 = SetAccess { access },
+    41 = Intent { intent },
+    42 = Announce { announcement },
 });
 
 crate::compact_enum!(MountEvent {

@@ -9,6 +9,7 @@
 //! - [`entry`], [`batch`] and [`effect`]: the entries of the log, in a compact encoding.
 //! - [`session`]: sessions as operators see them, and revocations.
 //! - [`access`]: identities, rights and quotas.
+//! - [`intent`]: descriptions of requests, for the audit log.
 //! - [`group`]: members of groups.
 //! - [`partition`]: partition maps.
 //! - [`detector`]: the configured failure detectors.
@@ -35,6 +36,7 @@ pub mod handshake;
 pub mod health;
 pub mod ids;
 pub mod import;
+pub mod intent;
 pub mod limits;
 pub mod partition;
 pub mod path;

@@ -303,6 +303,8 @@ pub enum LeaderMessage {
     AttachSessionFor(Box<(SessionId, SecretHash, AttachAttempt, Credential)>),
     /// Names the client of a session that was attached below feature level 2.
     IdentifySession(Box<(SessionId, ConnEpoch, Credential)>),
+    /// Logs a request that is no write (rule R57). Since feature level 2.
+    Announce(Box<crate::intent::Announcement>),
 }
 
 /// The fields of [`LeaderMessage::OpenSession`], and the client.

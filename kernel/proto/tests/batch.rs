@@ -297,6 +297,12 @@ fn every_effect() -> Vec<Effect> {
                 .unwrap()
                 .into(),
         },
+        Effect::Intent {
+            intent: Box::new(samples::announcement().intent),
+        },
+        Effect::Announce {
+            announcement: Box::new(samples::announcement()),
+        },
         Effect::BeginSessionEnd {
             session: SessionId(300),
             end: folkmoot_proto::effect::SessionEnd {

@@ -20,7 +20,9 @@ mod room;
 mod tests;
 mod watch;
 
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::entry::Entry;
+use folkmoot_proto::intent::Intent;
 use folkmoot_proto::peer::{ExecutionMessage, ReadContext};
 use folkmoot_proto::{Digest, LogIndex, Now, ServerId, Term, Tick};
 
@@ -32,7 +34,7 @@ use crate::consensus::ConsensusEvent;
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
 use crate::policy::{PolicyAnswer, PolicyCallId};
-use crate::state::{ApplyError, State, View};
+use crate::state::{ApplyError, LEVEL_OF_ACCESS, State, View};
 use crate::transaction::components;
 
 pub use action::{
@@ -111,6 +113,23 @@ impl Execution {
             self.frontend.handle_client(&mut self.cx, event);
             self.handle_own_messages();
         }
+    }
+
+    /// Asks the leader to log a control request (rule R57). Returns a number, which
+    /// [`Execution::take_announced`] returns once the request is committed. It can be lost. Returns
+    /// none without a leader, or below feature level 2.
+    pub fn announce(&mut self, credential: Credential, intent: Intent) -> Option<u64> {
+        if self.awaits_state || self.state().feature_level() < LEVEL_OF_ACCESS {
+            return None;
+        }
+        let number = self.frontend.announce(&mut self.cx, credential, intent);
+        self.handle_own_messages();
+        number
+    }
+
+    /// Takes the numbers of the announcements that were committed since the last call.
+    pub fn take_announced(&mut self) -> Vec<u64> {
+        core::mem::take(&mut self.frontend.announcements.applied)
     }
 
     /// Handles a message from another server. The messages of a peer's stream must arrive in order.

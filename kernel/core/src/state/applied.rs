@@ -85,6 +85,10 @@ pub enum Notice {
     },
     /// The access document was replaced.
     AccessChanged,
+    /// A request that is no write was logged, and can begin.
+    Announced {
+        id: folkmoot_proto::intent::AnnouncementId,
+    },
     /// A mount was created or changed.
     MountPut {
         mount: MountId,

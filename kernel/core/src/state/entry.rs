@@ -213,6 +213,9 @@ fn notice_of(stamp: Stamp, effect: &Effect) -> Option<Notice> {
         }
         Effect::CloseSession { session, expired } => Notice::SessionClosed { session, expired },
         Effect::SetAccess { .. } => Notice::AccessChanged,
+        Effect::Announce { ref announcement } => Notice::Announced {
+            id: announcement.id,
+        },
         Effect::QueueEvent { mount, .. } => Notice::EventQueued { mount },
         Effect::PutMount { mount, .. } => Notice::MountPut { mount },
         Effect::RemoveMount { mount } => Notice::MountRemoved { mount },

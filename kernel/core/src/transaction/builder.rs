@@ -3,6 +3,7 @@
 use folkmoot_proto::batch::{Completion, Origin, Txn};
 use folkmoot_proto::codec::{Compact, number_bytes};
 use folkmoot_proto::effect::{Effect, MountEvent, WaitEndCause};
+use folkmoot_proto::intent::Intent;
 use folkmoot_proto::limits::{
     FRAME_BYTES_MAX, FRAME_ENVELOPE_BYTES, MOUNT_EVENT_BYTES_MAX, POLICY_CONFIG_BYTES_MAX,
     TXN_EFFECTS_MAX,
@@ -176,6 +177,15 @@ impl TransactionBuilder {
         assert!(applied.is_ok(), "cannot apply {effect:?}: {applied:?}");
         self.effects.push(effect);
         Ok(())
+    }
+
+    /// Adds the description of the request. It does not count against the limits, so that it never
+    /// changes a result: the envelope of a frame has room for it.
+    pub(crate) fn describe(&mut self, intent: &Intent) {
+        let intent = Box::new(intent.clone());
+        let effect = Effect::Intent { intent };
+        self.bytes += effect_bytes(&effect);
+        self.effects.push(effect);
     }
 
     /// Checks that the transaction has room for this reply to its request.
@@ -393,6 +403,11 @@ fn effect_bytes(effect: &Effect) -> usize {
         Effect::NameOpener { process } => compact_bytes(process),
         Effect::IdentifySession { credential, .. } => compact_bytes(credential),
         Effect::SetAccess { access } => access.bytes(),
+        Effect::Intent { intent } => {
+            let targets = intent.targets.iter().map(|target| target.len() + 2);
+            intent.operation.len() + intent.name.len() + targets.sum::<usize>()
+        }
+        Effect::Announce { announcement } => compact_bytes(announcement),
         _ => 0,
     };
     ENVELOPE_BYTES + variable

@@ -113,6 +113,7 @@ fn add_frames_of_sessions(lines: &mut Lines) {
         LeaderMessage::OpenSessionFor(Box::new(open)),
         LeaderMessage::AttachSessionFor(Box::new((session, HASH, attempt, credential.clone()))),
         LeaderMessage::IdentifySession(Box::new((session, epoch, credential))),
+        LeaderMessage::Announce(Box::new(samples::announcement())),
     ];
     lines.extend(
         messages.map(|message| PeerMessage::Execution(ExecutionMessage::ToLeader(message))),

@@ -219,3 +219,17 @@ pub(crate) fn credential() -> folkmoot_proto::access::Credential {
         address: Some("10.0.0.1:80".to_owned()),
     }
 }
+
+pub(crate) fn announcement() -> folkmoot_proto::intent::Announcement {
+    use folkmoot_proto::intent::{Announcement, AnnouncementId, Intent};
+    Announcement {
+        id: AnnouncementId {
+            server: folkmoot_proto::ServerId(1),
+            run: 2,
+            number: 3,
+        },
+        credential: credential(),
+        session: Some(folkmoot_proto::SessionId(4)),
+        intent: Intent::new("call", "acquire", "/a/b"),
+    }
+}

@@ -266,7 +266,10 @@ impl Checks {
         Ok(())
     }
 
-    fn learn_txn(&mut self, zxid: Zxid, term: Term, txn: Txn) -> Checked {
+    fn learn_txn(&mut self, zxid: Zxid, term: Term, mut txn: Txn) -> Checked {
+        // These change nothing.
+        txn.effects
+            .retain(|effect| !matches!(effect, Effect::Intent { .. } | Effect::Announce { .. }));
         exactly_once::logged(&self.oracle, zxid, &txn)?;
         waits::logged(&self.oracle, zxid, &txn)?;
         let origin = txn.origin.as_ref();

@@ -6,10 +6,12 @@
 //! - `forward`: requests on their way to the leader. `heartbeats` and `loads`: the same for these.
 //! - `reads` and `listings`: reads of applied state. `recordings`: reads that only the leader can
 //!   answer. `zookeeper`: reads of ZooKeeper's clients.
+//! - `announcements`: requests that are logged before they begin.
 //! - `publish`: replies, completions and events of applied transactions. `watching` and `maps`:
 //!   watches of nodes and of partition maps.
 
 mod admission;
+mod announcements;
 mod attach;
 mod forward;
 mod heartbeats;
@@ -25,12 +27,15 @@ mod streams;
 mod watching;
 mod zookeeper;
 
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{ClientFrame, ControlReply, ServerFrame, request_bytes};
+use folkmoot_proto::intent::Intent;
 use folkmoot_proto::limits::REQUEST_BYTES_MAX;
 use folkmoot_proto::peer::{FrontendMessage, LeaderMessage, ReadContext};
 use folkmoot_proto::{LogIndex, ServerId, SessionId, Tick, Zxid};
 
 use self::admission::Unnamed;
+use self::announcements::Announcements;
 use self::heartbeats::Heartbeats;
 use self::listings::Listings;
 use self::maps::MapWatches;
@@ -61,6 +66,7 @@ pub(super) struct Frontend {
     joined_bytes: usize,
     reads: Reads,
     recordings: Recordings,
+    pub(super) announcements: Announcements,
     listings: Listings,
     watches: Watches,
     maps: MapWatches,
@@ -81,6 +87,7 @@ impl Frontend {
             joined_bytes: 0,
             reads: Reads::default(),
             recordings: Recordings::default(),
+            announcements: Announcements::default(),
             listings: Listings::default(),
             watches: Watches::new(state.limits(), state.zxid())
                 .within(watch_bytes_max)
@@ -107,6 +114,18 @@ impl Frontend {
     pub(super) fn continue_after(&mut self, former: &Self) {
         self.known_leader = former.known_leader;
         self.subscriptions = former.subscriptions.clone();
+        self.announcements = former.announcements.clone();
+    }
+
+    /// See [`Execution::announce`](super::Execution::announce).
+    pub(super) fn announce(
+        &mut self,
+        cx: &mut Context,
+        credential: Credential,
+        intent: Intent,
+    ) -> Option<u64> {
+        let (leader, client) = (self.known_leader?, (credential, None));
+        Some(self.announcements.send(cx, leader, client, intent))
     }
 
     pub(super) fn handle_client(&mut self, cx: &mut Context, event: ClientEvent) {
@@ -270,7 +289,10 @@ impl Frontend {
                 epoch,
                 next,
             } => self.rewound(cx, session, epoch, next),
-            FrontendMessage::RewindAll => self.rewind_all(cx),
+            FrontendMessage::RewindAll => {
+                self.recordings.repeat_unannounced(cx);
+                self.rewind_all(cx);
+            }
             FrontendMessage::TouchAck {
                 sequence,
                 sessions,

@@ -6,7 +6,7 @@ use folkmoot_proto::client::ServerFrame;
 use folkmoot_proto::reply::Reply;
 use folkmoot_proto::{ConnEpoch, RequestId, SessionId, Zxid};
 
-use super::Frontend;
+use super::{Frontend, announcements};
 use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
 use crate::state::{AppliedTxn, Notice, View};
@@ -107,6 +107,12 @@ impl Frontend {
                 server,
             } if server == me => attached.push((session, epoch)),
             Notice::SessionOpened { .. } => {}
+            Notice::Announced { id } if id == announcements::own(cx, id.number) => {
+                match self.recordings.announced(id.number) {
+                    Some(read) => self.send_to_leader(cx, read),
+                    None => self.announcements.applied.push(id.number),
+                }
+            }
             Notice::SessionAttached { session, .. } => {
                 let before = attached.len();
                 attached.retain(|(other, _)| *other != session);

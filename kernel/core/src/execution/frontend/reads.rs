@@ -133,7 +133,8 @@ impl Frontend {
                 return cx.send_read(stream, read.id, Err(denial.into()));
             }
             let (leader, reader) = (self.known_leader, (stream, read.id));
-            return self.recordings.read(cx, leader, reader, session, *part);
+            let read = (session, *part);
+            return (self.recordings).read(cx, leader, reader, read, &mut self.announcements);
         }
         let barrier = if read.linearizable {
             Barrier::Wanted

@@ -1,35 +1,40 @@
 //! Forwards reads of recordings to the leader, which alone has them, and its replies to the clients.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
+use folkmoot_proto::access::{CLIENT, Credential};
 use folkmoot_proto::client::{ReadOutcome, ReadRefusal, RecordingPart};
+use folkmoot_proto::intent::Intent;
 use folkmoot_proto::peer::{LeaderMessage, RecordingReader};
 use folkmoot_proto::{ReadId, ServerId, SessionId};
 
+use super::announcements::Announcements;
 use crate::execution::StreamId;
 use crate::execution::context::Context;
+use crate::state::View;
 
 /// Reads of a stream that can wait. A client needs two: it can give up one and send the next.
 const OF_STREAM_MAX: usize = 4;
 
-/// The reads that were forwarded and have no reply.
+/// The reads without a reply. One that is not forwarded yet has the number of its announcement.
 #[derive(Debug, Default)]
-pub(super) struct Recordings(BTreeSet<RecordingReader>);
+pub(super) struct Recordings(BTreeMap<RecordingReader, Option<(u64, RecordingPart)>>);
 
 impl Recordings {
     /// Removes the reads of a stream that ended.
     pub(super) fn forget(&mut self, stream: StreamId) {
-        self.0.retain(|reader| reader.stream != stream.0);
+        self.0.retain(|reader, _| reader.stream != stream.0);
     }
 
-    /// Forwards a read to the leader.
+    /// Forwards a read to the leader. With an access document, the first read of a recording is
+    /// logged before (rule R57).
     pub(super) fn read(
         &mut self,
         cx: &mut Context,
         leader: Option<ServerId>,
         (stream, read): (StreamId, ReadId),
-        session: SessionId,
-        part: RecordingPart,
+        (session, part): (SessionId, RecordingPart),
+        announcements: &mut Announcements,
     ) {
         let Some(leader) = leader else {
             return cx.send_read(stream, read, Err(ReadRefusal::NoLeader));
@@ -40,12 +45,36 @@ impl Recordings {
             read,
         };
         let of_stream = |other: &&RecordingReader| other.stream == stream.0;
-        if self.0.iter().filter(of_stream).count() >= OF_STREAM_MAX {
+        if self.0.keys().filter(of_stream).count() >= OF_STREAM_MAX {
             return cx.send_read(stream, read, Err(ReadRefusal::TooManyReads));
         }
-        self.0.insert(reader);
+        if part.from == 0 && cx.state().access().is_some() {
+            let credential = cx.state().credential(session).cloned();
+            let credential = credential.unwrap_or_else(|| Credential::named(CLIENT));
+            let intent = Intent::new("record", "", &part.mount);
+            let number = announcements.send(cx, leader, (credential, Some(session)), intent);
+            self.0.insert(reader, Some((number, part)));
+            return;
+        }
+        self.0.insert(reader, None);
         let read = Box::new((reader, part));
         cx.send_to_leader(leader, LeaderMessage::ReadRecording(read));
+    }
+
+    /// Returns the read that has waited for this announcement, to be forwarded.
+    pub(super) fn announced(&mut self, number: u64) -> Option<LeaderMessage> {
+        self.0.iter_mut().find_map(|(reader, held)| {
+            let (_, part) = held.take_if(|(awaited, _)| *awaited == number)?;
+            Some(LeaderMessage::ReadRecording(Box::new((*reader, part))))
+        })
+    }
+
+    /// Asks clients to repeat the reads that wait for an announcement, which may be lost.
+    pub(super) fn repeat_unannounced(&mut self, cx: &mut Context) {
+        for (reader, _) in self.0.extract_if(.., |_, held| held.is_some()) {
+            let stream = StreamId(reader.stream);
+            cx.send_read(stream, reader.read, Err(ReadRefusal::NoLeader));
+        }
     }
 
     /// Handles the leader's reply.
@@ -55,14 +84,14 @@ impl Recordings {
         reader: RecordingReader,
         result: Result<ReadOutcome, ReadRefusal>,
     ) {
-        if self.0.remove(&reader) {
+        if self.0.remove(&reader).is_some() {
             cx.send_read(StreamId(reader.stream), reader.read, result);
         }
     }
 
     /// Asks the clients to repeat their reads, because messages to or from the leader may be lost.
     pub(super) fn repeat(&mut self, cx: &mut Context) {
-        for reader in core::mem::take(&mut self.0) {
+        for reader in core::mem::take(&mut self.0).into_keys() {
             let stream = StreamId(reader.stream);
             cx.send_read(stream, reader.read, Err(ReadRefusal::NoLeader));
         }

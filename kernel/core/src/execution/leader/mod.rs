@@ -33,6 +33,7 @@ use std::sync::Arc;
 use folkmoot_proto::batch::Batch;
 use folkmoot_proto::client::{CalledPlugin, PluginUsage};
 use folkmoot_proto::entry::{Entry, EntryKind};
+use folkmoot_proto::intent::Intent;
 use folkmoot_proto::peer::{AttachAttempt, FrontendMessage, LeaderMessage};
 use folkmoot_proto::{ConnEpoch, Digest, LogIndex, MountId, ServerId, SessionId, Term, Tick};
 
@@ -92,6 +93,8 @@ pub(in crate::execution) struct Leader {
     servers_changed: bool,
     policy_requests: PolicyRequests,
     examinations: Examinations,
+    /// The description of the request that is being executed.
+    intent: Intent,
 }
 
 /// The length of a pause of this process after which clients may have left it, in milliseconds.
@@ -133,6 +136,7 @@ impl Leader {
             servers_changed: true,
             policy_requests: PolicyRequests::default(),
             examinations: Examinations::default(),
+            intent: Intent::default(),
         }
     }
 
@@ -223,6 +227,7 @@ impl Leader {
             LeaderMessage::IdentifySession(named) => {
                 self.enqueue(cx, QueuedCommand::Identify(named))
             }
+            LeaderMessage::Announce(request) => self.enqueue(cx, QueuedCommand::Announce(request)),
             LeaderMessage::AttachSession {
                 session,
                 secret,

@@ -5,6 +5,7 @@ use std::ops::Bound;
 
 use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{Operation, Request, TreeOperation, request_bytes};
+use folkmoot_proto::intent::Announcement;
 use folkmoot_proto::session::{ClientProcess, KERNEL};
 use folkmoot_proto::zookeeper::WriteOperation;
 use folkmoot_proto::{ConnEpoch, Digest, SecretHash, ServerId, SessionId, Tick};
@@ -53,6 +54,8 @@ pub(super) enum QueuedCommand {
     },
     /// A server names the client of a session that was attached without a credential.
     Identify(Box<(SessionId, ConnEpoch, Credential)>),
+    /// A server logs a request that is no write.
+    Announce(Box<Announcement>),
     Request {
         sender: Sender,
         request: Request,
@@ -90,9 +93,11 @@ impl QueuedCommand {
     fn session(&self) -> Option<SessionId> {
         match self {
             Self::Request { sender, .. } => Some(sender.session),
-            Self::Attach { .. } | Self::Open { .. } | Self::Identify(_) | Self::Examined { .. } => {
-                None
-            }
+            Self::Attach { .. }
+            | Self::Open { .. }
+            | Self::Identify(_)
+            | Self::Announce(_)
+            | Self::Examined { .. } => None,
         }
     }
 

@@ -12,11 +12,12 @@ use folkmoot_proto::{ConnEpoch, RequestId, SecretHash, ServerId, SessionId};
 use super::queue::{KEYS_PER_STEP, QueuedCommand, Sender, calls_guest, keys_allowed};
 use super::{Attempt, Leader, examinations, operations};
 use crate::access;
+use crate::audit::intent;
 use crate::execution::context::Context;
 use crate::execution::request::{least_growth, takes_room};
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
-use crate::state::{Session, View};
+use crate::state::{LEVEL_OF_ACCESS, Session, View};
 use crate::transaction::tree::check_guards;
 use crate::transaction::{TransactionBuilder, import};
 use crate::turn::Turn;
@@ -86,6 +87,10 @@ impl Leader {
                     credential,
                 } => self.attach(cx, attempt, (session, secret), credential),
                 QueuedCommand::Identify(named) => self.identify(cx, *named),
+                QueuedCommand::Announce(announcement) => {
+                    let effect = Effect::Announce { announcement };
+                    self.turn(cx).transact(|draft| draft.effect(effect));
+                }
                 QueuedCommand::Request { sender, request } => {
                     called |= self.run_request(cx, sender, request, plugins)
                 }
@@ -226,6 +231,7 @@ impl Leader {
             RequestCheck::Execute => {
                 let began = cx.overlay().touched();
                 let allowance = keys_allowed(&request.operation);
+                intent::describe(&request.operation, &mut self.intent);
                 let called = self.execute(cx, session, request, plugins);
                 let keys = (cx.overlay().touched() - began).saturating_sub(allowance);
                 self.rewinds_sent.remove(&session);
@@ -325,6 +331,9 @@ impl Leader {
             // The client gets its reply when all its nodes are gone (rule R32).
             self.turn(cx).commit(draft, None);
             return false;
+        }
+        if intent::is_needed(&reply) && draft.view().feature_level() >= LEVEL_OF_ACCESS {
+            draft.describe(&self.intent);
         }
         let origin = Origin {
             session,

@@ -34,6 +34,7 @@ mod r49_r50_revocations;
 mod r51_memory;
 mod r53_outages;
 mod r54_access;
+mod r57_audit;
 mod random;
 mod recordings;
 mod shadow;

@@ -190,6 +190,7 @@ fn apply_strictly<S: Store>(
             credential,
         } => sessions::identify(store, *session, credential),
         Effect::SetAccess { access } => set_access(store, access),
+        Effect::Intent { .. } | Effect::Announce { .. } => Ok(()),
         Effect::BeginSessionEnd { session, end } => sessions::begin_end(store, *session, *end),
     }
 }

@@ -1,0 +1,220 @@
+//! The encoding of a line. Every server writes one for every transaction, so it is appended directly
+//! to the output, without a [`Line`] in between.
+
+use folkmoot_proto::batch::Txn;
+use folkmoot_proto::intent::TEXT_BYTES_MAX;
+use folkmoot_proto::{Digest, SessionId, WallTime, Zxid};
+use serde::{Deserialize, Serialize};
+
+use super::Auditor;
+use super::summary::{self, Summary};
+
+/// A decoded line.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Line {
+    pub zxid: Zxid,
+    /// The zxid of the previous line, if an import has made the zxid jump.
+    pub after: Option<Zxid>,
+    /// The leader's time, as [`time_text`] writes it.
+    pub time: String,
+    pub session: Option<SessionId>,
+    /// `None` if the kernel acts for no client.
+    pub identity: Option<String>,
+    pub address: Option<String>,
+    /// The hash of the key or token, where a client has shown it.
+    pub credential: Option<Digest>,
+    pub operation: String,
+    /// The operation of a plugin or on partitions, a member, a component, a session or a server.
+    pub name: Option<String>,
+    /// The targets of the request, and then all changed nodes.
+    #[serde(default)]
+    pub paths: Vec<String>,
+    /// The change of each path. Empty if there is none, or if `operation` names it.
+    #[serde(default)]
+    pub changes: Vec<Option<Change>>,
+    /// The number of further targets of a refused request.
+    #[serde(default)]
+    pub omitted: u32,
+    /// The version of a new access document.
+    pub version: Option<u64>,
+    /// `ok`, `waiting`, or the code of a refusal.
+    pub result: String,
+    /// The code of a rejection, or the explanation of a denial.
+    pub reason: Option<String>,
+    #[serde(default)]
+    pub waits: Vec<EndedWait>,
+}
+
+impl Line {
+    /// Returns the zxid of the previous line.
+    #[must_use]
+    pub fn previous(&self) -> Zxid {
+        self.after.unwrap_or(Zxid(self.zxid.0.saturating_sub(1)))
+    }
+
+    #[must_use]
+    pub fn is_refused(&self) -> bool {
+        !["ok", "waiting"].contains(&self.result.as_str())
+    }
+}
+
+/// The change of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Change {
+    Create,
+    Set,
+    Delete,
+    /// Its access control list has changed, or an import has replaced its stat.
+    Attributes,
+}
+
+/// The result of a request that has waited.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EndedWait {
+    /// The line of the request.
+    pub zxid: Zxid,
+    pub session: SessionId,
+    pub result: String,
+}
+
+/// Appends the line of a transaction. The auditor has the zxid of the previous one.
+pub(super) fn write(auditor: &Auditor, zxid: Zxid, time: &str, txn: &Txn, out: &mut Vec<u8>) {
+    let summary = Summary::of(zxid, txn);
+    put(out, b"{\"zxid\":", &zxid);
+    if auditor.zxid.next() != zxid {
+        put(out, b",\"after\":", &auditor.zxid);
+    }
+    out.extend_from_slice(b",\"time\":\"");
+    out.extend_from_slice(time.as_bytes());
+    out.push(b'"');
+    write_client(auditor, &summary, out);
+    put(out, b",\"operation\":", summary.operation);
+    if let Some(intent) = summary.intent.filter(|intent| !intent.name.is_empty()) {
+        put(out, b",\"name\":", &intent.name);
+    }
+    write_paths(auditor, &summary, txn, out);
+    if let Some(version) = summary.version {
+        put(out, b",\"version\":", &version);
+    }
+    let reply = txn.origin.as_ref().map(|origin| &origin.reply);
+    put(out, b",\"result\":", reply.map_or("ok", summary::result));
+    if let Some(reason) = reply.and_then(summary::reason) {
+        let (first, _) = reason.split_at(reason.floor_char_boundary(TEXT_BYTES_MAX));
+        put(out, b",\"reason\":", first);
+    }
+    if !txn.completions.is_empty() {
+        let waits = txn.completions.iter().map(|completion| EndedWait {
+            zxid: completion.ticket.zxid(),
+            session: completion.session,
+            result: summary::result(&completion.reply).to_owned(),
+        });
+        put(out, b",\"waits\":", &waits.collect::<Vec<_>>());
+    }
+    out.extend_from_slice(b"}\n");
+}
+
+fn write_client(auditor: &Auditor, summary: &Summary<'_>, out: &mut Vec<u8>) {
+    if let Some(session) = summary.session {
+        put(out, b",\"session\":", &session);
+    }
+    let client = match summary.credential {
+        Some(credential) => Some((&credential.identity, &credential.address)),
+        None => (summary.session)
+            .and_then(|session| auditor.sessions.get(&session))
+            .map(|client| (&client.identity, &client.address)),
+    };
+    if let Some((identity, address)) = client {
+        put(out, b",\"identity\":", identity);
+        if let Some(address) = address {
+            put(out, b",\"address\":", address);
+        }
+    }
+    if let Some(hash) = summary.credential.and_then(|shown| shown.proof.hash()) {
+        put(out, b",\"credential\":", &hash);
+    }
+}
+
+fn write_paths(auditor: &Auditor, summary: &Summary<'_>, txn: &Txn, out: &mut Vec<u8>) {
+    let mut changes = summary::changes(&txn.effects);
+    if summary.is_plain {
+        let first = (changes.next(), changes.next());
+        if let (Some((path, _)), None) = first {
+            return put(out, b",\"paths\":", &[path]);
+        }
+    }
+    let mut paths: Vec<&str> = match summary.intent {
+        Some(intent) => intent.targets.iter().map(String::as_str).collect(),
+        None => Vec::from_iter(summary::targets(auditor, &txn.effects)),
+    };
+    let mut kinds = vec![None; paths.len()];
+    for (path, change) in summary::changes(&txn.effects) {
+        paths.push(path);
+        kinds.push(Some(change));
+    }
+    if !paths.is_empty() {
+        put(out, b",\"paths\":", &paths);
+    }
+    if kinds.last().is_some_and(Option::is_some) {
+        put(out, b",\"changes\":", &kinds);
+    }
+    if let Some(intent) = summary.intent.filter(|intent| intent.omitted > 0) {
+        put(out, b",\"omitted\":", &intent.omitted);
+    }
+}
+
+#[inline]
+fn put<T: Serialize + ?Sized>(out: &mut Vec<u8>, key: &[u8], value: &T) {
+    out.extend_from_slice(key);
+    let written = serde_json::to_writer(out, value);
+    assert!(written.is_ok(), "texts and numbers can be encoded");
+}
+
+/// Returns a time in UTC as in RFC 3339, with milliseconds. The order of these texts is that of the
+/// times.
+#[must_use]
+pub fn time_text(time: WallTime) -> String {
+    const END_OF_9999: u64 = 253_402_300_799_999;
+    const DAYS_OF_400_YEARS: u64 = 146_097;
+    let time = time.0.min(END_OF_9999);
+    let (mut days, millis) = (time / 86_400_000, time % 86_400_000);
+    let mut year = 1970 + days / DAYS_OF_400_YEARS * 400;
+    days %= DAYS_OF_400_YEARS;
+    let leap_day = |year: u64| {
+        u64::from(year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400)))
+    };
+    while days >= 365 + leap_day(year) {
+        days -= 365 + leap_day(year);
+        year += 1;
+    }
+    let mut month = 1;
+    for length in [31, 28 + leap_day(year), 31, 30, 31, 30, 31, 31, 30, 31, 30] {
+        if days < length {
+            break;
+        }
+        days -= length;
+        month += 1;
+    }
+    let (hour, minute, second) = (millis / 3_600_000, millis / 60_000 % 60, millis / 1000 % 60);
+    let (day, millis) = (days + 1, millis % 1000);
+    format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_follow_the_calendar() {
+        for (millis, text) in [
+            (0, "1970-01-01T00:00:00.000Z"),
+            (951_868_799_999, "2000-02-29T23:59:59.999Z"),
+            (1_798_135_200_007, "2026-12-24T18:00:00.007Z"),
+            (4_107_542_400_000, "2100-03-01T00:00:00.000Z"),
+            (u64::MAX, "9999-12-31T23:59:59.999Z"),
+        ] {
+            assert_eq!(time_text(WallTime(millis)), text);
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! The audit log: one line of JSON for each committed transaction (rule R57).
+//!
+//! A line depends only on the log, so all servers write the same bytes. It never contains a value,
+//! a payload, a secret or the message of a plugin.
+//!
+//! - `intent`: what the leader adds to a transaction whose effects do not show the request.
+//! - `summary`: the operation, the paths and the result of a transaction.
+//! - `line`: their encoding.
+
+pub(crate) mod intent;
+mod line;
+mod summary;
+
+use std::collections::BTreeMap;
+
+use folkmoot_proto::access::{CLIENT, Credential};
+use folkmoot_proto::batch::{Batch, Txn};
+use folkmoot_proto::codec::DecodeError;
+use folkmoot_proto::effect::Effect;
+use folkmoot_proto::entry::{Entry, EntryKind};
+use folkmoot_proto::{LogIndex, MapId, MountId, SessionId, Zxid};
+use serde::{Deserialize, Serialize};
+
+pub use self::line::{Change, EndedWait, Line, time_text};
+use crate::state::{State, View};
+
+/// Turns entries into lines. It is the part of the state that lines need, and serialisable, so that
+/// a file of lines can begin with it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Auditor {
+    /// The last entry that it has seen.
+    index: LogIndex,
+    /// The last transaction that it has seen.
+    #[serde(rename = "after")]
+    zxid: Zxid,
+    sessions: BTreeMap<SessionId, Client>,
+    /// The path of each mount.
+    mounts: BTreeMap<MountId, String>,
+    /// The group of each partition map, as `group:NAME`.
+    maps: BTreeMap<MapId, String>,
+}
+
+/// The client of an open session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Client {
+    identity: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    address: Option<String>,
+}
+
+impl Client {
+    fn of(credential: Option<&Credential>) -> Self {
+        Self {
+            identity: credential.map_or(CLIENT, |of| &of.identity).to_owned(),
+            address: credential.and_then(|of| of.address.clone()),
+        }
+    }
+}
+
+/// The reason why an entry has no lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadEntry {
+    #[error("entry {index} does not follow entry {after}")]
+    NotNext { index: LogIndex, after: LogIndex },
+    #[error("the entry cannot be decoded: {0}")]
+    Damaged(#[from] DecodeError),
+}
+
+impl Auditor {
+    /// Creates an auditor for the entries after those in a state. The default one begins with entry
+    /// 1.
+    #[must_use]
+    pub fn after(state: &State) -> Self {
+        let session = |id| (id, Client::of(state.credential(id)));
+        let mounts = state.mounts().into_iter();
+        let map = |id| Some((id, intent::group_target(&state.map(id)?.group)));
+        Self {
+            index: state.position().index,
+            zxid: state.zxid(),
+            sessions: state.sessions().into_iter().map(session).collect(),
+            mounts: mounts.map(|mount| (mount.id, mount.path.clone())).collect(),
+            maps: state.maps().into_iter().filter_map(map).collect(),
+        }
+    }
+
+    /// Returns the last entry that it has seen.
+    #[must_use]
+    pub const fn index(&self) -> LogIndex {
+        self.index
+    }
+
+    /// Returns the last transaction that it has seen.
+    #[must_use]
+    pub const fn zxid(&self) -> Zxid {
+        self.zxid
+    }
+
+    /// Takes the next committed entry, and appends the lines of its transactions after `written` to
+    /// `out`. Each ends with a line break, and decodes as a [`Line`].
+    ///
+    /// # Errors
+    ///
+    /// The entry is not the next one, or is damaged. Nothing changes then.
+    pub fn write(
+        &mut self,
+        entry: &Entry,
+        written: Zxid,
+        out: &mut Vec<u8>,
+    ) -> Result<(), BadEntry> {
+        let not_next = BadEntry::NotNext {
+            index: entry.index,
+            after: self.index,
+        };
+        if entry.index.0.checked_sub(1) != Some(self.index.0) {
+            return Err(not_next);
+        }
+        if entry.kind == EntryKind::Batch {
+            let batch = Batch::decode(&entry.payload)?;
+            if batch.base_zxid != self.zxid {
+                return Err(not_next);
+            }
+            let time = time_text(batch.wall_time);
+            for (zxid, txn) in (batch.first_zxid.0..).map(Zxid).zip(&batch.txns) {
+                self.add(zxid, txn);
+                if zxid > written {
+                    line::write(self, zxid, &time, txn, out);
+                }
+                self.remove(txn);
+                self.zxid = zxid;
+            }
+        }
+        self.index = entry.index;
+        Ok(())
+    }
+
+    /// Adds the sessions, mounts and maps that a transaction creates.
+    fn add(&mut self, zxid: Zxid, txn: &Txn) {
+        for effect in &txn.effects {
+            match effect {
+                Effect::OpenSession { .. } => {
+                    self.sessions.insert(SessionId(zxid.0), Client::of(None));
+                }
+                Effect::IdentifySession {
+                    session,
+                    credential,
+                } => _ = self.sessions.insert(*session, Client::of(Some(credential))),
+                Effect::PutMount { mount, path, .. } => {
+                    self.mounts.insert(*mount, path.clone());
+                }
+                Effect::CreateMap { record, .. } => {
+                    let group = intent::group_target(&record.group);
+                    self.maps.insert(MapId(zxid.0), group);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Removes those that it deletes, once its line has named them.
+    fn remove(&mut self, txn: &Txn) {
+        for effect in &txn.effects {
+            match effect {
+                Effect::CloseSession { session, .. } => _ = self.sessions.remove(session),
+                Effect::RemoveMount { mount } => _ = self.mounts.remove(mount),
+                Effect::RemoveMap { map } => _ = self.maps.remove(map),
+                _ => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! Rule R57: the lines of the audit log.
+
+use folkmoot_proto::access::{Credential, SET_ACCESS};
+use folkmoot_proto::batch::Batch;
+use folkmoot_proto::client::{
+    NodeKind, Operation, Query, RecordingPart, ServerFrame, TreeOperation,
+};
+use folkmoot_proto::codec::Compact;
+use folkmoot_proto::import::ADVANCE;
+use folkmoot_proto::intent::{Intent, TARGETS_MAX, TEXT_BYTES_MAX};
+use folkmoot_proto::session::KERNEL;
+use folkmoot_proto::{WallTime, Zxid};
+use serde_json::{Value, json};
+
+use super::clients::{
+    Client, create, create_ephemeral, invoke, invoke_with, join_at, local_read, of_member,
+};
+use super::cluster::{Cluster, Proposals, server};
+use crate::audit::{Auditor, BadEntry, Line, time_text};
+use crate::state::State;
+
+fn cluster() -> (Cluster, Client) {
+    let mut cluster = Cluster::new(3);
+    cluster.raise_feature_level();
+    let client = cluster.open(server(2));
+    (cluster, client)
+}
+
+fn text(cluster: &Cluster) -> String {
+    let (mut auditor, mut out) = (Auditor::default(), Vec::new());
+    for entry in &cluster.log {
+        auditor.write(entry, Zxid::ZERO, &mut out).unwrap();
+    }
+    String::from_utf8(out).unwrap()
+}
+
+fn lines(cluster: &Cluster) -> Vec<Line> {
+    let decode = |line| serde_json::from_str(line).unwrap();
+    text(cluster).lines().map(decode).collect()
+}
+
+/// Returns the last line, without the keys that all lines of a client have.
+fn last(cluster: &Cluster) -> Value {
+    let mut line: Value = serde_json::from_str(text(cluster).lines().last().unwrap()).unwrap();
+    for key in ["zxid", "time", "session", "identity"] {
+        line.as_object_mut().unwrap().remove(key).expect(key);
+    }
+    line
+}
+
+fn apply_document(cluster: &mut Cluster, client: &mut Client) {
+    let role = json!({"members": ["client"], "manage": ["*"]});
+    let set = json!({"expected": 0, "document": {"role": {"admin": role}}});
+    cluster.call_ok(
+        client,
+        invoke_with(KERNEL, SET_ACCESS, set.to_string().into()),
+    );
+}
+
+#[test]
+fn r57_a_plain_write_has_a_line_and_no_intent() {
+    let (mut cluster, mut client) = cluster();
+    let create = TreeOperation::create("/a\"", "secret", NodeKind::PERSISTENT);
+    cluster.call_ok(&mut client, create.into());
+    let batch = Batch::decode(&cluster.log.last().unwrap().payload).unwrap();
+    assert_eq!(batch.txns[0].effects.len(), 1);
+    let expected = format!(
+        r#"{{"zxid":{},"time":"{}","session":{},"identity":"client","operation":"create","paths":["/a\""],"result":"ok"}}"#,
+        batch.first_zxid,
+        time_text(batch.wall_time),
+        client.session
+    );
+    assert_eq!(text(&cluster).lines().last(), Some(&*expected));
+    assert_ne!(batch.wall_time, WallTime::ZERO);
+}
+
+#[test]
+fn r57_a_line_shows_the_request_even_if_its_effects_do_not() {
+    let (mut cluster, mut client) = cluster();
+    cluster.install_and_mount(&mut client, "lock", "/lock");
+    let multi = vec![
+        TreeOperation::create("/a", "secret", NodeKind::PERSISTENT),
+        TreeOperation::delete("/a", None),
+    ];
+    let cases = [
+        (
+            TreeOperation::set("/none", "secret", None).into(),
+            json!({"operation": "set", "paths": ["/none"], "result": "no-node"}),
+        ),
+        (
+            Operation::Multi(multi),
+            json!({"operation": "multi", "paths": ["/a", "/a"], "changes": ["create", "delete"],
+                "result": "ok"}),
+        ),
+        (
+            invoke_with("/lock", "acquire", b"secret".to_vec()),
+            json!({"operation": "call", "name": "acquire", "paths": ["/lock", "/lock/holder"],
+                "changes": [null, "create"], "result": "ok"}),
+        ),
+        (
+            invoke_with(KERNEL, SET_ACCESS, b"\"secret\"".to_vec()),
+            json!({"operation": "set-access", "paths": ["cluster:access"], "result": "rejected",
+                "reason": "invalid-document"}),
+        ),
+    ];
+    for (operation, expected) in cases {
+        let _ = cluster.call(&mut client, operation);
+        assert_eq!(last(&cluster), expected);
+    }
+    apply_document(&mut cluster, &mut client);
+    assert_eq!(last(&cluster)["version"], 1);
+    assert!(!text(&cluster).contains("secret"));
+}
+
+#[test]
+fn r57_a_denied_request_shows_who_has_tried_what() {
+    let (mut cluster, mut client) = cluster();
+    let role = json!({"members": ["client"], "manage": ["cluster:access"]});
+    let set = json!({"expected": 0, "document": {"role": {"admin": role}}});
+    cluster.call_ok(
+        &mut client,
+        invoke_with(KERNEL, SET_ACCESS, set.to_string().into()),
+    );
+    let delete = TreeOperation::delete("/pay/a", None);
+    for (request, operation) in [
+        (delete.clone().into(), "delete"),
+        (Operation::Multi(vec![delete]), "multi"),
+        (invoke("/pay/a", "acquire"), "call"),
+    ] {
+        let _ = cluster.call(&mut client, request);
+        let line = lines(&cluster).pop().unwrap();
+        assert_eq!(
+            (&*line.operation, &*line.result),
+            (operation, "access-denied")
+        );
+        assert_eq!(line.identity.as_deref(), Some("client"));
+        assert_eq!(line.paths, ["/pay/a"]);
+        assert!(line.reason.unwrap().contains("/pay/a"));
+    }
+}
+
+#[test]
+fn r57_an_intent_is_bounded() {
+    let (mut cluster, mut client) = cluster();
+    for (bytes, count, omitted) in [(TEXT_BYTES_MAX, TARGETS_MAX, 0), (2000, TARGETS_MAX + 1, 1)] {
+        let path = format!("/{}", "x".repeat(bytes - 1));
+        let multi = Operation::Multi(vec![TreeOperation::delete(&path, None); count]);
+        assert!(cluster.call(&mut client, multi).is_err());
+        let line = lines(&cluster).pop().unwrap();
+        assert_eq!((line.paths.len(), line.omitted), (TARGETS_MAX, omitted));
+        let kept = line.paths[0].trim_end_matches('…');
+        assert_eq!((kept.len(), line.paths[0] == path), (1024, omitted == 0));
+    }
+}
+
+/// An earlier release could not decode an intent.
+#[test]
+fn r57_a_refusal_below_the_feature_level_has_a_line_without_the_request() {
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
+    let _ = cluster.call(&mut client, create("/a/b"));
+    let expected = json!({"operation": "unknown", "result": "no-parent"});
+    assert_eq!(last(&cluster), expected);
+}
+
+/// Runs a history with transactions of the kernel, and a jump.
+fn history() -> (Cluster, Client) {
+    let (mut cluster, mut client) = cluster();
+    cluster.install_and_mount(&mut client, "lock", "/lock");
+    let advance = invoke_with(KERNEL, ADVANCE, Zxid(1 << 36).to_compact());
+    cluster.call_ok(&mut client, advance);
+    cluster.call_ok(&mut client, create_ephemeral("/e"));
+    cluster.call_ok(&mut client, of_member("g", "m", join_at("a:1", None)));
+    cluster.call_ok(&mut client, invoke("/lock", "acquire"));
+    let mut waiter = cluster.open_for(server(3), 60_000);
+    cluster.call_waiting(&mut waiter, invoke("/lock", "acquire"));
+    cluster.pass_ms(15_000);
+    (cluster, client)
+}
+
+#[test]
+fn r57_every_transaction_has_one_line_that_names_its_predecessor() {
+    let (cluster, client) = history();
+    let lines = lines(&cluster);
+    let mut previous = Zxid::ZERO;
+    for line in &lines {
+        assert_eq!(line.previous(), previous);
+        previous = line.zxid;
+    }
+    assert_eq!(previous, cluster.last_zxid());
+    let of = |operation| {
+        let found = lines.iter().rfind(|line| line.operation == operation);
+        found.unwrap_or_else(|| panic!("no {operation} in {lines:#?}"))
+    };
+    assert!(of(ADVANCE).after.is_some());
+    let expiry = of("expire-session");
+    assert_eq!(expiry.session, Some(client.session));
+    assert_eq!(expiry.identity.as_deref(), Some("client"));
+    assert!(expiry.paths.contains(&"/e".to_owned()));
+    assert_eq!(of("join").paths[0], "group:g");
+    let granted = lines.iter().rfind(|line| !line.waits.is_empty()).unwrap();
+    assert_eq!(
+        (&*granted.operation, &*granted.paths[0]),
+        ("event", "/lock")
+    );
+    assert_eq!(granted.waits[0].zxid, of("call").zxid);
+}
+
+/// A server that starts from a checkpoint or a snapshot writes the same lines as the others.
+#[test]
+fn r57_the_auditor_of_any_state_equals_the_one_that_has_seen_the_log() {
+    let (cluster, _) = history();
+    let mut state = State::new(cluster.log[0].payload.clone()).unwrap();
+    let (mut auditor, mut out) = (Auditor::default(), Vec::new());
+    for entry in &cluster.log {
+        assert_eq!(Auditor::after(&state), auditor);
+        state.apply_entry(entry).unwrap();
+        auditor.write(entry, cluster.last_zxid(), &mut out).unwrap();
+        let again = auditor.write(entry, Zxid::ZERO, &mut out);
+        assert_matches!(again, Err(BadEntry::NotNext { .. }));
+    }
+    assert!(out.is_empty());
+}
+
+#[test]
+fn r57_a_control_request_is_reported_to_its_server_once_it_is_committed() {
+    let (mut cluster, _) = cluster();
+    cluster.proposals = Proposals::Hold;
+    let intent = Intent::new("back-up", "", "cluster:backups");
+    let execution = &mut cluster.server(server(2)).execution;
+    let number = execution.announce(Credential::named("ops/ann"), intent);
+    cluster.run();
+    assert_eq!(cluster.server(server(2)).execution.take_announced(), [0; 0]);
+    cluster.commit_one();
+    cluster.run();
+    let announced = [1, 2].map(|id| cluster.server(server(id)).execution.take_announced());
+    assert_eq!(announced, [vec![], vec![number.unwrap()]]);
+    let line = lines(&cluster).pop().unwrap();
+    assert_eq!(line.operation, "back-up");
+    assert_eq!(line.identity.as_deref(), Some("ops/ann"));
+}
+
+#[test]
+fn r57_with_a_document_a_recording_begins_after_its_line() {
+    let (mut cluster, mut client) = cluster();
+    cluster.install_and_mount(&mut client, "lock", "/lock");
+    apply_document(&mut cluster, &mut client);
+    cluster.proposals = Proposals::Hold;
+    let part = RecordingPart {
+        mount: "/lock".to_owned(),
+        recording: 1,
+        from: 0,
+    };
+    cluster.tell(&client, local_read(1, Query::Recording(Box::new(part))));
+    cluster.pass_ms(100);
+    assert_eq!(cluster.frames(&client), []);
+    cluster.commit_one();
+    cluster.pass_ms(100);
+    let reply = cluster.next_frame(&client);
+    assert_matches!(reply, Some(ServerFrame::ReadReply { result: Ok(_), .. }));
+    let expected = json!({"operation": "record", "paths": ["/lock"], "result": "ok"});
+    assert_eq!(last(&cluster), expected);
+}
