@@ -316,6 +316,14 @@ mutations! {
     ReleaseBeforeLost = "R49",
     /// A plugin gets no event when a client writes to its nodes.
     WriteNotQueued = "R50",
+    /// The leader checks the rights of a write on the applied state, in place of the overlay.
+    RightsOfAppliedState = "R54",
+    /// Watches, listings and map watches continue after a document has removed their right.
+    RightsCheckedOnce = "R54",
+    /// The leader ends a cut session at once, although its client has a lease.
+    CloseCutAtOnce = "R54",
+    /// A client with the secret of a session can resume it under another identity.
+    ResumeAsAnother = "R54",
 }
 
 #[cfg(feature = "mutants")]

@@ -1,5 +1,6 @@
 //! The faults of a world and their times, drawn from the seed.
 
+use folkmoot_core::execution::ConnectionId;
 use folkmoot_proto::{ServerId, SessionId};
 
 use crate::dice::Dice;
@@ -54,6 +55,10 @@ pub(crate) enum Fault {
     StallClient(ClientId),
     /// An operator changes the servers.
     Operate,
+    /// An administrator changes the access document.
+    Administer,
+    /// A client gives up a connection.
+    CutWire(ConnectionId),
     /// An operator takes a backup.
     BackUp,
     /// The cluster is lost, and an operator restores the backup.

@@ -196,6 +196,19 @@ events! {
     /// A ZooKeeper client read a value after a `sync`.
     VisitorSynced => "linearizable reads of ZooKeeper clients",
     VisitorExpired => "expired sessions of ZooKeeper clients",
+    DocumentChanged => "access documents applied",
+    WriteDenied => "writes denied",
+    ReadDenied => "reads denied",
+    /// A watch was refused, or has lost its right.
+    WatchDenied => "watches denied",
+    MapDenied => "maps denied",
+    /// A ZooKeeper client received `NoAuth`.
+    VisitorDenied => "requests of ZooKeeper clients denied",
+    KeyReplaced => "revoked keys replaced",
+    ResumedWithNewKey => "sessions resumed with a new key",
+    CutSessionExpired => "cut sessions expired",
+    /// A client had the secret of another identity's session, or of one before a restore.
+    ResumeRefused => "foreign sessions refused",
     /// The wall clock of a server jumped.
     ClockJump => "wall clock jumps",
 }

@@ -34,6 +34,7 @@ const EXISTS: i32 = 3;
 const LIST: i32 = 8;
 const PING: i32 = 11;
 const NO_NODE: i64 = -101;
+const NO_AUTH: i64 = -102;
 const NODE_EXISTS: i64 = -110;
 
 /// The connections of visitors. Each direction keeps its order.
@@ -167,6 +168,10 @@ pub(crate) struct Visitor {
     /// The kind of the request whose reply is expected.
     asked: Option<i32>,
     register: Register,
+    /// The subject of its certificate.
+    subject: Option<String>,
+    /// A request was denied, and the next one waits for a turn.
+    pauses: bool,
 }
 
 impl Visitor {
@@ -190,7 +195,18 @@ impl Visitor {
             attempt: 0,
             asked: None,
             register: Register::new(seed, id),
+            subject: None,
+            pauses: false,
         }
+    }
+
+    /// Gives all visitors but the first a certificate. Returns the identity.
+    pub(crate) fn take_certificate(&mut self) -> String {
+        if self.id > 0 {
+            let subject = self.subject.insert(format!("CN=v{}", self.id));
+            self.register.identity = format!("zookeeper:{subject}");
+        }
+        self.register.identity.clone()
     }
 
     /// Returns whether the visitor relies on the lock. As Curator recommends, it does so only while
@@ -218,6 +234,7 @@ impl Visitor {
         if turn != self.turn {
             return;
         }
+        self.pauses = false;
         let tick = self.clock.tick(ctx.now);
         let silence = tick.millis_since(self.received_at);
         let is_lost = self.stream.is_some() && silence >= u64::from(TIMEOUT_MS) * 2 / 3;
@@ -271,7 +288,7 @@ impl Visitor {
             fifos: [Fifo::default(); 2],
         };
         ctx.roads.open.insert(stream, road);
-        ctx.send_to_gateway(stream, ToGateway::Connected(stream));
+        ctx.send_to_gateway(stream, ToGateway::Connected(stream, self.subject.clone()));
         self.stream = Some(stream);
         self.received.clear();
         self.received_at = tick;
@@ -382,6 +399,10 @@ impl Visitor {
         }
         let zxid = Zxid(zxid.cast_unsigned());
         self.register.check_watch(ctx, zxid)?;
+        if error == NO_AUTH {
+            ctx.seen.count(Event::VisitorDenied);
+            self.pauses = true;
+        }
         match xid {
             PING_ID => return Ok(()),
             REGISTER_ID => return self.register.answered(ctx, zxid, error, frame),
@@ -395,7 +416,7 @@ impl Visitor {
                 return Ok(());
             }
             // The node before its own no longer exists.
-            (Step::Wait, Some(EXISTS)) if error == NO_NODE => Step::Look,
+            (Step::Wait, Some(EXISTS)) if error == NO_NODE || error == NO_AUTH => Step::Look,
             (Step::Leave, Some(DELETE)) if error == 0 || error == NO_NODE => Step::Enter,
             (step, _) => step,
         };
@@ -437,7 +458,7 @@ impl Visitor {
 
     /// Sends the next request of the recipe, unless the visitor waits for a reply.
     fn go_on(&mut self, ctx: &mut Ctx, tick: Tick) {
-        if self.asked.is_some() || !self.is_connected {
+        if self.asked.is_some() || self.pauses || !self.is_connected {
             return;
         }
         match self.step {

@@ -3,8 +3,10 @@
 //! own.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use folkmoot_core::execution::{ConnectionId, StreamId};
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{ClientFrame, ControlReply, ServerFrame};
 use folkmoot_proto::{ConnEpoch, ServerId, SessionId};
 
@@ -38,6 +40,7 @@ pub(crate) enum Down {
 #[derive(Debug)]
 pub(crate) struct Wire {
     pub(crate) client: ClientId,
+    pub(crate) credential: Arc<Credential>,
     pub(crate) server: ServerId,
     pub(crate) life: u64,
     control: [Fifo; 2],
@@ -85,7 +88,7 @@ impl Wires {
     /// Connects a client to one process of a server.
     pub(crate) fn connect(
         &mut self,
-        client: ClientId,
+        (client, credential): (ClientId, Arc<Credential>),
         server: ServerId,
         life: u64,
     ) -> ConnectionId {
@@ -93,6 +96,7 @@ impl Wires {
         let connection = ConnectionId(self.connections);
         let wire = Wire {
             client,
+            credential,
             server,
             life,
             control: [Fifo::default(); 2],

@@ -1,5 +1,7 @@
 //! One world: a cluster, its clients and its faults, all from one seed.
 
+mod administrator;
+mod documents;
 mod faults;
 mod operator;
 mod restore;
@@ -23,6 +25,7 @@ use crate::dice::Dice;
 use crate::faults::{Fault, Schedule, ServerView};
 use crate::history::History;
 use crate::invariants::Checks;
+use crate::invariants::audit::Audit;
 use crate::invariants::grants::{Claim, Resource};
 use crate::network::{Network, Parcel};
 use crate::seen::{Event, Seen};
@@ -33,6 +36,7 @@ use crate::violation::{Checked, Violation, violation};
 use crate::visitor::{Roads, Visitor};
 use crate::wires::{Blocked, ClientId, Up, Wires};
 use crate::{Layers, Options};
+use administrator::Administrator;
 use operator::Operator;
 use restore::Backup;
 
@@ -54,6 +58,7 @@ pub(crate) struct World {
     visitors: Vec<Visitor>,
     schedule: Schedule,
     operator: Operator,
+    administrator: Option<Administrator>,
     bootstrap: Bytes,
     backup: Option<Backup>,
     end: Moment,
@@ -88,10 +93,19 @@ impl World {
         let operator = Operator::new(seed, voters);
         let ids = (1..=operator.servers()).map(ServerId);
         let whole = options.layers == Layers::Whole;
-        let clients = match whole {
-            true => dice.between(2, 4) as usize,
-            false => 0,
+        let has_documents = whole && Administrator::works_in(seed);
+        let (clients, visitors) = match whole {
+            true => (
+                dice.between(2, 4) as usize + usize::from(has_documents),
+                Dice::new(seed, "visitors").below(4) as usize,
+            ),
+            false => (0, 0),
         };
+        let clients = (0..clients).map(|id| Client::new(seed, ClientId(id)));
+        let mut clients: Vec<_> = clients.collect();
+        let mut visitors: Vec<_> = (0..visitors).map(|id| Visitor::new(seed, id)).collect();
+        let mut checks = Checks::new(first_servers(&bootstrap), whole);
+        checks.audit = has_documents.then(Audit::default);
         let end = Moment::START.plus_millis(options.seconds * 1000);
         let heal_at = Moment(end.0 / 4 * 3);
         Self {
@@ -106,7 +120,7 @@ impl World {
                 ambushes: Ambushes::new(seed),
                 seen: Seen::default(),
                 trace: Trace::new(options.verbose),
-                checks: Checks::new(first_servers(&bootstrap), whole),
+                checks,
                 history: History::new(REGISTERS + 1),
                 claims_changed: false,
                 secrets: BTreeMap::new(),
@@ -118,16 +132,12 @@ impl World {
                     server
                 })
                 .collect(),
-            clients: (0..clients)
-                .map(|id| Client::new(seed, ClientId(id)))
-                .collect(),
-            visitors: match whole {
-                true => (0..Dice::new(seed, "visitors").below(4) as usize)
-                    .map(|id| Visitor::new(seed, id))
-                    .collect(),
-                false => Vec::new(),
-            },
-            schedule: Schedule::new(seed, clients),
+            administrator: has_documents
+                .then(|| Administrator::new(seed, &mut clients, &mut visitors)),
+            schedule: Schedule::new(seed, clients.len()),
+            settled_at: vec![Moment::START; clients.len()],
+            clients,
+            visitors,
             operator,
             bootstrap,
             backup: None,
@@ -137,7 +147,6 @@ impl World {
             wiped: false,
             unadmitted: (1..=voters).map(ServerId).collect(),
             healed_at: None,
-            settled_at: vec![Moment::START; clients],
             orphans: BTreeSet::new(),
             overdue: Vec::new(),
             quiet_since: Zxid(0),
@@ -157,6 +166,7 @@ impl World {
         {
             self.ctx.queue.push(at, Happening::Fault(Fault::BackUp));
         }
+        self.administer()?;
         for client in &mut self.clients {
             client.begin(&mut self.ctx);
         }
@@ -367,6 +377,7 @@ impl World {
             return;
         };
         let (server, life, client) = (wire.server, wire.life, wire.client.0);
+        let credential = wire.credential.clone();
         self.ctx
             .trace
             .note(self.ctx.now, "up", [client as u64, server.0], || {
@@ -375,7 +386,7 @@ impl World {
         let event = match up {
             Up::Frame(stream, frame) => ClientEvent::Frame {
                 connection,
-                credential: folkmoot_proto::access::Credential::client(),
+                credential,
                 stream,
                 frame,
             },
@@ -479,7 +490,11 @@ impl World {
                 "entries up to {healed_at} were committed when the faults ended, {committed} now"
             ));
         }
+        let administrator = self.administrator.as_ref();
+        let is_served =
+            |client: &Client| !administrator.is_some_and(|of| of.has_cast_out(client.credential()));
         let settled = self.clients.iter().zip(&self.settled_at);
+        let settled = settled.filter(|(client, _)| is_served(client));
         let mut late = settled.filter(|(_, at)| at.plus_millis(ANSWER_MS) < self.end);
         if let Some(unsettled) = late.find_map(|(client, _)| client.unsettled()) {
             return stuck(unsettled);

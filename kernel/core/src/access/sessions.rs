@@ -13,6 +13,7 @@ use folkmoot_proto::group::{GROUPS, member_of_live_path};
 
 use super::identity_of;
 use super::writes::is_result;
+use crate::mutation::{self, Mutation};
 use crate::state::{Key, PathKey, View, is_within};
 
 /// The reason why a client gets no session.
@@ -35,7 +36,7 @@ pub(crate) fn admit(
     let Some(session) = session else {
         return Ok(());
     };
-    if !is_same_client(view, session, credential) {
+    if !is_same_client(view, session, credential) && !mutation::is_on(Mutation::ResumeAsAnother) {
         return Err(NoSession::Foreign);
     }
     let cut = access.and_then(|access| cut_by(view, access, session, Some(credential)));

@@ -15,8 +15,10 @@ use super::bounds::Bounds;
 use super::groups::json;
 use super::policies::memo_of;
 use super::revocations::{check_level, let_expire, of_session, rejected};
+use super::sessions::end_session;
 use super::{KERNEL_MOUNT, TransactionBuilder};
 use crate::access::{cut, identity_of, may_own, rights_of};
+use crate::mutation::{self, Mutation};
 use crate::state::{LEVEL_OF_ACCESS, View, Wait};
 
 /// Executes the kernel's operation `set-access`.
@@ -33,6 +35,13 @@ pub(crate) fn set(
     end_inquiries(draft, &access)?;
     let access = Arc::new(access);
     draft.effect(Effect::SetAccess { access })?;
+    if mutation::is_on(Mutation::CloseCutAtOnce) {
+        let mut sessions = draft.view().sessions();
+        sessions.retain(|session| cut(draft.view(), *session).is_some());
+        for session in sessions {
+            end_session(draft, session, true)?;
+        }
+    }
     Ok(Outcome::Invoked(json(&Applied { version })))
 }
 

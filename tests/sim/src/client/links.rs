@@ -1,8 +1,11 @@
 //! The connections of a client. Its sessions share one. A session that its server does not serve
 //! moves to another connection, as in the client library's connector.
 
+use std::sync::Arc;
+
 use folkmoot_client_core::Heartbeats;
 use folkmoot_core::execution::ConnectionId;
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::{ServerId, Tick};
 
 use super::Reach;
@@ -40,7 +43,8 @@ impl Links {
         &mut self,
         ctx: &mut Ctx,
         dice: &mut Dice,
-        (client, avoid): (ClientId, Option<ConnectionId>),
+        client: (ClientId, Arc<Credential>),
+        avoid: Option<ConnectionId>,
         reach: &Reach,
     ) -> Option<ConnectionId> {
         if self.current.is_some() && self.current != avoid {

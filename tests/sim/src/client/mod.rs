@@ -3,6 +3,7 @@
 //! everything that they report to the program.
 
 mod grants;
+pub(crate) mod identity;
 mod links;
 mod receive;
 mod session;
@@ -15,6 +16,7 @@ use std::collections::VecDeque;
 use folkmoot_core::execution::ConnectionId;
 use folkmoot_proto::{SessionId, SessionSecret};
 
+use self::identity::Identity;
 use self::links::Links;
 use self::session::Session;
 use self::worker::Worker;
@@ -37,6 +39,7 @@ pub(crate) struct Client {
     id: ClientId,
     dice: Dice,
     clock: Clock,
+    identity: Identity,
     links: Links,
     sessions: Vec<Session>,
     paused: bool,
@@ -55,6 +58,7 @@ impl Client {
         let mut client = Self {
             id,
             clock: Clock::new(&mut dice, Moment::START),
+            identity: Identity::default(),
             links: Links::default(),
             sessions: Vec::new(),
             paused: false,
@@ -132,6 +136,7 @@ impl Client {
         if turn != self.turn || self.paused {
             return Ok(());
         }
+        self.tend_identity(ctx);
         self.tend_links(ctx, reach);
         for place in 0..self.sessions.len() {
             let tick = self.clock.tick(ctx.now);
@@ -172,8 +177,11 @@ impl Client {
             if session.attachment.is_some() || session.core.is_over() || !self.dice.chance(700) {
                 continue;
             }
-            let who = (self.id, session.avoid);
-            if let Some(connection) = self.links.connect(ctx, &mut self.dice, who, reach) {
+            let who = (self.id, self.identity.credential.clone());
+            if let Some(connection) =
+                self.links
+                    .connect(ctx, &mut self.dice, who, session.avoid, reach)
+            {
                 let stream = ctx.wires.open_stream(connection);
                 let tick = self.clock.tick(ctx.now);
                 session.connected(tick, (connection, stream), reach.len());

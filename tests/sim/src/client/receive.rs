@@ -3,8 +3,10 @@
 
 use folkmoot_client_core::{Answer, MapEvent, Output, ReadAnswer, WatchError, WatchEvent};
 use folkmoot_core::execution::ConnectionId;
+use folkmoot_proto::access::Right;
 use folkmoot_proto::client::{
-    ControlReply, Guard, NotAdmitted, Operation, ReadOutcome, ReadRefusal, ServerFrame, WatchEnd,
+    ControlReply, Guard, NotAdmitted, Operation, Query, ReadOutcome, ReadRefusal, ServerFrame,
+    WatchEnd,
 };
 use folkmoot_proto::frame::to_bytes;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
@@ -123,13 +125,21 @@ impl Client {
                 Output::NoResponse { id, .. } => {
                     session.asked.remove(&id);
                 }
-                Output::ReadAnswer(answer) => session.read_answered(ctx, answer)?,
+                Output::ReadAnswer(answer) => {
+                    session.read_answered(ctx, &self.identity.credential.identity, answer)?
+                }
                 Output::ReadUnanswered { id, .. } => {
                     session.reads.remove(&id);
                 }
                 Output::Watch(id, news) => session.watch_received(ctx, id, news)?,
                 Output::Map(map, MapEvent::Through(zxid)) if map.group == GROUP => {
                     self.map_received(ctx, place, zxid)?;
+                }
+                Output::Map(map, MapEvent::Refused { .. })
+                    if ctx.checks.oracle.documents.version() > 0 =>
+                {
+                    session.map_denied(&map.group);
+                    ctx.claims_changed = true;
                 }
                 Output::Map(map, MapEvent::Refused { reason }) => {
                     let facts = format!("cannot watch the map of {}: {reason}", map.group);
@@ -366,7 +376,7 @@ impl Session {
         Ok(())
     }
 
-    fn read_answered(&mut self, ctx: &mut Ctx, answer: ReadAnswer) -> Checked {
+    fn read_answered(&mut self, ctx: &mut Ctx, identity: &str, answer: ReadAnswer) -> Checked {
         let ReadAnswer { id, zxid, result } = answer;
         self.read_after.remove(&id);
         let Some(read) = self.reads.remove(&id) else {
@@ -374,6 +384,13 @@ impl Session {
             return Err(Violation::new("reads", facts));
         };
         if let Err(ReadRefusal::TooManyViews | ReadRefusal::TooManyReads) = result {
+            return Ok(());
+        }
+        // The check of frames covers the results that depend on rights.
+        let rules = ctx.checks.oracle.documents.at(zxid);
+        let is_hidden = |path| !rules.permits(identity, Right::Read, path);
+        if matches!(&read.query, Query::Get { path } | Query::Exists { path } | Query::Children { path, .. } if is_hidden(path))
+        {
             return Ok(());
         }
         ctx.checks.read(&read.query, (read.floor, zxid), &result)?;

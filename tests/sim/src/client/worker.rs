@@ -66,6 +66,8 @@ pub(crate) struct Worker {
     reporting: bool,
     /// Reports that were sent, to be repeated when their moves have ended (rule R36).
     pub(crate) sent_reports: Vec<PartitionReport>,
+    /// A map was denied, and must be requested again.
+    lacks_map: bool,
     /// The member does not release partitions on request.
     stubborn: bool,
 }
@@ -91,6 +93,7 @@ impl Worker {
             tokens: BTreeMap::new(),
             reporting: false,
             sent_reports: Vec::new(),
+            lacks_map: false,
             stubborn: dice.chance(150),
         }
     }
@@ -235,6 +238,23 @@ pub(crate) fn fence((partition, token): (PartitionId, Zxid)) -> Guard {
     }
 }
 
+impl Session {
+    /// Handles the loss of the right to read a map. The library has then ended the ownership, so a
+    /// member closes its session, like a program that fails.
+    pub(super) fn map_denied(&mut self, group: &str) {
+        let Some(worker) = &mut self.worker else {
+            return;
+        };
+        worker.lacks_map = true;
+        if group == GROUP {
+            worker.map_position = None;
+            if worker.owning.is_some() && !self.closing {
+                self.ask(Operation::CloseSession, Vec::new(), Purpose::Plain);
+            }
+        }
+    }
+}
+
 impl Client {
     /// Lets members join the group, do their work and report it.
     pub(super) fn tend_workers(&mut self, ctx: &mut Ctx) {
@@ -246,6 +266,10 @@ impl Client {
             let Some(worker) = &mut session.worker else {
                 continue;
             };
+            if worker.lacks_map && (self.quiet || self.dice.chance(200)) {
+                worker.lacks_map = false;
+                worker.follow_maps(&mut session.core);
+            }
             if worker.owning.is_none() {
                 if !worker.joining && self.dice.chance(500) {
                     worker.joining = true;

@@ -112,7 +112,7 @@ impl Barriers {
     fn enter(&mut self, step: &Step) -> Result<Vec<Event>, &'static str> {
         let mut entered: BTreeMap<&str, Vec<&Call>> = BTreeMap::new();
         for (call, reply) in step.replied().filter(|(call, _)| call.operation == "enter") {
-            if reply["token"] != call.zxid.0 {
+            if !reply.is_null() && reply["token"] != call.zxid.0 {
                 return Err("the token is not that of the participant");
             }
             entered.entry(call.name()).or_default().push(call);

@@ -8,6 +8,7 @@ use folkmoot_proto::batch::Txn;
 use folkmoot_proto::client::{Operation, Request};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
+use folkmoot_proto::session::Revocations;
 use folkmoot_proto::{LogTime, SessionId, Zxid};
 use serde_json::Value;
 
@@ -45,7 +46,8 @@ pub(crate) struct Step {
     pub(crate) now: LogTime,
     /// The call that the transaction executes, unless the kernel refused it or the recipe faulted.
     pub(crate) called: Option<(Call, Answer)>,
-    /// The calls that have waited and get their reply, in the order of their arrival.
+    /// The calls that have waited and get their reply, in the order of their arrival. A reply is null
+    /// if the kernel withholds it, because the caller has lost its right (rule R54).
     pub(crate) served: Vec<(Call, Value)>,
 }
 
@@ -88,11 +90,15 @@ impl Calls {
     ) -> Step {
         let mut served = Vec::new();
         for completion in &txn.completions {
-            if let Ok(Outcome::Invoked(reply)) = &completion.reply
-                && let Some(call) = self.waiting.get(&Zxid(completion.ticket.0))
-            {
-                served.push((call.clone(), json(reply)));
-            }
+            let reply = match &completion.reply {
+                Ok(Outcome::Invoked(reply)) => json(reply),
+                Err(refusal) if refusal.is_access_denied() && dooms(txn, completion.session) => {
+                    Value::Null
+                }
+                _ => continue,
+            };
+            let call = self.waiting.get(&Zxid(completion.ticket.0));
+            served.extend(call.map(|call| (call.clone(), reply)));
         }
         served.sort_by_key(|(call, _)| call.zxid);
         for effect in &txn.effects {
@@ -140,6 +146,14 @@ pub(crate) fn call_of(recipe: Known, request: &Request) -> Option<(&str, Value)>
         } if mount == recipe.mount() => Some((operation, serde_json::from_slice(payload).ok()?)),
         _ => None,
     }
+}
+
+/// Returns whether a transaction lets a session expire, as it does after withholding a success.
+fn dooms(txn: &Txn, session: SessionId) -> bool {
+    txn.effects.iter().any(|effect| {
+        matches!(effect, Effect::CreateNode { path, .. } | Effect::SetNode { path, .. }
+            if *path == Revocations::path(session))
+    })
 }
 
 fn answer(reply: &Reply) -> Option<Answer> {

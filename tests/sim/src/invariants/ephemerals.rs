@@ -13,7 +13,7 @@ pub(crate) fn check(oracle: &Oracle, zxid: Zxid, txn: &Txn) -> Checked {
         let Effect::CloseSession { session, .. } = effect else {
             continue;
         };
-        if let Some(path) = oracle.tree.owned_by(*session) {
+        if let Some(path) = oracle.tree.owned_by(*session).next() {
             return Err(violation!(
                 "ephemerals",
                 "zxid {zxid} closes session {session}, but its node {path} remains"

@@ -1,6 +1,8 @@
 //! The invariants that must hold at every step, one file for each. They observe the servers and
 //! clients of a world from outside.
 
+pub(crate) mod access;
+pub(crate) mod audit;
 pub(crate) mod barriers;
 mod calls;
 mod chain;
@@ -34,9 +36,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_client_core::FullMap;
 use folkmoot_core::consensus::PersistId;
+use folkmoot_core::execution::StreamId;
 use folkmoot_core::log::LogRecord;
 use folkmoot_proto::batch::{Batch, Txn};
-use folkmoot_proto::client::{Change, Query, ReadOutcome, ReadRefusal, Request, SnapshotNode};
+use folkmoot_proto::client::{
+    Change, Query, ReadOutcome, ReadRefusal, Request, ServerFrame, SnapshotNode,
+};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::partition::PartitionId;
@@ -72,6 +77,9 @@ pub(crate) struct Checks {
     state_hash: state_hash::StateHash,
     pub(crate) real_time: real_time::RealTime,
     pub(crate) oracle: Oracle,
+    pub(crate) streams: access::frames::Streams,
+    /// Only in worlds with access documents, because it takes time.
+    pub(crate) audit: Option<audit::Audit>,
     barriers: barriers::Barriers,
     latches: latches::Latches,
     rate_limits: rate_limits::RateLimits,
@@ -100,6 +108,8 @@ impl Checks {
             state_hash: state_hash::StateHash::default(),
             real_time: real_time::RealTime::default(),
             oracle,
+            streams: access::frames::Streams::default(),
+            audit: None,
             barriers: barriers::Barriers::default(),
             latches: latches::Latches::default(),
             rate_limits: rate_limits::RateLimits::default(),
@@ -120,6 +130,7 @@ impl Checks {
         Self {
             committed: self.committed.restored(),
             oracle,
+            audit: self.audit.map(|_| audit::Audit::default()),
             barriers: self.barriers,
             latches: self.latches,
             rate_limits: self.rate_limits,
@@ -244,6 +255,9 @@ impl Checks {
             if self.servers.committed().feature_level() > level {
                 self.events.push(Event::LevelRaised);
             }
+            if let Some(audit) = &mut self.audit {
+                audit.committed(entry);
+            }
             if self.decodes_batches && entry.kind == EntryKind::Batch {
                 self.learn(entry)?;
             }
@@ -270,10 +284,15 @@ impl Checks {
         // These change nothing.
         txn.effects
             .retain(|effect| !matches!(effect, Effect::Intent { .. } | Effect::Announce { .. }));
+        if let Some(audit) = &mut self.audit {
+            audit.logged(&self.oracle, zxid, &txn);
+        }
         exactly_once::logged(&self.oracle, zxid, &txn)?;
         waits::logged(&self.oracle, zxid, &txn)?;
         let origin = txn.origin.as_ref();
         let request = origin.and_then(|from| self.requests.get(&(from.session, from.request)));
+        self.events
+            .extend(access::writes::check(&self.oracle, zxid, &txn, request)?);
         if let Some(request) = request {
             truthful::check(&self.oracle, zxid, &txn, request)?;
             plugins::check(&self.oracle, zxid, &txn, request)?;
@@ -380,6 +399,18 @@ impl Checks {
     /// Records a request when a client first sends it.
     pub(crate) fn asked(&mut self, session: SessionId, request: &Request) {
         self.requests.insert((session, request.id), request.clone());
+    }
+
+    /// Checks a frame that a server sends after it has applied everything up to `applied`.
+    pub(crate) fn frame_sent(
+        &mut self,
+        stream: (ServerId, StreamId),
+        applied: Zxid,
+        frame: &ServerFrame,
+    ) -> Checked {
+        let event = self.streams.sent(&self.oracle, stream, applied, frame)?;
+        self.events.extend(event);
+        Ok(())
     }
 
     /// Checks a reply that a client has received.

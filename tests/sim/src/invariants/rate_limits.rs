@@ -58,7 +58,7 @@ impl RateLimits {
                 return wrong("more permits are taken than there are", &self.buckets);
             };
             self.buckets.insert(name.to_owned(), (left, step.now));
-            if reply["left"] != left / PER_MS {
+            if !reply.is_null() && reply["left"] != left / PER_MS {
                 return wrong(
                     "the number of permits that are left is wrong",
                     &self.buckets,

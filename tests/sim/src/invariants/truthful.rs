@@ -2,14 +2,14 @@
 //! matches the effects, a refusal names the real obstacle and has no effects, and a request with
 //! guards takes effect only while they hold.
 
-use folkmoot_proto::Zxid;
 use folkmoot_proto::batch::Txn;
 use folkmoot_proto::client::{Guard, NodeKind, Operation, Request, TreeOperation};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::partition::partition_of_owner_path;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply, TreeOutcome};
+use folkmoot_proto::{SessionId, Zxid};
 
-use super::maps;
+use super::{access, maps};
 use crate::client::worker::GROUP;
 use crate::oracle::Oracle;
 use crate::violation::{Checked, violation};
@@ -29,7 +29,7 @@ pub(crate) fn check(oracle: &Oracle, zxid: Zxid, txn: &Txn, request: &Request) -
         return wrong(zxid, request, reply, &format!("{guard:?} does not hold"));
     }
     let true_refusal = match reply {
-        Err(refusal) => refused(oracle, refusal),
+        Err(refusal) => refused(oracle, origin.session, refusal),
         Ok(_) => true,
     };
     if !true_refusal {
@@ -69,7 +69,7 @@ fn wrong(zxid: Zxid, request: &Request, reply: &Reply, what: &str) -> Checked {
     ))
 }
 
-fn refused(oracle: &Oracle, refusal: &Refusal) -> bool {
+fn refused(oracle: &Oracle, session: SessionId, refusal: &Refusal) -> bool {
     let tree = &oracle.tree;
     match refusal {
         Refusal::NoNode { path } => tree.now(path).is_none(),
@@ -87,7 +87,9 @@ fn refused(oracle: &Oracle, refusal: &Refusal) -> bool {
             current,
         } => {
             let czxid = self::current(oracle, path);
-            czxid == *current && czxid != Some(*token)
+            let identity = &oracle.credential(session).identity;
+            let is_shown = access::may_read(oracle.documents.now(), identity, path);
+            czxid.filter(|_| is_shown) == *current && czxid != Some(*token)
         }
         Refusal::EphemeralParent { path } => {
             tree.now(path).is_some_and(|node| node.owner.is_some())

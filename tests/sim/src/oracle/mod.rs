@@ -2,11 +2,14 @@
 //! at every zxid, sessions and their replies, waits, and the changes of each transaction. Servers
 //! and clients are compared with it.
 
+pub(crate) mod access;
 pub(crate) mod maps;
 pub(crate) mod tree;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use folkmoot_proto::access::{CLIENT, Credential};
 use folkmoot_proto::batch::{Batch, Txn};
 use folkmoot_proto::client::ChangeKind;
 use folkmoot_proto::effect::Effect;
@@ -31,6 +34,9 @@ pub(crate) struct Changed {
 #[derive(Clone, Debug)]
 pub(crate) struct SessionLife {
     pub(crate) secret: SecretHash,
+    pub(crate) timeout_ms: u32,
+    /// None until it is attached at feature level 2.
+    pub(crate) credential: Option<Credential>,
     pub(crate) epoch: ConnEpoch,
     pub(crate) last_id: RequestId,
     pub(crate) replies: BTreeMap<RequestId, (Zxid, Reply)>,
@@ -52,11 +58,16 @@ pub(crate) struct WaitLife {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Oracle {
     pub(crate) zxid: Zxid,
+    /// The term of the last transaction.
+    pub(crate) term: Term,
     pub(crate) log_time: LogTime,
     pub(crate) tree: Tree,
     pub(crate) sessions: BTreeMap<SessionId, SessionLife>,
     pub(crate) waits: BTreeMap<Ticket, WaitLife>,
+    /// The paths of the mounts.
+    pub(crate) mounts: BTreeMap<MountId, String>,
     pub(crate) maps: maps::Maps,
+    pub(crate) documents: access::Documents,
     /// The changes of nodes, by transaction.
     changes: BTreeMap<Zxid, Vec<Changed>>,
 }
@@ -95,6 +106,13 @@ impl Oracle {
             .map(|(zxid, changes)| (*zxid, changes.as_slice()))
     }
 
+    /// Returns the credential by which the rights of a session are decided.
+    pub(crate) fn credential(&self, session: SessionId) -> Cow<'_, Credential> {
+        let life = self.sessions.get(&session);
+        let named = life.and_then(|life| life.credential.as_ref());
+        named.map_or_else(|| Cow::Owned(Credential::named(CLIENT)), Cow::Borrowed)
+    }
+
     /// Moves the clock to a batch's time.
     pub(crate) fn begin_batch(&mut self, batch: &Batch) {
         self.log_time = batch.log_time;
@@ -103,7 +121,7 @@ impl Oracle {
     /// Applies a transaction. Effects are strict (rule R6), so that their preconditions are checked
     /// here.
     pub(crate) fn apply(&mut self, place: Place, txn: &Txn) -> Checked {
-        self.zxid = place.zxid;
+        (self.zxid, self.term) = (place.zxid, place.term);
         let mut changes = Vec::new();
         for effect in &txn.effects {
             self.effect(place, effect, &mut changes)
@@ -158,8 +176,20 @@ impl Oracle {
                 self.delete(place.zxid, path)?;
                 changes.push(changed(path, ChangeKind::Deleted, &[], 0));
             }
-            Effect::OpenSession { secret, .. } => {
-                self.open_session(place.zxid, *secret)?;
+            Effect::OpenSession {
+                secret, timeout_ms, ..
+            } => {
+                self.open_session(place.zxid, *secret, *timeout_ms)?;
+            }
+            Effect::IdentifySession {
+                session,
+                credential,
+            } => {
+                self.open_mut(*session)?.credential = Some((**credential).clone());
+            }
+            Effect::SetAccess { access } => self.documents.set(place.zxid, access.document())?,
+            Effect::PutMount { mount, path, .. } => {
+                self.mounts.insert(*mount, path.clone());
             }
             Effect::AttachSession { session, epoch, .. } => {
                 let life = self.open_mut(*session)?;
@@ -259,7 +289,12 @@ impl Oracle {
         Ok(())
     }
 
-    fn open_session(&mut self, zxid: Zxid, secret: SecretHash) -> Result<(), String> {
+    fn open_session(
+        &mut self,
+        zxid: Zxid,
+        secret: SecretHash,
+        timeout_ms: u32,
+    ) -> Result<(), String> {
         let twin = self
             .sessions
             .iter()
@@ -269,6 +304,8 @@ impl Oracle {
         }
         let life = SessionLife {
             secret,
+            timeout_ms,
+            credential: None,
             epoch: ConnEpoch(1),
             last_id: RequestId::ZERO,
             replies: BTreeMap::new(),

@@ -63,9 +63,9 @@ impl Tree {
         self.below(path).any(|(_, path)| self.now(path).is_some())
     }
 
-    /// Returns a path that `session` owns now, if there is one.
-    pub(crate) fn owned_by(&self, session: SessionId) -> Option<&str> {
-        let owned = self.paths.iter().find(|(_, spans)| {
+    /// Returns the paths that `session` owns now.
+    pub(crate) fn owned_by(&self, session: SessionId) -> impl Iterator<Item = &str> {
+        let owned = self.paths.iter().filter(move |(_, spans)| {
             let node = spans.last().and_then(|span| span.node.as_ref());
             node.is_some_and(|node| node.owner == Some(session))
         });

@@ -36,13 +36,19 @@ impl Server {
         let Some(engine) = &mut process.engine else {
             return Ok(());
         };
+        if let Some((audit, real)) = ctx.checks.audit.as_mut().zip(engine.real()) {
+            audit.continues(self.id, real.execution.state());
+        }
         let turn = engine.turn(self.clock.now(ctx.now), &mut process.inbox);
-        let due = engine.poll_timeout();
+        let (due, applied) = (engine.poll_timeout(), engine.applied().zxid);
         let (actions, progress) = turn.map_err(|reason| {
             let facts = format!("server {}: {reason}", self.id);
             Violation::new("state_machine_safety", facts)
         })?;
         for action in actions {
+            if let ExecutionAction::ToStream { stream, frame } = &action {
+                ctx.checks.frame_sent((self.id, *stream), applied, frame)?;
+            }
             self.execution_action(ctx, action)?;
         }
         self.executed(ctx)?;
@@ -65,7 +71,12 @@ impl Server {
         };
         let real = process.engine.as_mut().and_then(Engine::real);
         match (input, real) {
-            (ToExecution::Input(input), _) => process.inbox.push_back(input),
+            (ToExecution::Input(input), _) => {
+                if let ExecutionInput::Client(event) = &input {
+                    ctx.checks.streams.received(self.id, event);
+                }
+                process.inbox.push_back(input);
+            }
             (ToExecution::Compiled { digest }, Some(real)) => {
                 real.runtime.compiled(digest);
                 let input = ExecutionInput::ComponentReady(digest);
@@ -207,6 +218,9 @@ impl Server {
         ctx.checks.applied(self.id, applied)?;
         if let Some(real) = engine.real() {
             real.count(&mut ctx.seen);
+            if let Some(audit) = &mut ctx.checks.audit {
+                audit.applied(self.id, real.execution.state())?;
+            }
             if let Some(difference) = real.runtime.difference.take() {
                 return Err(Violation::new("warm_as_fresh", difference));
             }

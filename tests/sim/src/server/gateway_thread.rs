@@ -19,7 +19,8 @@ pub(crate) const GATEWAY: ListenerId = ListenerId(1);
 pub(crate) enum ToGateway {
     /// From execution, in its order.
     Execution(ExecutionAction),
-    Connected(StreamId),
+    /// With the subject of the client's certificate, if it has one.
+    Connected(StreamId, Option<String>),
     /// A frame of a client.
     Received(StreamId, Vec<u8>),
     Disconnected(StreamId),
@@ -53,8 +54,8 @@ impl Server {
         for input in process.to_gateway.drain(..) {
             match input {
                 ToGateway::Execution(action) => gateway.handle_execution(now, action),
-                ToGateway::Connected(stream) => {
-                    gateway.connected(now, stream, (Ipv4Addr::LOCALHOST, 1).into(), None);
+                ToGateway::Connected(stream, subject) => {
+                    gateway.connected(now, stream, (Ipv4Addr::LOCALHOST, 1).into(), subject);
                 }
                 ToGateway::Received(stream, frame) => {
                     let mut password = [0; 16];
@@ -81,8 +82,11 @@ impl Server {
                 Action::Close { client } => ctx.send_to_visitor(client, None),
                 // Nothing waits to be sent.
                 Action::Silence { .. } | Action::Keeps { .. } => {}
-                // Worlds fill disks, but their clients stay within all other limits.
-                Action::Refused { limit: "disk", .. } => {}
+                // Worlds fill disks and remove rights, but their clients stay within all other limits.
+                Action::Refused {
+                    limit: "disk" | "access",
+                    ..
+                } => {}
                 Action::Refused { reason, .. } => panic!("a client has met a limit: {reason}"),
                 Action::NotAuthenticated { .. } => panic!("simulated clients do not use SASL"),
                 Action::Event(event) => {

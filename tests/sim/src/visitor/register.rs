@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 
 use folkmoot_proto::Zxid;
+use folkmoot_proto::access::ZOOKEEPER;
 
 use super::{CREATE, NODE_EXISTS, new_node, number, text};
 use crate::client::REGISTERS;
@@ -58,6 +59,7 @@ enum Asked {
 #[derive(Debug)]
 pub(super) struct Register {
     dice: Dice,
+    pub(super) identity: String,
     /// The last value that the visitor has sent. Its upper half distinguishes the visitors.
     value: u64,
     exists: bool,
@@ -71,6 +73,7 @@ impl Register {
     pub(super) fn new(seed: u64, visitor: usize) -> Self {
         Self {
             dice: Dice::new(seed, &format!("register of visitor {visitor}")),
+            identity: ZOOKEEPER.to_owned(),
             value: (visitor as u64) << 32,
             exists: false,
             version: 0,
@@ -148,12 +151,12 @@ impl Register {
             Some(Asked::SetWatches) => Event::VisitorMissedEvent,
             _ => Event::VisitorEvent,
         });
-        watch_order::notified(&ctx.checks.oracle, self.watch.take())
+        watch_order::notified(&ctx.checks.oracle, &self.identity, self.watch.take())
     }
 
     /// Checks the zxid of any reply that the visitor receives.
     pub(super) fn check_watch(&self, ctx: &Ctx, zxid: Zxid) -> Checked {
-        watch_order::replied(&ctx.checks.oracle, self.watch, zxid)
+        watch_order::replied(&ctx.checks.oracle, &self.identity, self.watch, zxid)
     }
 
     /// Handles the reply to the oldest request.

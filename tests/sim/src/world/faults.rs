@@ -14,6 +14,8 @@ impl World {
                 | Fault::StormEnds
                 | Fault::ResumeClient(_)
                 | Fault::Retire
+                | Fault::Administer
+                | Fault::CutWire(_)
                 | Fault::Quiet
         );
         if self.schedule.healed && !after_heal {
@@ -109,6 +111,8 @@ impl World {
                 self.clients[id.0].block_link(&mut self.ctx, Blocked::Streams);
             }
             Fault::Operate => return self.operate(),
+            Fault::Administer => return self.administer(),
+            Fault::CutWire(connection) => self.ctx.cut_wire(connection),
             Fault::Retire => self.retire(),
             Fault::BackUp => self.back_up(),
             Fault::Restore => return self.restore(),
@@ -158,13 +162,14 @@ impl World {
         if !self.is_used(id) {
             return Ok(());
         }
+        let least = self.least_feature_level();
         let Self { ctx, servers, .. } = self;
         let server = &mut servers[place(id)];
         if server.is_up() {
             return Ok(());
         }
         ctx.network.draw_release(id);
-        server.draw_feature_level(ctx.checks.servers.feature_level());
+        server.draw_feature_level(least);
         ctx.checks.servers.supports(id, server.feature_level());
         if server.start(ctx)? {
             return Ok(());

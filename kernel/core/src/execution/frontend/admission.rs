@@ -11,6 +11,7 @@ use super::{Frontend, ROUND_MS};
 use crate::access::{self, NoSession, Reader};
 use crate::execution::StreamId;
 use crate::execution::context::Context;
+use crate::mutation::{self, Mutation};
 use crate::state::{LEVEL_OF_ACCESS, State, View};
 
 /// The sessions that were attached here without a credential, below feature level 2.
@@ -46,6 +47,9 @@ impl Frontend {
     pub(super) fn check_again(&mut self, cx: &mut Context) {
         for id in self.streams.all() {
             self.admit(cx, id);
+        }
+        if mutation::is_on(Mutation::RightsCheckedOnce) {
+            return;
         }
         let streams = &self.streams;
         let session_of = |stream| {

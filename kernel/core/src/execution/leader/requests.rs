@@ -283,7 +283,10 @@ impl Leader {
         plugins: &mut dyn PluginRuntime,
     ) -> bool {
         let (id, acked_up_to) = (request.id, request.acked_up_to);
-        let request = access::write(cx.overlay(), session, request);
+        let request = match mutation::is_on(Mutation::RightsOfAppliedState) {
+            true => access::write(cx.state(), session, request),
+            false => access::write(cx.overlay(), session, request),
+        };
         let floor = request.as_ref().ok();
         let floor = floor.and_then(|request| import::floor_of(request, cx.overlay()));
         let mut draft = self.turn(cx).begin_above(floor.unwrap_or_default());

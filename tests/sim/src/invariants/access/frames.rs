@@ -1,0 +1,243 @@
+//! No client receives data that is newer than the end of its right.
+//!
+//! Each frame is checked when a server sends it. Its data may be older than the right, because a new
+//! grant reveals the history of its subtree. So the right must have held at some time between the
+//! zxid of the data and the last one that the server has applied.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use folkmoot_core::execution::{ClientEvent, StreamId};
+use folkmoot_proto::access::{Credential, Right};
+use folkmoot_proto::client::{
+    AttachRefused, ClientFrame, Query, ReadOutcome, ReadRefusal, ServerFrame, WatchEnd,
+};
+use folkmoot_proto::session::Revocations;
+use folkmoot_proto::zookeeper::{CALL_RESULTS, CONFIG, Found};
+use folkmoot_proto::{ReadId, ServerId, SessionId, Zxid};
+
+use crate::oracle::Oracle;
+use crate::oracle::access::Rules;
+use crate::seen::Event;
+use crate::violation::{Violation, violation};
+
+/// The streams of all servers, including those of the gateways.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Streams(BTreeMap<(ServerId, StreamId), Stream>);
+
+#[derive(Clone, Debug)]
+struct Stream {
+    credential: Arc<Credential>,
+    session: Option<SessionId>,
+    /// The paths of its reads.
+    reads: BTreeMap<ReadId, String>,
+}
+
+impl Streams {
+    /// Records what a listener passes to execution.
+    pub(crate) fn received(&mut self, server: ServerId, event: &ClientEvent) {
+        let (stream, credential) = match event {
+            ClientEvent::Frame {
+                stream, credential, ..
+            }
+            | ClientEvent::Open {
+                stream, credential, ..
+            } => (stream, credential),
+            ClientEvent::Reads(reads) => (&reads.stream, &reads.credential),
+            _ => return,
+        };
+        let stream = self.0.entry((server, *stream)).or_insert_with(|| Stream {
+            credential: credential.clone(),
+            session: None,
+            reads: BTreeMap::new(),
+        });
+        match event {
+            ClientEvent::Frame {
+                frame: ClientFrame::Read(read),
+                ..
+            } => {
+                let path = match &read.query {
+                    Query::Get { path } | Query::Exists { path } | Query::Children { path, .. } => {
+                        path
+                    }
+                    Query::ZooKeeper(read) => &read.path,
+                    other => panic!("no client of the simulator sends {other:?}"),
+                };
+                stream.reads.insert(read.id, path.clone());
+            }
+            ClientEvent::Reads(reads) => {
+                let paths = reads.reads.iter().map(|read| read.path.clone());
+                stream
+                    .reads
+                    .extend((reads.first.0..).map(ReadId).zip(paths));
+            }
+            _ => {}
+        }
+    }
+
+    /// Checks a frame that a server sends after it has applied everything up to `applied`.
+    pub(crate) fn sent(
+        &mut self,
+        oracle: &Oracle,
+        (server, stream): (ServerId, StreamId),
+        applied: Zxid,
+        frame: &ServerFrame,
+    ) -> Result<Option<Event>, Violation> {
+        let Some(stream) = self.0.get_mut(&(server, stream)) else {
+            return Ok(None);
+        };
+        if let ServerFrame::Attached { session, zxid, .. } = frame {
+            stream.session = Some(*session);
+            let owner = oracle.sessions.get(session);
+            if let Some(owner) = owner.and_then(|life| life.credential.as_ref())
+                && owner.identity != stream.credential.identity
+            {
+                return Err(violation!(
+                    "same_identity",
+                    "server {server} gives session {session} of {owner:?} to {:?} at zxid {zxid}",
+                    stream.credential
+                ));
+            }
+        }
+        let reader = Reader {
+            oracle,
+            stream,
+            applied,
+        };
+        if !reader.may_get(frame) {
+            return Err(violation!(
+                "no_leak",
+                "server {server}, at zxid {applied}, sends {frame:?} to {:?} with session {:?}, \
+                 in spite of {}",
+                stream.credential,
+                stream.session,
+                oracle.documents.at(applied).describe(&stream.credential)
+            ));
+        }
+        Ok(event_of(frame))
+    }
+}
+
+fn event_of(frame: &ServerFrame) -> Option<Event> {
+    match frame {
+        ServerFrame::AttachRefused(AttachRefused::WrongSecret) => Some(Event::ResumeRefused),
+        ServerFrame::ReadReply {
+            result: Err(refusal),
+            ..
+        } if refusal.is_access_denied() => Some(Event::ReadDenied),
+        ServerFrame::WatchEnded { reason, .. } if *reason == WatchEnd::ACCESS_DENIED => {
+            Some(Event::WatchDenied)
+        }
+        ServerFrame::MapRefused { .. } => Some(Event::MapDenied),
+        _ => None,
+    }
+}
+
+struct Reader<'a> {
+    oracle: &'a Oracle,
+    stream: &'a Stream,
+    applied: Zxid,
+}
+
+impl Reader<'_> {
+    fn may_get(&self, frame: &ServerFrame) -> bool {
+        match frame {
+            ServerFrame::Attached { zxid, .. } | ServerFrame::Reply { zxid, .. } => {
+                self.since(*zxid, |_| true)
+            }
+            ServerFrame::Completion {
+                ticket,
+                zxid,
+                reply,
+                ..
+            } => {
+                let wait = self.oracle.waits.get(ticket).filter(|_| reply.is_ok());
+                let mount = wait.and_then(|wait| self.oracle.mounts.get(&wait.mount));
+                self.since(*zxid, |rules| {
+                    mount.is_none_or(|mount| self.has(rules, Right::Call, mount))
+                })
+            }
+            ServerFrame::ReadReply { id, zxid, result } => {
+                let path = self.stream.reads.get(id);
+                path.is_some_and(|path| self.is_answer(path, *zxid, result))
+            }
+            ServerFrame::Events { zxid, changes, .. } => self.since(*zxid, |rules| {
+                let mut changes = changes.iter();
+                changes.all(|change| self.may_see(rules, &change.path, *zxid))
+            }),
+            ServerFrame::WatchSnapshot { zxid, nodes, .. } => self.since(*zxid, |rules| {
+                let mut nodes = nodes.iter();
+                nodes.all(|node| self.may_see(rules, &node.path, *zxid))
+            }),
+            ServerFrame::Map(update) => self.since(update.through, |rules| {
+                self.has(rules, Right::Read, &format!("group:{}", update.group))
+            }),
+            _ => true,
+        }
+    }
+
+    /// Returns whether the stream was admitted, and `holds`, at some time since `zxid`.
+    fn since(&self, zxid: Zxid, holds: impl Fn(Rules<'_>) -> bool) -> bool {
+        let mut rules = self.oracle.documents.between(zxid, self.applied);
+        rules.any(|rules| rules.admits(&self.stream.credential) && holds(rules))
+    }
+
+    fn has(&self, rules: Rules<'_>, right: Right, target: &str) -> bool {
+        rules.permits(&self.stream.credential.identity, right, target)
+    }
+
+    /// A holder follows its own node and its revocations without the right to read.
+    fn may_see(&self, rules: Rules<'_>, path: &str, zxid: Zxid) -> bool {
+        let is_own = |session| {
+            let before = Zxid(zxid.0.saturating_sub(1));
+            let nodes = [before, zxid].map(|zxid| self.oracle.tree.at(path, zxid));
+            let mut nodes = nodes.into_iter().flatten();
+            path == Revocations::path(session)
+                || (self.has(rules, Right::Call, path) && nodes.any(|of| of.owner == Some(session)))
+        };
+        self.has(rules, Right::Read, path) || self.stream.session.is_some_and(is_own)
+    }
+
+    /// Returns whether a read has the result that the document at its zxid demands.
+    fn is_answer(&self, path: &str, zxid: Zxid, result: &Result<ReadOutcome, ReadRefusal>) -> bool {
+        let (rules, credential) = (self.oracle.documents.at(zxid), &*self.stream.credential);
+        let is_public =
+            [CONFIG, CALL_RESULTS].contains(&path) && credential.identity.starts_with("zookeeper");
+        let may_read =
+            rules.admits(credential) && (is_public || self.has(rules, Right::Read, path));
+        let is_on_the_way = |path: &str| rules.leads_to_grant(&credential.identity, path);
+        let are_on_the_way = |names: &[String]| {
+            let mut names = names.iter();
+            is_on_the_way(path) && names.all(|name| is_on_the_way(&format!("{path}/{name}")))
+        };
+        match result {
+            Err(refusal) if refusal.is_access_denied() => !may_read,
+            Err(ReadRefusal::NoLeader | ReadRefusal::TooManyReads | ReadRefusal::TooManyViews) => {
+                true
+            }
+            _ if may_read => true,
+            _ if !rules.admits(credential) => false,
+            Ok(ReadOutcome::Children { names, stat, .. }) => {
+                are_on_the_way(names) && *stat == Default::default()
+            }
+            Ok(ReadOutcome::Exists(Some(stat))) if *stat == Default::default() => {
+                is_on_the_way(path)
+            }
+            Ok(ReadOutcome::Exists(None)) | Err(ReadRefusal::NoNode { .. })
+                if is_on_the_way(path) =>
+            {
+                true
+            }
+            // The node of another session must look like a missing one.
+            Ok(ReadOutcome::Exists(None)) => self.has(rules, Right::Call, path),
+            Ok(ReadOutcome::ZooKeeper(found)) => match &**found {
+                Found::Children(names, stat) => {
+                    are_on_the_way(names) && stat.stat == Default::default()
+                }
+                Found::Stat(stat) => is_on_the_way(path) && stat.stat == Default::default(),
+                _ => false,
+            },
+            _ => self.may_see(rules, path, zxid),
+        }
+    }
+}

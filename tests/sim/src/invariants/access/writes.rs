@@ -1,0 +1,233 @@
+//! A write is denied exactly if the document just before its zxid does not permit it. Once the cluster
+//! has a document, a session keeps its identity.
+
+use folkmoot_proto::access::{Credential, Right};
+use folkmoot_proto::batch::{Origin, Txn};
+use folkmoot_proto::client::{Operation, Request, TreeOperation};
+use folkmoot_proto::effect::Effect;
+use folkmoot_proto::group::{GroupOperation, live_path};
+use folkmoot_proto::partition::MapOperation;
+use folkmoot_proto::reply::{ACCESS_DENIED, Outcome, Refusal};
+use folkmoot_proto::session::{EXPIRE, KERNEL, REVOKE};
+use folkmoot_proto::zookeeper::GATEWAY_NODES;
+use folkmoot_proto::{SessionId, Zxid};
+
+use super::{is_cut, may_read};
+use crate::client::worker::{GROUP, OTHER};
+use crate::oracle::Oracle;
+use crate::oracle::access::Rules;
+use crate::oracle::tree::is_kernels;
+use crate::seen::Event;
+use crate::violation::{Checked, Violation, violation};
+
+/// Checks `txn`, which is about to be applied. `request` is the one that it answers, if it is known.
+pub(crate) fn check(
+    oracle: &Oracle,
+    zxid: Zxid,
+    txn: &Txn,
+    request: Option<&Request>,
+) -> Result<Vec<Event>, Violation> {
+    let mut events = Vec::new();
+    for effect in &txn.effects {
+        match effect {
+            Effect::SetAccess { .. } => events.push(Event::DocumentChanged),
+            Effect::IdentifySession {
+                session,
+                credential,
+            } => events.extend(identified(oracle, zxid, *session, credential)?),
+            Effect::CloseSession { session, expired } if *expired && is_cut(oracle, *session) => {
+                events.push(Event::CutSessionExpired);
+            }
+            _ => {}
+        }
+    }
+    if let Some(origin) = &txn.origin {
+        if is_denied(origin) {
+            events.push(Event::WriteDenied);
+        }
+        answered(oracle, zxid, (origin, &txn.effects), request)?;
+    }
+    Ok(events)
+}
+
+fn is_denied(origin: &Origin) -> bool {
+    origin.reply.as_ref().is_err_and(|refusal| match refusal {
+        Refusal::MultiRefused { code, .. } => code == ACCESS_DENIED,
+        other => other.is_access_denied(),
+    })
+}
+
+fn identified(
+    oracle: &Oracle,
+    zxid: Zxid,
+    session: SessionId,
+    credential: &Credential,
+) -> Result<Option<Event>, Violation> {
+    let rules = oracle.documents.now();
+    let life = oracle.sessions.get(&session);
+    let keeps_identity = match life.map(|life| &life.credential) {
+        None => true,
+        Some(Some(former)) if rules.0.is_some() => former.identity == credential.identity,
+        // Without a document, the built-in identities are equal, and the others have no sessions.
+        Some(_) => Rules(None).admits(credential),
+    };
+    let former = life.and_then(|life| life.credential.as_ref());
+    if !keeps_identity {
+        let facts = format!("zxid {zxid} gives session {session} of {former:?} to {credential:?}");
+        return Err(Violation::new("same_identity", facts));
+    }
+    // A session from level 1 gets its name in any case, and is cut if that has no role.
+    if !rules.admits(credential) && (life.is_none() || former.is_some()) {
+        let facts = format!(
+            "zxid {zxid} admits {credential:?} in spite of {}",
+            rules.describe(credential)
+        );
+        return Err(Violation::new("permitted_writes", facts));
+    }
+    let is_renewed = former.is_some_and(|former| rules.revokes(former));
+    Ok(is_renewed.then_some(Event::ResumedWithNewKey))
+}
+
+fn answered(
+    oracle: &Oracle,
+    zxid: Zxid,
+    (origin, effects): (&Origin, &[Effect]),
+    request: Option<&Request>,
+) -> Checked {
+    let (rules, credential) = (oracle.documents.now(), oracle.credential(origin.session));
+    let identity = &credential.identity;
+    let wrong = |what: &str| {
+        Err(violation!(
+            "permitted_writes",
+            "zxid {zxid}: {request:?} of {identity} has {origin:?} and {effects:?}, but {what}: \
+             it has {}",
+            rules.describe(&credential)
+        ))
+    };
+    if origin.reply == Ok(Outcome::SessionClosed) {
+        return Ok(());
+    }
+    let is_join = |request: &&Request| matches!(request.operation, Operation::Group { .. });
+    let ends_other = |effect: &Effect| match effect {
+        Effect::CloseSession { session, .. } | Effect::BeginSessionEnd { session, .. } => {
+            oracle.credential(*session).identity != *identity
+        }
+        _ => false,
+    };
+    if request.filter(is_join).is_some()
+        && !rules.is_unlimited(identity)
+        && effects.iter().any(ends_other)
+    {
+        return wrong("the predecessor has another identity");
+    }
+    let may_write =
+        |path: &str| rules.admits(&credential) && rules.permits(identity, Right::Write, path);
+    // This also covers the gateway, whose requests are not recorded.
+    let is_foreign = |effect: &Effect| match effect {
+        Effect::CreateNode { path, .. }
+        | Effect::SetNode { path, .. }
+        | Effect::DeleteNode { path, .. } => {
+            !is_kernels(path) && !GATEWAY_NODES.contains(&path.as_str()) && !may_write(path)
+        }
+        _ => false,
+    };
+    let Some(request) = request else {
+        return match effects.iter().any(is_foreign) {
+            true => wrong("it may not write these nodes"),
+            false => Ok(()),
+        };
+    };
+    let may_guard = |path: &str| {
+        rules.admits(&credential)
+            && (may_read(rules, identity, path) || rules.permits(identity, Right::Call, path))
+    };
+    let is_permitted = request.guards.iter().all(|guard| may_guard(&guard.path))
+        && permits(oracle, origin.session, &request.operation);
+    // A missing right can also look like an existing ancestor.
+    let is_masked = match (&origin.reply, &request.operation) {
+        (Err(Refusal::NodeExists { path }), _) => rules.leads_to_grant(identity, path),
+        (Err(Refusal::MultiRefused { index, code, .. }), Operation::Multi(all)) => {
+            code == "node-exists" && rules.leads_to_grant(identity, all[*index as usize].path())
+        }
+        _ => false,
+    };
+    match (is_permitted, is_denied(origin)) {
+        (true, true) => wrong("it is permitted"),
+        (false, false) if !is_masked => wrong("it is not permitted"),
+        _ => Ok(()),
+    }
+}
+
+/// Returns whether a session has the rights for an operation of the workload.
+fn permits(oracle: &Oracle, session: SessionId, operation: &Operation) -> bool {
+    let (rules, credential) = (oracle.documents.now(), oracle.credential(session));
+    let has = |right, target: &str| rules.permits(&credential.identity, right, target);
+    let on_group = |right, group: &str| match group {
+        "" => has(right, "cluster:detector"),
+        _ => has(right, &format!("group:{group}")),
+    };
+    let on_tree = |operation: &TreeOperation| match operation {
+        TreeOperation::Check { path, .. } => has(Right::Read, path),
+        other => has(Right::Write, other.path()),
+    };
+    let is_of_same_identity = |other: &serde_json::Value| {
+        let other = SessionId(other.as_u64().unwrap_or_default());
+        let is_open = oracle
+            .sessions
+            .get(&other)
+            .is_some_and(|of| of.ended.is_none());
+        is_open && oracle.credential(other).identity == credential.identity
+    };
+    match operation {
+        Operation::Sync
+        | Operation::CancelWait { .. }
+        | Operation::AcknowledgeCompletions { .. }
+        | Operation::CloseSession => true,
+        _ if !rules.admits(&credential) => false,
+        Operation::Tree(operation) => on_tree(operation),
+        Operation::Multi(operations) => operations.iter().all(on_tree),
+        Operation::Invoke {
+            mount,
+            operation,
+            payload,
+        } if mount == KERNEL => {
+            let arguments: serde_json::Value = serde_json::from_slice(payload).unwrap_or_default();
+            match operation.as_str() {
+                REVOKE => has(Right::Write, arguments["path"].as_str().unwrap_or("/")),
+                EXPIRE if is_of_same_identity(&arguments["session"]) => true,
+                _ => has(Right::Manage, "cluster:access"),
+            }
+        }
+        Operation::Invoke { mount, .. } => has(Right::Call, mount),
+        Operation::Mount { path, .. }
+        | Operation::CheckMount { path, .. }
+        | Operation::Shadow { mount: path, .. } => has(Right::Manage, path),
+        Operation::Group {
+            group,
+            member,
+            operation,
+        } => {
+            let live = oracle.tree.now(&format!("{}/{member}", live_path(group)));
+            let is_own = live.is_some_and(|live| live.owner == Some(session));
+            match operation {
+                GroupOperation::Leave if is_own => true,
+                GroupOperation::Drain { .. } if !is_own => on_group(Right::Manage, group),
+                GroupOperation::Forget => on_group(Right::Manage, group),
+                _ => on_group(Right::Write, group),
+            }
+        }
+        Operation::Map {
+            group,
+            operation: MapOperation::Report { .. },
+        } => on_group(Right::Write, group),
+        Operation::Map { group, .. } | Operation::SetDetector { group, .. } => {
+            on_group(Right::Manage, group)
+        }
+        Operation::CheckPolicy { .. } => {
+            let mut groups = ["", GROUP, OTHER].into_iter();
+            groups.any(|group| on_group(Right::Manage, group))
+        }
+        // Only the administrator sends the others.
+        _ => has(Right::Manage, "*"),
+    }
+}

@@ -1,0 +1,115 @@
+//! The access documents at every zxid, and a naive evaluation of them. It shares no code with the
+//! kernel's `Rights`: it has no index, and scans every grant of every role.
+
+use folkmoot_proto::Zxid;
+use folkmoot_proto::access::{Credential, Document, Right, Role};
+
+/// All documents of a cluster, each with the transaction that set it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Documents(Vec<(Zxid, Document)>);
+
+impl Documents {
+    pub(crate) fn set(&mut self, zxid: Zxid, document: &Document) -> Result<(), String> {
+        let former = self.now().0;
+        if former.is_some_and(|former| !former.revoked.is_subset(&document.revoked)) {
+            return Err("it undoes a revocation".to_owned());
+        }
+        self.0.push((zxid, document.clone()));
+        Ok(())
+    }
+
+    pub(crate) fn version(&self) -> u64 {
+        self.0.len() as u64
+    }
+
+    pub(crate) fn now(&self) -> Rules<'_> {
+        Rules(self.0.last().map(|(_, document)| document))
+    }
+
+    /// Returns the rules after transaction `zxid`.
+    pub(crate) fn at(&self, zxid: Zxid) -> Rules<'_> {
+        let last = self.0.iter().rfind(|(since, _)| *since <= zxid);
+        Rules(last.map(|(_, document)| document))
+    }
+
+    /// Returns the rules after transaction `from`, and all further ones up to `to`.
+    pub(crate) fn between(&self, from: Zxid, to: Zxid) -> impl Iterator<Item = Rules<'_>> {
+        let later = self.0.iter();
+        let later = later.filter(move |(since, _)| from < *since && *since <= to);
+        std::iter::once(self.at(from)).chain(later.map(|(_, document)| Rules(Some(document))))
+    }
+}
+
+/// The rules of a cluster with or without a document.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rules<'a>(pub(crate) Option<&'a Document>);
+
+impl<'a> Rules<'a> {
+    /// Returns whether a credential may have a session.
+    pub(crate) fn admits(self, credential: &Credential) -> bool {
+        let identity = &credential.identity;
+        let has_role = self.roles(identity).next().is_some();
+        self.is_unlimited(identity) || (has_role && !self.revokes(credential))
+    }
+
+    pub(crate) fn revokes(self, credential: &Credential) -> bool {
+        let key = self.0.zip(credential.proof.hash());
+        key.is_some_and(|(document, key)| document.revoked.contains(&key))
+    }
+
+    /// Returns whether an identity has a right on a path, or on a name such as `group:a`.
+    pub(crate) fn permits(self, identity: &str, right: Right, target: &str) -> bool {
+        let grants = |role: &Role| {
+            let lists: &[&Vec<String>] = match right {
+                Right::Read => &[&role.read, &role.write, &role.manage],
+                Right::Call => &[&role.call, &role.write, &role.manage],
+                Right::Write => &[&role.write, &role.manage],
+                Right::Manage => &[&role.manage],
+            };
+            let mut patterns = lists.iter().copied().flatten();
+            patterns.any(|pattern| matches(pattern, target))
+        };
+        self.is_unlimited(identity) || self.roles(identity).any(grants)
+    }
+
+    /// Returns whether a path is, or is above, the target of a grant.
+    pub(crate) fn leads_to_grant(self, identity: &str, path: &str) -> bool {
+        let lists = |role: &'a Role| [&role.read, &role.call, &role.write, &role.manage];
+        let mut targets = self.roles(identity).flat_map(lists).flatten();
+        targets.any(|target| matches(path, target))
+    }
+
+    pub(crate) fn is_unlimited(self, identity: &str) -> bool {
+        let is_built_in = identity == "client" || identity.starts_with("zookeeper");
+        identity == "root" || (self.0.is_none() && is_built_in)
+    }
+
+    /// Describes what applies to a credential, for reports.
+    pub(crate) fn describe(self, credential: &Credential) -> String {
+        let roles: Vec<_> = self.roles(&credential.identity).collect();
+        let key = if self.revokes(credential) {
+            "revoked"
+        } else {
+            "valid"
+        };
+        format!("a {key} key and the roles {}", serde_json::json!(roles))
+    }
+
+    fn roles(self, identity: &str) -> impl Iterator<Item = &'a Role> {
+        let roles = self.0.into_iter().flat_map(|of| of.role.values());
+        roles.filter(move |role| role.members.iter().any(|of| matches(of, identity)))
+    }
+}
+
+/// Returns whether a pattern of a document covers a path, a name or an identity.
+pub(crate) fn matches(pattern: &str, text: &str) -> bool {
+    if let Some(stem) = pattern.strip_suffix('*') {
+        return text.starts_with(stem);
+    }
+    if !pattern.starts_with('/') || !text.starts_with('/') {
+        return pattern == text;
+    }
+    let mut names = text.split('/').skip(1);
+    let mut wanted = pattern.split('/').filter(|name| !name.is_empty());
+    wanted.all(|name| names.next() == Some(name))
+}

@@ -1,0 +1,138 @@
+//! The access documents that an administrator applies, one after the other (rule R54).
+
+use std::collections::BTreeSet;
+
+use folkmoot_proto::Digest;
+use folkmoot_proto::access::{Document, Role};
+
+use crate::client::worker::GROUP;
+use crate::dice::Dice;
+use crate::runtime::Known;
+
+/// The targets of native clients, besides the mounts and the group. Some are below others, and `/se`
+/// covers nothing.
+const TARGETS: [&str; 11] = [
+    "/reg",
+    "/reg/0",
+    "/tree",
+    "/tree/1",
+    "/eph",
+    "/seq",
+    "/se",
+    "/guarded",
+    "/owned",
+    "group:o*",
+    "cluster:detector",
+];
+const TARGETS_OF_VISITORS: [&str; 2] = ["/zk/lock", "/zk/register"];
+
+/// The document as the administrator has it in its files.
+#[derive(Debug)]
+pub(super) struct Files {
+    dice: Dice,
+    /// Each of them has a role of its own, or none.
+    identities: Vec<String>,
+    document: Document,
+}
+
+impl Files {
+    pub(super) fn new(seed: u64, identities: Vec<String>) -> Self {
+        let mut files = Self {
+            dice: Dice::new(seed, "documents"),
+            identities,
+            document: Document::default(),
+        };
+        files.permit_everything();
+        files
+    }
+
+    pub(super) fn document(&self) -> &Document {
+        &self.document
+    }
+
+    /// Returns to an earlier document, as with an older checkout. It lacks the later revocations.
+    pub(super) fn check_out(&mut self, document: Document) {
+        self.document = document;
+    }
+
+    pub(super) fn permit_everything(&mut self) {
+        self.document = Document::default();
+        for identity in self.identities.clone() {
+            self.empty_role(&identity).manage.push("*".to_owned());
+        }
+    }
+
+    /// Makes a random change. `keys` are those that clients use.
+    pub(super) fn change(&mut self, keys: &[Digest]) {
+        let identity = self.dice.pick(&self.identities).cloned();
+        let identity = identity.expect("a world has clients");
+        match self.dice.below(20) {
+            0..6 => self.draw_grants(&identity),
+            // This cuts no session, and so it is the watches that must end.
+            6..9 => {
+                let role = self.empty_role(&identity);
+                role.call = vec!["/".to_owned()];
+                role.write = vec![format!("group:{GROUP}")];
+            }
+            9..14 => self.empty_role(&identity).manage.push("*".to_owned()),
+            14 => self.remove_role(&identity),
+            15..18 => self.revoke(keys),
+            // A role of several identities.
+            _ => {
+                if self.document.role.remove("teams").is_none() {
+                    let role = self.document.role.entry("teams".to_owned()).or_default();
+                    role.members = vec!["team/*".to_owned()];
+                    role.read = vec!["/seq".to_owned()];
+                    role.call = vec![Known::Lock.mount().to_owned()];
+                }
+            }
+        }
+    }
+
+    /// Takes away the key of an identity, its role, or all rights but reading.
+    pub(super) fn cast_out(&mut self, identity: &str, key: Option<Digest>) {
+        match self.dice.below(3) {
+            0 if key.is_some() => self.revoke(key.as_slice()),
+            1 => self.remove_role(identity),
+            _ => self.empty_role(identity).read.push("*".to_owned()),
+        }
+    }
+
+    fn revoke(&mut self, keys: &[Digest]) {
+        self.document.revoked = BTreeSet::from_iter(self.dice.pick(keys).copied());
+    }
+
+    fn draw_grants(&mut self, identity: &str) {
+        let mounts = Known::ALL.map(Known::mount);
+        let group = format!("group:{GROUP}");
+        let targets = match identity.starts_with("zookeeper") {
+            true => TARGETS_OF_VISITORS.to_vec(),
+            false => [&TARGETS[..], &mounts, &[&group]].concat(),
+        };
+        let lost = self.dice.pick(&[1, 3, 8]).copied().unwrap_or(1);
+        let mut lists: [Vec<String>; 5] = Default::default();
+        for target in targets {
+            let call = if mounts.contains(&target) { 10 } else { 1 };
+            lists[self.dice.weighted(&[lost, lost, call, 6, 4])].push(target.to_owned());
+        }
+        let role = self.empty_role(identity);
+        [_, role.read, role.call, role.write, role.manage] = lists;
+    }
+
+    fn empty_role(&mut self, identity: &str) -> &mut Role {
+        let role = self.document.role.entry(role_of(identity)).or_default();
+        *role = Role {
+            members: vec![identity.to_owned()],
+            ..Role::default()
+        };
+        role
+    }
+
+    fn remove_role(&mut self, identity: &str) {
+        self.document.role.remove(&role_of(identity));
+    }
+}
+
+fn role_of(identity: &str) -> String {
+    identity.replace(['/', ':', '='], "-")
+}
