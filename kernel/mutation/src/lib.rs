@@ -324,6 +324,8 @@ mutations! {
     CloseCutAtOnce = "R54",
     /// A client with the secret of a session can resume it under another identity.
     ResumeAsAnother = "R54",
+    /// A stream keeps a session whose attachment was logged with another credential.
+    ShareAttachment = "R54",
 }
 
 #[cfg(feature = "mutants")]

@@ -1,6 +1,7 @@
 //! Short scripts for violations that random clusters show too rarely, or never. Each one runs a few
 //! steps of a single state machine, and returns what is wrong if its rule does not hold.
 
+mod access;
 mod client;
 mod components;
 mod consensus;
@@ -126,4 +127,5 @@ pub const ALL: &[Scenario] = scenarios! {
     "R31" => components::a_stalled_upload_is_dropped,
     "R49" => revocations::a_holder_that_ignores_a_revocation_loses_its_session,
     "R50" => revocations::a_deleted_holder_makes_room_for_the_next,
+    "R54" => access::a_stream_does_not_write_under_another_key,
 };

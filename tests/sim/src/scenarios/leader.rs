@@ -2,6 +2,7 @@
 //! or holds it back if the scenario asks for that.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use folkmoot_core::consensus::{ConsensusEvent, ProposeRefused, ProposedBatch, bootstrap_entry};
@@ -10,6 +11,7 @@ use folkmoot_core::execution::{
 };
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall, PolicyCallId};
 use folkmoot_core::state::{FEATURE_LEVEL, State};
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{
     ClientFrame, ControlReply, NodeKind, Operation, Request, ServerFrame, TreeOperation,
 };
@@ -32,6 +34,8 @@ pub(super) const TIMEOUT_MS: u32 = 10_000;
 pub(super) struct Leader {
     pub(super) execution: Execution,
     pub(super) runtime: NativeRuntime,
+    /// The credential of the streams that begin from now on.
+    pub(super) credential: Arc<Credential>,
     now: Now,
     term: Term,
     /// The last entry of the log, and its zxid.
@@ -84,6 +88,7 @@ impl Leader {
         let mut leader = Self {
             execution: Execution::new(config, state, now),
             runtime: NativeRuntime::reliable(),
+            credential: Credential::client(),
             now,
             term: Term::ZERO,
             last: (LogIndex(1), Zxid::ZERO),
@@ -282,7 +287,7 @@ impl Leader {
     pub(super) fn frame(&mut self, stream: StreamId, frame: ClientFrame) {
         let event = ClientEvent::Frame {
             connection: ConnectionId(stream.0),
-            credential: folkmoot_proto::access::Credential::client(),
+            credential: self.credential.clone(),
             stream,
             frame,
         };

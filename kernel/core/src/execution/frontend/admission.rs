@@ -28,7 +28,8 @@ impl Frontend {
             return false;
         };
         match check(cx.state(), stream) {
-            Ok(()) => return true,
+            Ok(()) if has_logged_credential(cx.state(), stream) => return true,
+            Ok(()) => self.close_stream(cx, id, "the session was attached with another key"),
             Err(NoSession::Foreign) if stream.session().is_none() => {
                 self.refuse_stream(cx, id, AttachRefused::WrongSecret);
             }
@@ -95,6 +96,15 @@ impl Frontend {
     }
 }
 
+/// The leader checks the credential in the log. A stream with another one could write after its
+/// revocation, until this server has applied that.
+fn has_logged_credential(state: &State, stream: &Stream) -> bool {
+    let logged = stream.session().and_then(|id| state.credential(id));
+    let shown = (&stream.credential.identity, stream.credential.proof);
+    logged.is_none_or(|logged| (&logged.identity, logged.proof) == shown)
+        || mutation::is_on(Mutation::ShareAttachment)
+}
+
 fn check(state: &State, stream: &Stream) -> Result<(), NoSession> {
     let session = match stream.phase {
         Phase::Opening { secret, .. } | Phase::Resuming { secret, .. } => {
@@ -103,7 +113,7 @@ fn check(state: &State, stream: &Stream) -> Result<(), NoSession> {
         Phase::Attached(_) => stream.session(),
     };
     access::admit(state, session, &stream.credential)?;
-    // The stream must attach again if the log has a revoked key for its session.
+    // A session without a name has the rights of `client`, whatever its stream has shown.
     let cut = stream
         .session()
         .and_then(|session| access::cut(state, session));

@@ -254,6 +254,9 @@ impl Frontend {
     /// Handles a repeated attachment of a stream that already serves the session. Requests on their
     /// way to the leader carried the older epoch and may have been refused.
     fn adopt_epoch(&mut self, cx: &mut Context, session: SessionId, epoch: ConnEpoch) {
+        if let Some(id) = self.streams.serving(session) {
+            self.admit(cx, id);
+        }
         if let Some(attachment) = self.streams.attachment_mut(session) {
             attachment.epoch = epoch;
             self.rewind(cx, session);
