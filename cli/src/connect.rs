@@ -93,7 +93,16 @@ pub(crate) async fn with_session<T>(
     interrupts: Interrupts,
     body: impl AsyncFnOnce(&Session) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let config = config(global)?;
+    with_session_of(global, config(global)?, interrupts, body).await
+}
+
+/// Does the same as [`with_session`], with another configuration than that of the options.
+pub(crate) async fn with_session_of<T>(
+    global: &Global,
+    config: ClientConfig,
+    interrupts: Interrupts,
+    body: impl AsyncFnOnce(&Session) -> Result<T, Failure>,
+) -> Result<T, Failure> {
     if interrupts == Interrupts::End {
         tokio::spawn(force_exit_after_interrupt());
     }
@@ -105,6 +114,7 @@ pub(crate) async fn with_session<T>(
         result = body(&session) => result,
         () = interrupt(), if interrupts == Interrupts::End => Err(Failure::interrupted()),
     };
+    let result = result.map_err(|failure| failure.in_session(&session));
     close(&session).await;
     client.close().await;
     result
@@ -123,7 +133,9 @@ pub(crate) async fn open(
 
 /// Closes a session, or leaves it to expire: the result of a command does not depend on it.
 pub(crate) async fn close(session: &Session) {
-    let _ = tokio::time::timeout(CLOSE_WITHIN, session.close()).await;
+    if session.denial().is_none() {
+        let _ = tokio::time::timeout(CLOSE_WITHIN, session.close()).await;
+    }
 }
 
 /// Exits some seconds after an interrupt, in case the command is still blocked on its output.

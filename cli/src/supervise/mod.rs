@@ -81,6 +81,7 @@ pub(crate) async fn with_supervisor(
         leaves_session_open: false,
     };
     let result = body(&mut supervisor).await;
+    let result = result.map_err(|failure| failure.in_session(&supervisor.session));
     if !supervisor.leaves_session_open {
         connect::close(&supervisor.session).await;
     }

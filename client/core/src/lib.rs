@@ -258,6 +258,13 @@ impl SessionCore {
         });
     }
 
+    /// Ends a session whose lease has expired, and that no server accepts any more.
+    pub fn give_up(&mut self) {
+        if !self.is_over() {
+            self.end(!self.closing);
+        }
+    }
+
     /// Handles the loss of the stream.
     pub fn handle_disconnected(&mut self) {
         if !self.is_over() {

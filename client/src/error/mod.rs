@@ -15,7 +15,7 @@ use folkmoot_client_core::WatchError;
 use folkmoot_proto::ClusterId;
 use folkmoot_proto::client::{AttachRefused, ReadRefusal, RecordingEnd};
 use folkmoot_proto::partition::PartitionId;
-use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::reply::{DENIED, Refusal};
 use folkmoot_proto::servers::ChangeRefused;
 
 /// The reason a client configuration is not usable. Retrying does not help: correct the
@@ -203,13 +203,19 @@ fn validity_advice(reason: &str) -> Option<&'static str> {
     is_early.then_some("it is not valid yet, so compare the clocks of the machines")
 }
 
+/// Returns the part of a server's text that says why an identity is refused.
+pub(crate) fn denial_in(text: &str) -> Option<&str> {
+    text.get(text.find(DENIED)?..)
+}
+
 impl AttemptError {
     /// Returns whether the same endpoint can answer later. An untrusted certificate or a server of
     /// another cluster needs another configuration.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         match self {
-            Self::Unresolved { .. } | Self::NoAnswer { .. } | Self::Failed { .. } => true,
+            Self::Unresolved { .. } | Self::NoAnswer { .. } => true,
+            Self::Failed { reason } => denial_in(reason).is_none(),
             Self::NotTrusted { .. }
             | Self::CertificateRefused { .. }
             | Self::OtherCluster { .. } => false,
@@ -263,6 +269,18 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
+    /// Returns the reason if a server refuses the identity: it has no role, or its key is revoked.
+    #[must_use]
+    pub fn denial(&self) -> Option<&str> {
+        let Self::NoServerReachable { attempts } = self else {
+            return None;
+        };
+        attempts.iter().find_map(|attempt| match &attempt.error {
+            AttemptError::Failed { reason } => denial_in(reason),
+            _ => None,
+        })
+    }
+
     /// Returns whether the same call can succeed later.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
@@ -534,8 +552,8 @@ impl ReadError {
 /// The reason a partition map cannot be read or watched.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MapError {
-    /// The server refused to send the map: the group's name is not valid, or the session watches
-    /// too many maps.
+    /// The server refused to send the map: the group's name is not valid, the session watches too
+    /// many maps, or its identity may not read the group.
     #[error("cannot watch the partition map of {group}: {reason}")]
     Refused {
         /// The group.

@@ -95,7 +95,7 @@ impl Election {
         leadership.release().await
     }
 
-    /// Follows the election, without being a candidate.
+    /// Follows the election, without being a candidate. This needs the right `read` on the mount.
     ///
     /// ```no_run
     /// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {

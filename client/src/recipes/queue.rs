@@ -348,7 +348,8 @@ impl Delivery {
     }
 
     /// Acknowledges the item in the transaction of these writes. So they take effect exactly once,
-    /// however often the item is delivered.
+    /// however often the item is delivered. This deletes the item's node, and so needs the right
+    /// `write` on the mount.
     ///
     /// ```no_run
     /// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {

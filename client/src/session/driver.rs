@@ -1,5 +1,6 @@
 //! The task that runs a session: it connects [`SessionCore`] to the network and to the handles.
 
+mod denials;
 mod grants;
 mod sink;
 
@@ -21,6 +22,7 @@ use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, WatchId, Zxid};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use self::denials::Denials;
 pub(crate) use self::grants::Following;
 pub(crate) use self::sink::{WatchSink, event_bytes};
 use crate::error::{ConnectError, NoResponse, ReadError, WriteError};
@@ -125,10 +127,12 @@ pub(crate) struct Holding {
 }
 
 /// The result of opening a session.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Opened {
     pub(crate) session: SessionId,
     pub(crate) timeout: Duration,
+    /// The reason why the servers refuse the session at present.
+    pub(crate) denial: watch::Receiver<Option<String>>,
 }
 
 struct Attachment {
@@ -164,6 +168,7 @@ pub(crate) struct Driver {
     maps: HashMap<Key, (MapKey, Option<watch::Sender<MapState>>)>,
     owners: HashMap<Key, mpsc::UnboundedSender<OwnerEvent>>,
     grants: Grants,
+    denials: Denials,
     followed: HashMap<Key, Following>,
     lease: watch::Sender<LeaseView>,
     opened: Option<oneshot::Sender<Result<Opened, ConnectError>>>,
@@ -201,6 +206,7 @@ impl Driver {
             maps: HashMap::new(),
             owners: HashMap::new(),
             grants: Grants::default(),
+            denials: Denials::default(),
             followed: HashMap::new(),
             lease,
             opened: Some(opened),
@@ -330,8 +336,9 @@ impl Driver {
                 tracing::debug!(%error, "no server can be reached");
                 self.failures = self.failures.saturating_add(1);
                 self.avoid = None;
-                if let Some(opened) = self.opened.take() {
-                    let _ = opened.send(Err(error));
+                match self.opened.take() {
+                    Some(opened) => _ = opened.send(Err(error)),
+                    None => self.handle_unreachable(&error),
                 }
             }
         }
@@ -386,6 +393,7 @@ impl Driver {
 
     /// Closes the stream. The next attempt goes to another server.
     fn detach(&mut self, reason: &str) {
+        self.denials.is_attached = false;
         let Some(attachment) = self.attachment.take() else {
             return;
         };
@@ -565,7 +573,10 @@ impl Driver {
                 Output::Lease(view) => {
                     self.lease.send_replace(view);
                 }
-                Output::Move { reason } => self.detach(&reason),
+                Output::Move { reason } => {
+                    self.handle_refusal(&reason);
+                    self.detach(&reason);
+                }
                 Output::OpenRefused(refused) => {
                     if let Some(opened) = self.opened.take() {
                         let _ = opened.send(Err(ConnectError::Refused(refused)));
@@ -614,8 +625,15 @@ impl Driver {
                 .register(session, epoch, timeout_ms, self.notices.0.clone());
         }
         let timeout = Duration::from_millis(u64::from(timeout_ms));
+        self.denials.clear();
+        self.denials.is_attached = true;
         if let Some(opened) = self.opened.take() {
-            let _ = opened.send(Ok(Opened { session, timeout }));
+            let denial = self.denials.reason.subscribe();
+            let _ = opened.send(Ok(Opened {
+                session,
+                timeout,
+                denial,
+            }));
         }
     }
 

@@ -77,6 +77,7 @@ struct Shared {
     commands: mpsc::UnboundedSender<Command>,
     permits: Arc<Semaphore>,
     lease: watch::Receiver<LeaseView>,
+    denial: watch::Receiver<Option<String>>,
     next_key: AtomicU64,
     lock_turns: Mutex<LockTurns>,
     timed_replies: TimedReplies,
@@ -136,6 +137,7 @@ impl Session {
             commands,
             permits: Arc::new(Semaphore::new(BACKLOG_MAX)),
             lease,
+            denial: opened.denial,
             next_key: AtomicU64::new(1),
             lock_turns: Mutex::default(),
             timed_replies: TimedReplies::default(),
@@ -203,6 +205,13 @@ impl Session {
     #[must_use]
     pub fn state(&self) -> SessionState {
         self.shared.lease.borrow().state_at(clock::now())
+    }
+
+    /// Returns the reason why the servers refuse this session, if they do: its key is revoked, or
+    /// its identity has lost a role or a right. Its watches then end, and it ends with its lease.
+    #[must_use]
+    pub fn denial(&self) -> Option<String> {
+        self.shared.denial.borrow().clone()
     }
 
     /// Returns zero while the session is active, and otherwise the time since the last acknowledged

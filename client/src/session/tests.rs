@@ -32,6 +32,7 @@ fn with_lease_until(
     let opened = Opened {
         session: SessionId(7),
         timeout: Duration::from_secs(10),
+        denial: watch::channel(None).1,
     };
     let (renewed, lease) = watch::channel(view);
     tokio::spawn(async move { renewed.closed().await });

@@ -3,8 +3,10 @@
 use folkmoot_client::access::AccessError;
 use folkmoot_client::{
     BackupError, CallError, ChangeError, ConfigError, ConnectError, InstallError, MapError,
-    NoResponse, ReadError, ReadRefusal, RecordingEnd, Refusal, WatchEnd, WatchError, WriteError,
+    NoResponse, ReadError, ReadRefusal, RecordingEnd, Refusal, Session, WatchEnd, WatchError,
+    WriteError,
 };
+use folkmoot_proto::reply::DENIED;
 
 use super::exit::NO_CLUSTER;
 use super::{Code, Failure};
@@ -18,6 +20,21 @@ fn session_ended(error: impl std::fmt::Display) -> Failure {
 fn denied(error: impl std::fmt::Display) -> Failure {
     let hint = "`folkmoot auth whoami` lists your rights, and `folkmoot auth apply` changes them";
     Code::AccessDenied.because(error).and(hint)
+}
+
+impl Failure {
+    /// Adds the cause if the servers refuse the session in which this failure has occurred.
+    #[must_use]
+    pub fn in_session(self, session: &Session) -> Self {
+        match session.denial() {
+            None => self,
+            Some(denial) if self.exit == NO_CLUSTER || self.code == Code::AccessDenied => {
+                Code::AccessDenied.because(denial)
+            }
+            // Scripts must still see that a grant was lost, or that an outcome is unknown.
+            Some(denial) => self.and(denial),
+        }
+    }
 }
 
 impl From<AccessError> for Failure {
@@ -34,6 +51,12 @@ impl From<AccessError> for Failure {
 
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
+        if let Some(denial) = error.denial() {
+            let stale = "Other servers do not answer, so this one can have an old document: see \
+                         `folkmoot cluster status`";
+            let stale = error.is_retryable().then(|| stale.to_owned());
+            return Code::AccessDenied.because(denial).and_all(stale);
+        }
         let code = match &error {
             ConnectError::Config(_) => return Self::configuration(error),
             ConnectError::Refused(_) => return Code::SessionRefused.because(error),
@@ -155,6 +178,9 @@ impl From<MapError> for Failure {
     fn from(error: MapError) -> Self {
         let code = match error {
             MapError::Members(error) => return error.into(),
+            MapError::Refused { ref reason, .. } if reason.starts_with(DENIED) => {
+                return denied(error);
+            }
             MapError::Refused { .. } => Code::MapRefused,
             MapError::NoMap { .. } => Code::UnknownMap,
             MapError::NoPartition { .. } => Code::UnknownPartition,

@@ -160,3 +160,39 @@ fn a_watch_whose_events_are_not_read_ends() {
     let over = WatchEvent::Ended(WatchError::ConsumerTooSlow { limit });
     assert_eq!(taken.try_recv(), Ok(over));
 }
+
+#[tokio::test]
+async fn a_denial_ends_watches_only_if_its_server_cannot_be_behind() {
+    for was_attached in [false, true] {
+        let (mut driver, (sink, mut taken)) = (driver(), sink());
+        let watch = Watch {
+            id: WatchId::ZERO,
+            path: "/a".to_owned(),
+            scope: folkmoot_proto::client::WatchScope::Node,
+            from: None,
+            with_snapshot: false,
+            with_data: false,
+        };
+        driver.handle_command(Command::Watch {
+            key: 1,
+            watch,
+            sink,
+        });
+        if !was_attached {
+            driver.detach("the server has restarted");
+        }
+        let reason = "access denied: ann has no role".to_owned();
+        receive(&mut driver, ServerFrame::Closing { reason });
+        let denied = WatchError::Ended(crate::WatchEnd::ACCESS_DENIED);
+        let expected = was_attached.then_some(WatchEvent::Ended(denied));
+        assert_eq!(taken.try_recv().ok(), expected);
+        assert!(driver.denials.reason.borrow().is_some());
+        assert!(!driver.core.is_over(), "the lease still lasts");
+
+        driver
+            .lease
+            .send_modify(|lease| lease.expires_at = folkmoot_proto::Tick::ZERO);
+        driver.handle_refusal("access denied: ann has no role");
+        assert_eq!(driver.core.is_over(), was_attached);
+    }
+}

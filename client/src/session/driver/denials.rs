@@ -1,0 +1,93 @@
+//! Ends a session that the servers refuse for lack of a role or a right (rule R54).
+//!
+//! Such a session is never told of its end, because it gets no stream. But a refused attachment can
+//! also come from a server that has not applied the latest document, and a renewed certificate can
+//! still resume the session. So the task keeps trying for a while.
+
+use folkmoot_client_core::{SessionState, WatchError, WatchEvent};
+use folkmoot_proto::client::WatchEnd;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::Driver;
+use crate::error::{Attempt, AttemptError, ConnectError, denial_in};
+use crate::session::clock;
+
+/// The refusals in a row after which a session is not opened. Each comes from another server, or
+/// after a pause.
+const REFUSALS_OF_OPENING: u32 = 3;
+
+/// The refusals since the last other answer.
+#[derive(Debug, Default)]
+pub(super) struct Denials {
+    pub(super) reason: watch::Sender<Option<String>>,
+    count: u32,
+    since: Option<Instant>,
+    /// The present stream serves the session.
+    pub(super) is_attached: bool,
+    /// A server has taken the session's stream away, and so had applied the cause.
+    is_certain: bool,
+}
+
+impl Denials {
+    pub(super) fn clear(&mut self) {
+        self.reason.send_replace(None);
+        (self.count, self.since, self.is_certain) = (0, None, false);
+    }
+}
+
+impl Driver {
+    /// Handles an attempt in which no server has accepted a connection.
+    pub(super) fn handle_unreachable(&mut self, error: &ConnectError) {
+        // While servers are missing, the others can lack a leader and the latest document for long.
+        if error.is_retryable() {
+            self.denials.since = None;
+        }
+        self.handle_refusal(error.denial().unwrap_or_default());
+    }
+
+    /// Handles the reason why a server does not serve the session, before its stream is dropped.
+    pub(super) fn handle_refusal(&mut self, text: &str) {
+        let Some(denial) = denial_in(text) else {
+            if !self.denials.is_certain {
+                self.denials.clear();
+            }
+            return;
+        };
+        let attachment = self.attachment.as_ref();
+        let denials = &mut self.denials;
+        denials.reason.send_replace(Some(denial.to_owned()));
+        denials.count = denials.count.saturating_add(1);
+        denials.is_certain |= denials.is_attached;
+        let lasted = denials.since.get_or_insert_with(Instant::now).elapsed();
+        if self.opened.is_some() {
+            let endpoint = attachment.map(|own| own.link.endpoint.clone());
+            return self.refuse_opening(endpoint.unwrap_or_default(), denial);
+        }
+        if denials.is_certain || lasted >= self.connector.config().session_timeout {
+            self.end_watches();
+            if self.lease.borrow().state_at(clock::now()) >= SessionState::LeaseExpired {
+                self.core.give_up();
+            }
+        }
+    }
+
+    fn refuse_opening(&mut self, endpoint: String, denial: &str) {
+        let is_final = self.denials.count >= REFUSALS_OF_OPENING;
+        if let Some(opened) = self.opened.take_if(|_| is_final) {
+            let reason = denial.to_owned();
+            let error = AttemptError::Failed { reason };
+            let attempts = vec![Attempt { endpoint, error }];
+            let _ = opened.send(Err(ConnectError::NoServerReachable { attempts }));
+        }
+    }
+
+    fn end_watches(&mut self) {
+        self.watch_keys.clear();
+        for (id, (sink, _)) in self.watches.drain() {
+            let denied = WatchError::Ended(WatchEnd::ACCESS_DENIED);
+            sink.deliver(WatchEvent::Ended(denied));
+            self.core.end_watch(id);
+        }
+    }
+}
