@@ -165,7 +165,7 @@ impl Command {
             Self::Node(command) => node::run(global, command, out).await?,
             Self::Job(command) => return job::run(global, command, out).await,
             Self::Session(command) => session::run(global, command, out).await?,
-            Self::Auth(arguments) => return auth::run(global, arguments, out).await,
+            Self::Auth(arguments) => return auth::run(global, &arguments, out).await,
             Self::Plugin(command) => plugin::run(global, command, out).await?,
             Self::Mount(command) => mount::run(global, command, out).await?,
             Self::Member(command) => return member::run(global, command, out).await,

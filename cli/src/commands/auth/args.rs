@@ -5,8 +5,13 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use folkmoot_proto::access::{Right, Target, check_identity};
 
+use crate::args::whole_seconds;
+
 #[derive(Debug, Args)]
 pub(crate) struct Auth {
+    /// Directory with ca.pem and ca.key: act as `root`, which has all rights under any document.
+    #[arg(long, global = true, value_name = "DIR")]
+    pub(super) authority: Option<PathBuf>,
     #[command(subcommand)]
     pub(super) command: AuthCommand,
 }
@@ -34,6 +39,30 @@ pub(super) enum AuthCommand {
     /// Explain whether an identity has a right, and exit with 0 if it has, or else with 1.
     #[command(name = "can-i")]
     CanI(CanI),
+    /// List the identities that have open sessions, with the hashes of their keys and tokens.
+    ///
+    /// Without read on cluster:access, this lists only your own identity.
+    Sessions,
+    /// Revoke keys or tokens for ever, and cut their sessions off.
+    ///
+    /// The sessions then expire, so that their locks pass on only after their leases have ended.
+    Revoke {
+        /// File with a certificate, a key or a token; or a token; or the hash of a key or token.
+        #[arg(required = true, value_name = "SECRET")]
+        secrets: Vec<String>,
+        /// Print the difference and the sessions that it would cut off, and change nothing.
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Create a bearer token, and print it once. The cluster stores only its hash.
+    Token {
+        /// Identity of its owner, such as ops/ann.
+        #[arg(value_parser = identity)]
+        identity: String,
+        /// Time after which the token expires, such as 30d.
+        #[arg(long, value_name = "DURATION", value_parser = whole_seconds::<315_576_000>)]
+        valid_for: u64,
+    },
 }
 
 #[derive(Debug, Args)]

@@ -2,38 +2,67 @@
 
 pub(crate) mod args;
 
-use folkmoot_admin::access::{Report, files, first_document, items_of_role};
+use std::time::Duration;
+
+use folkmoot_admin::Admin;
+use folkmoot_admin::access::{Report, Secret, files, first_document, in_use, items_of_role};
+use folkmoot_admin::certificates::root_config;
 use folkmoot_client::Session;
 use folkmoot_client::access::{AccessControl, Decision, Proof};
 use folkmoot_proto::access::{Access, ROOT, Right, Rights, Target};
 
 use crate::args::{Format, Global};
-use crate::commands::cluster::admin;
-use crate::connect::{Interrupts, with_session};
+use crate::commands::cluster::certificate::endpoints;
+use crate::commands::session::{of_read, shortened, time};
+use crate::connect::{self, Interrupts};
 use crate::failure::{Failure, REFUSED};
 use crate::ui::{Output, note};
 use args::{Auth, AuthCommand, CanI};
 
 /// Runs the command, and returns its exit code.
-pub(crate) async fn run(global: &Global, arguments: Auth, out: Output) -> Result<u8, Failure> {
-    match arguments.command {
+pub(crate) async fn run(global: &Global, auth: &Auth, out: Output) -> Result<u8, Failure> {
+    match &auth.command {
         AuthCommand::Apply { paths, dry_run } => {
-            let wanted = files::read(&paths, &note)?;
-            let admin = admin(global)?;
-            let apply =
-                async |session: &Session| admin.apply_access(session, &wanted, dry_run).await;
-            print_report(with_session(global, Interrupts::End, apply).await?, out)?;
+            let wanted = files::read(paths, &note)?;
+            let apply = async |admin: &Admin<'_>, session: &Session| {
+                admin.apply_access(session, &wanted, *dry_run).await
+            };
+            print_report(connected(global, auth, apply).await?, out)?;
+        }
+        AuthCommand::Revoke { secrets, dry_run } => {
+            let secrets = secrets.iter().map(|secret| Secret::find(secret));
+            let secrets = secrets.collect::<Result<Vec<_>, _>>()?;
+            let revoke = async |admin: &Admin<'_>, session: &Session| {
+                admin.revoke_secrets(session, &secrets, *dry_run).await
+            };
+            print_report(connected(global, auth, revoke).await?, out)?;
+        }
+        AuthCommand::Token {
+            identity,
+            valid_for,
+        } => {
+            let valid_for = Duration::from_secs(*valid_for);
+            let issue = async |admin: &Admin<'_>, session: &Session| {
+                admin.issue_token(session, identity, valid_for).await
+            };
+            let new = connected(global, auth, issue).await?;
+            out.print(&new.token, &new)?;
+            let until = time(new.expires_ms);
+            note(format!(
+                "this token of {identity} is valid until {until}, and cannot be printed again"
+            ));
         }
         AuthCommand::Export => {
-            let body = async |session: &Session| export(session, out).await;
-            with_session(global, Interrupts::End, body).await?;
+            connected(global, auth, async |_, own| export(own, out).await).await?
         }
         AuthCommand::Whoami => {
-            let body = async |session: &Session| whoami(session, out).await;
-            with_session(global, Interrupts::End, body).await?;
+            connected(global, auth, async |_, own| whoami(own, out).await).await?
+        }
+        AuthCommand::Sessions => {
+            connected(global, auth, async |_, own| sessions(own, out).await).await?;
         }
         AuthCommand::CanI(question) => {
-            let decision = decide(global, &question).await?;
+            let decision = decide(global, auth, question).await?;
             let (answer, exit) = match decision.permitted {
                 true => ("yes", 0),
                 false => ("no", REFUSED),
@@ -43,6 +72,28 @@ pub(crate) async fn run(global: &Global, arguments: Auth, out: Output) -> Result
         }
     }
     Ok(0)
+}
+
+/// Runs `body` with a session, which is that of `root` with `--authority`.
+async fn connected<T>(
+    global: &Global,
+    auth: &Auth,
+    body: impl AsyncFnOnce(&Admin<'_>, &Session) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let config = match &auth.authority {
+        None => connect::config(global)?,
+        Some(authority) => {
+            let root = root_config(authority, endpoints(global, authority))?;
+            connect::with_timeouts(global, root)
+        }
+    };
+    let admin = Admin {
+        config: config.clone(),
+        context: None,
+        note: &note,
+    };
+    let body = async |session: &Session| body(&admin, session).await;
+    connect::with_session_of(global, config, Interrupts::End, body).await
 }
 
 fn print_report(report: Report, out: Output) -> Result<(), Failure> {
@@ -86,10 +137,8 @@ async fn whoami(session: &Session, out: Output) -> Result<(), Failure> {
         Proof::Token(hash) => facts.push(("token", hash.to_string())),
     }
     for (name, role) in &own.roles {
-        facts.push((
-            "role",
-            format!("{name}: {}", items_of_role(role).join(", ")),
-        ));
+        let items = items_of_role(role).join(", ");
+        facts.push(("role", format!("{name}: {items}")));
     }
     if own.version == 0 || own.credential.identity == ROOT {
         let rights = Rights::of(None, &own.credential.identity);
@@ -100,7 +149,24 @@ async fn whoami(session: &Session, out: Output) -> Result<(), Failure> {
     out.print_lines(lines, &own)
 }
 
-async fn decide(global: &Global, question: &CanI) -> Result<Decision, Failure> {
+async fn sessions(session: &Session, out: Output) -> Result<(), Failure> {
+    let mut sessions = session.linearizable().sessions().await.map_err(of_read)?;
+    sessions.retain(|info| info.id != session.id());
+    let headings = ["IDENTITY", "SESSIONS", "CUT OFF", "KEY OR TOKEN", "HOSTS"];
+    out.list(headings, &in_use(sessions), |used| {
+        let hash = used.proof.hash().map(|hash| hash.to_string());
+        let hosts = Vec::from_iter(used.hosts.iter().map(String::as_str));
+        [
+            used.identity.clone(),
+            used.sessions.to_string(),
+            used.cut.to_string(),
+            hash.unwrap_or_default(),
+            shortened(&hosts.join(" "), 80),
+        ]
+    })
+}
+
+async fn decide(global: &Global, auth: &Auth, question: &CanI) -> Result<Decision, Failure> {
     let (identity, right) = (question.identity.as_deref(), question.right);
     if let Some(identity) = identity.filter(|_| !question.file.is_empty()) {
         let access = Access::new(1, files::read(&question.file, &note)?);
@@ -108,9 +174,9 @@ async fn decide(global: &Global, question: &CanI) -> Result<Decision, Failure> {
         let target = Target::parse(&question.target).map_err(Failure::configuration)?;
         return Ok(Rights::of(Some(&access), identity).explain(right, target));
     }
-    let explain = async |session: &Session| {
+    let explain = async |_: &Admin<'_>, session: &Session| {
         let control = AccessControl::new(session);
         Ok(control.explain(identity, right, &question.target).await?)
     };
-    with_session(global, Interrupts::End, explain).await
+    connected(global, auth, explain).await
 }

@@ -56,6 +56,7 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
     reading.into_iter().for_each(note);
     let (loaded, places) = load(options).await?;
     let (state, time) = (loaded.state, loaded.time);
+    let has_document = state.access().is_some();
     let after_zxid = Zxid(options.after_zxid.unwrap_or_default()).max(loaded.known_zxid);
     let restore = backups::Restore {
         plan: Plan {
@@ -98,6 +99,13 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
     let warning = "Clients of the former cluster can still hold locks that are free in this one. \
                    Stop all former servers, and wait for the longest session timeout before you \
                    rely on locks.";
+    if has_document {
+        note(
+            "warning: the access document is that of the backup, so keys and tokens that were \
+             revoked later are valid again: apply a recent `folkmoot auth export`, or revoke them \
+             again. With new certificates, use `folkmoot auth --authority`",
+        );
+    }
     out.print_lines([&text, warning], &restored)
 }
 

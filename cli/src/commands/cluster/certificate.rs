@@ -40,7 +40,7 @@ pub(crate) fn issue(global: &Global, options: &Certificate, out: Output) -> Resu
 
 /// Returns the addresses of the authority's cluster, if they are known. The default context comes
 /// last, because it can belong to another cluster.
-fn endpoints(global: &Global, authority: &Path) -> Vec<String> {
+pub(crate) fn endpoints(global: &Global, authority: &Path) -> Vec<String> {
     if !global.endpoints.is_empty() {
         return global.endpoints.clone();
     }

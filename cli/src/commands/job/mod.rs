@@ -72,7 +72,7 @@ async fn lock(supervisor: &mut Supervisor, arguments: Lock) -> Result<u8, Failur
     let Lock { lock, shared, .. } = arguments;
     let session = supervisor.session().clone();
     let (mount, name) = supervisor.wait(split(&session, &lock)).await??;
-    let call = Call {
+    let call = |mount: &str, name: &str| Call {
         mount: mount.to_owned(),
         operation: "acquire".to_owned(),
         payload: json(&Acquire { name, shared }).into_bytes(),
@@ -90,7 +90,20 @@ async fn lock(supervisor: &mut Supervisor, arguments: Lock) -> Result<u8, Failur
         }
     }
     let held = format!("{lock} is held by another session");
-    let mut grant = match acquire(supervisor, &call, &held).await {
+    let mut acquired = acquire(supervisor, &call(mount, name), &held).await;
+    // An identity that may only call a mount does not find it in the list of mounts.
+    for (end, _) in mount.rmatch_indices('/').filter(|(end, _)| *end > 0) {
+        if !matches!(&acquired, Err(failure) if failure.code == Code::UnknownMount) {
+            break;
+        }
+        let (above, rest) = lock.split_at(end);
+        let name = rest.strip_prefix('/').unwrap_or(rest);
+        match acquire(supervisor, &call(above, name), &held).await {
+            Err(failure) if matches!(failure.code, Code::UnknownMount | Code::AccessDenied) => {}
+            found => acquired = found,
+        }
+    }
+    let mut grant = match acquired {
         Ok(grant) => grant,
         // This release accepts the name, so the plugin is from an earlier one.
         Err(failure)

@@ -9,7 +9,7 @@ use folkmoot_client::{
 use serde::Serialize;
 
 use crate::args::duration;
-use crate::commands::mount::show::{Place, describe};
+use crate::commands::mount::show::{Place, describe, unless_missing};
 use crate::commands::session::host;
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
@@ -41,6 +41,7 @@ struct Grant<'a> {
     path: &'a str,
     token: Zxid,
     session: SessionId,
+    identity: Option<&'a str>,
     process: Option<&'a ClientProcess>,
 }
 
@@ -77,10 +78,11 @@ pub(crate) async fn run(session: &Session, arguments: &Revoke, out: Output) -> R
             path: &grant.path,
             token,
             session: *holder,
+            identity: info.and_then(|info| info.identity.as_deref()),
             process: info.map(|info| &info.process),
         });
     }
-    let nodes = revoked.iter().map(|grant| (grant.path, Some(grant.token)));
+    let nodes = revoked.iter().map(|grant| (grant.path, grant.token));
     let pending = format!("{path} is still held, and its revocation continues");
     until_gone(session, nodes.collect(), arguments.wait, &pending).await?;
     out.print_lines(lines, &Revoked { revoked })
@@ -110,8 +112,9 @@ async fn find(session: &Session, path: &str) -> Result<Vec<(Guard, SessionId)>, 
     let rows = tables.flat_map(|table| table.rows);
     let mut grants: Vec<_> = rows.filter_map(|row| grant(row.path, row.stat)).collect();
     if grants.is_empty() {
-        let node = session.exists(path).await?;
-        grants.extend(node.and_then(|stat| grant(path.to_owned(), stat)));
+        // With `call` alone, `exists` would report that nobody holds it.
+        let node = unless_missing(session.get(path).await)?;
+        grants.extend(node.and_then(|node| grant(path.to_owned(), node.stat)));
     }
     Ok(grants)
 }
@@ -134,18 +137,22 @@ async fn delete(session: &Session, grant: &Guard) -> Result<(), Failure> {
 
 fn who(id: SessionId, info: Option<&SessionInfo>) -> String {
     let pid = info.and_then(|info| info.process.pid);
+    let session = match info.and_then(|info| info.identity.as_ref()) {
+        Some(identity) => format!("session {id} of {identity}"),
+        None => format!("session {id}"),
+    };
     match (pid, info.and_then(host)) {
-        (Some(pid), Some(host)) => format!("session {id} (process {pid} on {host})"),
-        (None, Some(host)) => format!("session {id} (at {host})"),
-        (_, None) => format!("session {id}"),
+        (Some(pid), Some(host)) => format!("{session} (process {pid} on {host})"),
+        (None, Some(host)) => format!("{session} (at {host})"),
+        (_, None) => session,
     }
 }
 
 /// Waits until the nodes are deleted, or have other tokens than these. `pending` is the message if
 /// that takes longer than `wait`.
-pub(crate) async fn until_gone(
+async fn until_gone(
     session: &Session,
-    nodes: Vec<(&str, Option<Zxid>)>,
+    nodes: Vec<(&str, Zxid)>,
     wait: Option<Duration>,
     pending: &str,
 ) -> Result<(), Failure> {
@@ -153,7 +160,7 @@ pub(crate) async fn until_gone(
     for (path, token) in nodes {
         let (snapshot, mut changes) = session.watch_and_read(WatchOptions::node(path)).await?;
         let mut nodes = snapshot.nodes.iter();
-        let mut exists = nodes.any(|node| token.is_none_or(|token| node.stat.czxid == token));
+        let mut exists = nodes.any(|node| node.stat.czxid == token);
         while exists {
             let next = match end {
                 None => changes.next().await,

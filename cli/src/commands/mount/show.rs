@@ -163,7 +163,7 @@ async fn read(session: &Session, parent: &str, names: Vec<String>) -> Result<Vec
     Ok(rows)
 }
 
-fn unless_missing<T>(result: Result<T, ReadError>) -> Result<Option<T>, ReadError> {
+pub(crate) fn unless_missing<T>(result: Result<T, ReadError>) -> Result<Option<T>, ReadError> {
     match result {
         Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => Ok(None),
         result => result.map(Some),
@@ -274,6 +274,7 @@ struct ShownRow<'a> {
     token: Zxid,
     ctime_ms: WallTime,
     session: Option<SessionId>,
+    identity: Option<String>,
     process: Option<ClientProcess>,
     revoked: bool,
     fields: Map<String, Value>,
@@ -296,6 +297,7 @@ impl<'a> ShownRow<'a> {
             token: row.stat.czxid,
             ctime_ms: row.stat.ctime,
             session: row.stat.ephemeral_owner.or(named),
+            identity: None,
             process: None,
             revoked: false,
             fields,
@@ -308,6 +310,7 @@ impl<'a> ShownRow<'a> {
     fn describe(&mut self, sessions: &BTreeMap<SessionId, SessionInfo>) {
         if let Some(info) = self.session.and_then(|id| sessions.get(&id)) {
             (self.process, self.host) = (Some(info.process.clone()), host(info));
+            self.identity.clone_from(&info.identity);
             self.state = state_of(info, Some(self.path));
             self.revoked = self.state.is_some();
         }
@@ -322,6 +325,7 @@ impl<'a> ShownRow<'a> {
             ("token", self.session.map(|_| self.token.to_string())),
             ("since", Some(time(self.ctime_ms))),
             ("session", self.session.map(|id| id.to_string())),
+            ("identity", self.identity.clone()),
             ("host", self.host.clone()),
             ("pid", process.pid.map(|pid| pid.to_string())),
             ("program", process.program),
@@ -353,6 +357,12 @@ pub(crate) async fn show(
     out: Output,
 ) -> Result<(), Failure> {
     let Some(place) = Place::find(session, path).await? else {
+        // The list of mounts lacks those that this identity may not read.
+        if let Err(ReadError::Refused(refusal)) = session.get(path).await
+            && refusal.is_access_denied()
+        {
+            return Err(ReadError::Refused(refusal).into());
+        }
         let text = match standard::mount_of(path).map(str::to_owned) {
             Some(mount) => Refusal::UnknownMount { mount }.to_string(),
             None => format!("nothing is mounted at or above {path}: see `folkmoot mount list`"),

@@ -132,6 +132,13 @@ async fn install(
     }
     let name = name.unwrap_or_else(|| stem(file));
     let digest = progress::install(session, &read(file)?, &name).await?;
+    let plugins = session.plugins().await.unwrap_or_default();
+    if let Some(first) = with_digest(&plugins, digest).filter(|first| first.name != name) {
+        let first = &first.name;
+        note(format!(
+            "this component is already installed as {first}, and keeps that name"
+        ));
+    }
     Ok((name, digest))
 }
 

@@ -271,6 +271,10 @@ impl Standard {
         let token = loop {
             match session.create(&path, "", NodeKind::EPHEMERAL).await {
                 Err(WriteError::Refused(Refusal::NodeExists { .. })) => {}
+                // A team may mount or install without rights at the top of the tree.
+                Err(WriteError::Refused(refusal)) if refusal.is_access_denied() => {
+                    return work(session).await;
+                }
                 created => break created?.zxid,
             }
             while let Some(stat) = session.exists(&path).await? {

@@ -7,9 +7,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use folkmoot_admin::addresses::{Addresses, ServerSpec};
+use folkmoot_admin::certificates::root_config;
 use folkmoot_admin::files;
 use folkmoot_admin::init::{self, Plan};
-use folkmoot_client::{Client, Context, ContextChoice, PluginInfo, Session, default_context};
+use folkmoot_client::{
+    Client, ClientConfig, Context, ContextChoice, PluginInfo, Session, default_context,
+};
 use folkmoot_core::plugin::RECIPE;
 use folkmoot_proto::ServerId;
 use folkmoot_proto::limits::SEGMENT_BYTES_MIN;
@@ -20,7 +23,7 @@ use folkmoot_server::config::ZooKeeper;
 use crate::commands::plugin::{self, standard, stem};
 use crate::commands::server;
 use crate::connect::{self, interrupt};
-use crate::failure::Failure;
+use crate::failure::{Code, Failure};
 use crate::renamed::dev_config;
 use crate::ui::{note, progress};
 
@@ -195,12 +198,21 @@ async fn set_up(
         context: Some(directory.join("context.toml")),
         ..Default::default()
     };
-    let mut config = choice.resolve()?.request_timeout(READY_WITHIN);
-    config.connect_timeout = READY_WITHIN;
-    let opened = async {
+    let open = async |config: ClientConfig| {
+        let mut config = config.request_timeout(READY_WITHIN);
+        config.connect_timeout = READY_WITHIN;
         let client = Client::connect(config).await?;
         let session = client.open_session().await?;
         Ok::<_, Failure>((client, session))
+    };
+    let opened = async {
+        match open(choice.resolve()?).await {
+            // The server must run, or nobody could correct its access document.
+            Err(failure) if failure.code == Code::AccessDenied => {
+                open(root_config(directory, Vec::new())?).await
+            }
+            opened => opened,
+        }
     };
     let (client, session) = tokio::select! {
         opened = opened => opened?,

@@ -4,19 +4,24 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use folkmoot_client::{ReadError, ReadRefusal, Session, SessionId, SessionInfo, WallTime};
-use folkmoot_proto::session::Revocations;
+use tokio::time::Instant;
 
 use crate::args::{Global, duration};
-use crate::commands::job::revoke::{of_kernel, until_gone, upgrade_needed};
+use crate::commands::job::revoke::{of_kernel, upgrade_needed};
 use crate::connect::{Interrupts, with_session};
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
+/// The time between two checks whether a session has ended.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum SessionCommand {
     /// List the open sessions, except that of this command.
+    ///
+    /// Without read on cluster:access, this lists only the sessions of your identity.
     List,
-    /// Print the process of a session, and its ephemeral nodes, which include its grants.
+    /// Print the identity and process of a session, and its ephemeral nodes, which include its grants.
     Show {
         /// Id of the session.
         id: u64,
@@ -58,14 +63,32 @@ pub(crate) async fn run(
             } else {
                 session.expire_session(id).await.map_err(of_kernel)?;
                 note(format!("waiting until the lease of session {id} has ended"));
-                let pending = format!("session {id} is still open, and expires later");
-                let path = Revocations::path(id);
-                until_gone(session, vec![(&path, None)], wait, &pending).await?;
+                until_ended(session, id, wait).await?;
             }
             out.print(&format!("session {id} has ended"), &Ended { session: id })
         }
     };
     with_session(global, Interrupts::End, body).await
+}
+
+/// Waits for the end of a session. The right to expire it does not include a watch of its nodes.
+async fn until_ended(
+    session: &Session,
+    id: SessionId,
+    wait: Option<Duration>,
+) -> Result<(), Failure> {
+    let began = Instant::now();
+    loop {
+        match session.session_info(id).await {
+            Ok(None) => return Ok(()),
+            Err(error) if !error.is_retryable() => return Err(of_read(error)),
+            _ if wait.is_some_and(|wait| began.elapsed() >= wait) => {
+                let text = format!("session {id} is still open, and expires later");
+                return Err(Code::Pending.because(text));
+            }
+            _ => tokio::time::sleep(LOOK_EVERY).await,
+        }
+    }
 }
 
 async fn list(session: &Session, out: Output) -> Result<(), Failure> {
@@ -87,17 +110,22 @@ async fn show(session: &Session, id: SessionId, out: Output) -> Result<(), Failu
         true => ("node", format!("{path} (revoked)")),
         false => ("node", path.clone()),
     });
-    let facts = facts(&info).into_iter().chain([("address", address)]);
+    let details = [
+        ("address", address),
+        ("cut off", info.cut.clone().unwrap_or_default()),
+    ];
+    let facts = facts(&info).into_iter().chain(details);
     let facts = facts.chain(paths).filter(|(_, fact)| !fact.is_empty());
     out.print_lines(facts.map(|(name, fact)| format!("{name:<12}{fact}")), &info)
 }
 
-fn facts(info: &SessionInfo) -> [(&'static str, String); 10] {
+fn facts(info: &SessionInfo) -> [(&'static str, String); 11] {
     let process = &info.process;
     let pid = process.pid.map(|pid| pid.to_string());
     let timeout = f64::from(info.timeout_ms) / 1000.0;
     [
         ("session", info.id.to_string()),
+        ("identity", info.identity.clone().unwrap_or_default()),
         ("host", host(info).unwrap_or_default()),
         ("pid", pid.unwrap_or_default()),
         ("program", process.program.clone().unwrap_or_default()),
@@ -110,7 +138,7 @@ fn facts(info: &SessionInfo) -> [(&'static str, String); 10] {
     ]
 }
 
-fn of_read(error: ReadError) -> Failure {
+pub(crate) fn of_read(error: ReadError) -> Failure {
     match error {
         ReadError::Refused(ReadRefusal::NoNode { .. }) => upgrade_needed(),
         error => error.into(),
@@ -128,6 +156,7 @@ pub(crate) fn state_of(info: &SessionInfo, grant: Option<&String>) -> Option<&'s
     let revoked = &info.revoked;
     let is_revoked = grant.map_or(!revoked.is_empty(), |grant| revoked.contains(grant));
     match info.expiring {
+        _ if info.cut.is_some() => Some("cut off"),
         true => Some("expiring"),
         false => is_revoked.then_some("revoked"),
     }

@@ -1,10 +1,10 @@
 //! Changes of the access document: roles and quotas from files, tokens and revocations.
 
+mod credentials;
 pub mod files;
 mod review;
 
 use std::collections::BTreeSet;
-use std::time::SystemTime;
 
 use folkmoot_client::Session;
 use folkmoot_client::access::AccessControl;
@@ -12,7 +12,9 @@ use folkmoot_proto::WallTime;
 use folkmoot_proto::access::{Access, CLIENT, CutSession, Document, Role, Versioned, ZOOKEEPER};
 use serde::{Deserialize, Serialize};
 
+pub use self::credentials::{InUse, NewToken, Secret, in_use};
 pub use self::review::{Change, items_of_role};
+use crate::pki::since_epoch;
 use crate::retry::retry_transient;
 use crate::status::{Answer, ClusterStatus};
 use crate::{Admin, Code, Failure};
@@ -163,8 +165,7 @@ fn missing_servers(status: &ClusterStatus) -> Vec<String> {
 }
 
 fn now() -> WallTime {
-    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    WallTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+    WallTime(u64::try_from(since_epoch().as_millis()).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]
