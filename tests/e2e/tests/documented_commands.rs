@@ -7,6 +7,8 @@
 //! - in the output of [`READS`], so do all numbers, the names of workers and the patterns of maps;
 //! - the line `...` stands for any lines.
 //!
+//! A block of TOML with a comment such as `# access/teams.toml` is written to that file.
+//!
 //! In a tutorial, a link to a file of `examples/tutorials` copies that file to `src/lib.rs`.
 //! `folkmoot plugin dev` continues to run, and the next command waits until it has replaced the
 //! plugin.
@@ -179,6 +181,19 @@ fn commands(text: &str) -> Vec<Command> {
                 text: format!("cp '{CODE}/{file}' {REPLACE_CODE}"),
                 output: Vec::new(),
             });
+        } else if block == Some("toml") {
+            if let Some(file) = line
+                .strip_prefix("# ")
+                .filter(|name| name.ends_with(".toml"))
+            {
+                let rest = text.lines().skip(number);
+                let content: Vec<_> = rest.take_while(|line| !line.starts_with("```")).collect();
+                commands.push(Command {
+                    line: number,
+                    text: format!("cat > {file} <<'END'\n{}\nEND", content.join("\n")),
+                    output: Vec::new(),
+                });
+            }
         } else if block != Some("console") {
             continue;
         } else if let Some(command) = line.strip_prefix("$ ") {
@@ -361,7 +376,7 @@ fn run(document: &str, commands: &[Command], home: &Path) -> Vec<String> {
         let fails = command
             .output
             .iter()
-            .any(|line| line.starts_with("folkmoot: "));
+            .any(|line| line.starts_with("folkmoot: ") || line.starts_with("no: "));
         let deadline = Instant::now() + PATIENCE;
         loop {
             let (printed, succeeded) = project.run(command, &mut shell, &cli, home);

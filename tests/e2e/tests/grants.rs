@@ -9,7 +9,7 @@ use folkmoot_client::{
 use folkmoot_e2e::{Cli, Cluster, PATIENCE, Process, Signal, wait_until};
 use serde_json::{Value, json};
 
-use crate::support::{client_config, cluster_with, runtime, words};
+use crate::support::{caller_config, client_config, cluster_with, runtime, words};
 
 /// A job that prints `runs`, and `stopped` after it has handled SIGTERM.
 const JOB: &str = "trap 'echo stopped | tee -a order; exit' TERM; echo runs; sleep 600 & wait";
@@ -135,13 +135,17 @@ fn a_deleted_node_or_an_expired_session_stops_the_job_and_serves_the_queue() {
 }
 
 #[test]
-fn guards_of_all_recipes_follow_their_nodes() {
+fn guards_of_all_recipes_follow_their_nodes_with_the_right_to_call() {
     let recipes = [
         ("lock", "/locks"),
         ("semaphore", "/semaphores"),
         ("election", "/elections"),
     ];
-    with_sessions(&cluster_with(&recipes), PATIENCE, async |one, two| {
+    let cluster = cluster_with(&recipes);
+    let caller = caller_config(&cluster);
+    with_sessions(&cluster, PATIENCE, async |_, two| {
+        let client = Client::connect(caller).await.unwrap();
+        let one = client.open_session().await.unwrap();
         let election = Election::new(&one, "/elections", "a/b~c");
         let guards = [
             Lock::new(&one, "/locks", "a").acquire().await,
@@ -149,6 +153,7 @@ fn guards_of_all_recipes_follow_their_nodes() {
             Semaphore::new(&one, "/semaphores", "a/b").acquire().await,
             election.campaign("me", "").await,
         ];
+        let election = Election::new(&two, "/elections", "a/b~c");
         let leader = election.observe().await.unwrap().next().await;
         assert_eq!(leader.unwrap().unwrap().unwrap().id, "me");
         for guard in guards.map(Result::unwrap) {

@@ -23,6 +23,7 @@ mod partitions;
 mod projects;
 mod recipes;
 mod recordings;
+mod rights;
 mod s3;
 mod servers;
 mod sharded_kv;

@@ -6,9 +6,9 @@ use folkmoot_client::{
     Barrier, CallError, Client, Latch, Multi, NodeKind, PutOptions, Queue, RateLimit, Session,
 };
 
-use crate::support::{client_config, cluster_with, runtime};
+use crate::support::{caller_config, client_config, cluster_with, runtime};
 
-/// Runs a test with two sessions in a cluster with this plugin.
+/// Runs a test with two sessions in a cluster with this plugin. The second may only call.
 fn with_plugin<T: Future<Output = ()>>(
     (plugin, mount): (&str, &str),
     test: impl FnOnce(Session, Session) -> T,
@@ -17,7 +17,8 @@ fn with_plugin<T: Future<Output = ()>>(
     runtime().block_on(async {
         let client = Client::connect(client_config(&cluster)).await.unwrap();
         let one = client.open_session().await.unwrap();
-        let two = client.open_session().await.unwrap();
+        let caller = Client::connect(caller_config(&cluster)).await.unwrap();
+        let two = caller.open_session().await.unwrap();
         test(one, two).await;
         client.close().await;
     });
@@ -42,7 +43,7 @@ fn a_queue_delivers_items_until_they_are_acknowledged() {
         let delivery = worker.take().await.unwrap();
         assert_eq!(delivery.attempt(), 2);
         delivery.release(Duration::ZERO).await.unwrap();
-        let delivery = worker.take().await.unwrap();
+        let delivery = producer.take().await.unwrap();
         assert_eq!(delivery.attempt(), 3);
 
         // The item is acknowledged together with the effect of the work.

@@ -93,6 +93,17 @@ pub(crate) fn client_config(cluster: &Cluster) -> ClientConfig {
     choice.resolve().unwrap()
 }
 
+/// Applies an access document, and returns the configuration of a client that may only call.
+pub(crate) fn caller_config(cluster: &Cluster) -> ClientConfig {
+    crate::rights::apply(cluster, "[role.app]\nmembers = ['app']\ncall = ['/']");
+    crate::rights::user(cluster, "app", "app");
+    let choice = ContextChoice {
+        context: Some(cluster.folder().with_file_name("app/context.toml")),
+        ..ContextChoice::default()
+    };
+    choice.resolve().unwrap()
+}
+
 pub(crate) fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
 }

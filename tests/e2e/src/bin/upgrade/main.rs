@@ -1,9 +1,10 @@
 //! Upgrades three servers from the last release to the working tree, under load from old and new
 //! clients, as `docs/operate/upgrade.md` describes it. One server goes back before the last is
-//! upgraded.
+//! upgraded. Then the cluster gets its first access document.
 
 mod load;
 mod release;
+mod rights;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -126,6 +127,9 @@ fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
         (3, new, "Upgrading server 3"),
         (1, new, "Restarting server 1 with all servers upgraded"),
     ] {
+        if id == 3 {
+            rights::check_refused(new, &folder)?;
+        }
         report(step);
         version.insist(&["cluster", "upgrade-check"]);
         stop(cluster, id)?;
@@ -146,6 +150,22 @@ fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
             "  servers {versions}: hash {hash} at zxid {zxid}, after {requests} requests"
         ));
     }
+
+    report("Applying an access document");
+    rights::apply(new)?;
+    load.await_progress()?;
+    rights::check([old, new])?;
+    // The sessions of both programs attach to other servers under the document.
+    for id in 1..=3 {
+        new.insist(&["--context", "ops/context.toml", "cluster", "upgrade-check"]);
+        if id == 1 {
+            write_checkpoints(cluster)?;
+        }
+        stop(cluster, id)?;
+        new.start_server(cluster, id);
+        load.await_progress()?;
+    }
+    rights::check([old, new])?;
 
     report("Checking the writes, locks and watches");
     let summary = load.finish()?;
