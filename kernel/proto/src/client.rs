@@ -478,8 +478,11 @@ pub enum AttachRefused {
     WrongSecret,
     #[error("the session timeout must be between {min_ms} and {max_ms} ms")]
     BadTimeout { min_ms: u32, max_ms: u32 },
-    /// The cluster has reached its limit on sessions. Retry later.
-    #[error("the cluster has reached its limit on sessions: try again later")]
+    /// The cluster, or a role of the identity, has reached its limit on sessions. Retry later.
+    #[error(
+        "the cluster or a role of this identity has reached its limit on sessions: close one, or \
+         try again later"
+    )]
     TooManySessions,
     /// Retry, or try another server.
     #[error("no leader is available: try again later")]
@@ -596,8 +599,12 @@ pub enum WatchEnd {
     },
     #[error("invalid path: {error}")]
     BadPath { error: crate::PathError },
-    /// The session has reached its limit on watches, or has used the id of an open watch again.
-    #[error("the session has reached its limit on watches, or a watch id is already in use")]
+    /// The session or one of its roles has reached its limit on watches, or the session has used
+    /// the id of an open watch again.
+    #[error(
+        "the session or one of its roles has reached its limit on watches, or a watch id is \
+         already in use: see `folkmoot quota list`"
+    )]
     TooMany,
     #[error("the session ended before the watch had caught up")]
     SessionEnded,

@@ -134,7 +134,7 @@ pub enum Refusal {
     #[error("the owner of an ephemeral node must be an open session")]
     OwnerSessionClosed,
     /// The request exceeds a limit. This includes the limit of the whole state: see
-    /// [`Refusal::is_memory_full`].
+    /// [`Refusal::is_memory_full`] and [`Refusal::is_quota_exceeded`].
     #[error("{}", too_large(what, *limit, *actual))]
     TooLarge {
         /// The limited items, in the plural, such as `guards of a request`.
@@ -314,8 +314,16 @@ pub(crate) fn forbidden(path: &str) -> String {
 
 /// The `what` of the refusal with the code `memory-full`.
 const STATE_BYTES: &str = "bytes of the cluster's state";
+/// Joins a measure and a name in the `what` of the refusal with the code `quota-exceeded`.
+const OF_QUOTA: &str = " of the quota ";
 
 fn too_large(what: &str, limit: u64, actual: u64) -> String {
+    if let Some((measure, quota)) = what.split_once(OF_QUOTA) {
+        return format!(
+            "the quota {quota} permits {limit} {measure}, and this would make {actual}: remove \
+             something from its targets, or have it raised. `folkmoot quota list` shows them"
+        );
+    }
     match what {
         STATE_BYTES => format!(
             "the memory of the cluster is full, because its state would have {actual} bytes and has \
@@ -342,6 +350,23 @@ impl Refusal {
     #[must_use]
     pub fn is_memory_full(&self) -> bool {
         matches!(self, Self::TooLarge { what, .. } if what == STATE_BYTES)
+    }
+
+    /// Returns the refusal of a write after which a quota would have `actual` nodes, bytes or
+    /// mounts, which is its `measure`.
+    #[must_use]
+    pub fn quota_exceeded(quota: &str, measure: &str, limit: u64, actual: u64) -> Self {
+        Self::TooLarge {
+            what: [measure, OF_QUOTA, quota].concat(),
+            limit,
+            actual,
+        }
+    }
+
+    /// Returns whether the write does not fit into a quota. The code is then `quota-exceeded`.
+    #[must_use]
+    pub fn is_quota_exceeded(&self) -> bool {
+        matches!(self, Self::TooLarge { what, .. } if what.contains(OF_QUOTA))
     }
 
     /// Returns whether the identity lacks a right. The code is then `access-denied`.
@@ -377,6 +402,7 @@ impl Refusal {
             Self::EphemeralParent { .. } => "ephemeral-parent",
             Self::OwnerSessionClosed => "owner-session-closed",
             Self::TooLarge { .. } if self.is_memory_full() => "memory-full",
+            Self::TooLarge { .. } if self.is_quota_exceeded() => "quota-exceeded",
             Self::TooLarge { .. } => "too-large",
             Self::MultiRefused { .. } => "multi-refused",
             Self::UnknownMount { .. } => "unknown-mount",

@@ -499,7 +499,7 @@ impl Client {
             }
             ServerFrame::AttachRefused(reason) => {
                 if reason == AttachRefused::TooManySessions {
-                    let reason = "the cluster has as many sessions as its `sessions_max` permits";
+                    let reason = "the cluster's `sessions_max` or a role's `sessions` permits no further session";
                     self.report("sessions", reason.to_owned(), cx);
                 }
                 let has_ended = matches!(

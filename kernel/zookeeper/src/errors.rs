@@ -17,6 +17,7 @@ pub(crate) const NOT_READ_ONLY: i32 = -119;
 pub(crate) const NO_WATCHER: i32 = -121;
 pub(crate) const RECONFIG_DISABLED: i32 = -123;
 pub(crate) const SASL_REQUIRED: i32 = -124;
+pub(crate) const QUOTA_EXCEEDED: i32 = -125;
 
 /// Returns the code for a refused write, and the position of the refused operation.
 pub(crate) fn of_refusal(refusal: &Refusal) -> (i32, usize) {
@@ -33,6 +34,7 @@ pub(crate) fn of_refusal(refusal: &Refusal) -> (i32, usize) {
         "not-empty" => -111,
         "session-ended" | "owner-session-closed" => -112,
         "bad-acl" => -114,
+        "quota-exceeded" => QUOTA_EXCEEDED,
         // Clients repeat a request after this error, and there may be room by then.
         "disk-full" | "memory-full" => OPERATION_TIMEOUT,
         _ => BAD_ARGUMENTS,
@@ -49,6 +51,7 @@ pub(crate) fn limit_of(refusal: &Refusal) -> Option<(&'static str, String)> {
     let limit = match code {
         "too-large" => "size",
         "memory-full" => "memory",
+        "quota-exceeded" => "quota",
         "disk-full" => "disk",
         ACCESS_DENIED => "access",
         "bad-path" if reason.ends_with(&PathError::TooLong.to_string()) => "path",

@@ -364,6 +364,13 @@ impl Gateway {
         }
     }
 
+    /// Sets the document whose roles limit new watches (rule R55).
+    pub fn set_access(&mut self, access: Option<std::sync::Arc<Access>>) {
+        let clients = self.clients.iter();
+        let clients = clients.map(|(id, client)| (*id, client.credential.identity.as_str()));
+        self.shared.watches.set_access(access, clients);
+    }
+
     /// Returns whether an action of execution only reports changes that no client watches. Handling
     /// it then leads to no [`Action`].
     #[must_use]

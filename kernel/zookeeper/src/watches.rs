@@ -4,9 +4,11 @@
 //! to its read passes, so that the changes behind it are exactly those that the client has not seen.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use folkmoot_core::execution::StreamId;
+use folkmoot_core::execution::{RoleWatches, StreamId};
 use folkmoot_core::state::NodeChange;
+use folkmoot_proto::access::Access;
 use folkmoot_proto::client::ChangeKind;
 use folkmoot_proto::split_last;
 use folkmoot_proto::zookeeper::{AclEntry, CALL_RESULTS};
@@ -99,6 +101,9 @@ pub(crate) struct Watches {
     recursive: BTreeMap<usize, usize>,
     /// See [`Kinds::count`].
     count: usize,
+    /// The document, and the watched paths of its roles.
+    access: Option<Arc<Access>>,
+    of_roles: RoleWatches,
 }
 
 /// The paths that a client watches.
@@ -145,6 +150,28 @@ impl Watches {
             .map_or(0, |watched| watched.bytes)
     }
 
+    /// Applies the limits of another document to new watches.
+    pub(crate) fn set_access<'a>(
+        &mut self,
+        access: Option<Arc<Access>>,
+        clients: impl Iterator<Item = (StreamId, &'a str)>,
+    ) {
+        if self.access != access {
+            (self.access, self.of_roles) = (access, RoleWatches::default());
+            for client in clients {
+                self.lacks_room(client, "");
+            }
+        }
+    }
+
+    /// Returns why the roles of a client do not permit it to watch a path.
+    pub(crate) fn lacks_room(&mut self, client: (StreamId, &str), path: &str) -> Option<String> {
+        let paths = self.of_client.get(&client.0).map(|watched| &watched.paths);
+        let count = || paths.map_or(0, BTreeSet::len);
+        let reason = self.of_roles.follow(self.access.as_deref(), client, count);
+        reason.filter(|_| paths.is_none_or(|paths| !paths.contains(path)))
+    }
+
     pub(crate) fn add(&mut self, client: StreamId, path: &str, kinds: Kinds) {
         let before = self.kinds(client, path);
         self.put(client, path, before.and(kinds));
@@ -164,6 +191,7 @@ impl Watches {
     pub(crate) fn forget(&mut self, client: StreamId) {
         let watched = self.of_client.remove(&client).unwrap_or_default();
         self.bytes -= watched.bytes;
+        self.of_roles.forget(client);
         for path in watched.paths {
             self.put(client, &path, Kinds::default());
         }
@@ -196,6 +224,7 @@ impl Watches {
             if watched.paths.insert(path.to_owned()) {
                 watched.bytes += watch_bytes(path);
                 self.bytes += watch_bytes(path);
+                self.of_roles.update(client, || watched.paths.len());
             }
             return;
         }
@@ -210,6 +239,7 @@ impl Watches {
         {
             watched.bytes -= watch_bytes(path);
             self.bytes -= watch_bytes(path);
+            self.of_roles.update(client, || watched.paths.len());
             if watched.paths.is_empty() {
                 self.of_client.remove(&client);
             }
@@ -405,5 +435,26 @@ mod tests {
             (events[0].client, events[0].kind),
             (ANN, EventKind::Created)
         );
+    }
+
+    #[test]
+    fn r55_the_clients_of_a_role_share_its_watches() {
+        let mut document = folkmoot_proto::access::Document::default();
+        let role = document.role.entry("a".to_owned()).or_default();
+        (role.members, role.watches) = (vec!["zookeeper".to_owned()], Some(2));
+        let access = Access::new(1, document).unwrap();
+        let (mut watches, [ann, bob]) =
+            (Watches::default(), [ANN, BOB].map(|id| (id, "zookeeper")));
+        watches.add(ANN, "/zk/a", Kinds::DATA);
+        watches.set_access(Some(access.into()), [ann].into_iter());
+        assert_eq!(watches.lacks_room(bob, "/zk/b"), None);
+        watches.add(BOB, "/zk/b", Kinds::DATA);
+        assert!(watches.lacks_room(bob, "/zk/c").is_some());
+        assert_eq!(watches.lacks_room(bob, "/zk/b"), None);
+        fired(&mut watches, "/zk/a", ChangeKind::Set);
+        assert_eq!(watches.lacks_room(bob, "/zk/c"), None);
+        watches.add(BOB, "/zk/c", Kinds::DATA);
+        watches.forget(BOB);
+        assert_eq!(watches.lacks_room(ann, "/zk/a"), None);
     }
 }

@@ -237,7 +237,8 @@ impl<'a, V: View> Reader<'a, V> {
                 }
             },
             Query::Access(query) => match &**query {
-                AccessQuery::Whoami => Ok(Sight::All),
+                // The reply has only the reader's own quotas, unless it may read the document.
+                AccessQuery::Whoami | AccessQuery::Usage => Ok(Sight::All),
                 AccessQuery::Explain {
                     identity,
                     right: _,

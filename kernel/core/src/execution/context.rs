@@ -4,15 +4,18 @@ use std::collections::{BTreeSet, VecDeque};
 
 use folkmoot_proto::client::{ReadOutcome, ReadRefusal, ServerFrame};
 use folkmoot_proto::peer::{ExecutionMessage, FrontendMessage, LeaderMessage, ReadContext};
+use folkmoot_proto::reply::{Refusal, Reply};
 use folkmoot_proto::zookeeper::{AclEntry, Found};
 use folkmoot_proto::{Digest, LogIndex, Now, ReadId, RequestId, ServerId, SessionId, Tick};
 
+use super::quotas::Quotas;
 use super::room::Room;
 use super::{ExecutionAction, ExecutionConfig, StreamId};
 use crate::mutation::{self, Mutation};
 use crate::plugin::{Discard, PluginRuntime};
 use crate::policy::client::Questions;
 use crate::state::{AppliedTxn, Notice, Speculative, State, View};
+use crate::transaction::TransactionBuilder;
 
 /// The server that the leader and the frontend belong to. Each call passes it to them; they do not
 /// know each other, and exchange messages as if they were on different servers.
@@ -33,6 +36,7 @@ pub(super) struct Context {
     /// See [`super::Execution::observe_log_write`].
     pub(super) log_write_ms: u64,
     pub(super) room: Room,
+    pub(super) quotas: Quotas,
     /// The bytes of values in the replies to reads among the waiting actions.
     pub(super) read_bytes: usize,
     /// Set once the state is known to be wrong. Execution then does nothing more.
@@ -40,7 +44,7 @@ pub(super) struct Context {
     /// Messages of this server to itself.
     own_messages: VecDeque<ExecutionMessage>,
     /// Refusals that were not logged, for the mutation `RefusalsUnlogged`.
-    pub(super) unlogged: Vec<(SessionId, RequestId, folkmoot_proto::reply::Reply)>,
+    pub(super) unlogged: Vec<(SessionId, RequestId, Reply)>,
     actions: VecDeque<ExecutionAction>,
 }
 
@@ -58,6 +62,7 @@ impl Context {
             barriers: 0,
             log_write_ms: 0,
             room: Room::default(),
+            quotas: Quotas::default(),
             read_bytes: 0,
             stopped: false,
             own_messages: VecDeque::new(),
@@ -147,6 +152,38 @@ impl Context {
         if !mutation::is_on(Mutation::KeepInstances) {
             self.discards.push(Discard::All);
         }
+    }
+
+    /// Checks that the result of a request fits into the state and its quotas (rules R51, R55).
+    pub(super) fn check_fits(
+        &mut self,
+        draft: &TransactionBuilder,
+        session: SessionId,
+        reply: &Reply,
+    ) -> Result<(), Refusal> {
+        if reply.is_ok() {
+            self.quotas.check(draft, Some(session), false)?;
+        }
+        self.room.check_request(draft, reply)
+    }
+
+    /// The same for the call of a recipe.
+    pub(super) fn check_call_fits(
+        &mut self,
+        draft: &TransactionBuilder,
+        session: SessionId,
+        reply: &Reply,
+    ) -> Result<(), Refusal> {
+        if reply.is_ok() {
+            self.quotas
+                .check(draft, Some(session), draft.deletes_node())?;
+        }
+        self.room.check_call(draft, reply)
+    }
+
+    /// Returns whether the transaction of an event's handler fits.
+    pub(super) fn fits_event(&mut self, draft: &TransactionBuilder) -> bool {
+        self.room.fits_event(draft) && self.quotas.check(draft, None, true).is_ok()
     }
 
     pub(super) fn act(&mut self, action: ExecutionAction) {

@@ -14,6 +14,7 @@ mod frontend;
 mod hashes;
 mod leader;
 mod listener;
+mod quotas;
 mod request;
 mod room;
 #[cfg(test)]
@@ -42,7 +43,7 @@ pub use action::{
     ReadsAtOnce, StreamId,
 };
 pub use listener::{ListenerId, Recipient};
-pub use watch::Watches;
+pub use watch::{RoleWatches, Watches};
 
 /// The execution state machine of one server, without I/O. Input arrives through `handle_*`,
 /// [`Execution::step`] does the work, and [`Execution::poll_action`] returns the results.

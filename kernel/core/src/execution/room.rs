@@ -71,8 +71,7 @@ impl Room {
         draft: &TransactionBuilder,
         reply: &Reply,
     ) -> Result<(), Refusal> {
-        let deletes = |effect: &Effect| matches!(effect, Effect::DeleteNode { .. });
-        self.check(draft, reply, draft.written().0.iter().any(deletes))
+        self.check(draft, reply, draft.deletes_node())
     }
 
     fn check(

@@ -174,6 +174,7 @@ impl State {
         }
         state.convert_queues(former_queues);
         state.add_missing_servers();
+        super::usage::count_anew(&mut state, None);
         Ok(state)
     }
 }

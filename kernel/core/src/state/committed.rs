@@ -21,6 +21,7 @@ use super::record::{
 use super::replies::{KeptReply, Replies};
 use super::store::{Store, indexes, write};
 use super::tree::{NodeId, Tree};
+use super::usage;
 use super::value::{Counters, Directory, Node, NodeFixed, Value};
 use super::view::View;
 use super::views::Views;
@@ -423,6 +424,7 @@ impl Store for State {
             Key::Attributes(path) => self.tree.mark_attributes(path.as_str(), value.is_some()),
             _ => {}
         }
+        usage::count_record(self, &key, value.as_ref());
         let record = self.records.entry(key);
         let key = record.key();
         let before = match &record {
@@ -472,6 +474,7 @@ impl Store for State {
     }
 
     fn insert_node(&mut self, path: &str, fixed: NodeFixed, data: &[u8]) {
+        usage::count_node(self, path, Some(data));
         if self.views.any_open() {
             self.views.keep(&Key::Node(PathKey::new(path)), || None);
         }
@@ -481,6 +484,7 @@ impl Store for State {
     }
 
     fn set_data(&mut self, path: &str, data: &[u8], version: u64, stamp: Stamp) {
+        usage::count_node(self, path, Some(data));
         let id = self.node_to_change(path);
         self.before_node(path, id);
         let before = self.tree.node(id).data;
@@ -508,6 +512,7 @@ impl Store for State {
     }
 
     fn remove_node(&mut self, path: &str) {
+        usage::count_node(self, path, None);
         let id = self.node_to_change(path);
         self.before_node(path, id);
         if self.tree.is_stored(id) {
@@ -517,5 +522,25 @@ impl Store for State {
         let before = self.tree.node(id).data;
         self.counters.count_node(path, Some(before), None);
         self.tree.remove(id);
+    }
+
+    fn visit_nodes(&self, top: &str, visit: &mut dyn FnMut(&str, &[u8])) {
+        let Some(id) = self.tree.find(top) else {
+            return;
+        };
+        visit(top, self.tree.node(id).data);
+        let mut path = top.trim_end_matches('/').to_owned();
+        // The remaining children of each ancestor, with the length of its path.
+        let mut ancestors = vec![(self.tree.children_after(id, None), path.len())];
+        while let Some((children, length)) = ancestors.last_mut() {
+            let Some(id) = children.next() else {
+                ancestors.pop();
+                continue;
+            };
+            path.truncate(*length);
+            path.extend(["/", self.tree.name(id)]);
+            visit(&path, self.tree.node(id).data);
+            ancestors.push((self.tree.children_after(id, None), path.len()));
+        }
     }
 }

@@ -216,6 +216,10 @@ pub enum Key {
     HeldBy(MapId, MemberIndex, PartitionId),
     /// Index: partitions by the zxid of their last change.
     ChangedAt(MapId, Zxid, PartitionId),
+    /// Index: the space that the targets of a quota take (rule R55).
+    SpaceOf(Arc<str>),
+    /// Index: the number of sessions of a role that limits them, unless it is 0.
+    SessionsOf(Arc<str>),
 }
 
 /// Something that the leader does at a certain time.
@@ -278,7 +282,9 @@ impl Key {
             | Self::MapOf(_)
             | Self::Moving(..)
             | Self::HeldBy(..)
-            | Self::ChangedAt(..) => return false,
+            | Self::ChangedAt(..)
+            | Self::SpaceOf(_)
+            | Self::SessionsOf(_) => return false,
         }
         true
     }

@@ -24,6 +24,7 @@ mod slots;
 mod speculative;
 mod store;
 mod tree;
+pub mod usage;
 mod value;
 mod view;
 mod views;
@@ -45,7 +46,7 @@ pub(crate) use size::{ITEM_BYTES, PARTITION_BYTES};
 pub use speculative::{Savepoint, Speculative};
 pub use value::{
     Component, Counters, Directory, EventQueue, Mount, Node, NodeFixed, NodeRecord, SealedUpload,
-    Session, StoredCompletion, StoredReply, Timer, Upload, Value, Wait, ZooKeeperCounters,
+    Session, Space, StoredCompletion, StoredReply, Timer, Upload, Value, Wait, ZooKeeperCounters,
     event_bytes, reply_bytes,
 };
 pub use view::View;

@@ -70,7 +70,12 @@ pub(super) fn encode_value(value: &Value, out: &mut Vec<u8>) {
         Value::Ending(end) => end.encode(out),
         Value::Credential(credential) => credential.encode(out),
         Value::Access(access) => access.encode(out),
-        Value::Present | Value::SessionId(_) | Value::MountId(_) | Value::MapId(_) => {}
+        Value::Present
+        | Value::SessionId(_)
+        | Value::MountId(_)
+        | Value::MapId(_)
+        | Value::Space(_)
+        | Value::Count(_) => {}
     }
 }
 

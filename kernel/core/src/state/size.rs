@@ -86,7 +86,9 @@ fn value_bytes(value: &Value) -> u64 {
         | Value::Present
         | Value::SessionId(_)
         | Value::MountId(_)
-        | Value::MapId(_) => 0,
+        | Value::MapId(_)
+        | Value::Space(_)
+        | Value::Count(_) => 0,
     }
 }
 

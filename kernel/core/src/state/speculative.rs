@@ -3,7 +3,7 @@
 
 use core::cell::Cell;
 use core::ops::{Bound, ControlFlow};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use folkmoot_proto::batch::Txn;
 use folkmoot_proto::bootstrap::Bootstrap;
@@ -20,7 +20,8 @@ use super::committed::State;
 use super::key::{Key, PathKey};
 use super::slots::{Listing, Slot, Slots};
 use super::store::{Store, write};
-use super::value::{Counters, Directory, Node, NodeFixed, NodeRecord, Value};
+use super::usage;
+use super::value::{Counters, Directory, Node, NodeFixed, NodeRecord, Space, Value};
 use super::view::View;
 
 /// A committed state with an overlay. While the overlay is empty, reads return the committed state.
@@ -224,6 +225,22 @@ impl Speculative {
         writes.map(|write| &write.key)
     }
 
+    /// Returns the quotas whose usage the transaction at `zxid` has changed, with their former usage.
+    pub(crate) fn spaces_before(&self, zxid: Zxid) -> BTreeMap<&str, Space> {
+        let mut spaces = BTreeMap::new();
+        let writes = self.overlay.writes.iter().rev();
+        for write in writes.take_while(|write| write.zxid == zxid) {
+            if let Key::SpaceOf(quota) = &write.key {
+                let before = match &write.before {
+                    Some(slot) => slot.value.as_ref(),
+                    None => self.base.value(&write.key),
+                };
+                spaces.insert(&**quota, usage::space_in(before));
+            }
+        }
+        spaces
+    }
+
     /// Moves to the given position, for the replay of a recorded call or a jump of the zxid.
     pub(crate) fn move_to(&mut self, zxid: Zxid, log_time: LogTime) {
         self.overlay.tip = Some(Tip {
@@ -407,6 +424,7 @@ impl View for Speculative {
 
 impl Store for Speculative {
     fn put(&mut self, key: Key, value: Option<Value>) {
+        usage::count_record(self, &key, value.as_ref());
         let mut counters = self.counters();
         if let Key::Reply(..) = key {
             // Replies are neither counted nor listed.
@@ -417,6 +435,7 @@ impl Store for Speculative {
     }
 
     fn insert_node(&mut self, path: &str, fixed: NodeFixed, data: &[u8]) {
+        usage::count_node(self, path, Some(data));
         let node = Value::Node(Box::new(NodeRecord::new(fixed, data)));
         let mut counters = self.counters();
         counters.count_node(path, None, Some(data));
@@ -429,6 +448,7 @@ impl Store for Speculative {
     }
 
     fn set_data(&mut self, path: &str, data: &[u8], version: u64, stamp: Stamp) {
+        usage::count_node(self, path, Some(data));
         let Some(node) = self.node(path) else {
             panic!("no node at {path} to change");
         };
@@ -460,6 +480,7 @@ impl Store for Speculative {
     }
 
     fn remove_node(&mut self, path: &str) {
+        usage::count_node(self, path, None);
         let mut counters = self.counters();
         counters.count_node(path, self.node(path).map(|node| node.data), None);
         self.write_slot(
@@ -468,6 +489,28 @@ impl Store for Speculative {
             counters,
             Listing::Listed,
         );
+    }
+
+    fn visit_nodes(&self, top: &str, visit: &mut dyn FnMut(&str, &[u8])) {
+        let slots = &self.overlay.slots;
+        self.base.visit_nodes(top, &mut |path, data| match slots
+            .get_node(path)
+            .map(|slot| &slot.value)
+        {
+            None => visit(path, data),
+            Some(Some(Value::Node(node))) => visit(path, &node.data),
+            Some(_) => {}
+        });
+        for (key, slot) in slots.range_from(Bound::Included(&Key::Node(PathKey::new(top)))) {
+            match (key, &slot.value) {
+                (Key::Node(path), Some(Value::Node(node)))
+                    if path.is_within(top) && self.base.node(path.as_str()).is_none() =>
+                {
+                    visit(path.as_str(), &node.data);
+                }
+                _ => {}
+            }
+        }
     }
 }
 

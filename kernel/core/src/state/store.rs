@@ -29,6 +29,9 @@ pub(crate) trait Store: View {
     fn set_directory(&mut self, path: &str, directory: Directory);
 
     fn remove_node(&mut self, path: &str);
+
+    /// Visits the paths and values of a subtree, in any order.
+    fn visit_nodes(&self, top: &str, visit: &mut dyn FnMut(&str, &[u8]));
 }
 
 /// Sets or removes a record and updates the indexes that are derived from it.
@@ -148,6 +151,7 @@ impl Counters {
             Key::Map(_) => &mut self.maps,
             Key::Partition(..) => &mut self.partitions,
             Key::Attributes(_) => &mut self.attributes,
+            Key::SpaceOf(_) => &mut self.quotas,
             Key::EphemeralOf(_, path) if path.is_within(ROOT) => &mut self.zookeeper.ephemerals,
             Key::Chunk(..) => {
                 self.component_bytes += chunk_bytes(after);

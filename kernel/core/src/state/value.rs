@@ -339,6 +339,18 @@ pub enum Value {
     MountId(MountId),
     /// The value of [`Key::MapOf`](super::Key::MapOf).
     MapId(MapId),
+    /// The value of [`Key::SpaceOf`](super::Key::SpaceOf).
+    Space(Space),
+    /// The value of [`Key::SessionsOf`](super::Key::SessionsOf).
+    Count(u64),
+}
+
+/// The space that the targets of a quota take.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Space {
+    pub nodes: u64,
+    pub bytes: u64,
+    pub mounts: u64,
 }
 
 /// Totals over the whole state.
@@ -356,6 +368,7 @@ pub struct Counters {
     pub partitions: u64,
     /// The nodes with attributes.
     pub attributes: u64,
+    pub quotas: u64,
     /// The size of all nodes and records.
     pub bytes: u64,
     pub zookeeper: ZooKeeperCounters,

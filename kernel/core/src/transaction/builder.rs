@@ -1,5 +1,7 @@
 //! A transaction during its execution by the leader.
 
+use std::collections::BTreeMap;
+
 use folkmoot_proto::batch::{Completion, Origin, Txn};
 use folkmoot_proto::codec::{Compact, number_bytes};
 use folkmoot_proto::effect::{Effect, MountEvent, WaitEndCause};
@@ -14,7 +16,7 @@ use folkmoot_proto::{LogTime, MountId, RequestId, SessionId};
 use super::bounds::Bounds;
 use super::tree::{check_count, check_limit};
 use crate::mutation::{self, Mutation};
-use crate::state::{Savepoint, Speculative, Stamp, View, Wait, event_bytes, reply_bytes};
+use crate::state::{Savepoint, Space, Speculative, Stamp, View, Wait, event_bytes, reply_bytes};
 
 /// Upper bound of the tag, lengths and numbers of an encoded effect or completion.
 const ENVELOPE_BYTES: usize = 48;
@@ -95,8 +97,18 @@ impl TransactionBuilder {
         (self.state_bytes, self.speculative.counters().bytes)
     }
 
+    /// Returns the quotas whose usage the transaction changes, with their usage before it.
+    pub(crate) fn spaces_before(&self) -> BTreeMap<&str, Space> {
+        self.speculative.spaces_before(self.stamp.zxid)
+    }
+
     pub(crate) fn written(&self) -> (&[Effect], &[Completion]) {
         (&self.effects, &self.completions)
+    }
+
+    pub(crate) fn deletes_node(&self) -> bool {
+        let deletes = |effect: &Effect| matches!(effect, Effect::DeleteNode { .. });
+        self.effects.iter().any(deletes)
     }
 
     /// Returns the number of effects and completions.

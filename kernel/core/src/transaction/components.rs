@@ -10,6 +10,7 @@ use folkmoot_proto::{Digest, RequestId, SessionId, Ticket};
 
 use super::tree::{check_count, check_limit};
 use super::{KERNEL_MOUNT, TransactionBuilder, detectors};
+use crate::access::party_of;
 use crate::mutation::{self, Mutation};
 use crate::policy::PolicyWorld;
 use crate::state::{View, kernel_nodes};
@@ -87,6 +88,12 @@ fn check_room(draft: &TransactionBuilder, session: SessionId, size: u32) -> Resu
         of_session.count() + 1,
         SESSION_UPLOADS_MAX,
     )?;
+    if let Some(party) = party_of(draft.view(), session) {
+        let parties = uploads.iter();
+        let parties = parties.filter_map(|(_, upload)| party_of(draft.view(), upload.session));
+        let of_party = parties.filter(|other| *other == party).count();
+        check_count("uploads of a role", of_party + 1, UPLOADS_MAX / 4)?;
+    }
     check_count("uploads of all sessions", uploads.len() + 1, UPLOADS_MAX)?;
     let components = draft.view().components().len() + uploads.len();
     check_count("components", components + 1, COMPONENTS_MAX)?;

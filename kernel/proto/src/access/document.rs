@@ -6,9 +6,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::target::check_pattern;
-use super::{Patterns, Right, check_identity, is_built_in};
+use super::{Patterns, Right, Target, check_identity, is_built_in};
 use crate::codec::{Compact, DecodeError, Input};
 use crate::group::check_name;
+use crate::session::KERNEL;
 use crate::{Digest, WallTime};
 
 /// The size of a document, as JSON.
@@ -101,6 +102,16 @@ impl Quota {
                 "{part:?} takes no space: use paths, groups and plugins"
             ));
         }
+        let is_of_kernel = |on: &&String| on.split('/').nth(1) == KERNEL.strip_prefix('/');
+        if let Some(path) = self
+            .on
+            .iter()
+            .find(|on| on.starts_with('/') && is_of_kernel(on))
+        {
+            return Err(format!(
+                "{path:?} belongs to the kernel: use group:NAME or plugin:NAME"
+            ));
+        }
         self.on.iter().try_for_each(|on| check_pattern(on))
     }
 }
@@ -180,6 +191,10 @@ pub struct Access {
     pub(super) roles: Vec<IndexedRole>,
     /// Positions in `roles`.
     pub(super) members: Patterns<usize>,
+    /// The names of quotas.
+    quotas: Patterns<Arc<str>>,
+    /// See [`Access::team_at`].
+    teams: Patterns<Arc<str>>,
 }
 
 #[derive(Debug)]
@@ -207,7 +222,11 @@ impl Access {
 
     fn indexed(version: u64, json: String, document: Document) -> Self {
         let (mut roles, mut members) = (Vec::new(), Patterns::default());
+        let (mut quotas, mut teams) = (Patterns::default(), Patterns::default());
         for (name, role) in &document.role {
+            for target in &role.manage {
+                teams.insert(target, format!("role {name}").into());
+            }
             for member in &role.members {
                 members.insert(member, roles.len());
             }
@@ -218,12 +237,24 @@ impl Access {
             let name = name.clone();
             roles.push(IndexedRole { name, grants });
         }
+        for (name, quota) in &document.quota {
+            for target in &quota.on {
+                quotas.insert(target, name.as_str().into());
+                teams.insert(target, format!("quota {name}").into());
+            }
+        }
+        let names = teams.beginning_with("").map(|(_, name)| name);
+        if names.collect::<BTreeSet<_>>().len() < 2 {
+            teams = Patterns::default();
+        }
         Self {
             version,
             json,
             document,
             roles,
             members,
+            quotas,
+            teams,
         }
     }
 
@@ -236,6 +267,23 @@ impl Access {
     #[must_use]
     pub fn document(&self) -> &Document {
         &self.document
+    }
+
+    /// Returns the names of the quotas that apply to a target, each once.
+    #[must_use]
+    pub fn quotas_on(&self, target: Target<'_>) -> Vec<Arc<str>> {
+        let mut names: Vec<_> = self.quotas.matching(&target.text()).cloned().collect();
+        names.sort_unstable();
+        names.dedup();
+        names
+    }
+
+    /// Returns the team whose share of time a mount uses: the quota, or else the role with
+    /// `manage`, of the smallest subtree around the path. A single team has nobody to share with,
+    /// and counts as none.
+    #[must_use]
+    pub fn team_at(&self, path: &str) -> Option<&Arc<str>> {
+        self.teams.matching(path).last()
     }
 
     /// Returns the size of the stored form.
@@ -297,6 +345,7 @@ mod tests {
                 "quota a: it has no targets",
             ),
             (r#"{"quota":{"a":{"on":["cluster:*"]}}}"#, "takes no space"),
+            (r#"{"quota":{"a":{"on":["/folkmoot/x"]}}}"#, "to the kernel"),
         ];
         for (json, expected) in cases {
             let refusal = refusal(json);

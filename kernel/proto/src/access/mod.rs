@@ -8,6 +8,7 @@ mod document;
 mod patterns;
 mod rights;
 mod target;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ pub use self::document::{Access, BadDocument, DOCUMENT_BYTES_MAX, Document, Quot
 pub use self::patterns::Patterns;
 pub use self::rights::{Decision, Denial, Rights};
 pub use self::target::{ClusterPart, Right, Target};
+pub use self::usage::{Gauge, QuotaUsage, RoleUsage, Usages};
 use crate::{Digest, SessionId};
 
 /// The operation of [`KERNEL`](crate::session::KERNEL) that takes a [`SetAccess`], and replies with
@@ -190,6 +192,8 @@ pub enum AccessQuery {
     },
     /// Takes a [`SetAccess`] as JSON, changes nothing, and replies with a [`Preview`].
     Preview(Vec<u8>),
+    /// Replies with [`Usages`]: all with `read` on `cluster:access`, and otherwise the reader's own.
+    Usage,
 }
 
 /// The identity of a session, with its rights.

@@ -133,6 +133,7 @@ impl Client {
                     body.text(if is_digest { user } else { &identity.id });
                 }
             }
+            Local::AddWatch(path, _) if !self.may_watch(path, cx) => error = errors::QUOTA_EXCEEDED,
             Local::AddWatch(path, kinds) => {
                 cx.watches.add(self.id, path, *kinds);
                 body.int(0);

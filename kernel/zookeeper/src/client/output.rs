@@ -74,6 +74,16 @@ impl Client {
         is_heard
     }
 
+    /// Returns whether the client's roles permit it to watch a path.
+    pub(super) fn may_watch(&self, path: &str, cx: &mut Shared) -> bool {
+        let client = (self.id, self.credential.identity.as_str());
+        let Some(reason) = cx.watches.lacks_room(client, path) else {
+            return true;
+        };
+        self.report("watches", reason, cx);
+        false
+    }
+
     /// Tells the operator that the client has met a limit.
     pub(crate) fn report(&self, limit: &'static str, reason: String, cx: &mut Shared) {
         cx.act(Action::Refused {

@@ -373,6 +373,21 @@ impl Client {
             Ok(_) => Err(errors::RUNTIME_INCONSISTENCY),
         };
         let mut event = None;
+        let client = (self.id, self.credential.identity.as_str());
+        let watches = item.watch != Kinds::default();
+        let lacks_room = watches.then(|| cx.watches.lacks_room(client, &item.path));
+        let found = match lacks_room.flatten() {
+            Some(reason) => {
+                let (address, limit) = (self.address, "watches");
+                cx.act(crate::Action::Refused {
+                    address,
+                    limit,
+                    reason,
+                });
+                Err(errors::QUOTA_EXCEEDED)
+            }
+            None => found,
+        };
         let result = match (purpose, found) {
             (Purpose::Sync, _) => {
                 let mut body = Vec::new();
@@ -406,7 +421,7 @@ impl Client {
             (Purpose::One | Purpose::Several, found) => {
                 // A missing node can be watched only by `exists`.
                 let is_missing = found == Err(errors::NO_NODE) && item.kind == ReadKind::Exists;
-                if (found.is_ok() || is_missing) && item.watch != Kinds::default() {
+                if (found.is_ok() || is_missing) && watches {
                     cx.watches.add(self.id, &item.path, item.watch);
                 }
                 found.map(|found| {

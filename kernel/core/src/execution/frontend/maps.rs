@@ -63,6 +63,12 @@ impl MapWatches {
         }
     }
 
+    /// Returns the number of a stream's map watches.
+    pub(super) fn count_of(&self, stream: StreamId) -> usize {
+        let receiver = self.streams.get(&stream);
+        receiver.map_or(0, |receiver| receiver.watched.len())
+    }
+
     fn remove(&mut self, group: &str, key: (StreamId, MapDetail)) {
         if let Some(watchers) = self.groups.get_mut(group) {
             watchers.remove(&key);
@@ -72,7 +78,7 @@ impl MapWatches {
         }
     }
 
-    /// Handles a client's request to watch a partition map.
+    /// Handles a client's request to watch a partition map. `full` is a reason to refuse a new watch.
     pub(super) fn watch(
         &mut self,
         cx: &mut Context,
@@ -80,16 +86,17 @@ impl MapWatches {
         group: String,
         detail: MapDetail,
         since: Option<Zxid>,
+        full: Option<String>,
     ) {
         let receiver = self.streams.entry(stream).or_default();
-        let many = receiver.watched.len() >= STREAM_MAPS_MAX
-            && !receiver.watched.contains(&(group.clone(), detail));
+        let is_new = !receiver.watched.contains(&(group.clone(), detail));
+        let many = is_new && receiver.watched.len() >= STREAM_MAPS_MAX;
         let refused = match check_name("group", &group) {
             Err(reason) => Some(reason),
             Ok(()) if many => Some(format!(
                 "a stream can watch at most {STREAM_MAPS_MAX} partition maps"
             )),
-            Ok(()) => None,
+            Ok(()) => full.filter(|_| is_new),
         };
         if let Some(reason) = refused {
             let refused = ServerFrame::MapRefused {

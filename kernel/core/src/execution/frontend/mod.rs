@@ -2,7 +2,7 @@
 //! Every server has one.
 //!
 //! - `attach`: opening and resuming sessions. `streams`: the streams of the sessions.
-//! - `admission`: their identities. `rights`: questions about these.
+//! - `admission`: their identities. `rights`: questions about these. `activity`: their use of quotas.
 //! - `forward`: requests on their way to the leader. `heartbeats` and `loads`: the same for these.
 //! - `reads` and `listings`: reads of applied state. `recordings`: reads that only the leader can
 //!   answer. `zookeeper`: reads of ZooKeeper's clients.
@@ -10,6 +10,7 @@
 //! - `publish`: replies, completions and events of applied transactions. `watching` and `maps`:
 //!   watches of nodes and of partition maps.
 
+mod activity;
 mod admission;
 mod announcements;
 mod attach;
@@ -34,6 +35,7 @@ use folkmoot_proto::limits::REQUEST_BYTES_MAX;
 use folkmoot_proto::peer::{FrontendMessage, LeaderMessage, ReadContext};
 use folkmoot_proto::{LogIndex, ServerId, SessionId, Tick, Zxid};
 
+use self::activity::Activity;
 use self::admission::Unnamed;
 use self::announcements::Announcements;
 use self::heartbeats::Heartbeats;
@@ -70,6 +72,7 @@ pub(super) struct Frontend {
     listings: Listings,
     watches: Watches,
     maps: MapWatches,
+    activity: Activity,
     pub(super) subscriptions: Subscriptions,
     /// The next run of the periodic work.
     next_round: Tick,
@@ -93,6 +96,7 @@ impl Frontend {
                 .within(watch_bytes_max)
                 .with_room_for_watchers(watch_bytes_max.saturating_mul(2)),
             maps: MapWatches::default(),
+            activity: Activity::new(state),
             subscriptions: Subscriptions::default(),
             next_round: now,
             next_report: None,
@@ -226,8 +230,15 @@ impl Frontend {
                 group,
                 detail,
                 since,
-            } => self.maps.watch(cx, stream, group, detail, since),
-            ClientFrame::UnwatchMap { group, detail } => self.maps.unwatch(stream, &group, detail),
+            } => {
+                let full = self.lacks_room_for_watch(cx, stream);
+                self.maps.watch(cx, stream, group, detail, since, full);
+                self.count_watches(stream);
+            }
+            ClientFrame::UnwatchMap { group, detail } => {
+                self.maps.unwatch(stream, &group, detail);
+                self.count_watches(stream);
+            }
             ClientFrame::WatchesResumed => self.watches_resumed(cx, stream),
             ClientFrame::Loads { group, loads } => {
                 self.report_loads(cx, (stream, session), group, loads);
@@ -445,6 +456,7 @@ impl Frontend {
         self.listings.forget(cx, stream);
         self.forget_watches(cx, stream);
         self.maps.forget(stream);
+        self.activity.watches.forget(stream);
     }
 
     /// Sends a frame on a session's stream, after the events of watches that have not caught up

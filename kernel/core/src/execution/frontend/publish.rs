@@ -24,7 +24,9 @@ impl Frontend {
             .any(|txn| txn.notices.contains(&Notice::AccessChanged))
         {
             self.check_again(cx);
+            self.count_anew(cx);
         }
+        self.activity.applied(cx, &txns);
         self.maps.publish(cx, &txns);
         for txn in txns {
             let late_events = mutation::is_on(Mutation::ReplyBeforeEvents).then(|| txn.clone());

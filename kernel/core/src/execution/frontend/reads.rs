@@ -331,7 +331,12 @@ impl Frontend {
                     *query,
                 )))
             }
-            Query::Access(query) => Ok(ReadOutcome::Access(rights::answer(state, session, *query))),
+            Query::Access(query) => Ok(ReadOutcome::Access(rights::answer(
+                cx,
+                &self.activity,
+                session,
+                *query,
+            ))),
             Query::ZooKeeper(read) => {
                 let credential = self.streams.stream(stream).map(|of| of.credential.clone());
                 let credential = credential.ok_or(ReadRefusal::NoLeader)?;

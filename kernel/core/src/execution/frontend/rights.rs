@@ -6,7 +6,9 @@ use folkmoot_proto::access::{
     Target, Versioned, Whoami,
 };
 
+use super::activity::Activity;
 use crate::access::{cut_by, identity_of, rights_of};
+use crate::execution::context::Context;
 use crate::state::{State, View};
 use crate::transaction::access::{check_keeps_control, next};
 use crate::transaction::groups::json;
@@ -15,7 +17,13 @@ use crate::transaction::groups::json;
 const CUT_SESSIONS_MAX: usize = 100;
 
 /// Returns the reply, as JSON.
-pub(super) fn answer(state: &State, session: SessionId, query: AccessQuery) -> Vec<u8> {
+pub(super) fn answer(
+    cx: &Context,
+    activity: &Activity,
+    session: SessionId,
+    query: AccessQuery,
+) -> Vec<u8> {
+    let state = cx.state();
     let access = state.access().map(|access| &**access);
     let version = access.map_or(0, |access| access.version());
     match query {
@@ -58,6 +66,7 @@ pub(super) fn answer(state: &State, session: SessionId, query: AccessQuery) -> V
                 },
             })
         }
+        AccessQuery::Usage => json(&activity.usages(cx, session)),
         AccessQuery::Preview(payload) => json(&preview(state, session, &payload)),
     }
 }

@@ -1,13 +1,14 @@
 //! Connects the watches of this server's clients with the execution machine.
 
-use folkmoot_proto::client::Watch;
+use folkmoot_proto::client::{ServerFrame, Watch, WatchEnd};
 use folkmoot_proto::{SessionId, WatchId};
 
 use super::Frontend;
+use super::activity::Activity;
 use crate::access::Reader;
 use crate::execution::context::Context;
 use crate::execution::{StreamId, Watches};
-use crate::state::{AppliedTxn, State};
+use crate::state::{AppliedTxn, State, View};
 
 /// Chunks that watches which are behind can send in one step.
 const CHUNKS_PER_STEP: usize = 16;
@@ -19,11 +20,38 @@ impl Frontend {
         (stream, session): (StreamId, SessionId),
         watch: &Watch,
     ) {
+        if self.lacks_room_for_watch(cx, stream).is_some() {
+            let (watch, reason) = (watch.id, WatchEnd::TooMany);
+            return cx.send_frame(stream, ServerFrame::WatchEnded { watch, reason });
+        }
         let ends_with_node = !Reader::of(cx.state(), session).may_read(&watch.path);
         self.with_watches(cx, |watches, state| {
             watches.begin(state, stream, watch, ends_with_node)
         });
+        self.count_watches(stream);
         self.serve_released(cx);
+    }
+
+    /// Returns why the roles of a stream permit no further watch (rule R55).
+    pub(super) fn lacks_room_for_watch(&mut self, cx: &Context, id: StreamId) -> Option<String> {
+        let identity = &self.streams.stream(id)?.credential.identity;
+        let access = cx.state().access().map(|access| &**access);
+        let count = || self.watches.count_of(id) + self.maps.count_of(id);
+        self.activity.watches.follow(access, (id, identity), count)
+    }
+
+    /// Records a change in the number of a stream's watches.
+    pub(super) fn count_watches(&mut self, id: StreamId) {
+        let count = || self.watches.count_of(id) + self.maps.count_of(id);
+        self.activity.watches.update(id, count);
+    }
+
+    /// Counts the activity for the roles of a new document. Watches beyond a new limit stay.
+    pub(super) fn count_anew(&mut self, cx: &Context) {
+        self.activity = Activity::new(cx.state());
+        for id in self.streams.all() {
+            self.lacks_room_for_watch(cx, id);
+        }
     }
 
     pub(super) fn unwatch(&mut self, cx: &mut Context, stream: StreamId, watch: WatchId) {
@@ -89,6 +117,9 @@ impl Frontend {
     ) -> R {
         let result = with(&mut self.watches, cx.state_mut());
         while let Some((stream, frame)) = self.watches.poll_frame() {
+            if matches!(frame, ServerFrame::WatchEnded { .. }) {
+                self.count_watches(stream);
+            }
             cx.send_frame(stream, frame);
         }
         result

@@ -11,8 +11,9 @@ use folkmoot_proto::zookeeper::permission;
 use folkmoot_proto::{Digest, MountId, NodePath, RequestId, SessionId, Ticket, Zxid};
 
 use super::Leader;
+use super::health::{Account, MOUNTING};
 use super::usage::Ended;
-use crate::access::Permitted;
+use crate::access::{Permitted, identity_of};
 use crate::execution::ExecutionAction;
 use crate::execution::context::Context;
 use crate::inspection::Done;
@@ -22,13 +23,10 @@ use crate::plugin::{
 };
 use crate::state::kernel_nodes::{self, is_reserved};
 use crate::state::{Component, Mount, NodeLayout, View, reply_bytes};
+use crate::transaction::TransactionBuilder;
 use crate::transaction::tree::{self, check_count, check_short, parse};
 use crate::transaction::zookeeper::check_permission;
-use crate::transaction::{KERNEL_MOUNT, TransactionBuilder};
 
-/// The account that is charged for calls that mount or upgrade a plugin. It is separate from the
-/// accounts of mounts, so that a mount that faults or exceeds its share can be upgraded.
-const MOUNTING: MountId = KERNEL_MOUNT;
 /// Maximum length of a fault in the server's log. A fault can contain a rejection of any length.
 const FAULT_BYTES_MAX: usize = 4096;
 
@@ -94,7 +92,7 @@ impl Leader {
                 let plugin = (digest, config);
                 let (draft, mounted) = self.mount(cx, draft, session, &path, plugin, plugins);
                 let reply = mounted.map(|()| Outcome::Mounted);
-                let fits = cx.room.check_request(&draft, &reply);
+                let fits = cx.check_fits(&draft, session, &reply);
                 if fits.is_err() {
                     // An instance may remember the configuration, or the converted nodes.
                     plugins.discard(Discard::All);
@@ -133,10 +131,14 @@ impl Leader {
         let Caller {
             session, request, ..
         } = caller;
-        let mount = match self.callable(cx, &draft, path, &call, plugins) {
+        let mount = match callable(&draft, path, &call, plugins) {
             Ok(mount) => mount,
             Err(refusal) => return (draft, Err(refusal)),
         };
+        let account = Account::of(draft.view(), mount.id, &mount.path);
+        if self.is_throttled(cx, &account, identity_of(draft.view(), session)) {
+            return (draft, Err(Refusal::MountThrottled { mount: mount.path }));
+        }
         let call = Call {
             term: self.term(),
             mount: &mount,
@@ -146,7 +148,8 @@ impl Leader {
         let (mut draft, called) = self.call_recipe(cx, draft, call, plugins);
         let (result, cost) = (called.result, called.cost);
         let faulted = result.is_err();
-        self.health.called(mount.id, cx.tick(), cost, faulted);
+        let charged = (&account, identity_of(draft.view(), session));
+        self.health.called(charged, cx.tick(), cost, faulted);
         // The guest instance may remember the effects of a successful call, which can still be
         // refused below.
         let succeeded = matches!(result, Ok(Ok(_)));
@@ -177,7 +180,11 @@ impl Leader {
             }
             reply => reply,
         };
-        let reply = cx.room.check_call(&draft, &reply).and(reply);
+        let (before, after) = draft.state_bytes();
+        let reply = match self.takes_writes || (reply.is_ok() && after < before) {
+            true => cx.check_call_fits(&draft, session, &reply).and(reply),
+            false => Err(Refusal::DiskFull),
+        };
         let ended = match &reply {
             Ok(_) => Ended::Well,
             Err(Refusal::PluginFault { .. }) => Ended::Faulted,
@@ -192,37 +199,10 @@ impl Leader {
         (draft, reply)
     }
 
-    /// Returns the mount at `path`, if it can be called now.
-    fn callable(
-        &mut self,
-        cx: &Context,
-        draft: &TransactionBuilder,
-        path: &str,
-        call: &GuestCall,
-        plugins: &dyn PluginRuntime,
-    ) -> Result<Mount, Refusal> {
-        let path = parse(path)?;
-        let Some(mount) = draft.view().mount_at(path.as_str()).cloned() else {
-            return Err(Refusal::UnknownMount {
-                mount: path.to_string(),
-            });
-        };
-        if let GuestCall::Invoke { operation, .. } = call {
-            let what = "bytes of an operation's name";
-            check_count(what, operation.len(), OPERATION_NAME_BYTES_MAX)?;
-        }
-        if !plugins.is_ready(mount.digest) && !mutation::is_on(Mutation::CallLoading) {
-            return Err(Refusal::PluginLoading { mount: mount.path });
-        }
-        match self.is_throttled(cx, mount.id) {
-            true => Err(Refusal::MountThrottled { mount: mount.path }),
-            false => Ok(mount),
-        }
-    }
-
-    /// Returns whether calls on this account are refused for now (rule R7).
-    fn is_throttled(&mut self, cx: &Context, account: MountId) -> bool {
-        self.health.is_throttled(account, cx.tick()) && !mutation::is_on(Mutation::NoThrottle)
+    /// Returns whether an identity's calls on this account are refused for now (rule R7).
+    fn is_throttled(&self, cx: &Context, account: &Account, identity: &str) -> bool {
+        self.health.is_throttled(account, identity, cx.tick())
+            && !mutation::is_on(Mutation::NoThrottle)
     }
 
     /// Calls a mount's recipe for a request or an event. A shadow and a recording see this call.
@@ -288,7 +268,8 @@ impl Leader {
         {
             return (draft, Err(Refusal::PluginLoading { mount: mount.path }));
         }
-        if self.is_throttled(cx, MOUNTING) {
+        let account = Account::of(draft.view(), MOUNTING, &mount.path);
+        if self.is_throttled(cx, &account, identity_of(draft.view(), session)) {
             return (draft, Err(Refusal::MountThrottled { mount: mount.path }));
         }
         let id = mount.id;
@@ -303,7 +284,8 @@ impl Leader {
             };
             let called;
             (draft, called) = call_and_log(cx, draft, call, plugins);
-            self.health.called(MOUNTING, cx.tick(), called.cost, false);
+            let charged = (&account, identity_of(draft.view(), session));
+            self.health.called(charged, cx.tick(), called.cost, false);
             wrote |= called.wrote;
             reply = match called.result {
                 Ok(Ok(_)) => Ok(()),
@@ -322,6 +304,29 @@ impl Leader {
         }
         (draft, reply)
     }
+}
+
+/// Returns the mount at `path`, if it is ready for this call.
+fn callable(
+    draft: &TransactionBuilder,
+    path: &str,
+    call: &GuestCall,
+    plugins: &dyn PluginRuntime,
+) -> Result<Mount, Refusal> {
+    let path = parse(path)?;
+    let Some(mount) = draft.view().mount_at(path.as_str()).cloned() else {
+        return Err(Refusal::UnknownMount {
+            mount: path.to_string(),
+        });
+    };
+    if let GuestCall::Invoke { operation, .. } = call {
+        let what = "bytes of an operation's name";
+        check_count(what, operation.len(), OPERATION_NAME_BYTES_MAX)?;
+    }
+    if !plugins.is_ready(mount.digest) && !mutation::is_on(Mutation::CallLoading) {
+        return Err(Refusal::PluginLoading { mount: mount.path });
+    }
+    Ok(mount)
 }
 
 /// Makes a call, and passes its lines to the server's log.

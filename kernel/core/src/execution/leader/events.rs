@@ -4,6 +4,7 @@ use folkmoot_proto::effect::{Effect, MountEvent};
 use folkmoot_proto::{MountId, Tick};
 
 use super::Leader;
+use super::health::Account;
 use super::usage::Ended;
 use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
@@ -43,8 +44,7 @@ impl Leader {
         let mounts = self.event_mounts(cx).into_iter();
         let mut mounts = mounts.filter_map(|mount| cx.overlay().mount(mount));
         let can_be_called = |mount: &&Mount| {
-            self.health.event_due(mount.id, cx.tick()) <= cx.tick()
-                && plugins.is_ready(mount.digest)
+            self.event_due(cx, mount) <= cx.tick() && plugins.is_ready(mount.digest)
         };
         mounts.find(can_be_called).cloned()
     }
@@ -85,10 +85,11 @@ impl Leader {
         let dequeued = draft.effect(dequeue.clone());
         let (mut draft, Called { result, cost, .. }) = self.call_recipe(cx, draft, call, plugins);
         let faulted = dequeued.is_err()
-            || !cx.room.fits_event(&draft)
+            || !cx.fits_event(&draft)
             || !matches!(result, Ok(Ok(GuestOutcome::Done)));
+        let account = Account::of(draft.view(), mount.id, &mount.path);
         self.health
-            .event_handled(mount.id, cx.tick(), cost.nanos, faulted);
+            .event_handled(&account, cx.tick(), cost, faulted);
         let ended = if faulted { Ended::Faulted } else { Ended::Well };
         self.usage.event_delivered(mount.id, cost, ended);
         if !faulted {
@@ -103,11 +104,16 @@ impl Leader {
         self.turn(cx).abandon(draft);
     }
 
+    fn event_due(&self, cx: &Context, mount: &Mount) -> Tick {
+        let account = Account::of(cx.overlay(), mount.id, &mount.path);
+        self.health.event_due(&account, cx.tick())
+    }
+
     /// Returns when the next event can be delivered, if there is one.
     pub(super) fn next_event_due(&self, cx: &Context) -> Option<Tick> {
         let due = |mount: MountId| {
-            let is_ready = cx.is_ready(cx.overlay().mount(mount)?.digest);
-            is_ready.then(|| self.health.event_due(mount, cx.tick()))
+            let mount = cx.overlay().mount(mount)?;
+            cx.is_ready(mount.digest).then(|| self.event_due(cx, mount))
         };
         self.event_mounts(cx).into_iter().filter_map(due).min()
     }

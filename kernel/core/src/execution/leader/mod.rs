@@ -3,6 +3,7 @@
 //!
 //! - `executor`: transactions on the overlay, and the batches in which they are proposed.
 //! - `requests`: the clients' requests. `operations` and `calls` execute them.
+//! - `rates`: the requests that wait for their role's rate.
 //! - `touches` and `expiry`: heartbeats, and the end of sessions without them.
 //! - `endings`: the end of sessions with very many nodes.
 //! - `lives`: containers and nodes with a time to live.
@@ -23,6 +24,7 @@ mod lives;
 mod operations;
 mod policy_requests;
 mod queue;
+mod rates;
 mod requests;
 mod touches;
 mod usage;
@@ -44,6 +46,7 @@ use self::health::MountHealth;
 use self::lives::Lives;
 use self::policy_requests::PolicyRequests;
 use self::queue::{Pauses, Queue, QueuedCommand, Sender};
+use self::rates::Rates;
 use self::touches::Touches;
 use self::usage::{Ended, Usage};
 use super::clock::PULSE_MS;
@@ -66,6 +69,7 @@ pub(in crate::execution) struct Leader {
     executor: Executor,
     /// Whether a quorum has disk space for client writes.
     pub(in crate::execution) takes_writes: bool,
+    rates: Rates,
     queue: Queue,
     /// Sessions that are paused after an expensive request.
     pauses: Pauses,
@@ -119,6 +123,7 @@ impl Leader {
         Self {
             executor,
             takes_writes: true,
+            rates: Rates::default(),
             queue: Queue::default(),
             pauses: Pauses::default(),
             attempts: BTreeMap::new(),
@@ -251,9 +256,7 @@ impl Leader {
                     session,
                     epoch,
                 };
-                for request in requests {
-                    self.enqueue(cx, QueuedCommand::Request { sender, request });
-                }
+                self.pace(cx, Some((sender, requests)));
             }
             LeaderMessage::Touch { .. } if message == LeaderMessage::REPORT => {}
             LeaderMessage::Touch {
@@ -381,6 +384,7 @@ impl Leader {
         self.shadow.run(&mut turn, live, plugins);
         self.answer_recording_read(cx);
         self.run_calls_and_queue(cx, plugins);
+        self.pace(cx, None);
         let more_follow = self.queue.has_next_in_order() && self.executor.may_execute_requests(cx);
         self.executor.propose(cx, more_follow);
         self.usage.publish(&self.health, cx.tick());
@@ -459,6 +463,7 @@ impl Leader {
                 Notice::SessionClosed { session, .. } => {
                     self.deadlines.remove(session);
                     self.attempts.remove(&session);
+                    self.rates.forget(session);
                     self.rewinds_sent.remove(&session);
                 }
                 Notice::MountRemoved { mount } => {
@@ -516,6 +521,8 @@ impl Leader {
         self.shadow.overlay_dropped(base);
         self.examinations = Examinations::default();
         self.attempts.clear();
+        // The servers send the waiting requests again.
+        self.rates = Rates::default();
         self.rewinds_sent.clear();
         // The controllers may hold state from the overlay: they start over.
         self.maps = Maps::default();
@@ -558,6 +565,7 @@ impl Leader {
             execution.flatten(),
             recording,
             batch,
+            self.rates.timeout(),
         ];
         times.into_iter().flatten().min()
     }

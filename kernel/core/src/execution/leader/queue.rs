@@ -119,11 +119,7 @@ impl QueuedCommand {
     /// Returns the path of the mount that a client calls.
     fn called_mount(&self) -> Option<&str> {
         match self {
-            Self::Request { request, .. } => match &request.operation {
-                Operation::Invoke { mount, .. } => Some(mount),
-                Operation::ZooKeeperCall(call) => Some(&call.mount),
-                _ => None,
-            },
+            Self::Request { request, .. } => called_mount(&request.operation),
             _ => None,
         }
     }
@@ -147,12 +143,39 @@ pub(super) struct Queue {
     bytes: usize,
     /// The number of queued attachments of each session.
     attaching: BTreeMap<SessionId, u32>,
+    /// The requests and bytes that each party has added since the queue was last half empty.
+    crowding: BTreeMap<String, (usize, usize)>,
 }
 
 impl Queue {
-    /// Returns whether another client's command fits. At most `commands_max` do.
-    pub(super) fn has_room(&self, commands_max: usize) -> bool {
-        self.len() < commands_max && self.bytes < QUEUE_BYTES_MAX
+    /// Returns whether a client's command may be pushed. At most `commands_max` fit. The sessions of
+    /// one party get only a quarter of the second half (rule R55).
+    pub(super) fn admits(
+        &mut self,
+        command: &QueuedCommand,
+        commands_max: usize,
+        party_of: impl FnOnce(SessionId) -> Option<String>,
+    ) -> bool {
+        let is_below = |(commands, bytes): (usize, usize), divisor: usize| {
+            commands < commands_max.div_ceil(divisor) && bytes < QUEUE_BYTES_MAX / divisor
+        };
+        let queued = (self.len(), self.bytes);
+        if is_below(queued, 2) {
+            self.crowding.clear();
+            return true;
+        }
+        if !is_below(queued, 1) {
+            return false;
+        }
+        let Some(party) = command.session().and_then(party_of) else {
+            return true;
+        };
+        let added = self.crowding.entry(party).or_default();
+        let has_room = is_below(*added, 8);
+        if has_room {
+            *added = (added.0 + 1, added.1 + command.bytes());
+        }
+        has_room
     }
 
     pub(super) fn push(&mut self, command: QueuedCommand) {
@@ -276,6 +299,15 @@ impl Queue {
 
     pub(super) fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+}
+
+/// Returns the path of the mount whose recipe an operation calls.
+pub(super) fn called_mount(operation: &Operation) -> Option<&str> {
+    match operation {
+        Operation::Invoke { mount, .. } if mount != KERNEL => Some(mount),
+        Operation::ZooKeeperCall(call) => Some(&call.mount),
+        _ => None,
     }
 }
 
@@ -440,6 +472,26 @@ mod tests {
                 .map(|session| session.0)
         };
         assert_eq!([step(), step(), step(), step()], [1, 2, 1, 2].map(Some));
+    }
+
+    #[test]
+    fn r55_one_party_cannot_fill_the_queue() {
+        let mut queue = Queue::default();
+        let mut admitted = |session, party: Option<&str>| {
+            let commands = (0..100).map(|_| request(session, Operation::Sync));
+            let mut count = 0;
+            for command in commands {
+                if queue.admits(&command, 80, |_| party.map(str::to_owned)) {
+                    queue.push(command);
+                    count += 1;
+                }
+            }
+            count
+        };
+        assert_eq!(admitted(1, Some("pay")), 50);
+        assert_eq!(admitted(2, Some("pay")), 0);
+        assert_eq!(admitted(3, Some("shop")), 10);
+        assert_eq!(admitted(4, None), 20);
     }
 
     #[test]

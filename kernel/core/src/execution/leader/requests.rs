@@ -9,7 +9,8 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{ConnEpoch, RequestId, SecretHash, ServerId, SessionId};
 
-use super::queue::{KEYS_PER_STEP, QueuedCommand, Sender, calls_guest, keys_allowed};
+use super::health::Account;
+use super::queue::{KEYS_PER_STEP, QueuedCommand, Sender, called_mount, calls_guest, keys_allowed};
 use super::{Attempt, Leader, examinations, operations};
 use crate::access;
 use crate::audit::intent;
@@ -17,7 +18,7 @@ use crate::execution::context::Context;
 use crate::execution::request::{least_growth, takes_room};
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
-use crate::state::{LEVEL_OF_ACCESS, Session, View};
+use crate::state::{LEVEL_OF_ACCESS, Session, View, usage};
 use crate::transaction::tree::check_guards;
 use crate::transaction::{TransactionBuilder, import};
 use crate::turn::Turn;
@@ -46,10 +47,29 @@ enum RequestCheck {
 impl Leader {
     /// Queues a client's command.
     pub(super) fn enqueue(&mut self, cx: &mut Context, command: QueuedCommand) {
-        if self.queue.has_room(cx.config.queue_requests_max) {
+        let party_of = |session| access::party_of(cx.overlay(), session);
+        if (self.queue).admits(&command, cx.config.queue_requests_max, party_of) {
             self.queue.push(command);
         } else if let QueuedCommand::Request { sender, request } = command {
             refuse(cx, sender, request.id, NotAdmitted::Overloaded);
+        }
+    }
+
+    /// Queues the waiting and the new requests that the rates of their roles permit (rule R55).
+    pub(super) fn pace(&mut self, cx: &mut Context, new: Option<(Sender, Vec<Request>)>) {
+        self.rates.advance(cx.overlay(), cx.tick());
+        if let Some((sender, requests)) = new {
+            for request in requests {
+                self.rates.offer(cx.overlay(), cx.tick(), sender, request);
+            }
+        }
+        while let Some((sender, paced)) = self.rates.poll() {
+            match paced {
+                Ok(request) => {
+                    self.enqueue(cx, QueuedCommand::Request { sender, request });
+                }
+                Err(id) => refuse(cx, sender, id, NotAdmitted::Overloaded),
+            }
         }
     }
 
@@ -69,7 +89,8 @@ impl Leader {
             && self.executor.may_execute_requests(cx)
             && let Some(command) = self.queue.pop(guest_allowed && !called, |path| {
                 let mount = cx.overlay().mount_at(path);
-                mount.is_some_and(|mount| self.health.yields(mount.id, cx.tick()))
+                let account = mount.map(|mount| Account::of(cx.overlay(), mount.id, path));
+                account.is_some_and(|account| self.health.yields(&account, cx.tick()))
             })
         {
             match command {
@@ -118,7 +139,9 @@ impl Leader {
         }
         let (server, _) = attempt;
         let sessions_max = u64::from(cx.overlay().limits().sessions_max);
-        if cx.overlay().counters().sessions >= sessions_max {
+        let identity = credential.as_ref().map(|named| named.identity.as_str());
+        let full_role = identity.and_then(|identity| usage::full_role(cx.overlay(), identity));
+        if cx.overlay().counters().sessions >= sessions_max || full_role.is_some() {
             let reason = AttachRefused::TooManySessions;
             return cx.send_to_frontend(server, FrontendMessage::OpenRefused { secret, reason });
         }
@@ -283,6 +306,7 @@ impl Leader {
         plugins: &mut dyn PluginRuntime,
     ) -> bool {
         let (id, acked_up_to) = (request.id, request.acked_up_to);
+        let deposit = self.rates.deposit_of(&request);
         let request = match mutation::is_on(Mutation::RightsOfAppliedState) {
             true => access::write(cx.state(), session, request),
             false => access::write(cx.overlay(), session, request),
@@ -309,7 +333,7 @@ impl Leader {
                 let takes_room = takes_room(&request.operation);
                 let reply = operations::execute(&mut draft, session, request);
                 match takes_room {
-                    true => cx.room.check_request(&draft, &reply).and(reply),
+                    true => cx.check_fits(&draft, session, &reply).and(reply),
                     false => reply,
                 }
             }
@@ -324,6 +348,11 @@ impl Leader {
             Ok(Outcome::Waiting(ticket)) => self.policy_requests.began(*ticket),
             Ok(Outcome::MapChanged) => self.maps.replan(),
             Ok(_) => {}
+        }
+        let (before, after) = draft.state_bytes();
+        let has_removed = draft.len() > 0 && (!calls_guest || after < before);
+        if let Some(tokens) = deposit.filter(|_| has_removed) {
+            self.rates.refund(session, tokens, cx.tick());
         }
         if reply.is_err() && mutation::is_on(Mutation::RefusalsUnlogged) {
             self.turn(cx).abandon(draft);
@@ -355,7 +384,9 @@ impl Leader {
         draft: &TransactionBuilder,
         request: &Request,
     ) -> Result<(), Refusal> {
-        if !self.takes_writes && takes_room(&request.operation) {
+        // Only its result shows whether a call is a release.
+        let is_call = called_mount(&request.operation).is_some();
+        if !self.takes_writes && takes_room(&request.operation) && !is_call {
             return Err(Refusal::DiskFull);
         }
         check_guards(draft, &request.guards)?;

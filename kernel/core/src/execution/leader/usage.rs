@@ -76,7 +76,7 @@ impl Usage {
         self.published_at = now;
         let current = self.plugins.values().map(|usage| PluginUsage {
             throttled: match usage.plugin {
-                CalledPlugin::Mount(mount) => health.is_throttled(mount, now),
+                CalledPlugin::Mount(mount) => health.throttles_some(mount, now),
                 CalledPlugin::Policy(_) => false,
             },
             ..*usage

@@ -34,6 +34,7 @@ mod r49_r50_revocations;
 mod r51_memory;
 mod r53_outages;
 mod r54_access;
+mod r55_quotas;
 mod r57_audit;
 mod random;
 mod recordings;

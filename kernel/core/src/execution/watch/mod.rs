@@ -14,6 +14,7 @@
 mod frames;
 mod history;
 mod holds;
+mod roles;
 mod scopes;
 mod watcher;
 
@@ -26,6 +27,7 @@ use folkmoot_proto::{NodePath, Tick, WatchId, Zxid};
 use self::history::History;
 pub(super) use self::holds::BufferFull;
 use self::holds::HeldFrames;
+pub use self::roles::RoleWatches;
 use self::scopes::Scopes;
 use self::watcher::{Phase, Watcher};
 use super::StreamId;
@@ -153,6 +155,13 @@ impl Watches {
         self.watchers.is_empty()
     }
 
+    /// Returns the number of a stream's watches.
+    pub(super) fn count_of(&self, stream: StreamId) -> usize {
+        let following = self.watchers.range((stream, WatchId::ZERO)..);
+        let own = following.take_while(|((other, _), _)| *other == stream);
+        own.count()
+    }
+
     /// Returns the oldest zxid from which a watch can resume here.
     #[must_use]
     pub fn floor(&self) -> Zxid {
@@ -182,12 +191,8 @@ impl Watches {
         if let Err(error) = NodePath::check(&watch.path) {
             return self.end_frame(key, WatchEnd::BadPath { error });
         }
-        let mut of_stream = self.watchers.range((stream, WatchId::ZERO)..);
-        let of_stream = of_stream
-            .by_ref()
-            .take_while(|((other, _), _)| *other == stream);
         let bytes = self.watcher_bytes + watcher_bytes(&watch.path);
-        if of_stream.count() >= self.watches_max
+        if self.count_of(stream) >= self.watches_max
             || self.watchers.contains_key(&key)
             || bytes > self.watcher_bytes_max
         {

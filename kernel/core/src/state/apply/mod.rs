@@ -201,7 +201,9 @@ fn set_access<S: Store>(store: &mut S, access: &Arc<Access>) -> Result<(), Apply
         let got = access.version();
         return Err(ApplyError::AccessVersion { expected, got });
     }
+    let former = store.access().cloned();
     store.put(Key::Access, Some(Value::Access(access.clone())));
+    super::usage::count_anew(store, former.as_deref());
     Ok(())
 }
 

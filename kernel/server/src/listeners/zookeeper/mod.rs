@@ -280,8 +280,10 @@ impl ZooKeeperThread {
             fatal.spawn(shared.clone().accept(socket, tls));
         }
         loop {
+            let access = shared.services.view.status().access;
             let (inputs, due) = {
                 let mut state = shared.state();
+                state.gateway.set_access(access);
                 // The timer below cannot fire while the loop keeps replacing it.
                 state.gateway.handle_timeout(clock::now().tick);
                 state.carry_out();
