@@ -5,7 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub(crate) use folkmoot_admin::retry::retry_transient;
-use folkmoot_client::{Client, ClientConfig, ContextChoice, Session, default_context};
+use folkmoot_client::{
+    Client, ClientConfig, ConnectError, ContextChoice, Session, cluster_report, default_context,
+};
+use folkmoot_proto::bootstrap::Bootstrap;
+use folkmoot_proto::client::AttachRefused;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::Global;
@@ -126,9 +130,36 @@ pub(crate) async fn open(
     config: ClientConfig,
 ) -> Result<(Client, Session), Failure> {
     let hint = |error| add_endpoint_hint(global, Failure::from(error));
-    let client = Client::connect(config).await.map_err(hint)?;
-    let session = client.open_session().await.map_err(hint)?;
-    Ok((client, session))
+    let client = Client::connect(config.clone()).await.map_err(hint)?;
+    match client.open_session().await {
+        Ok(session) => Ok((client, session)),
+        Err(error @ ConnectError::Refused(AttachRefused::TooManySessions)) => {
+            let explained = limit_of_sessions(config).await;
+            Err(explained.map_or_else(|| hint(error), |text| Code::SessionRefused.because(text)))
+        }
+        Err(error) => Err(hint(error)),
+    }
+}
+
+/// Returns which limit has refused a session, because the refusal itself has no room for that.
+async fn limit_of_sessions(config: ClientConfig) -> Option<String> {
+    let mut reports = cluster_report(config).await.ok()?.into_iter();
+    let (status, health) = reports.find_map(|one| one.endpoint.status.ok().zip(one.health))?;
+    let limit = Bootstrap::from_bytes(&health.bootstrap)
+        .ok()?
+        .limits
+        .sessions_max;
+    Some(match status.sessions < u64::from(limit) {
+        true => {
+            "a role of this identity has as many sessions as its `sessions` permits: close one, \
+                 or have the limit raised. An operator sees it in `folkmoot quota list`"
+                .to_owned()
+        }
+        false => format!(
+            "the cluster has the {limit} sessions that its `sessions_max` permits: close one, or \
+             try again later"
+        ),
+    })
 }
 
 /// Closes a session, or leaves it to expire: the result of a command does not depend on it.

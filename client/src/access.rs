@@ -2,8 +2,8 @@
 
 use folkmoot_proto::access::{AccessQuery, Applied, CONFLICT, SET_ACCESS, SetAccess};
 pub use folkmoot_proto::access::{
-    Credential, CutSession, Decision, Document, Preview, Proof, Quota, Right, Role, Token,
-    Versioned, Whoami,
+    Credential, CutSession, Decision, Document, Gauge, Preview, Proof, Quota, QuotaUsage, Right,
+    Role, RoleUsage, Token, Usages, Versioned, Whoami,
 };
 use folkmoot_proto::client::{Query, ReadOutcome};
 use folkmoot_proto::session::KERNEL;
@@ -121,6 +121,16 @@ impl AccessControl {
             target: target.to_owned(),
         })
         .await
+    }
+
+    /// Returns the use of quotas and of the limits of roles: all of them with `read` on
+    /// `cluster:access`, and otherwise those of this identity.
+    ///
+    /// # Errors
+    ///
+    /// See [`AccessControl::whoami`].
+    pub async fn usages(&self) -> Result<Usages, AccessError> {
+        self.read(AccessQuery::Usage).await
     }
 
     /// Returns the consequences of [`AccessControl::replace`], and changes nothing.

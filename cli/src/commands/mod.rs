@@ -11,6 +11,7 @@ pub(crate) mod mount;
 pub(crate) mod node;
 pub(crate) mod partition;
 pub(crate) mod plugin;
+pub(crate) mod quota;
 #[cfg(test)]
 mod reference;
 pub(crate) mod server;
@@ -109,6 +110,9 @@ pub(crate) enum Command {
     Session(session::SessionCommand),
     /// Manage identities and their rights.
     Auth(auth::args::Auth),
+    /// Show how much of their quotas teams use.
+    #[command(subcommand)]
+    Quota(quota::Quota),
     /// Create, test, install, observe, compare and remove plugins.
     #[command(subcommand)]
     Plugin(plugin::args::Plugin),
@@ -166,6 +170,7 @@ impl Command {
             Self::Job(command) => return job::run(global, command, out).await,
             Self::Session(command) => session::run(global, command, out).await?,
             Self::Auth(arguments) => return auth::run(global, &arguments, out).await,
+            Self::Quota(command) => quota::run(global, command, out).await?,
             Self::Plugin(command) => plugin::run(global, command, out).await?,
             Self::Mount(command) => mount::run(global, command, out).await?,
             Self::Member(command) => return member::run(global, command, out).await,

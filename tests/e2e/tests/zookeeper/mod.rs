@@ -8,6 +8,7 @@ mod large_writes;
 mod limits;
 mod memory;
 mod names;
+mod quotas;
 mod rare_requests;
 mod read_only;
 mod sasl;
