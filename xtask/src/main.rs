@@ -101,7 +101,7 @@ fn execute(arguments: &[String]) -> Result<()> {
             cargo(&[&simulator[..], &["--", "mutants"]].concat())
         }
         "compare" | "bench" => {
-            build_guests(is_recipe)?;
+            build_guests(|guest| is_recipe(guest) || guest == "for-tests/hostile")?;
             if !arguments
                 .iter()
                 .any(|argument| argument.starts_with("--folkmoot"))

@@ -12,6 +12,7 @@ mod clients;
 mod etcd;
 mod load;
 mod maintenance;
+mod neighbours;
 mod other;
 mod report;
 mod servers;
@@ -45,7 +46,7 @@ struct Arguments {
     /// Measure only these, and leave the page as it is.
     #[arg(long, value_delimiter = ',', value_parser = PossibleValuesParser::new(names()))]
     only: Vec<String>,
-    /// Measure Folkmoot alone, also during a backup and a replacement, and leave the page as it is.
+    /// Measure Folkmoot alone, also during a backup, a replacement and beside another team, and leave the page as it is.
     #[arg(long)]
     alone: bool,
     /// Connect the clients of loads to the leader instead of all servers.
@@ -111,13 +112,13 @@ impl Arguments {
 
     /// Returns how often a situation is measured.
     fn repeats_of(&self, situation: Situation) -> u32 {
-        use Situation::{Backup, Failover, Nodes, Replacement, Watch};
+        use Situation::{Backup, Failover, Neighbours, Nodes, Replacement, Watch};
         match situation {
             _ if !self.selects(&situation) => 0,
             Nodes | Backup | Replacement if self.nodes == 0 => 0,
             // The other systems have no such figures.
-            Backup | Replacement if self.updates_page() => 0,
-            Watch | Failover => self.repeats,
+            Backup | Replacement | Neighbours if self.updates_page() => 0,
+            Watch | Failover | Neighbours => self.repeats,
             // They take long, or fill the servers.
             _ => 1,
         }
@@ -297,7 +298,7 @@ impl Task {
         match self {
             Self::Load(load) => load.measure::<C>(cluster, duration, arguments.leader).await,
             Self::Situation(situation) => {
-                situation::observe::<C>(situation, cluster, disk, arguments.nodes).await
+                situation::observe::<C>(situation, cluster, disk, (arguments.nodes, duration)).await
             }
         }
     }

@@ -12,9 +12,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::clients::{Dial, close, connect, new_node, new_path};
-use crate::maintenance;
 use crate::report::{Figure, Values};
 use crate::servers::{SERVERS, Servers, System};
+use crate::{maintenance, neighbours};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Situation {
@@ -26,6 +26,7 @@ pub(crate) enum Situation {
     Nodes,
     Backup,
     Replacement,
+    Neighbours,
 }
 
 /// The number of clients that watch one node.
@@ -46,12 +47,12 @@ const PROBE_EVERY: Duration = Duration::from_millis(10);
 const LOADERS: usize = 4;
 const SIBLINGS: usize = 1000;
 
-/// Measures one situation. `nodes` is the number of nodes to create.
+/// Measures one situation. `nodes` is the number of nodes to create, and `duration` that of a load.
 pub(crate) async fn observe<C: Dial>(
     situation: Situation,
     cluster: &mut dyn Servers,
     disk: &Path,
-    nodes: usize,
+    (nodes, duration): (usize, Duration),
 ) -> Result<Vec<Figure>> {
     match (situation, cluster.system()) {
         (Situation::Watch, _) => watch::<C>(cluster).await,
@@ -67,7 +68,8 @@ pub(crate) async fn observe<C: Dial>(
         (Situation::Nodes, _) => load::<C>(restarted(cluster), nodes).await,
         (Situation::Backup, System::Folkmoot) => maintenance::backup(disk, nodes),
         (Situation::Replacement, System::Folkmoot) => maintenance::replacement(disk, nodes),
-        (Situation::Backup | Situation::Replacement, _) => Ok(Vec::new()),
+        (Situation::Neighbours, System::Folkmoot) => neighbours::measure(disk, duration).await,
+        (Situation::Backup | Situation::Replacement | Situation::Neighbours, _) => Ok(Vec::new()),
     }
 }
 
