@@ -190,13 +190,17 @@ impl MountHealth {
         let (of_team, of_mount) = self.shares_permille(account, now);
         let team = self.teams.entry(account.team.clone()).or_default();
         team.time.charge(now, of_team, cost.nanos);
-        let is_heavy = faulted || cost.cpu_nanos > LONG_NANOS || cost.fuel > HEAVY_FUEL;
-        if is_heavy {
+        let (is_wasteful, is_long) = (
+            faulted || cost.fuel > HEAVY_FUEL,
+            cost.cpu_nanos > LONG_NANOS,
+        );
+        // After an election, the first call of each mount creates its instance.
+        if is_wasteful || (is_long && team.mounts.contains_key(&account.mount)) {
             team.time.long_nanos = team.time.long_nanos.saturating_add(cost.cpu_nanos);
         }
         let health = team.mounts.entry(account.mount).or_default();
         health.time.charge(now, of_mount, cost.nanos);
-        (health, is_heavy)
+        (health, is_wasteful || is_long)
     }
 
     /// Returns when the mount's next event can be delivered; `now` if that is possible already.
@@ -449,6 +453,15 @@ mod tests {
         assert_eq!(health.event_due(&broken, ms(0)), ms(0));
         health.event_handled(&broken, ms(0), took(10_000_000), false);
         assert_eq!(health.event_due(&broken, ms(0)), ms(4000));
+    }
+
+    #[test]
+    fn r55_slow_first_calls_of_many_mounts_throttle_none() {
+        let mut health = MountHealth::default();
+        for mount in (1..=10).map(|mount| account(Some("pay"), mount)) {
+            health.called((&mount, "a"), ms(0), took(5_000_000), false);
+            assert!(!health.is_throttled(&mount, "a", ms(0)));
+        }
     }
 
     #[test]
