@@ -15,7 +15,7 @@ use crate::error::{AttemptError, BackupError, ChangeError, ConfigError, ConnectE
 use crate::session::Session;
 use crate::session::driver::Driver;
 use crate::transport::connector::{Connector, secure_bytes};
-use crate::transport::link;
+use crate::transport::link::{self, Dialled};
 
 /// A client of one cluster. Cheap to clone. Its sessions share one connection, and move to another
 /// server when that connection is lost.
@@ -214,7 +214,7 @@ pub async fn renew_certificate(
         certificate: certificate.to_vec(),
         key: key.to_vec(),
     };
-    let ask = async |connection: &quinn::Connection| link::renew(connection, &request).await;
+    let ask = async |connection: &Dialled| link::renew(connection, &request).await;
     let answer = connector.ask(endpoint, ask).await;
     connector.close().await;
     answer?.map_err(|reason| RenewError::Refused { reason })
@@ -232,11 +232,10 @@ async fn ask_leader(
         let answers = ask_cluster(&connector).await;
         let is_leader = |(_, answer): &&(String, StatusAnswer)| matches!(answer, Ok((_, (status, _))) if status.consensus_role() == ConsensusRole::Leader);
         let asked = match answers.iter().find(is_leader) {
-            None => Err(ChangeError::NoLeader),
+            None => Err(denial(&answers).map_or(ChangeError::NoLeader, ChangeError::Attempt)),
             Some((endpoint, _)) => {
-                let ask = async |connection: &quinn::Connection| {
-                    link::change_servers(connection, request).await
-                };
+                let ask =
+                    async |connection: &Dialled| link::change_servers(connection, request).await;
                 let answer = connector.ask(endpoint, ask).await;
                 answer
                     .map_err(ChangeError::from)
@@ -273,7 +272,11 @@ pub async fn back_up(
     let connection = connector.connect(&endpoint).await?;
     let copied = async {
         let (_control, mut stream) = link::back_up(&connection).await?;
-        while let Some(chunk) = stream.read_chunk(BACKUP_READ_BYTES, true).await? {
+        while let Some(chunk) = stream
+            .read_chunk(BACKUP_READ_BYTES, true)
+            .await
+            .map_err(backup_lost)?
+        {
             write(&chunk.bytes)?;
         }
         Ok(())
@@ -281,6 +284,23 @@ pub async fn back_up(
     let copied = copied.await;
     connector.close().await;
     copied
+}
+
+fn backup_lost(error: quinn::ReadError) -> BackupError {
+    if let quinn::ReadError::ConnectionLost(closed) = &error
+        && let attempt = link::connection_error(closed.clone())
+        && attempt.denial().is_some()
+    {
+        return attempt.into();
+    }
+    error.into()
+}
+
+/// Returns a server's refusal of this identity, unless another server has answered.
+fn denial(answers: &[(String, StatusAnswer)]) -> Option<AttemptError> {
+    let errors = answers.iter().map(|(_, answer)| answer.as_ref().err());
+    let mut errors = errors.collect::<Option<Vec<_>>>()?.into_iter();
+    errors.find(|error| error.denial().is_some()).cloned()
 }
 
 /// The progress of a server in the log.
@@ -293,9 +313,10 @@ struct Position {
 }
 
 /// Returns the positions of the servers that answer.
-async fn positions(connector: &Arc<Connector>) -> Vec<Position> {
-    let answers = ask_cluster(connector).await.into_iter();
-    let positions = answers.filter_map(|(endpoint, answer)| {
+async fn positions(connector: &Arc<Connector>) -> Result<Vec<Position>, AttemptError> {
+    let answers = ask_cluster(connector).await;
+    denial(&answers).map_or(Ok(()), Err)?;
+    let positions = answers.into_iter().filter_map(|(endpoint, answer)| {
         let (_, (status, _)) = answer.ok()?;
         Some(Position {
             endpoint,
@@ -304,12 +325,12 @@ async fn positions(connector: &Arc<Connector>) -> Vec<Position> {
             last: status.last_index,
         })
     });
-    positions.collect()
+    Ok(positions.collect())
 }
 
 /// Returns a server that has applied the present log of the leader: a follower, if there is one in
 /// time. The leader's own state is not enough, because a follower can acknowledge a write first.
-async fn up_to_date_server<F: Future<Output = Vec<Position>>>(
+async fn up_to_date_server<F: Future<Output = Result<Vec<Position>, AttemptError>>>(
     follower_timeout: Duration,
     timeout: Duration,
     mut ask: impl FnMut() -> F,
@@ -317,7 +338,7 @@ async fn up_to_date_server<F: Future<Output = Vec<Position>>>(
     let began = tokio::time::Instant::now();
     let mut expected = LogIndex(u64::MAX);
     while began.elapsed() < timeout {
-        let positions = ask().await;
+        let positions = ask().await?;
         let of_role = |role: ConsensusRole| {
             let servers = positions.iter().filter(|server| server.role == role);
             servers.max_by_key(|server| (server.applied, server.last))
@@ -428,11 +449,11 @@ mod tests {
         let mut rounds = 0;
         let chosen = up_to_date_server(Duration::ZERO, Duration::MAX, || {
             rounds += 1;
-            std::future::ready(match rounds {
+            std::future::ready(Ok(match rounds {
                 ..3 => before_the_last_write(),
                 // Later writes do not delay it.
                 _ => vec![position("leader", 8, 20), position("follower", 8, 20)],
-            })
+            }))
         });
         assert_eq!(chosen.await.expect("a server"), "follower");
         assert_eq!(rounds, 3);
@@ -440,7 +461,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_backup_comes_from_the_leader_if_no_follower_catches_up() {
-        let lagging = || async { vec![position("leader", 8, 8), position("follower", 7, 7)] };
+        let lagging = || async { Ok(vec![position("leader", 8, 8), position("follower", 7, 7)]) };
         assert_eq!(
             up_to_date_server(Duration::ZERO, Duration::MAX, lagging)
                 .await
@@ -451,7 +472,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_backup_fails_if_no_server_applies_the_log() {
-        let stalled = || async { before_the_last_write() };
+        let stalled = || async { Ok(before_the_last_write()) };
         let chosen = up_to_date_server(Duration::ZERO, Duration::from_millis(100), stalled).await;
         assert!(
             matches!(chosen, Err(BackupError::NotCommitted)),

@@ -4,8 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use folkmoot_io::text;
+use folkmoot_proto::access::BearerToken;
 
 use crate::error::ConfigError;
+use crate::origins;
 
 /// The default time limit for replies. It is longer than a leader change, a server's restart and
 /// the default session timeout, so that requests fail only in an outage.
@@ -22,7 +24,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 ///     .session_timeout(Duration::from_secs(6));
 /// assert_eq!(config.endpoints.len(), 2);
 /// ```
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct ClientConfig {
     /// Addresses of servers, as `HOST:PORT`. One reachable server is enough, because it reports the
     /// others.
@@ -31,7 +33,8 @@ pub struct ClientConfig {
     pub ca: Vec<u8>,
     /// The certificate of this client, in PEM.
     pub certificate: Vec<u8>,
-    /// The private key of this client, in PEM.
+    /// The private key of this client, in PEM; or a bearer token, which needs no certificate. `Debug`
+    /// does not show it.
     pub key: Vec<u8>,
     /// The time without a heartbeat after which the cluster may expire a session. The default is
     /// 10 s. By default, clusters accept 1 s to 300 s.
@@ -51,6 +54,18 @@ pub struct ClientConfig {
     /// Whether to connect to servers that are not in `endpoints` but that the cluster reports. The
     /// default is true. Disable it to measure a single server.
     pub learn_servers: bool,
+}
+
+impl std::fmt::Debug for ClientConfig {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("ClientConfig")
+            .field("endpoints", &self.endpoints)
+            .field("session_timeout", &self.session_timeout)
+            .field("connect_timeout", &self.connect_timeout)
+            .field("request_timeout", &self.request_timeout)
+            .field("learn_servers", &self.learn_servers)
+            .finish_non_exhaustive()
+    }
 }
 
 impl ClientConfig {
@@ -74,7 +89,20 @@ impl ClientConfig {
         }
     }
 
+    /// Creates a configuration with a bearer token in place of a certificate.
+    #[must_use]
+    pub fn with_token<E: Into<String>>(
+        endpoints: impl IntoIterator<Item = E>,
+        ca: impl Into<Vec<u8>>,
+        token: &str,
+    ) -> Self {
+        Self::new(endpoints, ca, Vec::new(), token)
+    }
+
     /// Creates a configuration from PEM files.
+    ///
+    /// A client reads them again for each new connection, so that it uses renewed certificates. While
+    /// they are missing, incomplete or do not belong together, it keeps the former ones.
     ///
     /// # Errors
     ///
@@ -87,9 +115,9 @@ impl ClientConfig {
     ) -> Result<Self, ConfigError> {
         Ok(Self::new(
             endpoints,
-            read(ca)?,
-            read(certificate)?,
-            read(key)?,
+            read_renewable(ca)?,
+            read_renewable(certificate)?,
+            read_renewable(key)?,
         ))
     }
 
@@ -97,7 +125,9 @@ impl ClientConfig {
     ///
     /// It reads `FOLKMOOT_ENDPOINTS`, `FOLKMOOT_CA`, `FOLKMOOT_CERTIFICATE` and `FOLKMOOT_KEY`.
     /// Variables that are empty or not set are taken from the context file that `FOLKMOOT_CONTEXT`
-    /// names, or else from [`default_context`], which `folkmoot dev` writes.
+    /// names, or else from [`default_context`], which `folkmoot dev` writes. `FOLKMOOT_TOKEN` can hold
+    /// a bearer token in place of the certificate and the key. Files are read again as
+    /// [`ClientConfig::from_files`] describes.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -160,21 +190,31 @@ pub struct ContextChoice {
     pub ca: Option<PathBuf>,
     /// The path of the client's certificate.
     pub certificate: Option<PathBuf>,
-    /// The path of the client's private key.
+    /// The path of the client's private key, or of its bearer token.
     pub key: Option<PathBuf>,
 }
 
 impl ContextChoice {
-    /// Creates the configuration. It reads the context file only if a setting is missing.
+    /// Creates the configuration. It reads the context file only if a setting is missing. Without
+    /// a certificate and a key, a bearer token in `FOLKMOOT_TOKEN` comes before those of the file.
     ///
     /// # Errors
     ///
     /// No cluster is configured, or a file cannot be read.
     pub fn resolve(self) -> Result<ClientConfig, ConfigError> {
+        let token = variable("FOLKMOOT_TOKEN").filter(|_| self.certificate.is_none());
+        let (key, has_token) = match (&self.key, token) {
+            (Some(file), _) => {
+                let key = read_renewable(file)?;
+                let has_token = is_token(&key);
+                (Some(key), has_token)
+            }
+            (None, Some(token)) => (Some(token.into_os_string().into_encoded_bytes()), true),
+            (None, None) => (None, false),
+        };
         let is_complete = !self.endpoints.is_empty()
             && self.ca.is_some()
-            && self.certificate.is_some()
-            && self.key.is_some();
+            && (has_token || (self.certificate.is_some() && key.is_some()));
         let context = if is_complete {
             None
         } else {
@@ -189,12 +229,17 @@ impl ContextChoice {
             Some(context) if self.endpoints.is_empty() => context.endpoints.clone(),
             _ => self.endpoints,
         };
-        ClientConfig::from_files(
-            endpoints,
-            &from_context(self.ca, |context| &context.ca),
-            &from_context(self.certificate, |context| &context.certificate),
-            &from_context(self.key, |context| &context.key),
-        )
+        let ca = read_renewable(&from_context(self.ca, |context| &context.ca))?;
+        let key = match key {
+            Some(key) => key,
+            None => read_renewable(&from_context(None, |context| &context.key))?,
+        };
+        let certificate = from_context(self.certificate, |context| &context.certificate);
+        let certificate = match has_token || is_token(&key) || certificate.as_os_str().is_empty() {
+            true => Vec::new(),
+            false => read_renewable(&certificate)?,
+        };
+        Ok(ClientConfig::new(endpoints, ca, certificate, key))
     }
 }
 
@@ -207,9 +252,10 @@ pub struct Context {
     pub endpoints: Vec<String>,
     /// The path of the CA certificate.
     pub ca: PathBuf,
-    /// The path of the client's certificate.
+    /// The path of the client's certificate. It is empty for a bearer token.
+    #[serde(default)]
     pub certificate: PathBuf,
-    /// The path of the client's private key.
+    /// The path of the client's private key, or of its bearer token.
     pub key: PathBuf,
 }
 
@@ -250,7 +296,10 @@ impl Context {
         Ok(Self {
             endpoints: split_endpoints(&context.endpoints.join(",")),
             ca: directory.join(context.ca),
-            certificate: directory.join(context.certificate),
+            certificate: match context.certificate.as_os_str().is_empty() {
+                true => context.certificate,
+                false => directory.join(context.certificate),
+            },
             key: directory.join(context.key),
         })
     }
@@ -281,7 +330,16 @@ pub fn split_endpoints(list: &str) -> Vec<String> {
         .collect()
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, ConfigError> {
+/// Returns whether the content of [`ClientConfig::key`] is meant as a bearer token.
+pub(crate) fn is_token(key: &[u8]) -> bool {
+    text::decode(key).is_ok_and(|text| text.trim_start().starts_with(BearerToken::PREFIX))
+}
+
+fn read_renewable(path: &Path) -> Result<Vec<u8>, ConfigError> {
+    read(path).inspect(|content| origins::record(path, content))
+}
+
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, ConfigError> {
     std::fs::read(path).map_err(|error| ConfigError::File {
         path: path.display().to_string(),
         reason: error.to_string(),

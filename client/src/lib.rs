@@ -51,6 +51,7 @@ mod client;
 mod config;
 mod error;
 mod groups;
+mod origins;
 mod partitions;
 mod plugins;
 mod recipes;

@@ -26,7 +26,8 @@ pub(crate) struct Global {
     /// Client certificate.
     #[arg(long, env = "FOLKMOOT_CERTIFICATE", global = true, value_name = "FILE")]
     pub(crate) certificate: Option<PathBuf>,
-    /// Private key of the client certificate.
+    /// Private key of the client certificate, or a file with a bearer token, which needs no
+    /// certificate.
     #[arg(long, env = "FOLKMOOT_KEY", global = true, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
     /// Format of results and errors.

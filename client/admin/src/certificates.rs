@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-use folkmoot_client::{ClientConfig, Context, Digest, ServerId, renew_certificate};
+use folkmoot_client::{ClientConfig, Context, Digest, RenewError, ServerId, renew_certificate};
 use folkmoot_io::{certificate, pem};
 use folkmoot_proto::access::{ROOT, check_identity, is_built_in};
 use rustls::crypto::ring::sign;
@@ -190,6 +190,11 @@ impl Admin<'_> {
                     let (config, new) = (self.config.clone(), authority.server(own.server)?);
                     let (certificate, key) = (new.certificate.as_bytes(), new.key.as_bytes());
                     let result = renew_certificate(config, endpoint, certificate, key).await;
+                    if let Err(RenewError::Attempt(error)) = &result
+                        && let Some(denial) = error.denial()
+                    {
+                        return Err(Code::AccessDenied.because(denial));
+                    }
                     result
                         .map(|()| own.server)
                         .map_err(|error| error.to_string())

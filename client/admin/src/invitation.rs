@@ -18,7 +18,7 @@ use crate::addresses::{Addresses, ServerSpec};
 use crate::pki::{self, Authority};
 use crate::retry::retry_transient;
 use crate::servers::NewServer;
-use crate::status::{ClusterStatus, Listed, Server};
+use crate::status::{ClusterStatus, Listed, Server, check_admitted};
 use crate::{Admin, Failure, init};
 
 /// The files that all servers of the cluster share.
@@ -87,6 +87,7 @@ pub(crate) async fn survey(
 ) -> Result<(Server, Vec<EndpointReport>), ChangeError> {
     let ask = async || {
         let reports = cluster_report(config.clone()).await?;
+        check_admitted(&reports)?;
         let leader = ClusterStatus::from(reports.clone()).leader().cloned();
         Ok((leader.ok_or(ChangeError::NoLeader)?, reports))
     };
@@ -131,6 +132,7 @@ async fn check_trust(
     for answer in &answers {
         let endpoint = &answer.endpoint;
         let text = match &answer.status {
+            Err(error) if error.denial().is_some() => continue,
             Err(AttemptError::CertificateRefused { reason }) => format!(
                 "the server at {endpoint} does not trust the authority in {directory} ({reason}): \
                  pass the directory of the cluster's authority with --authority, or first append \
@@ -144,7 +146,15 @@ async fn check_trust(
         };
         return Err(Failure::configuration(text));
     }
-    match answers.iter().any(|answer| answer.status.is_ok()) {
+    // A server that refuses the identity `client` has accepted the certificate's authority.
+    let trusts = |answer: &EndpointStatus| {
+        answer
+            .status
+            .as_ref()
+            .err()
+            .is_none_or(|error| error.denial().is_some())
+    };
+    match answers.iter().any(trusts) {
         true => Ok(()),
         false => Err(ChangeError::NoLeader.into()),
     }

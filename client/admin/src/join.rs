@@ -60,7 +60,7 @@ impl Token {
         valid_for: Duration,
     ) -> Result<Self, Failure> {
         let expires = since_epoch() + valid_for;
-        let client = authority.join(expires)?;
+        let client = authority.join(server, expires)?;
         let own = authority.server(server)?;
         let (secret, sealed_key) = seal(&own.key)
             .ok_or_else(|| Failure::configuration("cannot encrypt the key of the server"))?;

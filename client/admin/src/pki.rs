@@ -148,8 +148,11 @@ impl Authority {
     }
 
     /// Issues the client certificate of a join token. `expires` is the time since 1970.
-    pub(crate) fn join(&self, expires: Duration) -> Result<Credentials, Failure> {
-        let params = params(JOIN_SUBJECT, vec![CLIENT_NAME.to_owned()])?;
+    pub(crate) fn join(&self, server: ServerId, expires: Duration) -> Result<Credentials, Failure> {
+        let params = params(
+            &format!("{JOIN_SUBJECT} {server}"),
+            vec![CLIENT_NAME.to_owned()],
+        )?;
         self.issue_client(params, Some(expires))
     }
 

@@ -43,7 +43,7 @@ pub enum ConfigError {
     /// certificate.
     #[error("cannot use the {what}: {reason}")]
     Tls {
-        /// `CA`, `certificate` or `key`.
+        /// `CA`, `certificate`, `key` or `token`.
         what: &'static str,
         /// The error of the parser or of the TLS library.
         reason: String,
@@ -78,8 +78,8 @@ pub enum BackupError {
     /// No server has applied the log of the leader, which may contain acknowledged writes.
     #[error("the cluster does not commit its latest writes: check the disks of the servers")]
     NotCommitted,
-    /// The server did not answer.
-    #[error("the server did not answer: {0}")]
+    /// The server did not answer, or has denied access.
+    #[error("{}", .0.after("the server did not answer"))]
     Attempt(#[from] AttemptError),
     /// The connection was lost, or the server could not read its state.
     #[error("the backup is incomplete, because its stream was lost: {0}")]
@@ -98,8 +98,8 @@ pub enum ChangeError {
     /// No server can be reached, or none leads.
     #[error("none of the reachable servers is the leader")]
     NoLeader,
-    /// The leader did not answer. It may have begun the change.
-    #[error("the leader did not answer: {0}")]
+    /// The leader did not answer. It may have begun the change, unless it has denied access.
+    #[error("{}", .0.after("the leader did not answer"))]
     Attempt(#[from] AttemptError),
     /// The leader refuses the change.
     #[error("{refused}")]
@@ -209,6 +209,22 @@ pub(crate) fn denial_in(text: &str) -> Option<&str> {
 }
 
 impl AttemptError {
+    /// Returns the reason if the server refuses this client's identity, or a request for which it
+    /// lacks the right.
+    #[must_use]
+    pub fn denial(&self) -> Option<&str> {
+        match self {
+            Self::Failed { reason } => denial_in(reason),
+            _ => None,
+        }
+    }
+
+    /// Returns the message after its consequence. A denial needs none.
+    fn after(&self, consequence: &str) -> String {
+        let denial = self.denial();
+        denial.map_or_else(|| format!("{consequence}: {self}"), str::to_owned)
+    }
+
     /// Returns whether the same endpoint can answer later. An untrusted certificate or a server of
     /// another cluster needs another configuration.
     #[must_use]
@@ -275,10 +291,7 @@ impl ConnectError {
         let Self::NoServerReachable { attempts } = self else {
             return None;
         };
-        attempts.iter().find_map(|attempt| match &attempt.error {
-            AttemptError::Failed { reason } => denial_in(reason),
-            _ => None,
-        })
+        attempts.iter().find_map(|attempt| attempt.error.denial())
     }
 
     /// Returns whether the same call can succeed later.

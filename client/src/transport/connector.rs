@@ -12,9 +12,10 @@ use tokio::task::JoinSet;
 
 use crate::ClientConfig;
 use crate::error::{Attempt, AttemptError, ConfigError, ConnectError};
-use crate::transport::link::{self, Link};
+use crate::transport::link::{self, Dialled, Link};
+use crate::transport::renewal::Renewal;
 use crate::transport::silence::Silence;
-use crate::transport::tls;
+use crate::transport::tls::Settings;
 
 /// The time limit for connecting to one endpoint, once its name is resolved.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,7 +34,7 @@ const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 /// Creates the connection that the sessions of a client share.
 pub(crate) struct Connector {
     config: ClientConfig,
-    quic: quinn::ClientConfig,
+    renewal: Arc<Renewal>,
     names: Names,
     /// One socket for each address family, bound on first use.
     v4: OnceLock<quinn::Endpoint>,
@@ -81,7 +82,7 @@ impl Connector {
         for endpoint in &config.endpoints {
             check_endpoint(endpoint)?;
         }
-        let quic = tls::client_config(&config)?;
+        let renewal = Arc::new(Renewal::new(&config)?);
         let first = secure_u64() as usize % config.endpoints.len();
         let state = Mutex::new(State {
             turn: first,
@@ -89,7 +90,7 @@ impl Connector {
         });
         Ok(Self {
             config,
-            quic,
+            renewal,
             names: Names::default(),
             v4: OnceLock::new(),
             v6: OnceLock::new(),
@@ -227,9 +228,9 @@ impl Connector {
                 dialler.resolve_timeout = ATTEMPT_TIMEOUT;
             }
             async move {
-                let greet = |connection: quinn::Connection| async move {
-                    let greeted = Link::greet(&connection, cluster).await?;
-                    Ok((connection, greeted))
+                let greet = |dialled: Dialled| async move {
+                    let greeted = Link::greet(&dialled, cluster).await?;
+                    Ok((dialled.connection, greeted))
                 };
                 match dialler.attempt(&endpoint, ATTEMPT_TIMEOUT, greet).await {
                     Ok((connection, greeted)) => Ok((endpoint, connection, greeted)),
@@ -251,7 +252,7 @@ impl Connector {
             }
         };
         Dialler {
-            quic: self.quic.clone(),
+            renewal: self.renewal.clone(),
             names: self.names.clone(),
             resolve_timeout: self.config.connect_timeout,
             v4: family(&self.v4, (Ipv4Addr::UNSPECIFIED, 0).into()),
@@ -260,7 +261,7 @@ impl Connector {
     }
 
     /// Opens a separate connection to an endpoint.
-    pub(crate) async fn connect(&self, endpoint: &str) -> Result<quinn::Connection, AttemptError> {
+    pub(crate) async fn connect(&self, endpoint: &str) -> Result<Dialled, AttemptError> {
         let within = ATTEMPT_TIMEOUT.min(self.config.connect_timeout);
         let keep = |connection| std::future::ready(Ok(connection));
         self.dialler().attempt(endpoint, within, keep).await
@@ -270,12 +271,12 @@ impl Connector {
     pub(crate) async fn ask<T>(
         &self,
         endpoint: &str,
-        ask: impl AsyncFnOnce(&quinn::Connection) -> Result<T, AttemptError>,
+        ask: impl AsyncFnOnce(&Dialled) -> Result<T, AttemptError>,
     ) -> Result<T, AttemptError> {
         let within = ATTEMPT_TIMEOUT.min(self.config.connect_timeout);
-        let ask = |connection: quinn::Connection| async move {
-            let answer = ask(&connection).await;
-            connection.close(
+        let ask = |dialled: Dialled| async move {
+            let answer = ask(&dialled).await;
+            dialled.connection.close(
                 quinn::VarInt::from_u32(0),
                 b"the client closed the connection",
             );
@@ -304,7 +305,7 @@ type Connected = (
 
 #[derive(Clone)]
 struct Dialler {
-    quic: quinn::ClientConfig,
+    renewal: Arc<Renewal>,
     names: Names,
     /// The time limit for a name. The second of two name servers is asked only after five seconds.
     resolve_timeout: Duration,
@@ -319,7 +320,7 @@ impl Dialler {
         &self,
         endpoint: &str,
         within: Duration,
-        then: impl FnOnce(quinn::Connection) -> Then,
+        then: impl FnOnce(Dialled) -> Then,
     ) -> Result<T, AttemptError> {
         let found = tokio::time::timeout(self.resolve_timeout, self.names.addresses(endpoint));
         let found = found
@@ -332,15 +333,13 @@ impl Dialler {
         {
             addresses.swap(1, other);
         }
+        self.renewal.renew().await;
         let attempt = async { then(self.connect_any(addresses).await?).await };
         let result = tokio::time::timeout(within, attempt).await;
         result.unwrap_or(Err(AttemptError::NoAnswer { after: within }))
     }
 
-    async fn connect_any(
-        &self,
-        addresses: Vec<SocketAddr>,
-    ) -> Result<quinn::Connection, AttemptError> {
+    async fn connect_any(&self, addresses: Vec<SocketAddr>) -> Result<Dialled, AttemptError> {
         let attempts = addresses.into_iter().map(|address| {
             let dialler = self.clone();
             async move { dialler.connect_to(address).await }
@@ -359,7 +358,7 @@ impl Dialler {
         }
     }
 
-    async fn connect_to(&self, address: SocketAddr) -> Result<quinn::Connection, AttemptError> {
+    async fn connect_to(&self, address: SocketAddr) -> Result<Dialled, AttemptError> {
         let failed = |reason: String| AttemptError::Failed { reason };
         let socket = if address.is_ipv4() {
             &self.v4
@@ -371,11 +370,11 @@ impl Dialler {
                 "this machine cannot open a socket for {address}"
             )));
         };
-        socket
-            .connect_with(self.quic.clone(), address, SERVER_NAME)
-            .map_err(|error| failed(error.to_string()))?
-            .await
-            .map_err(link::connection_error)
+        let Settings { quic, token } = self.renewal.settings();
+        let connecting = socket.connect_with(quic, address, SERVER_NAME);
+        let connecting = connecting.map_err(|error| failed(error.to_string()))?;
+        let connection = connecting.await.map_err(link::connection_error)?;
+        Ok(Dialled { connection, token })
     }
 }
 

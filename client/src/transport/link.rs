@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use folkmoot_client_core::{Heartbeat, Heartbeats};
+use folkmoot_proto::access::BearerToken;
 use folkmoot_proto::client::{ControlReply, ControlRequest, ServerStatus};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::health::ServerHealth;
@@ -24,6 +25,14 @@ pub(crate) enum Notice {
     /// once their maps have been applied up to `position`; without a position, it does not extend
     /// them.
     Renewed { sent: Tick, position: Option<Zxid> },
+}
+
+/// A connection before its hello.
+#[derive(Debug)]
+pub(crate) struct Dialled {
+    pub(crate) connection: quinn::Connection,
+    /// The token for the hello, if the handshake had no certificate.
+    pub(crate) token: Option<BearerToken>,
 }
 
 /// The server's first reply.
@@ -68,16 +77,27 @@ pub(crate) struct Link {
 impl Link {
     /// Exchanges the first frames with the server of a new connection.
     pub(crate) async fn greet(
-        connection: &quinn::Connection,
+        Dialled { connection, token }: &Dialled,
         cluster: Option<ClusterId>,
     ) -> Result<(FrameStream, Welcome), AttemptError> {
         let failed = |error: StreamLost| attempt_error(connection, &error);
         let Some(version) = tls::version(connection) else {
             return Err(no_common_version(connection).await);
         };
+        let hello = match token.clone() {
+            None => ControlRequest::Hello { cluster },
+            Some(token) if version >= Version::V3 => {
+                ControlRequest::HelloWithToken(Box::new((cluster, token)))
+            }
+            Some(_) => {
+                let reason =
+                    "the server's protocol has no tokens: upgrade it, or use a certificate";
+                let reason = reason.to_owned();
+                return Err(AttemptError::Failed { reason });
+            }
+        };
         let opened = connection.open_bi().await;
         let mut stream = FrameStream::new(version, opened.map_err(connection_error)?);
-        let hello = ControlRequest::Hello { cluster };
         stream.queue(&hello).map_err(|error| failed(error.into()))?;
         loop {
             match stream.next().await.map_err(failed)? {
@@ -202,15 +222,13 @@ async fn no_common_version(connection: &quinn::Connection) -> AttemptError {
 pub(crate) type Report = (ServerStatus, Option<ServerHealth>);
 
 /// Asks a server for its status and its health, on a separate connection.
-pub(crate) async fn status(
-    connection: &quinn::Connection,
-) -> Result<(Welcome, Report), AttemptError> {
-    let requests: &[_] = match tls::version(connection) >= Some(Version::V3) {
+pub(crate) async fn status(dialled: &Dialled) -> Result<(Welcome, Report), AttemptError> {
+    let requests: &[_] = match tls::version(&dialled.connection) >= Some(Version::V3) {
         true => &[ControlRequest::Health, ControlRequest::Status],
         false => &[ControlRequest::Status],
     };
     let mut health = None;
-    ask(connection, requests, |reply| match reply {
+    ask(dialled, requests, |reply| match reply {
         ControlReply::Health(reported) => {
             health = Some(*reported);
             None
@@ -223,11 +241,11 @@ pub(crate) async fn status(
 
 /// Asks a server to change the servers of the cluster, on a separate connection.
 pub(crate) async fn change_servers(
-    connection: &quinn::Connection,
+    dialled: &Dialled,
     request: &ControlRequest,
 ) -> Result<Result<ServerId, ChangeRefused>, AttemptError> {
     let answer = ask(
-        connection,
+        dialled,
         std::slice::from_ref(request),
         |reply| match reply {
             ControlReply::ServersChanged { result } => Some(*result),
@@ -239,11 +257,11 @@ pub(crate) async fn change_servers(
 
 /// Asks a server to replace its certificate, on a separate connection.
 pub(crate) async fn renew(
-    connection: &quinn::Connection,
+    dialled: &Dialled,
     request: &ControlRequest,
 ) -> Result<Result<(), String>, AttemptError> {
     let answer = ask(
-        connection,
+        dialled,
         std::slice::from_ref(request),
         |reply| match reply {
             ControlReply::CertificateRenewed { result } => Some(result),
@@ -256,9 +274,10 @@ pub(crate) async fn renew(
 /// Requests a backup, and returns the control stream and the stream that carries the backup. The
 /// server closes the connection when the control stream ends.
 pub(crate) async fn back_up(
-    connection: &quinn::Connection,
+    dialled: &Dialled,
 ) -> Result<(FrameStream, quinn::RecvStream), AttemptError> {
-    let (mut stream, _) = Link::greet(connection, None).await?;
+    let (mut stream, _) = Link::greet(dialled, None).await?;
+    let connection = &dialled.connection;
     let failed = |error: StreamLost| attempt_error(connection, &error);
     stream
         .queue(&ControlRequest::BackUp)
@@ -279,11 +298,12 @@ pub(crate) async fn back_up(
 
 /// Sends requests, and waits for the reply that `select` accepts.
 async fn ask<T>(
-    connection: &quinn::Connection,
+    dialled: &Dialled,
     requests: &[ControlRequest],
     mut select: impl FnMut(ControlReply) -> Option<T>,
 ) -> Result<(Welcome, T), AttemptError> {
-    let (mut stream, welcome) = Link::greet(connection, None).await?;
+    let (mut stream, welcome) = Link::greet(dialled, None).await?;
+    let connection = &dialled.connection;
     let failed = |error: StreamLost| attempt_error(connection, &error);
     for request in requests {
         stream
@@ -431,6 +451,8 @@ pub(crate) fn connection_error(error: quinn::ConnectionError) -> AttemptError {
                     "this port does not accept clients: use the server's client address".to_owned();
                 AttemptError::Failed { reason }
             } else if TLS_ALERTS.contains(&code) {
+                // The TLS library of a server puts this before the server's own reasons.
+                let reason = reason.trim_start_matches("unexpected error: ").to_owned();
                 AttemptError::CertificateRefused { reason }
             } else {
                 AttemptError::Failed { reason }

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use folkmoot_io::pem;
 use folkmoot_io::verifier::ServerVerifier;
+use folkmoot_io::{pem, text};
+use folkmoot_proto::access::BearerToken;
 use folkmoot_proto::handshake::{Protocol, Version};
 use quinn::crypto::rustls::{HandshakeData, QuicClientConfig};
 
 use crate::ClientConfig;
+use crate::config::is_token;
 use crate::error::ConfigError;
 
 /// The minimum idle timeout. A shorter one would close connections while a busy machine pauses.
@@ -19,8 +21,16 @@ const IDLE_MIN: Duration = Duration::from_millis(1500);
 const CONNECTION_WINDOW: u32 = 16 * 1024 * 1024;
 const STREAM_WINDOW: u32 = 4 * 1024 * 1024;
 
-/// Returns the QUIC configuration for all connections of a client.
-pub(crate) fn client_config(config: &ClientConfig) -> Result<quinn::ClientConfig, ConfigError> {
+/// The settings with which a client connects, and proves its identity.
+#[derive(Clone)]
+pub(crate) struct Settings {
+    pub(crate) quic: quinn::ClientConfig,
+    /// The token for the hello, if the client has no certificate.
+    pub(crate) token: Option<BearerToken>,
+}
+
+/// Checks the certificates, or the token, and returns the settings with them.
+pub(crate) fn settings(config: &ClientConfig) -> Result<Settings, ConfigError> {
     let refuse = |what| {
         move |error: String| ConfigError::Tls {
             what,
@@ -34,25 +44,36 @@ pub(crate) fn client_config(config: &ClientConfig) -> Result<quinn::ClientConfig
             .add(certificate)
             .map_err(|error| refuse("CA")(error.to_string()))?;
     }
-    let chain = pem::certificates(&config.certificate)
-        .map_err(|error| refuse("certificate")(error.to_string()))?;
-    let key = pem::key(&config.key).map_err(|error| refuse("key")(error.to_string()))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = ServerVerifier::new(Arc::new(roots), provider.clone())
         .map_err(|error| refuse("CA")(error.to_string()))?;
-    let mut tls = rustls::ClientConfig::builder_with_provider(provider)
+    let tls = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|error| refuse("CA")(error.to_string()))?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_client_auth_cert(chain, key)
-        .map_err(|error| refuse("certificate")(error.to_string()))?;
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    let has_only_key = config.certificate.is_empty() && !config.key.is_empty();
+    let (mut tls, token) =
+        if is_token(&config.key) || (has_only_key && pem::key(&config.key).is_err()) {
+            let token = text::decode(&config.key).unwrap_or_default().parse();
+            let token = token.map_err(|error: &str| refuse("token")(error.to_owned()))?;
+            (tls.with_no_client_auth(), Some(token))
+        } else {
+            let chain = pem::certificates(&config.certificate)
+                .map_err(|error| refuse("certificate")(error.to_string()))?;
+            let key = pem::key(&config.key).map_err(|error| refuse("key")(error.to_string()))?;
+            let tls = tls.with_client_auth_cert(chain, key);
+            (
+                tls.map_err(|error| refuse("certificate")(error.to_string()))?,
+                None,
+            )
+        };
     tls.alpn_protocols = Protocol::Client.names(Version::NEWEST);
     let crypto =
         QuicClientConfig::try_from(tls).map_err(|error| refuse("CA")(error.to_string()))?;
     let mut quic = quinn::ClientConfig::new(Arc::new(crypto));
     quic.transport_config(Arc::new(transport(config.session_timeout)));
-    Ok(quic)
+    Ok(Settings { quic, token })
 }
 
 /// Returns the protocol version that the handshake has selected, or `None` if client and server

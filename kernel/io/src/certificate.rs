@@ -6,7 +6,8 @@ use rustls::server::ParsedCertificate;
 
 /// The beginning of the URI with which the cluster's authority names an identity.
 pub const OWN_SCHEME: &str = "folkmoot:";
-/// The common name in the certificate of a join token.
+/// The common name in the certificate of a join token. A space and the id of the new server follow,
+/// unless an earlier release has issued it.
 pub const JOIN_SUBJECT: &str = "join token";
 
 /// Returns the hash by which the key of a certificate is revoked. Each certificate that TLS accepts

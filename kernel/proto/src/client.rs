@@ -53,6 +53,8 @@ pub enum ControlRequest {
     RenewCertificate { certificate: Vec<u8>, key: Vec<u8> },
     /// Requests the [`ServerHealth`]. Since version 3.
     Health,
+    /// Does the same as `Hello`, with a token in place of a certificate. Since version 3.
+    HelloWithToken(Box<(Option<ClusterId>, crate::access::BearerToken)>),
 }
 
 /// A frame to the client on a connection's control stream.

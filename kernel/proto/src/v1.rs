@@ -157,6 +157,7 @@ former!(enum ControlRequest = crate::client::ControlRequest {
     BackUp,
     RenewCertificate { certificate: Vec<u8>, key: Vec<u8>, },
     Health,
+    HelloWithToken(hello: Box<(Option<ClusterId>, crate::access::BearerToken)>),
 });
 
 former!(enum ControlReply = crate::client::ControlReply {

@@ -5,6 +5,7 @@
 mod checkpoint;
 mod cluster;
 mod full_disk;
+mod identities;
 mod partitions;
 mod refused;
 mod support;

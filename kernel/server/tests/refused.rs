@@ -4,24 +4,13 @@
 use std::time::Duration;
 
 use crate::support::certificates::{Authority, Issued};
-use crate::support::client::{Frames, endpoint, endpoint_with, eventually, within};
+use crate::support::client::{Frames, close_reason, endpoint, endpoint_with, eventually, within};
 use crate::support::cluster::Cluster;
 use folkmoot_proto::client::{ClientFrame, ControlRequest, Query, Read};
 use folkmoot_proto::handshake::{Protocol, SERVER_NAME, Version, server_name};
 use folkmoot_proto::{ClusterId, ReadId, RequestId, ServerId, frame};
 use folkmoot_server::StartError;
 use folkmoot_server::tls::CertificateError::{self, Key, NotThisServer, NotTrusted};
-use quinn::ConnectionError;
-
-/// Waits until the server closes the connection, and returns its reason.
-async fn close_reason(connection: &quinn::Connection) -> String {
-    match within(connection.closed()).await {
-        ConnectionError::ApplicationClosed(close) => {
-            String::from_utf8_lossy(&close.reason).into_owned()
-        }
-        other => panic!("not closed by the server: {other}"),
-    }
-}
 
 #[tokio::test]
 async fn a_malformed_frame_closes_its_connection_and_no_other() {

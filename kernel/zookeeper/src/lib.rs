@@ -43,7 +43,7 @@ use folkmoot_core::state::NodeChange;
 use folkmoot_proto::access::{Access, Credential, Proof, Right, Rights, Target, ZOOKEEPER};
 use folkmoot_proto::client::{ControlReply, ServerFrame};
 use folkmoot_proto::zookeeper::{Identity, permission, permits};
-use folkmoot_proto::{ServerId, SessionId, Tick, Zxid};
+use folkmoot_proto::{Digest, ServerId, SessionId, Tick, Zxid};
 
 use self::client::Client;
 pub use self::records::kernel_path;
@@ -213,21 +213,22 @@ impl Gateway {
     }
 
     /// Adds a client. `id` must not have been used before. `certificate` is the subject of its TLS
-    /// certificate.
+    /// certificate, with the hash of its key.
     pub fn connected(
         &mut self,
         now: Tick,
         id: StreamId,
         address: SocketAddr,
-        certificate: Option<String>,
+        certificate: Option<(String, Digest)>,
     ) {
+        let (certificate, key) = certificate.unzip();
         let mut identities = vec![Identity::new("ip", address.ip().to_canonical().to_string())];
         let credential = Credential {
             identity: match &certificate {
                 Some(subject) => format!("{ZOOKEEPER}:{subject}"),
                 None => ZOOKEEPER.to_owned(),
             },
-            proof: Proof::None,
+            proof: key.map_or(Proof::None, Proof::Key),
             address: Some(address.to_string()),
         };
         identities.extend(certificate.map(|subject| Identity::new("x509", subject)));

@@ -5,6 +5,7 @@
 mod backups;
 mod bad_input;
 mod calls;
+mod certificates;
 mod cluster;
 mod detection;
 mod dev;

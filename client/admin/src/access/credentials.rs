@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use folkmoot_client::{Session, SessionInfo};
 use folkmoot_io::text;
-use folkmoot_proto::access::{Access, CLIENT, Document, Proof, Rights, Token, is_built_in};
+use folkmoot_proto::access::{
+    Access, BearerToken, CLIENT, Document, Proof, Rights, Token, is_built_in,
+};
 use folkmoot_proto::{Digest, WallTime};
 use serde::{Deserialize, Serialize};
 
 use super::{Report, now};
-use crate::bearer::{PREFIX, new_token};
+use crate::bearer::new_token;
 use crate::certificates::key_hash;
 use crate::{Admin, Code, Failure};
 
@@ -28,7 +30,7 @@ impl Secret {
     /// Parses a hash or a token, or reads a file with a certificate, a key or a token.
     pub fn find(argument: &str) -> Result<Self, Failure> {
         let token = |text: &str| {
-            let text = Some(text.trim()).filter(|text| text.starts_with(PREFIX));
+            let text = Some(text.trim()).filter(|text| text.starts_with(BearerToken::PREFIX));
             text.map(|text| Self::Token(Digest::of(text.as_bytes())))
         };
         let file = Path::new(argument);

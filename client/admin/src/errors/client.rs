@@ -76,6 +76,7 @@ impl From<ChangeError> for Failure {
         let code = match &error {
             ChangeError::Config(_) => Code::Configuration,
             ChangeError::NoLeader => Code::NoLeader,
+            ChangeError::Attempt(attempt) if attempt.denial().is_some() => Code::AccessDenied,
             ChangeError::Attempt(_) => Code::OutcomeUnknown,
             ChangeError::Refused { .. } => Code::ServersNotChanged,
         };
@@ -91,7 +92,12 @@ impl From<ConfigError> for Failure {
 
 impl From<BackupError> for Failure {
     fn from(error: BackupError) -> Self {
-        Code::BackupFailed.because(error)
+        match &error {
+            BackupError::Attempt(attempt) if attempt.denial().is_some() => {
+                Code::AccessDenied.because(error)
+            }
+            _ => Code::BackupFailed.because(error),
+        }
     }
 }
 

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use folkmoot_client::{
-    ClusterId, DetectorStatus, EndpointReport, ListedServer, LogIndex, PeerStatus, ServerHealth,
-    ServerId, ServerStatus, Term, Zxid, cluster_report,
+    ChangeError, ClusterId, DetectorStatus, EndpointReport, ListedServer, LogIndex, PeerStatus,
+    ServerHealth, ServerId, ServerStatus, Term, Zxid, cluster_report,
 };
 pub use folkmoot_proto::servers::{ConsensusRole, Reported, ServerRole};
 use serde::{Deserialize, Serialize};
@@ -103,7 +103,9 @@ pub struct Versions {
 impl Admin<'_> {
     /// Asks all servers for their status. Works without a leader.
     pub async fn status(&self) -> Result<ClusterStatus, Failure> {
-        Ok(cluster_report(self.config.clone()).await?.into())
+        let reports = cluster_report(self.config.clone()).await?;
+        check_admitted(&reports)?;
+        Ok(reports.into())
     }
 
     /// Checks whether the cluster continues if one more server stops, as for an upgrade.
@@ -123,6 +125,16 @@ impl Admin<'_> {
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
+}
+
+/// Fails if a server has refused the identity, and no other one has answered.
+pub(crate) fn check_admitted(reports: &[EndpointReport]) -> Result<(), ChangeError> {
+    let errors = reports
+        .iter()
+        .map(|report| report.endpoint.status.as_ref().err());
+    let mut errors = errors.collect::<Option<Vec<_>>>().into_iter().flatten();
+    let denial = errors.find(|error| error.denial().is_some());
+    denial.map_or(Ok(()), |denial| Err(denial.clone().into()))
 }
 
 impl ClusterStatus {

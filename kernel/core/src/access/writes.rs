@@ -1,6 +1,6 @@
 //! The rights that writes need.
 
-use folkmoot_proto::access::{ClusterPart, JOIN, Right, Rights, Target, is_of_zookeeper};
+use folkmoot_proto::access::{ClusterPart, Right, Rights, Target, is_of_join, is_of_zookeeper};
 use folkmoot_proto::client::{Guard, NodeKind, Operation, Request, TreeOperation};
 use folkmoot_proto::detector::group_of_node;
 use folkmoot_proto::group::{GroupOperation, check_name, live_path};
@@ -201,7 +201,7 @@ impl<V: View> Writer<'_, V> {
     }
 
     fn is_own_join_secret(&self, path: &str) -> bool {
-        self.rights.identity() == JOIN
+        is_of_join(self.rights.identity())
             && path.starts_with(JOIN_SECRET_PREFIX)
             && self.rights.has(Right::Read, Target::Path(path))
     }

@@ -4,6 +4,7 @@
 //! [`Document`], in which roles give [`Right`]s on [`Target`]s to identities. [`Rights`] evaluates
 //! it, for servers and for `folkmoot auth can-i` alike.
 
+mod bearer;
 mod document;
 mod patterns;
 mod rights;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::bearer::BearerToken;
 pub use self::document::{Access, BadDocument, DOCUMENT_BYTES_MAX, Document, Quota, Role, Token};
 pub use self::patterns::Patterns;
 pub use self::rights::{Decision, Denial, Rights};
@@ -38,7 +40,8 @@ pub const LOCK_OUT: &str = "lock-out";
 pub const CLIENT: &str = "client";
 /// The identity of the owner of the authority's key. It has all rights and no quotas.
 pub const ROOT: &str = "root";
-/// The identity of join tokens.
+/// The identity of join tokens. A colon and the id of the new server follow, unless an earlier release
+/// has issued the token.
 pub const JOIN: &str = "join";
 /// The identity of ZooKeeper's clients. With a certificate, a colon and its subject follow.
 pub const ZOOKEEPER: &str = "zookeeper";
@@ -67,7 +70,14 @@ pub fn check_identity(name: &str) -> Result<(), String> {
 /// Returns whether only the kernel gives out this identity: no token or named certificate has it.
 #[must_use]
 pub fn is_built_in(identity: &str) -> bool {
-    [CLIENT, ROOT, JOIN].contains(&identity) || is_of_zookeeper(identity)
+    [CLIENT, ROOT].contains(&identity) || is_of_join(identity) || is_of_zookeeper(identity)
+}
+
+/// Returns whether this is the identity of a join token.
+#[must_use]
+pub fn is_of_join(identity: &str) -> bool {
+    let rest = identity.strip_prefix(JOIN);
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
 }
 
 /// Returns whether this is the identity of a ZooKeeper client.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::document::IndexedRole;
 use super::{
-    Access, CLIENT, ClusterPart, Credential, JOIN, Proof, ROOT, Right, Role, Target,
+    Access, CLIENT, ClusterPart, Credential, JOIN, Proof, ROOT, Right, Role, Target, is_of_join,
     is_of_zookeeper,
 };
 use crate::client::ReadRefusal;
@@ -72,7 +72,7 @@ impl<'a> Rights<'a> {
     pub fn of(access: Option<&'a Access>, identity: &'a str) -> Self {
         let mut roles = Vec::new();
         // A pattern such as `*` must neither limit `root` nor give rights to a join token.
-        if let Some(access) = access.filter(|_| identity != ROOT && identity != JOIN) {
+        if let Some(access) = access.filter(|_| identity != ROOT && !is_of_join(identity)) {
             let positions = access.members.matching(identity);
             roles.extend(positions.filter_map(|position| access.roles.get(*position)));
             roles.sort_unstable_by_key(|role| &role.name);
@@ -111,7 +111,7 @@ impl<'a> Rights<'a> {
             Proof::Token(hash) if is_revoked(hash) || owner(hash) != Some(&credential.identity) => {
                 "uses a revoked token: get a new one"
             }
-            _ if rights.roles.is_empty() && rights.identity != JOIN => {
+            _ if rights.roles.is_empty() && !is_of_join(rights.identity) => {
                 "has no role: add it to the members of one in the access document"
             }
             Proof::None | Proof::Key(_) | Proof::Token(_) => return Ok(rights),
@@ -264,7 +264,7 @@ impl<'a> Rights<'a> {
         if self.is_unlimited {
             return Some(Source::Rule(match self.identity {
                 ROOT => "root has all rights",
-                CLIENT | JOIN => {
+                other if other == CLIENT || is_of_join(other) => {
                     "the cluster has no access document, so this identity has all rights"
                 }
                 _ => "the cluster has no access document",
@@ -287,10 +287,12 @@ impl<'a> Rights<'a> {
 
     /// The kernel's nodes follow the thing that they describe.
     fn source_at_kernel_node(&self, right: Right, path: &str) -> Option<Source<'a>> {
-        if path.starts_with(JOIN_SECRET_PREFIX) {
-            return match (self.identity, right) {
-                (_, Right::Manage) => None,
-                (JOIN, Right::Read) => Some(Source::Rule("a join token reads its secret")),
+        if let Some(server) = path.strip_prefix(JOIN_SECRET_PREFIX) {
+            let is_own =
+                self.identity == JOIN || self.identity.split_once(':') == Some((JOIN, server));
+            return match right {
+                Right::Manage => None,
+                Right::Read if is_own => Some(Source::Rule("a join token reads its secret")),
                 _ => self.grant(Right::Manage, Target::Cluster(ClusterPart::Servers)),
             };
         }
@@ -351,6 +353,8 @@ mod tests {
             "other read /folkmoot/servers/1: no: other needs read on /folkmoot/servers/1, but has no role",
             "root manage cluster:access: yes: root has all rights",
             "join read /folkmoot-join-4: yes: a join token reads its secret",
+            "join:4 read /folkmoot-join-4: yes: a join token reads its secret",
+            "join:4 read /folkmoot-join-45: no: join:4 needs read on /folkmoot-join-45, but has no role",
             "join read /j: no: join needs read on /j, but has no role",
         ];
         for case in cases {

@@ -128,7 +128,9 @@ fn add_frames_of_health(lines: &mut Lines) {
     (health.last_term, health.last_zxid, health.feature_level) = (Term(3), Zxid(4), 5);
     (health.state_bytes, health.state_bytes_max) = (6, 7);
     (health.problems, health.bootstrap) = (vec![problem], text().into());
-    lines.extend([ControlRequest::Health]);
+    let token = folkmoot_proto::access::BearerToken([11; 32]);
+    let with_token = ControlRequest::HelloWithToken(Box::new((None, token)));
+    lines.extend([ControlRequest::Health, with_token]);
     lines.extend([ControlReply::Health(Box::new(health))]);
     lines.extend([PeerMessage::Room { state_bytes_max: 8 }]);
     lines.extend([PeerProcess { starts: 9, run: 10 }]);

@@ -7,17 +7,20 @@ mod policies;
 mod queue;
 pub(crate) mod state_access;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use folkmoot_core::access::control::Gate;
 use folkmoot_core::driver::{ConsensusInput, ExecutionInput, execution_turn};
 use folkmoot_core::execution::{Execution, ExecutionAction, ExecutionStatus, Progress};
+use folkmoot_core::state::{State, View as _};
+use folkmoot_proto::client::{CalledPlugin, PluginUsage};
 use folkmoot_proto::peer::ExecutionMessage;
-use folkmoot_proto::{LogIndex, ServerId, Tick};
+use folkmoot_proto::{LogIndex, MountId, ServerId, Tick};
 use folkmoot_storage::LogPace;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 
 use crate::RunError;
 use crate::execution::plugins::Plugins;
@@ -81,6 +84,9 @@ impl TurnOutput {
 #[derive(Debug)]
 pub(crate) struct ExecutionView {
     status: Mutex<ExecutionStatus>,
+    gate: watch::Sender<Gate>,
+    /// The paths of the mounts in the status, once a document can hide them.
+    mounts: Mutex<BTreeMap<MountId, String>>,
     /// Bytes that the next checkpoint would write.
     dirty_bytes: AtomicU64,
     /// The start of the present turn, or its last progress, in microseconds; 0 between turns.
@@ -95,6 +101,8 @@ impl ExecutionView {
     pub(crate) fn new(execution: &Execution) -> Self {
         Self {
             status: Mutex::new(execution.status()),
+            gate: watch::Sender::new(Gate::of(execution.state())),
+            mounts: Mutex::default(),
             dirty_bytes: AtomicU64::new(0),
             busy_since: AtomicU64::new(0),
             lacks_plugin: AtomicBool::new(false),
@@ -104,6 +112,20 @@ impl ExecutionView {
 
     pub(crate) fn status(&self) -> ExecutionStatus {
         lock(&self.status).clone()
+    }
+
+    /// Returns the last applied document.
+    pub(crate) fn gate(&self) -> Gate {
+        self.gate.borrow().clone()
+    }
+
+    /// Returns a receiver of that document, and of later ones.
+    pub(crate) fn gates(&self) -> watch::Receiver<Gate> {
+        self.gate.subscribe()
+    }
+
+    pub(crate) fn mounts(&self) -> MutexGuard<'_, BTreeMap<MountId, String>> {
+        lock(&self.mounts)
     }
 
     /// Returns the bytes that the next checkpoint would write.
@@ -132,10 +154,33 @@ impl ExecutionView {
     }
 
     fn end_turn(&self, execution: &Execution) {
-        *lock(&self.status) = execution.status();
+        let (status, gate) = (execution.status(), Gate::of(execution.state()));
+        let address = |status: &ExecutionStatus| status.plugins.as_deref().map(<[_]>::as_ptr);
+        if gate.access().is_some() && address(&status) != address(&lock(&self.status)) {
+            self.name_mounts(
+                execution.state(),
+                status.plugins.as_deref().unwrap_or_default(),
+            );
+        }
+        *lock(&self.status) = status;
+        if *self.gate.borrow() != gate {
+            self.gate.send_replace(gate);
+        }
         let dirty_bytes = execution.state().dirty_bytes() as u64;
         self.dirty_bytes.store(dirty_bytes, Ordering::Relaxed);
         self.busy_since.store(0, Ordering::Relaxed);
+    }
+
+    fn name_mounts(&self, state: &State, plugins: &[PluginUsage]) {
+        let mut mounts = self.mounts();
+        mounts.retain(|id, _| state.mount(*id).is_some());
+        for usage in plugins {
+            if let CalledPlugin::Mount(id) = usage.plugin
+                && let Some(mount) = state.mount(id)
+            {
+                mounts.entry(id).or_insert_with(|| mount.path.clone());
+            }
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 //! A listener sends the events of its clients to execution's queue, with ids from its own range.
 //! The table [`Listeners`] passes it the actions for these ids, and for its subscription.
 
+pub(crate) mod admission;
 pub(crate) mod buffers;
 pub(crate) mod quic;
 pub(crate) mod zookeeper;

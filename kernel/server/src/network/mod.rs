@@ -14,9 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use folkmoot_core::access::Permitted;
+use folkmoot_core::access::control::OperatorRequest;
 use folkmoot_core::consensus::{Action, Consensus, Role};
 use folkmoot_core::driver::{ConsensusInput, ExecutionInput, consensus_turn};
 use folkmoot_core::execution::ConnectionId;
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::ControlReply;
 use folkmoot_proto::peer::{ExecutionMessage, PeerHello, PeerMessage};
 use folkmoot_proto::servers::{ServerRecord, ServerRole, Servers};
@@ -33,7 +36,7 @@ use crate::execution::{ToExecution, TurnOutput};
 use crate::host::StateLimit;
 use crate::host::clock;
 use crate::listeners::Ids;
-use crate::listeners::quic::{self, ClientsContext, ClientsEvent, OperatorRequest};
+use crate::listeners::quic::{self, ClientsContext, ClientsEvent};
 use crate::peers::socket::PeerSocket;
 use crate::peers::{self, LocalServer, PeersContext, dial, room};
 use crate::snapshots::Snapshots;
@@ -78,7 +81,8 @@ pub(crate) enum NetworkEvent {
     /// The connection's next request waits until `turn` is dropped.
     Operator {
         connection: ConnectionId,
-        request: OperatorRequest,
+        credential: Arc<Credential>,
+        request: Permitted<OperatorRequest>,
         turn: Option<OwnedSemaphorePermit>,
     },
     /// The reply to a request that needs nothing from this thread.
@@ -257,10 +261,11 @@ impl NetworkThread {
         match event {
             NetworkEvent::Operator {
                 connection,
+                credential,
                 request,
                 turn,
             } => {
-                let reply = self.answer(&request, &state.peers);
+                let reply = self.answer(&credential.identity, &request, &state.peers);
                 state.clients.send_on_controls(Some(connection), &reply);
                 drop(turn);
             }

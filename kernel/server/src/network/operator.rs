@@ -1,5 +1,7 @@
 //! The answers to operators: reports, and changes of the servers.
 
+use folkmoot_core::access::Permitted;
+use folkmoot_core::access::control::OperatorRequest;
 use folkmoot_core::consensus::{ConsensusStatus, Role};
 use folkmoot_proto::client::{
     ControlReply, DetectorStatus, ListedServer, PeerStatus, ServerStatus,
@@ -10,24 +12,41 @@ use folkmoot_proto::servers::{ChangeRefused, ConsensusRole, ServerRecord};
 
 use super::NetworkThread;
 use crate::host::clock;
-use crate::listeners::quic::OperatorRequest;
 use crate::peers::dial::Peers;
 
 impl NetworkThread {
-    pub(super) fn answer(&mut self, request: &OperatorRequest, peers: &Peers) -> ControlReply {
+    pub(super) fn answer(
+        &mut self,
+        identity: &str,
+        request: &Permitted<OperatorRequest>,
+        peers: &Peers,
+    ) -> ControlReply {
         let now = clock::now().tick;
-        let result = match request {
+        let view = &self.services.view;
+        let result = match &**request {
             OperatorRequest::Status => {
-                return ControlReply::Status(Box::new(self.server_status(peers)));
+                let mut status = self.server_status(peers);
+                let (gate, mounts) = (view.gate(), view.mounts());
+                gate.filter_status(identity, &mut status, |id| {
+                    mounts.get(&id).map(String::as_str)
+                });
+                return ControlReply::Status(Box::new(status));
             }
-            OperatorRequest::Health => return ControlReply::Health(Box::new(self.server_health())),
+            OperatorRequest::Health => {
+                let mut health = self.server_health();
+                view.gate().filter_health(identity, &mut health);
+                return ControlReply::Health(Box::new(health));
+            }
             OperatorRequest::Change(change) => {
                 let changed = self.consensus.change_servers(now, change);
                 let changed = changed.map(|servers| servers.last_id);
-                changed.inspect(|_| tracing::info!(?change, "an operator changes the servers"))
+                changed.inspect(|_| {
+                    tracing::info!(identity, ?change, "an operator changes the servers")
+                })
             }
             OperatorRequest::Transfer(to) => match self.consensus.status() {
                 status if status.role == Role::Leader => {
+                    tracing::info!(identity, "an operator transfers the leadership");
                     self.consensus.transfer_leadership(now, *to);
                     Ok(self.consensus.servers().last_id)
                 }

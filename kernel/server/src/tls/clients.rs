@@ -50,8 +50,13 @@ impl Claim {
                 ));
             }
             let subject = parsed.and_then(|parsed| parsed.subject().iter_common_name().next());
-            let is_join = subject.and_then(|name| name.as_str().ok()) == Some(JOIN_SUBJECT);
-            return Ok(claim(if is_join { JOIN } else { CLIENT }, false));
+            let join = subject.and_then(|name| name.as_str().ok()?.strip_prefix(JOIN_SUBJECT));
+            let server = join.and_then(|rest| rest.strip_prefix(' ')?.parse::<u64>().ok());
+            return Ok(match server {
+                Some(server) => claim(&format!("{JOIN}:{server}"), false),
+                None if join == Some("") => claim(JOIN, false),
+                None => claim(CLIENT, false),
+            });
         }
         if has_name(certificate, SERVER_NAME) {
             return Err("it belongs to a server".to_owned());
@@ -108,6 +113,11 @@ impl ClientCertVerifier for ClientVerifier {
         &[]
     }
 
+    /// A client without a certificate must have a token in its hello.
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
     fn verify_client_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -116,6 +126,10 @@ impl ClientCertVerifier for ClientVerifier {
     ) -> Result<ClientCertVerified, rustls::Error> {
         let time = SystemTime::UNIX_EPOCH + Duration::from_secs(now.as_secs());
         let claim = Claim::of(end_entity, time).map_err(rustls::Error::General)?;
+        // The hello refuses a named certificate that has expired, in the same way as a revoked one.
+        let end = claim.expires.filter(|_| !is_built_in(&claim.identity));
+        let end = end.and_then(|end| end.duration_since(SystemTime::UNIX_EPOCH).ok());
+        let now = end.map_or(now, |end| now.min(UnixTime::since_unix_epoch(end)));
         if !claim.is_outside {
             return self.own.verify_client_cert(end_entity, intermediates, now);
         }

@@ -347,7 +347,7 @@ pub(crate) fn provider() -> CryptoProvider {
     provider
 }
 
-fn not_after(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
+pub(crate) fn not_after(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let seconds = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0);
     SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds))

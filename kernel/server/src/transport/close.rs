@@ -1,6 +1,7 @@
 //! The reasons a connection is closed, as a text for people and as a code for programs.
 
 use folkmoot_proto::handshake::Version;
+use folkmoot_proto::reply::DENIED;
 use folkmoot_proto::{ClusterId, ServerId};
 use quinn::VarInt;
 
@@ -53,6 +54,9 @@ pub(crate) enum Close {
     Copied { server: ServerId },
     #[error("the buffers of this server are full, and this connection has the largest")]
     Evicted,
+    /// The client is not admitted, or lacks the right for a control request (rule R54).
+    #[error("{DENIED}{0}")]
+    Denied(String),
 }
 
 /// The code of [`Close::Removed`].
@@ -88,16 +92,27 @@ impl Close {
             Self::OtherBootstrap { .. } => 9,
             Self::Removed { .. } => REMOVED,
             Self::Copied { .. } => COPIED,
+            Self::Denied(_) => 12,
         }
     }
 }
 
 /// Closes the connection, and reports the reason to the other side and in the log.
 pub(crate) fn close(connection: &quinn::Connection, reason: Close) {
-    let text = reason.to_string();
-    if reason != Close::Gone {
+    close_of(connection, None, &reason);
+}
+
+/// Does the same for a connection that can have the identity of a client.
+pub(crate) fn close_of(connection: &quinn::Connection, identity: Option<&str>, reason: &Close) {
+    if *reason != Close::Gone {
         let from = crate::transport::canonical(connection.remote_address());
-        tracing::warn!(%from, reason = text, "closed a connection");
+        tracing::warn!(identity, %from, reason = reason.to_string(), "closed a connection");
     }
+    close_quietly(connection, reason);
+}
+
+/// Closes the connection, and reports the reason only to the other side.
+pub(crate) fn close_quietly(connection: &quinn::Connection, reason: &Close) {
+    let text = reason.to_string();
     connection.close(VarInt::from_u32(reason.code()), text.as_bytes());
 }

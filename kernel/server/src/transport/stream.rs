@@ -120,11 +120,23 @@ impl FrameReader {
 
     /// Returns the next frame only. Frames after it stay buffered for the next call.
     pub(crate) async fn read_one<T: Frame>(&mut self) -> Result<Option<T>, ReadError> {
+        self.read_short(usize::MAX).await
+    }
+
+    /// Does the same, but waits for no frame of which more than `bytes_max` have arrived.
+    pub(crate) async fn read_short<T: Frame>(
+        &mut self,
+        bytes_max: usize,
+    ) -> Result<Option<T>, ReadError> {
         loop {
             let payload = frame::split(&mut self.buffer)?;
             self.count(0)?;
             if let Some(payload) = payload {
                 return Ok(Some(T::from_payload(&payload, self.version)?));
+            }
+            if self.buffer.len() > bytes_max {
+                let reason = format!("it has more than {bytes_max} bytes");
+                return Err(FrameError::Invalid { reason }.into());
             }
             if !self.fill().await? {
                 return Ok(None);

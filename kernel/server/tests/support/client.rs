@@ -36,19 +36,33 @@ pub(crate) fn endpoint_with(ca: &str, identity: &Issued, alpn: Vec<Vec<u8>>) -> 
     let chain = CertificateDer::pem_slice_iter(identity.certificate.as_bytes())
         .collect::<Result<Vec<_>, _>>()
         .expect("PEM");
-    let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes()).expect("PEM");
-    let mut tls = rustls::ClientConfig::builder_with_provider(provider)
+    let tls = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("TLS 1.3")
-        .with_root_certificates(roots)
-        .with_client_auth_cert(chain, key)
-        .expect("a certificate and its key");
+        .with_root_certificates(roots);
+    let mut tls = if chain.is_empty() {
+        tls.with_no_client_auth()
+    } else {
+        let key = PrivateKeyDer::from_pem_slice(identity.key.as_bytes()).expect("PEM");
+        let tls = tls.with_client_auth_cert(chain, key);
+        tls.expect("a certificate and its key")
+    };
     tls.alpn_protocols = alpn;
     let crypto = QuicClientConfig::try_from(tls).expect("a cipher for QUIC");
     let mut endpoint = quinn::Endpoint::client("127.0.0.1:0".parse().expect("an address"))
         .expect("a loopback port");
     endpoint.set_default_client_config(quinn::ClientConfig::new(Arc::new(crypto)));
     endpoint
+}
+
+/// Waits until the server closes the connection, and returns its reason.
+pub(crate) async fn close_reason(connection: &quinn::Connection) -> String {
+    match within(connection.closed()).await {
+        quinn::ConnectionError::ApplicationClosed(close) => {
+            String::from_utf8_lossy(&close.reason).into_owned()
+        }
+        other => panic!("not closed by the server: {other}"),
+    }
 }
 
 /// Frames on a bidirectional stream.

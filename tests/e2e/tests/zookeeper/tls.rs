@@ -62,4 +62,16 @@ fn a_certificate_admits_and_identifies_a_client() {
             assert_eq!(stream.conn.handshake_kind(), Some(HandshakeKind::Full));
         }
     }
+
+    // The key of such a certificate can be revoked (rule R54).
+    let (cli, document) = (cluster.cli(), cluster.folder().join("access.toml"));
+    std::fs::write(&document, cli.text(&["auth", "export"])).unwrap();
+    cli.run_ok(&["auth", "apply", &document.to_string_lossy()]);
+    let mut client = open(Some(&cluster)).unwrap();
+    let (folder, key) = (cluster.folder(), cluster.folder().join("client.key"));
+    let (folder, key) = (folder.to_string_lossy(), key.to_string_lossy());
+    cli.run_ok(&["auth", "revoke", &key, "--authority", &folder]);
+    assert_eq!(client.receive(), None);
+    assert!(open(Some(&cluster)).is_none());
+    session(&gateways[0]);
 }

@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 
 use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::{ConnectionId, ExecutionAction, ListenerId, StreamId};
+use folkmoot_proto::Digest;
 use folkmoot_zookeeper::{Action, Gateway, GatewayConfig};
 
 use super::{Server, Thread, ToExecution};
@@ -55,7 +56,15 @@ impl Server {
             match input {
                 ToGateway::Execution(action) => gateway.handle_execution(now, action),
                 ToGateway::Connected(stream, subject) => {
-                    gateway.connected(now, stream, (Ipv4Addr::LOCALHOST, 1).into(), subject);
+                    let key = subject
+                        .as_ref()
+                        .map(|subject| Digest::of(subject.as_bytes()));
+                    gateway.connected(
+                        now,
+                        stream,
+                        (Ipv4Addr::LOCALHOST, 1).into(),
+                        subject.zip(key),
+                    );
                 }
                 ToGateway::Received(stream, frame) => {
                     let mut password = [0; 16];

@@ -1,35 +1,32 @@
 //! The listener for QUIC: connections of clients, with their control streams and session streams.
 
+mod control;
+mod hello;
 mod output;
 mod registry;
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use folkmoot_core::execution::{ClientEvent, ConnectionId, StreamId};
-use folkmoot_io::certificate::key_hash;
-use folkmoot_proto::access::{Credential, Proof};
-use folkmoot_proto::client::{ClientFrame, ControlReply, ControlRequest};
-use folkmoot_proto::handshake::{Protocol, Version};
-use folkmoot_proto::servers::ServerChange;
+use folkmoot_proto::client::{ClientFrame, ControlReply};
+use folkmoot_proto::handshake::Version;
 use folkmoot_proto::{ClusterId, ServerId};
-use rustls::pki_types::CertificateDer;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use crate::RunError;
 use crate::config::Tls;
-use crate::host::clock;
 use crate::listeners::Ids;
+use crate::listeners::admission::{Authenticated, until_denied};
 use crate::listeners::buffers::Meter;
 use crate::network::NetworkEvent;
-use crate::snapshots::transfer;
 use crate::threads::{Services, lock};
-use crate::tls::clients::Claim;
-use crate::transport::close::{Close, close};
+use crate::transport::close::{Close, close_of, close_quietly};
 use crate::transport::stream::{FrameReader, Outgoing};
-use crate::{tls, transport};
+use crate::{RunError, transport};
 
+use control::ControlStream;
 pub(crate) use output::Frames;
 pub(crate) use registry::Clients;
 use registry::{Connection, SessionStream};
@@ -41,6 +38,9 @@ const CONNECTIONS_MAX: usize = 16 * 1024;
 const HANDSHAKES_MAX: usize = 512;
 /// A connection is closed if the client does not send its hello within this time.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time in which a client that is no longer admitted receives its last frames, such as the ends
+/// of its watches.
+const LAST_FRAMES: Duration = Duration::from_millis(200);
 
 /// An event of a client connection, for the network thread's loop.
 #[derive(Debug)]
@@ -66,15 +66,6 @@ pub(crate) enum ClientsEvent {
         connection: ConnectionId,
         by_client: bool,
     },
-}
-
-/// A request that the network thread's loop answers, without execution.
-#[derive(Debug)]
-pub(crate) enum OperatorRequest {
-    Status,
-    Health,
-    Change(ServerChange),
-    Transfer(Option<ServerId>),
 }
 
 /// The content of the server's answer to a hello.
@@ -219,61 +210,99 @@ struct Budget {
     streams: Arc<()>,
 }
 
+/// The connection of an admitted client.
+#[derive(Clone, Debug)]
+struct Client {
+    handle: quinn::Connection,
+    version: Version,
+    authenticated: Authenticated,
+}
+
+impl Client {
+    fn identity(&self) -> &str {
+        &self.authenticated.credential.identity
+    }
+
+    fn address(&self) -> SocketAddr {
+        transport::canonical(self.handle.remote_address())
+    }
+
+    fn close(&self, reason: Close) {
+        close_of(&self.handle, Some(self.identity()), &reason);
+    }
+}
+
 async fn serve(connection: quinn::Connection, context: ClientsContext) {
-    let account = context.services.buffers.account();
+    let services = context.services.clone();
+    let account = services.buffers.account();
     let budget = Budget {
         unfinished: Meter::of(&account),
         unread: Meter::of(&account),
         streams: Arc::default(),
     };
-    let evicted = async {
-        account.evicted().await;
-        close(&connection, Close::Evicted);
+    let mut evicted = std::pin::pin!(account.evicted());
+    let mut identity = None;
+    let greeted = tokio::select! {
+        greeted = hello::greet(&connection, &budget, &context, &mut identity) => greeted,
+        () = tokio::time::sleep(HELLO_TIMEOUT) => Err(Close::NoHello),
+        () = &mut evicted => Err(Close::Evicted),
+    };
+    let (client, control, reader) = match greeted {
+        Ok(greeted) => greeted,
+        Err(Close::Gone) => return close_quietly(&connection, &Close::Gone),
+        Err(reason) => {
+            let from = transport::canonical(connection.remote_address());
+            tracing::warn!(identity, %from, "refused a connection: {reason}");
+            return close_quietly(&connection, &reason);
+        }
+    };
+    tracing::debug!(identity, from = %client.address(), "a client has connected");
+    let denied = async {
+        let reason = until_denied(services.view.gates(), |gate| {
+            client.authenticated.check(gate)
+        })
+        .await;
+        tokio::time::sleep(LAST_FRAMES).await;
+        reason
+    };
+    let ended = async {
+        tokio::select! {
+            () = evicted => client.close(Close::Evicted),
+            reason = denied => client.close(Close::Denied(reason)),
+        }
         std::future::pending().await
     };
     tokio::select! {
-        () = serve_streams(connection.clone(), budget, context) => {}
-        () = evicted => {}
+        () = serve_streams(&client, control, reader, budget, context) => {}
+        () = ended => {}
     }
 }
 
-async fn serve_streams(connection: quinn::Connection, budget: Budget, context: ClientsContext) {
-    let Some(version) = transport::version(&connection, Protocol::Client) else {
-        return close(&connection, Close::Version);
-    };
-    let Some(credential) = credential(&connection) else {
-        return close(&connection, Close::Gone);
-    };
-    let greeting = greet(&connection, version, &budget, &context);
-    let greeted = tokio::time::timeout(HELLO_TIMEOUT, greeting).await;
-    let (control, reader) = match greeted {
-        Ok(Ok(greeted)) => greeted,
-        Ok(Err(reason)) => return close(&connection, reason),
-        Err(_) => return close(&connection, Close::NoHello),
-    };
+async fn serve_streams(
+    client: &Client,
+    control: Outgoing,
+    reader: FrameReader,
+    budget: Budget,
+    context: ClientsContext,
+) {
+    let connection = &client.handle;
     let id = ConnectionId(context.ids.next());
     let opened = Connection {
-        handle: connection.clone(),
-        version,
-        credential: Arc::new(credential),
+        client: client.clone(),
         control,
         unread: budget.unread.clone(),
     };
     context.send(ClientsEvent::Opened(id, opened)).await;
-    let control = context.services.fatal.spawn(read_control(
-        connection.clone(),
-        id,
-        reader,
-        context.clone(),
-    ));
+    let control = ControlStream::new(client.clone(), id, context.clone());
+    let control = context.services.fatal.spawn(control.serve(reader));
     let mut allowed = transport::SESSION_STREAMS_FIRST;
     while let Ok(streams) = connection.accept_bi().await {
-        open_stream(&connection, version, id, streams, &budget, &context).await;
+        open_stream(client, id, streams, &budget, &context).await;
         let open = Arc::strong_count(&budget.streams);
-        allowed = transport::more_streams(&connection, open, allowed);
+        allowed = transport::more_streams(connection, open, allowed);
     }
     control.abort();
-    let by_client = is_closed_by_client(&connection);
+    let by_client = is_closed_by_client(connection);
     let closed = ClientsEvent::Closed {
         connection: id,
         by_client,
@@ -281,152 +310,8 @@ async fn serve_streams(connection: quinn::Connection, budget: Budget, context: C
     context.send(closed).await;
 }
 
-/// Returns the credential in the certificate that the handshake has verified.
-fn credential(connection: &quinn::Connection) -> Option<Credential> {
-    let chain = connection.peer_identity()?;
-    let certificate = chain.downcast_ref::<Vec<CertificateDer<'_>>>()?.first()?;
-    Some(Credential {
-        identity: Claim::of(certificate, SystemTime::now()).ok()?.identity,
-        proof: Proof::Key(key_hash(certificate)?),
-        address: Some(transport::canonical(connection.remote_address()).to_string()),
-    })
-}
-
-/// Reads the hello from the control stream, and answers it.
-async fn greet(
-    connection: &quinn::Connection,
-    version: Version,
-    budget: &Budget,
-    context: &ClientsContext,
-) -> Result<(Outgoing, FrameReader), Close> {
-    let (mut send, receive) = connection.accept_bi().await.map_err(|_| Close::Gone)?;
-    let mut reader = FrameReader::new(receive, version, budget.unfinished.clone());
-    let hello = reader
-        .read_one::<ControlRequest>()
-        .await
-        .map_err(Close::from)?;
-    let greeting = &context.greeting;
-    match hello {
-        Some(ControlRequest::Hello {
-            cluster: Some(cluster),
-        }) if cluster != greeting.cluster => {
-            return Err(Close::OtherCluster {
-                theirs: cluster,
-                ours: greeting.cluster,
-            });
-        }
-        Some(ControlRequest::Hello { .. }) => {}
-        _ => return Err(Close::NoHello),
-    }
-    // Heartbeats are small, and must not wait behind large values.
-    let _ = send.set_priority(1);
-    let control = Outgoing::new(budget.unread.clone());
-    let writer = control.clone();
-    context
-        .services
-        .fatal
-        .spawn(async move { writer.write(&mut send, |_| {}).await });
-    let _ = control.push_frame(&greeting.welcome(), version);
-    Ok((control, reader))
-}
-
-async fn read_control(
-    connection: quinn::Connection,
-    id: ConnectionId,
-    mut reader: FrameReader,
-    context: ClientsContext,
-) {
-    // A client that floods the server with status requests must not fill the queue that all
-    // connections share.
-    let status_turns = Arc::new(Semaphore::new(1));
-    let backup_turns = Arc::new(Semaphore::new(1));
-    let reason = loop {
-        let (frames, bytes) = match reader.read::<ControlRequest>().await {
-            Ok(Some(read)) => read,
-            Ok(None) => break Close::Gone,
-            Err(error) => break Close::from(error),
-        };
-        for frame in frames {
-            let request = match frame {
-                // Clients repeat it to find out whether this server still answers.
-                ControlRequest::Hello { .. } => continue,
-                ControlRequest::Status => OperatorRequest::Status,
-                ControlRequest::Health => OperatorRequest::Health,
-                ControlRequest::BackUp => {
-                    let turn = backup_turns.clone().acquire_owned().await;
-                    let backup = back_up(connection.clone(), context.clone());
-                    context.services.fatal.spawn(async move {
-                        backup.await;
-                        drop(turn);
-                    });
-                    continue;
-                }
-                ControlRequest::RenewCertificate { certificate, key } => {
-                    let result = renew(context.certificate.clone(), certificate, key).await;
-                    let reply = ControlReply::CertificateRenewed { result };
-                    // This fails only while the server stops.
-                    let _ = context.events.send(NetworkEvent::Reply(id, reply)).await;
-                    continue;
-                }
-                ControlRequest::ChangeServers(change) => OperatorRequest::Change(*change),
-                ControlRequest::TransferLeadership { to } => OperatorRequest::Transfer(to),
-                ControlRequest::Heartbeat { sequence, sessions } => {
-                    let rtt_micros = connection.rtt().as_micros();
-                    let event = ClientEvent::Heartbeat {
-                        connection: id,
-                        sequence,
-                        arrived: clock::now().tick,
-                        rtt_micros: u32::try_from(rtt_micros).unwrap_or(u32::MAX),
-                        sessions,
-                    };
-                    let permit = context.services.queue.admit(1, bytes).await;
-                    let event = ClientsEvent::Heartbeat(Box::new(event), permit);
-                    context.send(event).await;
-                    continue;
-                }
-            };
-            let event = NetworkEvent::Operator {
-                connection: id,
-                request,
-                turn: status_turns.clone().acquire_owned().await.ok(),
-            };
-            // This fails only while the server stops.
-            let _ = context.events.send(event).await;
-        }
-    };
-    close(&connection, reason);
-}
-
-/// Replaces the certificate of this server.
-async fn renew(own: Arc<OwnCertificate>, certificate: Vec<u8>, key: Vec<u8>) -> Result<(), String> {
-    let replaced = tokio::task::spawn_blocking(move || {
-        let files = lock(&own.files);
-        tls::replace(&files, (own.server, own.protocol), [&certificate, &key])
-    });
-    match replaced.await {
-        Ok(replaced) => replaced.map_err(|error| error.to_string()),
-        Err(panic) => std::panic::resume_unwind(panic.into_panic()),
-    }
-}
-
-/// Sends the state to a client. One client at a time gets it, so that backups cannot slow down the
-/// server together.
-async fn back_up(connection: quinn::Connection, context: ClientsContext) {
-    let Ok(_turn) = context.backups.acquire().await else {
-        return;
-    };
-    match transfer::back_up(&connection, &context.services.state()).await {
-        Ok(meta) => tracing::info!(zxid = %meta.zxid, "sent a backup to a client"),
-        Err(error) => {
-            tracing::warn!(%error, "could not send a backup to a client");
-            close(&connection, Close::Gone);
-        }
-    }
-}
-
 async fn open_stream(
-    connection: &quinn::Connection,
-    version: Version,
+    client: &Client,
     id: ConnectionId,
     (mut send, receive): (quinn::SendStream, quinn::RecvStream),
     budget: &Budget,
@@ -443,14 +328,14 @@ async fn open_stream(
     });
     let (begin, begun) = tokio::sync::oneshot::channel();
     let reading = context.services.fatal.spawn({
-        let (connection, context) = (connection.clone(), context.clone());
-        let reader = FrameReader::new(receive, version, budget.unfinished.clone());
+        let (client, context) = (client.clone(), context.clone());
+        let reader = FrameReader::new(receive, client.version, budget.unfinished.clone());
         let is_open = budget.streams.clone();
         async move {
             let _is_open = is_open;
             // The loop must receive `StreamOpened` before the stream's frames.
             let _ = begun.await;
-            read_session(connection, id, stream, reader, context).await;
+            read_session(client, id, stream, reader, context).await;
         }
     });
     let opened = SessionStream {
@@ -466,7 +351,7 @@ async fn open_stream(
 }
 
 async fn read_session(
-    connection: quinn::Connection,
+    client: Client,
     id: ConnectionId,
     stream: StreamId,
     mut reader: FrameReader,
@@ -477,7 +362,7 @@ async fn read_session(
             Ok(Some((mut frames, bytes))) => {
                 // Only the first frame of a stream can open a session.
                 if let Some(first) = frames.first_mut() {
-                    let from = transport::canonical(connection.remote_address());
+                    let from = client.address();
                     first.name_process(|process| process.at(from));
                 }
                 let permit = context.services.queue.admit(frames.len(), bytes).await;
@@ -492,10 +377,10 @@ async fn read_session(
             }
             Ok(None) => break true,
             Err(error) if error.is_senders_fault() => {
-                close(&connection, Close::from(error));
+                client.close(Close::from(error));
                 break true;
             }
-            Err(_) => break is_closed_by_client(&connection),
+            Err(_) => break is_closed_by_client(&client.handle),
         }
     };
     let closed = ClientsEvent::StreamClosed { stream, by_client };

@@ -9,6 +9,7 @@ use folkmoot_proto::frame;
 
 use crate::execution::TurnOutput;
 use crate::listeners::Listener;
+use crate::listeners::admission::denied_read;
 
 /// The frames of one turn.
 #[derive(Debug, Default)]
@@ -27,6 +28,8 @@ pub(super) struct StreamOutput {
     pub(super) is_metered: bool,
     /// Close the stream after these frames.
     pub(super) close: bool,
+    /// The reasons why reads and watches were denied.
+    pub(super) denials: Vec<String>,
 }
 
 impl Listener for Frames {
@@ -65,6 +68,7 @@ impl Frames {
                 | ServerFrame::ReadReply { .. }
                 | ServerFrame::Completion { .. }
         );
+        output.denials.extend(denied_read(frame));
         if let Err(error) = frame::encode_for_all(frame, &mut output.frames) {
             // Execution keeps replies and pages below the size limit, so this is a bug. The client
             // finds its stream closed, and resumes the session.
@@ -83,6 +87,7 @@ impl Frames {
             frames: Vec::new(),
             is_metered: false,
             close: false,
+            denials: Vec::new(),
         })
     }
 }

@@ -1,23 +1,20 @@
 //! The open connections and streams of clients, as the network thread's loop knows them.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::{ClientEvent, ConnectionId, StreamId};
-use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{ClientFrame, ControlReply, ServerFrame};
-use folkmoot_proto::handshake::Version;
 use folkmoot_proto::{ServerId, frame};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::AbortHandle;
 
 use super::output::{Frames, StreamOutput};
-use super::{ClientsEvent, Drained};
+use super::{Client, ClientsEvent, Drained};
 use crate::execution::ToExecution;
 use crate::listeners::buffers::Meter;
 use crate::transport;
-use crate::transport::close::{Close, close};
+use crate::transport::close::Close;
 use crate::transport::stream::Outgoing;
 
 /// Maximum bytes that wait for a client that does not read its session's stream. Watches end long
@@ -43,9 +40,7 @@ pub(crate) struct Clients {
 
 #[derive(Debug)]
 pub(crate) struct Connection {
-    pub(super) handle: quinn::Connection,
-    pub(super) version: Version,
-    pub(super) credential: Arc<Credential>,
+    pub(super) client: Client,
     pub(super) control: Outgoing,
     /// Bytes that wait for the client on all its streams.
     pub(super) unread: Meter,
@@ -57,8 +52,8 @@ impl Connection {
     fn check(&self, control_waiting: usize) -> bool {
         let is_read = control_waiting <= CONTROL_WAITING_BYTES_MAX
             && self.unread.bytes() <= CONNECTION_WAITING_BYTES_MAX;
-        if !is_read && self.handle.close_reason().is_none() {
-            close(&self.handle, Close::TooSlow);
+        if !is_read && self.client.handle.close_reason().is_none() {
+            self.client.close(Close::TooSlow);
         }
         is_read
     }
@@ -104,7 +99,7 @@ impl Clients {
         if !(self.window_bytes..4 * self.window_bytes).contains(&share) {
             self.window_bytes = share;
             for connection in self.connections.values() {
-                transport::set_windows(&connection.handle, share);
+                transport::set_windows(&connection.client.handle, share);
             }
         }
         transport::set_windows(new, self.window_bytes);
@@ -121,8 +116,8 @@ impl Clients {
         match event {
             ClientsEvent::Opened(connection, opened) => {
                 let reply = ControlReply::Leader { leader };
-                let _ = opened.control.push_frame(&reply, opened.version);
-                self.share_windows(&opened.handle);
+                let _ = opened.control.push_frame(&reply, opened.client.version);
+                self.share_windows(&opened.client.handle);
                 self.connections.insert(connection, opened);
             }
             ClientsEvent::StreamOpened(stream, opened) => _ = self.streams.insert(stream, opened),
@@ -158,7 +153,8 @@ impl Clients {
         inputs: &mut Vec<ToExecution>,
     ) {
         let is_open = self.streams.contains_key(&stream);
-        let Some(client) = self.connections.get(&connection).filter(|_| is_open) else {
+        let Some(Connection { client, .. }) = self.connections.get(&connection).filter(|_| is_open)
+        else {
             return;
         };
         // The permit covers all frames, so it is passed on with the last one.
@@ -168,7 +164,7 @@ impl Clients {
             let event = ClientEvent::Frame {
                 connection,
                 stream,
-                credential: client.credential.clone(),
+                credential: client.authenticated.credential.clone(),
                 frame,
             };
             let permit = permit.take_if(|_| frames.peek().is_none());
@@ -222,6 +218,11 @@ impl Clients {
         };
         session.is_metered |= output.is_metered;
         let connection = self.connections.get(&session.connection);
+        let client = connection.map(|connection| &connection.client);
+        for reason in &output.denials {
+            let identity = client.map(Client::identity);
+            tracing::warn!(identity, "refused a read or a watch: {reason}");
+        }
         let waiting = match output.frames.is_empty() {
             true => 0,
             false => session.outgoing.push(&output.frames),
@@ -230,6 +231,7 @@ impl Clients {
             && connection.is_none_or(|connection| connection.check(0));
         if !is_read {
             tracing::warn!(
+                identity = client.map(Client::identity),
                 stream = stream.0,
                 waiting,
                 "closed the stream of a client that does not read its replies"
@@ -253,7 +255,10 @@ impl Clients {
         let one = connection.map(|connection| self.connections.get(&connection));
         let all = one.is_none().then(|| self.connections.values());
         for connection in one.flatten().into_iter().chain(all.into_iter().flatten()) {
-            match connection.control.push_frame(reply, connection.version) {
+            match connection
+                .control
+                .push_frame(reply, connection.client.version)
+            {
                 Ok(waiting) => _ = connection.check(waiting),
                 Err(error) => tracing::error!(%error, "cannot encode a control frame"),
             }
@@ -276,7 +281,9 @@ impl Clients {
             reason: reason.to_owned(),
         };
         for connection in self.connections.values() {
-            let _ = connection.control.push_frame(&closing, connection.version);
+            let _ = connection
+                .control
+                .push_frame(&closing, connection.client.version);
             connection.control.finish();
         }
     }

@@ -13,6 +13,7 @@ mod tls;
 mod words;
 
 use std::collections::HashMap;
+use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -20,9 +21,10 @@ use std::time::Duration;
 use bytes::{Buf as _, BytesMut};
 use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::{ConnectionId, ExecutionAction, StreamId};
-use folkmoot_proto::Tick;
+use folkmoot_io::certificate::key_hash;
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::zookeeper::ROOT;
+use folkmoot_proto::{Digest, Tick};
 use folkmoot_zookeeper::words::Word;
 use folkmoot_zookeeper::{Action, Gateway, GatewayConfig, WATCH_BYTES_MAX};
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -36,6 +38,7 @@ use crate::RunError;
 use crate::config::ZooKeeper;
 use crate::execution::{ToExecution, TurnOutput};
 use crate::host::clock;
+use crate::listeners::admission::{denied_read, has_passed, until_denied};
 use crate::listeners::buffers::Meter;
 use crate::listeners::{Ids, Listener};
 use crate::threads::{Services, lock};
@@ -140,6 +143,12 @@ impl State {
     fn handle(&mut self, turn: Turn) {
         let now = clock::now().tick;
         for action in turn {
+            if let ExecutionAction::ToStream { stream, frame } = &action
+                && let Some(reason) = denied_read(frame)
+                && let Some(connection) = self.connections.get(stream)
+            {
+                self.refused(connection.address, "access", &reason);
+            }
             self.gateway.handle_execution(now, action);
         }
     }
@@ -329,7 +338,7 @@ impl Shared {
                             Some(tls) => {
                                 Box::pin(shared.secure(tls.accept(stream), address)).await;
                             }
-                            None => shared.connected(stream, address, None).await,
+                            None => shared.connected(stream, address, None, pending()).await,
                         }
                         shared.state().places.release(address.ip());
                     });
@@ -364,9 +373,17 @@ impl Shared {
         match tokio::time::timeout(HELLO_TIMEOUT, accepting).await {
             Ok(Ok(stream)) => {
                 let (_, session) = stream.get_ref();
-                let chain = session.peer_certificates().unwrap_or_default();
-                let subject = chain.first().and_then(|own| subject::of(own));
-                self.connected(stream, address, subject).await;
+                let own = session.peer_certificates().and_then(<[_]>::first);
+                let certificate = own.and_then(|own| subject::of(own).zip(key_hash(own)));
+                let expires = own.and_then(crate::tls::not_after);
+                // Without a document, a connection outlasts its certificate, as in ZooKeeper.
+                let expired = until_denied(self.services.view.gates(), move |gate| {
+                    match expires.filter(|_| gate.access().is_some()) {
+                        end if has_passed(end) => Err("its certificate has expired".to_owned()),
+                        end => Ok(end),
+                    }
+                });
+                self.connected(stream, address, certificate, expired).await;
             }
             Ok(Err(error)) => {
                 tracing::warn!(from = %address, %error, "a ZooKeeper client failed to connect");
@@ -375,12 +392,14 @@ impl Shared {
         }
     }
 
-    /// Serves a client. `certificate` is the subject of its certificate.
+    /// Serves a client until it has `expired`. `certificate` is the subject of its certificate, with the
+    /// hash of its key.
     async fn connected(
         &self,
         mut stream: impl AsyncRead + AsyncWrite + Send + Unpin,
         address: SocketAddr,
-        certificate: Option<String>,
+        certificate: Option<(String, Digest)>,
+        expired: impl Future<Output = String>,
     ) {
         let mut buffer = BytesMut::new();
         while buffer.len() < 4 {
@@ -429,6 +448,7 @@ impl Shared {
             _ = connection.outgoing.write_to(&mut writing, written) => {}
             () = closing => {}
             () = account.evicted() => {}
+            reason = expired => self.state().refused(address, "certificate", &reason),
             () = connection.silent.notified() => {}
         }
         let mut state = self.state();

@@ -1,0 +1,232 @@
+//! The rights that connections and their control requests need.
+//!
+//! Listeners decide on the last applied document. So these requests need no leader, and they are
+//! answered while execution is busy.
+
+use std::sync::Arc;
+
+use folkmoot_proto::access::{
+    Access, ClusterPart, Credential, Denial, Right, Rights, Target, is_built_in,
+};
+use folkmoot_proto::client::{CalledPlugin, ControlRequest, ServerStatus};
+use folkmoot_proto::health::ServerHealth;
+use folkmoot_proto::servers::ServerChange;
+use folkmoot_proto::{ConnEpoch, MountId, ServerId, SessionId};
+
+use super::Permitted;
+use crate::state::{LEVEL_OF_ACCESS, View};
+
+/// A control request that may be executed, sorted by its executor.
+#[derive(Debug)]
+pub enum Control {
+    /// Clients repeat their hello to find out whether the server still answers.
+    Hello,
+    Heartbeat(Permitted<Heartbeat>),
+    Operator(Permitted<OperatorRequest>),
+    BackUp(Permitted<BackUp>),
+    Renew(Permitted<Renewal>),
+}
+
+/// A heartbeat. It counts only for the sessions that are attached through its connection.
+#[derive(Debug)]
+pub struct Heartbeat {
+    pub sequence: u64,
+    pub sessions: Vec<(SessionId, ConnEpoch)>,
+}
+
+/// A request that the owner of consensus answers.
+#[derive(Debug)]
+pub enum OperatorRequest {
+    Status,
+    Health,
+    Change(ServerChange),
+    Transfer(Option<ServerId>),
+}
+
+/// A request for the whole state.
+#[derive(Debug)]
+pub struct BackUp;
+
+/// A new certificate for this server and its key, in PEM.
+pub struct Renewal {
+    pub certificate: Vec<u8>,
+    pub key: Vec<u8>,
+}
+
+impl core::fmt::Debug for Renewal {
+    fn fmt(&self, out: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        out.write_str("Renewal(..)")
+    }
+}
+
+/// The part of an applied state with which listeners decide.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gate {
+    access: Option<Arc<Access>>,
+    feature_level: u32,
+}
+
+impl Gate {
+    pub fn of(view: &impl View) -> Self {
+        Self {
+            access: view.access().cloned(),
+            feature_level: view.feature_level(),
+        }
+    }
+
+    #[must_use]
+    pub fn access(&self) -> Option<&Access> {
+        self.access.as_deref()
+    }
+
+    /// Returns the rights of a credential that may have a connection.
+    ///
+    /// # Errors
+    ///
+    /// It is revoked, its identity has no role, or the cluster cannot have roles yet.
+    pub fn admit<'a>(&'a self, credential: &'a Credential) -> Result<Rights<'a>, Denial> {
+        if self.feature_level < LEVEL_OF_ACCESS && !is_built_in(&credential.identity) {
+            return Err(Rights::of(None, &credential.identity).denial(&format!(
+                "needs feature level {LEVEL_OF_ACCESS}, which this server has not reached: \
+                 upgrade and start all servers, and apply an access document"
+            )));
+        }
+        Rights::admit(self.access(), credential)
+    }
+
+    /// Checks a control request.
+    ///
+    /// # Errors
+    ///
+    /// The credential is not admitted, or its identity lacks the right.
+    pub fn permit(
+        &self,
+        credential: &Credential,
+        request: ControlRequest,
+    ) -> Result<Control, Denial> {
+        let rights = self.admit(credential)?;
+        let on_servers = || rights.check(Right::Manage, Target::Cluster(ClusterPart::Servers));
+        // Only a join token is admitted without one.
+        let any_role = || match rights.is_unlimited() || rights.roles().next().is_some() {
+            true => Ok(()),
+            false => Err(rights.denial("needs a role to see the status of servers")),
+        };
+        let operator = |request| Control::Operator(Permitted(request));
+        match request {
+            ControlRequest::Hello { cluster: _ } | ControlRequest::HelloWithToken(_) => {
+                Ok(Control::Hello)
+            }
+            ControlRequest::Heartbeat { sequence, sessions } => {
+                let heartbeat = Heartbeat { sequence, sessions };
+                Ok(Control::Heartbeat(Permitted(heartbeat)))
+            }
+            ControlRequest::Status => any_role().map(|()| operator(OperatorRequest::Status)),
+            ControlRequest::Health => any_role().map(|()| operator(OperatorRequest::Health)),
+            ControlRequest::ChangeServers(change) => {
+                on_servers().map(|()| operator(OperatorRequest::Change(*change)))
+            }
+            ControlRequest::TransferLeadership { to } => {
+                on_servers().map(|()| operator(OperatorRequest::Transfer(to)))
+            }
+            ControlRequest::RenewCertificate { certificate, key } => {
+                on_servers().map(|()| Control::Renew(Permitted(Renewal { certificate, key })))
+            }
+            ControlRequest::BackUp => rights
+                .check(Right::Read, Target::Cluster(ClusterPart::Backups))
+                .map(|()| Control::BackUp(Permitted(BackUp))),
+        }
+    }
+
+    /// Removes the plugins and detectors that an identity may not read from a status. Positions and
+    /// totals remain. `path_of` returns the path of a mount.
+    pub fn filter_status<'a>(
+        &self,
+        identity: &str,
+        status: &mut ServerStatus,
+        path_of: impl Fn(MountId) -> Option<&'a str>,
+    ) {
+        let rights = Rights::of(self.access(), identity);
+        let reads = |target: Target<'_>| rights.has(Right::Read, target);
+        let default = Target::Cluster(ClusterPart::Detector);
+        status.detectors.retain(|detector| match &*detector.group {
+            "" => reads(default),
+            group => reads(Target::Group(group)),
+        });
+        if let Some(plugins) = &mut status.plugins {
+            plugins.retain(|usage| match usage.plugin {
+                CalledPlugin::Mount(mount) => reads(Target::Path(path_of(mount).unwrap_or("/"))),
+                // The figures of a policy add up the calls of all groups and of the default detector.
+                CalledPlugin::Policy(_) => reads(default),
+            });
+        }
+    }
+
+    /// Removes the problems from a report, unless the identity may read about servers. Their
+    /// messages name files, stores and plugins.
+    pub fn filter_health(&self, identity: &str, health: &mut ServerHealth) {
+        let servers = Target::Cluster(ClusterPart::Servers);
+        if !Rights::of(self.access(), identity).has(Right::Read, servers) {
+            health.problems.clear();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn gate(feature_level: u32, json: Option<&str>) -> Gate {
+        let access = |json| Access::new(1, serde_json::from_str(json).unwrap()).unwrap();
+        Gate {
+            access: json.map(access).map(Arc::new),
+            feature_level,
+        }
+    }
+
+    /// Returns a letter for each kind of request that is permitted.
+    fn permitted(gate: &Gate, identity: &str) -> String {
+        let (server, accept_fewer_failures) = (ServerId(1), false);
+        let remove = ServerChange::Remove {
+            server,
+            accept_fewer_failures,
+        };
+        let (certificate, key, sequence, sessions) = Default::default();
+        let requests = [
+            ('a', ControlRequest::Heartbeat { sequence, sessions }),
+            ('s', ControlRequest::Status),
+            ('h', ControlRequest::Health),
+            ('b', ControlRequest::BackUp),
+            ('c', ControlRequest::ChangeServers(Box::new(remove))),
+            ('t', ControlRequest::TransferLeadership { to: None }),
+            ('r', ControlRequest::RenewCertificate { certificate, key }),
+        ];
+        let credential = Credential::named(identity);
+        let letter = |(letter, request)| gate.permit(&credential, request).ok().map(|_| letter);
+        requests.into_iter().filter_map(letter).collect()
+    }
+
+    #[test]
+    fn r54_each_control_request_needs_its_right() {
+        let document = r#"{"role": {
+            "pay": {"members": ["pay"], "manage": ["/"], "write": ["cluster:servers"]},
+            "backups": {"members": ["cron"], "read": ["cluster:backups"]},
+            "servers": {"members": ["ops"], "manage": ["cluster:servers"]}}}"#;
+        let (old, open, closed) = (gate(1, None), gate(2, None), gate(2, Some(document)));
+        for (gate, identity, expected) in [
+            (&closed, "pay", "ash"),
+            (&closed, "cron", "ashb"),
+            (&closed, "ops", "ashctr"),
+            (&closed, "root", "ashbctr"),
+            (&closed, "join:4", "a"),
+            (&closed, "client", ""),
+            (&open, "client", "ashbctr"),
+            (&open, "ops", ""),
+            (&old, "client", "ashbctr"),
+            (&old, "root", "ashbctr"),
+        ] {
+            assert_eq!(permitted(gate, identity), expected, "{identity}");
+        }
+        let denial = old.admit(&Credential::named("ops")).unwrap_err();
+        assert!(denial.to_string().starts_with("ops needs feature level 2"));
+    }
+}

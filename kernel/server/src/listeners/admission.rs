@@ -1,0 +1,131 @@
+//! The credentials of clients, and the time for which they are admitted (rule R54).
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use folkmoot_core::access::control::Gate;
+use folkmoot_io::certificate::key_hash;
+use folkmoot_proto::access::{BearerToken, CLIENT, Credential, Proof};
+use folkmoot_proto::client::{ServerFrame, WatchEnd};
+use rustls::pki_types::CertificateDer;
+use tokio::sync::watch;
+
+use crate::tls::clients::Claim;
+
+/// The longest wait for an expiry without a look at the wall clock, which can jump.
+const LOOK_EVERY: Duration = Duration::from_secs(60);
+
+/// The result of a check: the time at which it must be repeated, or a message for the client.
+pub(crate) type Verdict = Result<Option<SystemTime>, String>;
+
+/// A client that has proved its identity. [`Authenticated::check`] decides whether it is admitted.
+#[derive(Clone, Debug)]
+pub(crate) struct Authenticated {
+    pub(crate) credential: Arc<Credential>,
+    /// The document has the expiry of a token instead.
+    certificate_expires: Option<SystemTime>,
+}
+
+impl Authenticated {
+    /// Reads a certificate that the handshake has verified.
+    pub(crate) fn by_certificate(
+        certificate: &CertificateDer<'_>,
+        from: SocketAddr,
+    ) -> Result<Self, String> {
+        let claim = Claim::of(certificate, SystemTime::now())?;
+        let key = key_hash(certificate).ok_or("the key of the certificate cannot be read")?;
+        Ok(Self::new(
+            claim.identity,
+            Proof::Key(key),
+            from,
+            claim.expires,
+        ))
+    }
+
+    /// Looks up a token. Its hash is compared, so the time of the look-up reveals nothing of use.
+    pub(crate) fn by_token(
+        gate: &Gate,
+        token: &BearerToken,
+        from: SocketAddr,
+    ) -> Result<Self, String> {
+        let (hash, access) = (token.hash(), gate.access());
+        let known = access.and_then(|access| access.document().token.get(&hash));
+        let known = known.ok_or(
+            "the token is not in the access document: apply the file that lists it, or get a new one",
+        )?;
+        let identity = known.identity.clone();
+        Ok(Self::new(identity, Proof::Token(hash), from, None))
+    }
+
+    fn new(identity: String, proof: Proof, from: SocketAddr, end: Option<SystemTime>) -> Self {
+        let credential = Credential {
+            identity,
+            proof,
+            address: Some(from.to_string()),
+        };
+        Self {
+            credential: Arc::new(credential),
+            certificate_expires: end,
+        }
+    }
+
+    /// Checks that the document admits the credential, and that it has not expired.
+    pub(crate) fn check(&self, gate: &Gate) -> Verdict {
+        let rights = gate.admit(&self.credential);
+        let rights = rights.map_err(|denial| denial.to_string())?;
+        let (kind, expires) = match (self.credential.proof, gate.access()) {
+            (Proof::Token(hash), Some(access)) => {
+                let token = access.document().token.get(&hash);
+                let since = Duration::from_millis(token.map_or(0, |token| token.expires.0));
+                ("token", SystemTime::UNIX_EPOCH.checked_add(since))
+            }
+            // Released clients cannot load a renewed certificate, and their connections outlast it.
+            (_, None) if rights.identity() == CLIENT => return Ok(None),
+            _ => ("certificate", self.certificate_expires),
+        };
+        if has_passed(expires) {
+            let problem = format!("uses an expired {kind}: get a new one");
+            return Err(rights.denial(&problem).to_string());
+        }
+        Ok(expires)
+    }
+}
+
+pub(crate) fn has_passed(time: Option<SystemTime>) -> bool {
+    time.is_some_and(|time| time <= SystemTime::now())
+}
+
+/// Repeats a check with each new document, and at the time that it returns. Returns its first error.
+pub(crate) async fn until_denied(
+    mut gates: watch::Receiver<Gate>,
+    check: impl Fn(&Gate) -> Verdict,
+) -> String {
+    loop {
+        let gate = gates.borrow_and_update().clone();
+        let again = match check(&gate) {
+            Ok(again) => again,
+            Err(reason) => return reason,
+        };
+        let left = again.map(|at| at.duration_since(SystemTime::now()).unwrap_or_default());
+        tokio::select! {
+            Ok(()) = gates.changed() => {}
+            () = tokio::time::sleep(left.unwrap_or(LOOK_EVERY).min(LOOK_EVERY)) => {}
+        }
+    }
+}
+
+/// Returns the reason if a frame denies a read or a watch. Listeners log these, because the cluster's
+/// log has only refused writes.
+pub(crate) fn denied_read(frame: &ServerFrame) -> Option<String> {
+    match frame {
+        ServerFrame::ReadReply {
+            result: Err(refusal),
+            ..
+        } if refusal.is_access_denied() => Some(refusal.to_string()),
+        ServerFrame::WatchEnded { reason, .. } if *reason == WatchEnd::ACCESS_DENIED => {
+            Some(reason.to_string())
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,163 @@
+//! The requests on a connection's control stream.
+
+use std::sync::Arc;
+
+use folkmoot_core::access::Permitted;
+use folkmoot_core::access::control::{BackUp, Control, Heartbeat, OperatorRequest, Renewal};
+use folkmoot_core::execution::{ClientEvent, ConnectionId};
+use folkmoot_proto::client::{ControlReply, ControlRequest};
+use tokio::sync::Semaphore;
+
+use super::{Client, ClientsContext, ClientsEvent};
+use crate::host::clock;
+use crate::listeners::admission::until_denied;
+use crate::network::NetworkEvent;
+use crate::snapshots::transfer;
+use crate::threads::lock;
+use crate::tls;
+use crate::transport::close::{Close, close_quietly};
+use crate::transport::stream::FrameReader;
+
+pub(super) struct ControlStream {
+    client: Client,
+    id: ConnectionId,
+    context: ClientsContext,
+    /// A client that floods the server with status requests must not fill the queue that all
+    /// connections share.
+    status_turns: Arc<Semaphore>,
+    backup_turns: Arc<Semaphore>,
+}
+
+impl ControlStream {
+    pub(super) fn new(client: Client, id: ConnectionId, context: ClientsContext) -> Self {
+        Self {
+            client,
+            id,
+            context,
+            status_turns: Arc::new(Semaphore::new(1)),
+            backup_turns: Arc::new(Semaphore::new(1)),
+        }
+    }
+
+    /// Serves requests until the stream ends, or one is refused. Then closes the connection: clients
+    /// of all releases show its reason, and they ask for more than heartbeats only on separate ones.
+    pub(super) async fn serve(self, mut reader: FrameReader) {
+        let (client, services) = (&self.client, &self.context.services);
+        loop {
+            let (requests, bytes) = match reader.read::<ControlRequest>().await {
+                Ok(Some(read)) => read,
+                Ok(None) => return client.close(Close::Gone),
+                Err(error) => return client.close(Close::from(error)),
+            };
+            for request in requests {
+                let gate = services.view.gate();
+                // The connection is about to close for this reason, after its last frames.
+                if client.authenticated.check(&gate).is_err() {
+                    continue;
+                }
+                match gate.permit(&client.authenticated.credential, request) {
+                    Ok(permitted) => self.carry_out(permitted, bytes).await,
+                    Err(denial) => {
+                        let (identity, from) = (client.identity(), client.address());
+                        tracing::warn!(identity, %from, "refused a control request: {denial}");
+                        return close_quietly(&client.handle, &Close::Denied(denial.to_string()));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Begins a permitted request, which has arrived in a batch of `bytes`.
+    async fn carry_out(&self, request: Control, bytes: usize) {
+        match request {
+            Control::Hello => {}
+            Control::Heartbeat(heartbeat) => self.heartbeat(heartbeat, bytes).await,
+            Control::Operator(request) => self.ask_loop(request).await,
+            Control::Renew(renewal) => self.renew(renewal).await,
+            Control::BackUp(request) => {
+                let turn = self.backup_turns.clone().acquire_owned().await;
+                let backup = back_up(request, self.client.clone(), self.context.clone());
+                self.context.services.fatal.spawn(async move {
+                    backup.await;
+                    drop(turn);
+                });
+            }
+        }
+    }
+
+    async fn heartbeat(&self, heartbeat: Permitted<Heartbeat>, bytes: usize) {
+        let Heartbeat { sequence, sessions } = heartbeat.into_inner();
+        let rtt_micros = self.client.handle.rtt().as_micros();
+        let event = ClientEvent::Heartbeat {
+            connection: self.id,
+            sequence,
+            arrived: clock::now().tick,
+            rtt_micros: u32::try_from(rtt_micros).unwrap_or(u32::MAX),
+            sessions,
+        };
+        let permit = self.context.services.queue.admit(1, bytes).await;
+        let event = ClientsEvent::Heartbeat(Box::new(event), permit);
+        self.context.send(event).await;
+    }
+
+    async fn ask_loop(&self, request: Permitted<OperatorRequest>) {
+        let event = NetworkEvent::Operator {
+            connection: self.id,
+            credential: self.client.authenticated.credential.clone(),
+            request,
+            turn: self.status_turns.clone().acquire_owned().await.ok(),
+        };
+        // This fails only while the server stops.
+        let _ = self.context.events.send(event).await;
+    }
+
+    /// Replaces the certificate of this server.
+    async fn renew(&self, renewal: Permitted<Renewal>) {
+        let own = self.context.certificate.clone();
+        let replaced = tokio::task::spawn_blocking(move || {
+            let (files, new) = (lock(&own.files), [&*renewal.certificate, &*renewal.key]);
+            tls::replace(&files, (own.server, own.protocol), new)
+        });
+        let result = match replaced.await {
+            Ok(replaced) => replaced.map_err(|error| error.to_string()),
+            Err(panic) => std::panic::resume_unwind(panic.into_panic()),
+        };
+        if result.is_ok() {
+            let identity = self.client.identity();
+            tracing::info!(
+                identity,
+                "an operator has replaced the certificate of this server"
+            );
+        }
+        let reply = NetworkEvent::Reply(self.id, ControlReply::CertificateRenewed { result });
+        // This fails only while the server stops.
+        let _ = self.context.events.send(reply).await;
+    }
+}
+
+/// Sends the state to a client, for as long as it has the right. One client at a time gets it, so
+/// that backups cannot slow down the server together.
+async fn back_up(_: Permitted<BackUp>, client: Client, context: ClientsContext) {
+    let (services, identity) = (&context.services, client.identity());
+    let denied = until_denied(services.view.gates(), |gate| {
+        let permitted = gate.permit(&client.authenticated.credential, ControlRequest::BackUp);
+        permitted.map(|_| None).map_err(|denial| denial.to_string())
+    });
+    let sent = async {
+        let _turn = context.backups.acquire().await;
+        transfer::back_up(&client.handle, &services.state()).await
+    };
+    tokio::select! {
+        // Execution publishes a document before it reads from a state that contains it. So in this
+        // order, nothing is sent of a state in which the client has lost its right.
+        biased;
+        reason = denied => client.close(Close::Denied(reason)),
+        sent = sent => match sent {
+            Ok(meta) => tracing::info!(identity, zxid = %meta.zxid, "sent a backup to a client"),
+            Err(error) => {
+                tracing::warn!(identity, %error, "could not send a backup to a client");
+                client.close(Close::Gone);
+            }
+        },
+    }
+}

@@ -1,0 +1,66 @@
+//! The first frame of a connection, at which a client is admitted or refused.
+
+use folkmoot_proto::client::ControlRequest;
+use folkmoot_proto::handshake::Protocol;
+use rustls::pki_types::CertificateDer;
+
+use super::{Budget, Client, ClientsContext};
+use crate::listeners::admission::Authenticated;
+use crate::transport;
+use crate::transport::close::Close;
+use crate::transport::stream::{FrameReader, Outgoing};
+
+/// The bytes that are kept for a hello. Anybody can send one, because a token needs no certificate.
+const HELLO_BYTES_MAX: usize = 1024;
+
+/// Reads the hello from the control stream, and answers it. Sets `identity` once the client has
+/// proved one.
+pub(super) async fn greet(
+    connection: &quinn::Connection,
+    budget: &Budget,
+    context: &ClientsContext,
+    identity: &mut Option<String>,
+) -> Result<(Client, Outgoing, FrameReader), Close> {
+    let version = transport::version(connection, Protocol::Client).ok_or(Close::Version)?;
+    let (mut send, receive) = connection.accept_bi().await.map_err(|_| Close::Gone)?;
+    let mut reader = FrameReader::new(receive, version, budget.unfinished.clone());
+    let hello = reader.read_short(HELLO_BYTES_MAX).await?;
+    let from = transport::canonical(connection.remote_address());
+    let gate = context.services.view.gate();
+    let (cluster, authenticated) = match hello {
+        Some(ControlRequest::Hello { cluster }) => (cluster, by_certificate(connection)),
+        Some(ControlRequest::HelloWithToken(hello)) => {
+            let (cluster, token) = *hello;
+            (cluster, Authenticated::by_token(&gate, &token, from))
+        }
+        _ => return Err(Close::NoHello),
+    };
+    let authenticated = authenticated.map_err(Close::Denied)?;
+    *identity = Some(authenticated.credential.identity.clone());
+    let ours = context.greeting.cluster;
+    if let Some(theirs) = cluster.filter(|theirs| *theirs != ours) {
+        return Err(Close::OtherCluster { theirs, ours });
+    }
+    authenticated.check(&gate).map_err(Close::Denied)?;
+    // Heartbeats are small, and must not wait behind large values.
+    let _ = send.set_priority(1);
+    let control = Outgoing::new(budget.unread.clone());
+    let writer = control.clone();
+    let write = async move { writer.write(&mut send, |_| {}).await };
+    context.services.fatal.spawn(write);
+    let _ = control.push_frame(&context.greeting.welcome(), version);
+    let client = Client {
+        handle: connection.clone(),
+        version,
+        authenticated,
+    };
+    Ok((client, control, reader))
+}
+
+fn by_certificate(connection: &quinn::Connection) -> Result<Authenticated, String> {
+    let chain = connection.peer_identity();
+    let chain = chain.and_then(|chain| chain.downcast::<Vec<CertificateDer<'_>>>().ok());
+    let own = chain.as_deref().and_then(|chain| chain.first());
+    let own = own.ok_or("the client has neither a certificate nor a token")?;
+    Authenticated::by_certificate(own, transport::canonical(connection.remote_address()))
+}
