@@ -33,7 +33,7 @@ const MOUNTS: &str = "/folkmoot/mounts";
 pub struct PluginInfo {
     /// The SHA-256 hash of the component.
     pub digest: Digest,
-    /// The name that was given at the installation.
+    /// A name under which it was installed.
     pub name: String,
     /// The size in bytes.
     pub size: u64,
@@ -96,6 +96,8 @@ struct PluginNode {
     name: String,
     size: u64,
     description: String,
+    #[serde(default)]
+    aliases: Vec<String>,
 }
 
 #[derive(serde::Deserialize)]
@@ -108,7 +110,8 @@ struct MountNode {
 
 impl Session {
     /// Installs a component. It is uploaded in chunks, examined, and compiled by every server. If
-    /// it is already installed, nothing is uploaded. `name` is for display only.
+    /// it is already installed, nothing is uploaded. In a cluster with an access document, it then
+    /// gets `name` as a further name; otherwise it keeps its first one.
     ///
     /// ```no_run
     /// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
@@ -127,13 +130,14 @@ impl Session {
             let (bytes, limit) = (component.len(), COMPONENT_BYTES_MAX);
             return Err(InstallError::TooLarge { bytes, limit });
         };
-        if matches!(
-            self.exists(&format!("{PLUGINS}/{digest}")).await,
-            Ok(Some(_))
-        ) {
-            return Ok(digest);
+        let node = self.get(&format!("{PLUGINS}/{digest}")).await.ok();
+        match node.and_then(|node| serde_json::from_slice::<PluginNode>(&node.data).ok()) {
+            Some(known) if known.name == name || known.aliases.iter().any(|it| it == name) => {
+                return Ok(digest);
+            }
+            Some(_) => {}
+            None => self.upload(digest, size, component).await?,
         }
-        self.upload(digest, size, component).await?;
         let install = Operation::Install {
             digest,
             name: name.to_owned(),
@@ -238,6 +242,8 @@ impl Session {
 
     /// Removes an installed component. To mount it again, install it again.
     ///
+    /// If it also has names that this identity does not manage, it stays installed under those.
+    ///
     /// # Errors
     ///
     /// The component is not installed, or is still in use.
@@ -269,7 +275,7 @@ impl Session {
     ///
     /// `mount` is the path of a mount for a recipe, and the name of a group for a rebalancer or a failure
     /// detector. `@default` stands for the default failure detector. The cluster runs one comparison
-    /// at a time.
+    /// at a time, or one of each role if it has an access document.
     ///
     /// # Errors
     ///
@@ -294,7 +300,8 @@ impl Session {
         }
     }
 
-    /// Returns the installed components, ordered by name.
+    /// Returns the installed components, ordered by name. One with several names has an entry for
+    /// each.
     ///
     /// # Errors
     ///
@@ -307,13 +314,14 @@ impl Session {
                 name,
                 size,
                 description,
+                aliases,
             } = node;
-            plugins.push(PluginInfo {
+            plugins.extend(aliases.into_iter().chain([name]).map(|name| PluginInfo {
                 digest,
                 name,
                 size,
-                description,
-            });
+                description: description.clone(),
+            }));
         }
         plugins.sort_by(|one, other| (&one.name, one.digest).cmp(&(&other.name, other.digest)));
         Ok(plugins)

@@ -4,7 +4,7 @@
 
 use folkmoot_proto::peer::{ConsensusMessage, ExecutionMessage, ReadContext};
 use folkmoot_proto::record::StateMeta;
-use folkmoot_proto::{Digest, Incarnation, LogIndex, Now, ServerId, Term, Tick};
+use folkmoot_proto::{Digest, Incarnation, LogIndex, Now, ServerId, Term, Tick, Ticket};
 
 use crate::consensus::{Action, Consensus, ConsensusEvent, LogRead, PersistId, ProposedBatch};
 use crate::execution::{ClientEvent, Execution, ExecutionAction, Progress};
@@ -59,7 +59,7 @@ pub enum ExecutionInput {
     PeerStreamLost(ServerId),
     Consensus(ConsensusEvent),
     /// The description of an uploaded component, or the reason why it cannot be installed.
-    Examined(Digest, Result<String, String>),
+    Examined((Digest, Ticket), Result<String, String>),
     /// A component was compiled, and can be called.
     ComponentReady(Digest),
     /// The answer of a policy.
@@ -164,8 +164,8 @@ pub fn execution_turn(
             ExecutionInput::Peer(from, message) => execution.handle_peer(now, from, message),
             ExecutionInput::PeerStreamLost(peer) => execution.peer_stream_lost(now, peer),
             ExecutionInput::Consensus(event) => execution.handle_consensus(now, event),
-            ExecutionInput::Examined(digest, result) => {
-                execution.handle_examined(now, digest, result);
+            ExecutionInput::Examined(upload, result) => {
+                execution.handle_examined(now, upload, result);
             }
             ExecutionInput::ComponentReady(digest) => execution.component_ready(now, digest),
             ExecutionInput::Policy(id, answer) => execution.handle_policy(now, id, answer),

@@ -5,12 +5,14 @@
 //! call: it is moved into the runtime and returned with the result.
 
 mod call;
+mod sessions;
 mod view;
 
 use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::{Digest, LogTime, MountId, SessionId, Term, Zxid};
 
 pub(crate) use self::call::{Call, Called};
+pub(crate) use self::sessions::{Caller, RecordedCallers};
 pub(crate) use self::view::refusal_of;
 pub use self::view::{CHILDREN_MAX, TreeError, TxnView};
 
@@ -20,6 +22,10 @@ pub const HOST_CALLS_MAX: u32 = 1_000;
 /// The world of components that can be mounted, as named in the WIT and in their descriptions. See
 /// [`PolicyWorld`](crate::policy::PolicyWorld) for the others.
 pub const RECIPE: &str = "recipe";
+
+/// The field of a description that has the feature level which the component's imports need. The
+/// host sets it, unless the first level is enough.
+pub const NEEDS_FEATURE_LEVEL: &str = "needs_feature_level";
 
 /// Identifies a warm instance (rule R14): it belongs to one version of one mount in one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

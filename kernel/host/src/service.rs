@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
-use folkmoot_proto::Digest;
+use folkmoot_proto::{Digest, Ticket};
 
 use crate::STACK_BYTES_MIN;
 use crate::compile::CompileError;
@@ -53,6 +53,7 @@ pub enum Completion {
     /// machine is reported only after it has lasted for 5 minutes.
     Examined {
         digest: Digest,
+        ticket: Ticket,
         result: Result<Manifest, ExamineError>,
     },
     /// A component was compiled and can be called, or it can never be.
@@ -82,8 +83,14 @@ struct Job {
 
 #[derive(Debug)]
 enum Work {
-    Examine { bytes: Bytes, until: Instant },
-    Compile { bytes: Bytes },
+    Examine {
+        ticket: Ticket,
+        bytes: Bytes,
+        until: Instant,
+    },
+    Compile {
+        bytes: Bytes,
+    },
     Forget,
 }
 
@@ -127,10 +134,18 @@ impl PluginService {
         failures.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Submits a component for examination. If it can be a plugin, it is also compiled.
-    pub fn submit_examine(&self, digest: Digest, bytes: Bytes) {
+    /// Submits a component for examination. If it can be a plugin, it is also compiled. The
+    /// completion has the same ticket.
+    pub fn submit_examine(&self, digest: Digest, ticket: Ticket, bytes: Bytes) {
         let until = Instant::now() + EXAMINATION;
-        self.submit(digest, Work::Examine { bytes, until });
+        self.submit(
+            digest,
+            Work::Examine {
+                ticket,
+                bytes,
+                until,
+            },
+        );
     }
 
     /// Submits a component for compilation.
@@ -232,14 +247,23 @@ impl Worker {
         let stop = || self.stop.load(Ordering::Relaxed);
         let (digest, limit) = (job.digest, self.component_bytes_max);
         match &job.work {
-            Work::Examine { bytes, until } => {
-                match self.components.examine(digest, bytes, limit, &stop) {
-                    Err(error) if error.is_transient() && Instant::now() < *until => {
-                        self.try_again(job, pause, &error)
-                    }
-                    result => return Some(Completion::Examined { digest, result }),
+            Work::Examine {
+                ticket,
+                bytes,
+                until,
+            } => match self.components.examine(digest, bytes, limit, &stop) {
+                Err(error) if error.is_transient() && Instant::now() < *until => {
+                    self.try_again(job, pause, &error)
                 }
-            }
+                result => {
+                    let ticket = *ticket;
+                    return Some(Completion::Examined {
+                        digest,
+                        ticket,
+                        result,
+                    });
+                }
+            },
             Work::Compile { bytes } => match self.components.prepare(digest, bytes, &stop) {
                 Err(error) if error.is_transient() => self.try_again(job, pause, &error),
                 result => return Some(Completion::Compiled { digest, result }),

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use crossbeam_channel::Receiver;
 use folkmoot_host::compile::CompileError;
 use folkmoot_host::{Compiler, Completion, Components, ExamineError, PluginService, Retries};
-use folkmoot_proto::Digest;
+use folkmoot_proto::{Digest, Ticket};
 
 fn compiler(program: &str, arguments: &[&str]) -> Compiler {
     Compiler::Child {
@@ -198,12 +198,16 @@ fn the_service_completes_jobs_in_order() {
     let counter = Bytes::from(component("counter"));
     let lock = Bytes::from(component("lock"));
     let (counter_digest, lock_digest) = (Digest::of(&counter), Digest::of(&lock));
-    service.submit_examine(counter_digest, counter);
+    service.submit_examine(counter_digest, Ticket(7), counter);
     service.submit_compile(lock_digest, lock);
-    service.submit_examine(Digest::of(b"x"), Bytes::from_static(b"x"));
+    service.submit_examine(Digest::of(b"x"), Ticket(7), Bytes::from_static(b"x"));
     match next(&done) {
-        Completion::Examined { digest, result } => {
-            assert_eq!(digest, counter_digest);
+        Completion::Examined {
+            digest,
+            ticket,
+            result,
+        } => {
+            assert_eq!((digest, ticket), (counter_digest, Ticket(7)));
             let manifest = result.expect("a plugin");
             assert_eq!(manifest.name, "counter");
             assert!(manifest.json.starts_with('{'));
@@ -253,14 +257,14 @@ fn jobs_are_retried_if_the_machine_is_at_fault() {
     let components = Arc::new(in_directory(compiler, &directory.path().join("compiled")));
     let (service, done) = serve(Arc::clone(&components));
     service.submit_compile(lock_digest, lock);
-    service.submit_examine(counter_digest, counter);
+    service.submit_examine(counter_digest, Ticket(7), counter);
     for _ in 0..2 {
         match next(&done) {
             Completion::Compiled { digest, result } => {
                 assert_eq!(digest, lock_digest);
                 result.expect("the machine works again");
             }
-            Completion::Examined { digest, result } => {
+            Completion::Examined { digest, result, .. } => {
                 assert_eq!(digest, counter_digest);
                 result.expect("the machine works again");
             }
@@ -291,7 +295,7 @@ fn an_invalid_component_is_not_retried() {
         }
         other => panic!("expected a compilation, not {other:?}"),
     }
-    service.submit_examine(Digest::of(&damaged), damaged);
+    service.submit_examine(Digest::of(&damaged), Ticket(7), damaged);
     match next(&done) {
         Completion::Examined { result, .. } => {
             let error = result.expect_err("damaged");

@@ -559,7 +559,7 @@ impl ReadRefusal {
 pub enum RecordingEnd {
     #[error("{}", crate::reply::nothing_mounted(mount))]
     UnknownMount { mount: String },
-    /// The cluster makes one recording at a time.
+    /// The cluster makes one recording at a time, or one of each role if it has an access document.
     #[error("another recording is in progress: wait until it has ended")]
     Busy,
     /// The recording is only in the memory of one leader, which drops it after 10 s without a read.

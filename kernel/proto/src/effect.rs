@@ -147,7 +147,6 @@ pub enum Effect {
     /// Marks an upload as complete, so that it is examined.
     SealUpload {
         digest: Digest,
-        /// For display only.
         name: String,
         /// The wait that ends with the installation.
         ticket: Ticket,
@@ -257,6 +256,17 @@ pub enum Effect {
     Announce {
         announcement: Box<Announcement>,
     },
+    /// Replaces the names of a component, which keeps at least one (rule R56). Since feature level 2.
+    NameComponent {
+        digest: Digest,
+        names: Vec<String>,
+    },
+    /// Stores an upload under another key, which has no upload or component (rule R56). Since
+    /// feature level 2.
+    MoveUpload {
+        from: Digest,
+        to: Digest,
+    },
 }
 
 /// How a session ends.
@@ -365,8 +375,10 @@ crate::compact_enum!(Effect {
     35 = SetHistory { path, history },
     36 = IdentifySession { session, credential },
     37 = SetAccess { access },
+    40 = NameComponent { digest, names },
     41 = Intent { intent },
     42 = Announce { announcement },
+    43 = MoveUpload { from, to },
 });
 
 crate::compact_enum!(MountEvent {

@@ -288,6 +288,14 @@ fn every_effect() -> Vec<Effect> {
     effects.extend([
         Effect::QueueEvent { mount, event },
         Effect::NameOpener { process },
+        Effect::NameComponent {
+            digest,
+            names: vec!["lock".into(), "pay.lock".into()],
+        },
+        Effect::MoveUpload {
+            from: Digest([1; 32]),
+            to: digest,
+        },
         Effect::IdentifySession {
             session: SessionId(300),
             credential: Box::new(samples::credential()),

@@ -492,9 +492,14 @@ impl Server {
                 } = batch;
                 self.append(term, EntryKind::Batch, last_zxid, payload);
             }
-            ExecutionAction::ExamineComponent { digest, bytes } => {
+            ExecutionAction::ExamineComponent {
+                digest,
+                ticket,
+                bytes,
+            } => {
                 let examined = self.plugins.host.examine(digest, &bytes);
-                self.execution.handle_examined(self.now, digest, examined);
+                self.execution
+                    .handle_examined(self.now, (digest, ticket), examined);
             }
             ExecutionAction::CompileComponent { digest, bytes } => {
                 self.plugins.host.compile(digest, &bytes);

@@ -51,7 +51,7 @@ pub(crate) async fn upgrade(
         let plugin = Standard::required(&arguments.plugin)?;
         progress::install(session, plugin.component, plugin.name).await?
     } else if file.is_file() {
-        progress::install(session, &read(file)?, &present.name).await?
+        install_beside(session, &read(file)?, &installed, present).await?
     } else {
         find_or_install(session, &arguments.plugin).await?
     };
@@ -85,6 +85,22 @@ pub(crate) async fn upgrade(
     let zxid = session.mount(path, digest, mount.config).await?;
     let document = change.document(path, Effect::Zxid(zxid));
     out.print_lines(change.lines(format!("upgraded {path}")), &document)
+}
+
+/// Installs a component under the first name of the present one that this identity manages.
+async fn install_beside(
+    session: &Session,
+    component: &[u8],
+    installed: &[PluginInfo],
+    present: &PluginInfo,
+) -> Result<Digest, Failure> {
+    let mut result = progress::install(session, component, &present.name).await;
+    for other in plugin::names_of(installed, present.digest).iter().skip(1) {
+        if matches!(&result, Err(failure) if failure.code == Code::AccessDenied) {
+            result = progress::install(session, component, &other.name).await;
+        }
+    }
+    result
 }
 
 /// The change of a mount from one plugin to another.

@@ -12,6 +12,7 @@ use std::path::Path;
 
 use folkmoot_client::{Digest, PluginInfo, PolicyConfig, Session, Zxid};
 use serde::Serialize;
+use serde_json::Value;
 use wasmparser::{Parser, Payload};
 use wit_component::ComponentEncoder;
 
@@ -24,6 +25,9 @@ use standard::Standard;
 
 /// The beginning of the names of the sections in which wit-bindgen records a module's interfaces.
 const TYPE_SECTION: &str = "component-type";
+
+/// The digits of a digest that no name of a plugin can take the place of.
+const DIGEST_DIGITS: usize = 12;
 
 /// The result of a subcommand.
 #[derive(Serialize)]
@@ -186,7 +190,7 @@ fn encode(module: &[u8]) -> Result<Vec<u8>, String> {
     component.map_err(|error| {
         format!(
             "cannot be encoded as a component ({error:#}): build it for wasm32-unknown-unknown, \
-             with imports from folkmoot:plugin only"
+             with imports from folkmoot:plugin and folkmoot:access only"
         )
     })
 }
@@ -225,7 +229,21 @@ pub(crate) async fn mount_at(
 }
 
 pub(crate) fn with_digest(plugins: &[PluginInfo], digest: Digest) -> Option<&PluginInfo> {
-    plugins.iter().find(|plugin| plugin.digest == digest)
+    names_of(plugins, digest).into_iter().next()
+}
+
+/// Returns the entries for all names of a component. The name in its description comes first,
+/// because any team can add others.
+pub(crate) fn names_of(plugins: &[PluginInfo], digest: Digest) -> Vec<&PluginInfo> {
+    let entries = plugins.iter().filter(|plugin| plugin.digest == digest);
+    let mut entries: Vec<_> = entries.collect();
+    entries.sort_by_key(|plugin| !describes_itself_as(plugin, &plugin.name));
+    entries
+}
+
+fn describes_itself_as(plugin: &PluginInfo, name: &str) -> bool {
+    let description = serde_json::from_str::<Value>(&plugin.description).unwrap_or_default();
+    description.get("name").and_then(Value::as_str) == Some(name)
 }
 
 /// Returns the name of a plugin with its version, as [`find`] accepts it.
@@ -251,7 +269,10 @@ pub(crate) async fn find_or_install(session: &Session, wanted: &str) -> Result<D
 
 /// Finds a plugin by its name, by its name and version, or by the first digits of its digest.
 fn find(plugins: &[PluginInfo], wanted: &str) -> Result<Digest, Failure> {
-    let matches: [fn(&PluginInfo, &str) -> bool; 3] = [
+    let matches: [fn(&PluginInfo, &str) -> bool; 4] = [
+        |plugin, wanted| {
+            wanted.len() >= DIGEST_DIGITS && plugin.digest.to_string().starts_with(wanted)
+        },
         |plugin, wanted| plugin.name == wanted,
         |plugin, wanted| label(plugin) == wanted,
         |plugin, wanted| plugin.digest.to_string().starts_with(wanted),
@@ -262,7 +283,7 @@ fn find(plugins: &[PluginInfo], wanted: &str) -> Result<Digest, Failure> {
     });
     let matching = matching.into_iter().find(|found| !found.is_empty());
     match matching.unwrap_or_default().as_slice() {
-        [one] => Ok(one.digest),
+        [one, names @ ..] if names.iter().all(|name| name.digest == one.digest) => Ok(one.digest),
         [] => {
             let text = format!("no plugin {wanted:?} is installed: see `folkmoot plugin list`");
             Err(Code::UnknownComponent.because(text).and(Standard::listed()))
@@ -292,17 +313,20 @@ mod tests {
             size: 1,
             description: json!({ "version": version.to_string() }).to_string(),
         };
+        let digits = Digest::of(b"3").to_string();
         let plugins = [
             plugin("lock", 1, b"1"),
             plugin("lock", 2, b"2"),
             plugin("lock", 2, b"3"),
             plugin("counter", 1, b"4"),
+            plugin("pay.lock", 2, b"3"),
+            plugin(&digits[..12], 1, b"5"),
         ];
-        let digits = Digest::of(b"3").to_string();
         for (wanted, found) in [
             ("counter", b"4"),
             ("counter@1", b"4"),
             ("lock@1", b"1"),
+            ("pay.lock", b"3"),
             (&digits[..12], b"3"),
         ] {
             assert_eq!(find(&plugins, wanted), Ok(Digest::of(found)), "{wanted}");

@@ -6,7 +6,6 @@ use std::time::Duration;
 use folkmoot_client::{Digest, Guard, NodeKind, PluginInfo, Refusal, Session, WriteError, Zxid};
 use folkmoot_proto::reply::STANDARD_MOUNTS;
 use serde::Serialize;
-use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::connect::retry_transient;
@@ -241,7 +240,8 @@ impl Standard {
                     ));
                     session.install(self.component, name).await?
                 }
-                [one] if self.has_as_version(one) => {
+                // Its digest can differ: it can come from another release.
+                [one] if super::describes_itself_as(one, name) => {
                     note(format!("mounting the installed plugin {name} at {path}"));
                     one.digest
                 }
@@ -250,13 +250,6 @@ impl Standard {
             mount_on_new_node(session, path, digest).await
         };
         self.in_turn(session, mount).await
-    }
-
-    /// Returns whether an installed plugin describes itself as this one. Its digest can differ: it
-    /// can come from another release.
-    fn has_as_version(self, plugin: &PluginInfo) -> bool {
-        let description = serde_json::from_str::<Value>(&plugin.description).unwrap_or_default();
-        description.get("name").and_then(Value::as_str) == Some(self.name)
     }
 
     /// Runs `work` while no other command installs or mounts this plugin. Its writes are guarded, and

@@ -156,7 +156,12 @@ impl<V: View> Writer<'_, V> {
                 self.needs(Right::Manage, Target::Plugin(name))
             }
             Operation::RemoveComponent { digest } => match self.view.component(*digest) {
-                Some(component) => self.needs(Right::Manage, Target::Plugin(&component.name)),
+                // It loses only the names that the sender manages.
+                Some(component) => {
+                    let is_own = |name: &&str| self.rights.has(Right::Manage, Target::Plugin(name));
+                    let name = component.names().find(is_own).unwrap_or(&component.name);
+                    self.needs(Right::Manage, Target::Plugin(name))
+                }
                 None => Ok(self.rights.check_some_plugin()?),
             },
             Operation::CheckPolicy { choice: _ } => Ok(self.rights.check_some_policy()?),

@@ -19,8 +19,6 @@ const LISTED_MAX: usize = 50;
 pub(super) struct Observed {
     /// The group; empty for the default detector.
     group: String,
-    /// Stands for the detector if none is chosen.
-    id: Zxid,
     question: Option<DetectorQuestion>,
 }
 
@@ -31,6 +29,9 @@ pub(crate) struct DetectorQuestion {
     /// timeout, and no member becomes suspect.
     pub(crate) active: Option<PolicyConfig>,
     pub(crate) tables: Vec<Table>,
+    /// Whether this is the group's part of a question to the default detector, whose configuration
+    /// the group's team cannot read.
+    pub(crate) is_excerpt: bool,
 }
 
 /// The sessions on which two detectors differ, with the decisions of both.
@@ -49,47 +50,59 @@ type Decisions = BTreeMap<SessionId, (Decision, String)>;
 
 impl Detection {
     /// Requests a copy of the next question to a group's detector. `id` is the zxid of the request
-    /// that needs it.
+    /// that needs it, and stands for the detector if none is chosen.
     pub(crate) fn observe(&mut self, group: &str, id: Zxid) {
-        self.observed.get_or_insert_with(|| Observed {
+        self.observed.entry(id).or_insert_with(|| Observed {
             group: group.to_owned(),
-            id,
             question: None,
         });
     }
 
     /// Ends the request for a copy, and returns the question if there was one.
-    pub(crate) fn take_question(&mut self) -> Option<DetectorQuestion> {
-        self.observed.take()?.question
+    pub(crate) fn take_question(&mut self, id: Zxid) -> Option<DetectorQuestion> {
+        self.observed.remove(&id)?.question
     }
 
-    /// Adds the id that stands for the detector of the observed group, if none is chosen.
-    pub(super) fn add_stand_in(&self, chosen: &mut Vec<(String, Zxid)>) {
-        if let Some(observed) = &self.observed {
+    /// Adds the ids that stand for the detectors of observed groups, where none is chosen.
+    pub(super) fn add_stand_ins(&self, chosen: &mut Vec<(String, Zxid)>) {
+        for (id, observed) in &self.observed {
             let serves = |(group, _): &(String, Zxid)| group.is_empty() || *group == observed.group;
             if !chosen.iter().any(serves) {
-                chosen.push((observed.group.clone(), observed.id));
+                chosen.push((observed.group.clone(), *id));
             }
         }
     }
 
-    /// Returns this id, if it is in use.
-    pub(super) fn stand_in(&self) -> Option<Zxid> {
-        let observed = self.observed.as_ref()?;
-        let serves = self.serves(&observed.group);
-        serves.filter(|detector| *detector == observed.id)
+    /// Returns those of these ids that are in use.
+    pub(super) fn stand_ins(&self) -> impl Iterator<Item = Zxid> {
+        let observed = self.observed.iter();
+        observed.filter_map(|(id, observed)| self.serves(&observed.group).filter(|by| by == id))
     }
 
-    /// Copies the question to a detector, if that was requested.
-    pub(super) fn copy_question(&mut self, detector: Zxid, tables: &[Table]) {
-        let observed = self.observed.as_ref();
-        let serving = observed.and_then(|observed| self.serves(&observed.group));
-        if let Some(observed) = self.observed.as_mut().filter(|_| serving == Some(detector)) {
+    /// Returns the requested copies of the question to the detector of a group. `input` returns the
+    /// tables that a group's team may see, unless they have no session.
+    pub(super) fn copies(
+        &self,
+        (detector, group): (Zxid, &str),
+        input: impl Fn(&str) -> Option<Vec<Table>>,
+    ) -> Vec<(Zxid, DetectorQuestion)> {
+        let copy = |(id, observed): (&Zxid, &Observed)| {
+            self.serves(&observed.group).filter(|by| *by == detector)?;
             let chosen = self.detectors.get(&detector);
-            observed.question = Some(DetectorQuestion {
+            let question = DetectorQuestion {
                 active: chosen.map(|chosen| chosen.choice.clone()),
-                tables: tables.to_vec(),
-            });
+                tables: input(&observed.group)?,
+                is_excerpt: self.has_document && observed.group != group,
+            };
+            Some((*id, question))
+        };
+        self.observed.iter().filter_map(copy).collect()
+    }
+
+    /// Keeps a copy until it is taken.
+    pub(super) fn keep_copy(&mut self, id: Zxid, question: DetectorQuestion) {
+        if let Some(observed) = self.observed.get_mut(&id) {
+            observed.question = Some(question);
         }
     }
 
@@ -145,7 +158,7 @@ impl Detection {
         if let Some(fields) = difference.as_object_mut() {
             let listed = new.iter().take(LISTED_MAX);
             let listed =
-                listed.map(|session| self.describe(*session, tables, [&active, &candidate]));
+                listed.map(|session| self.describe(*session, group, tables, [&active, &candidate]));
             fields.insert("differently".to_owned(), json!(new.len()));
             fields.insert("members".to_owned(), listed.collect());
         }
@@ -161,8 +174,16 @@ impl Detection {
         memberships.any(|membership| membership.group == group)
     }
 
-    fn describe(&self, session: SessionId, tables: &[Table], by: [&Decisions; 2]) -> Value {
+    fn describe(
+        &self,
+        session: SessionId,
+        group: &str,
+        tables: &[Table],
+        by: [&Decisions; 2],
+    ) -> Value {
+        let only = self.confinement(group);
         let memberships = self.memberships(session).iter();
+        let memberships = memberships.filter(|one| only.is_none_or(|group| one.group == group));
         let names =
             memberships.map(|membership| format!("{}/{}", membership.group, membership.member));
         let [active, candidate] = by.map(|by| match by.get(&session) {

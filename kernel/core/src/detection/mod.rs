@@ -72,13 +72,26 @@ pub(crate) struct Detection {
     /// Whether no member's record marks it as suspect, as far as this leader knows.
     none_marked: bool,
     next_update: Tick,
-    /// Recent expiries: the time on the active clock, and the zone.
-    expiries: VecDeque<(Tick, String)>,
+    expiries: VecDeque<Expiry>,
     outages: Outages,
-    /// The group whose next question is copied for a candidate.
-    observed: Option<Observed>,
+    /// The groups whose next questions are copied for candidates, by the zxids of the requests.
+    observed: BTreeMap<Zxid, Observed>,
+    /// Whether the cluster has an access document, as of the last poll.
+    has_document: bool,
     standings: Arc<[DetectorStanding]>,
 }
+
+/// A session that has expired recently.
+#[derive(Debug)]
+struct Expiry {
+    /// On the active clock.
+    at: Tick,
+    /// Its groups, each with the zone of its member. The first one counts for the whole cluster.
+    zones: Vec<(String, String)>,
+}
+
+/// The number of recent expiries in each zone, for a group or for the whole cluster.
+type Expiries<'a> = BTreeMap<Option<&'a str>, BTreeMap<&'a str, u32>>;
 
 /// A chosen detector.
 #[derive(Debug)]
@@ -174,7 +187,7 @@ impl Detection {
         self.subjects.retain(exists);
         self.subjects.invalidate_placements();
         self.none_marked = false;
-        self.observed = None;
+        self.observed.clear();
     }
 
     pub(crate) fn applied(&mut self, view: &impl View, txns: &[AppliedTxn]) {
@@ -191,9 +204,14 @@ impl Detection {
     }
 
     pub(crate) fn expired(&mut self, session: SessionId, active: Tick) {
-        let zone = self.subjects.get(session).map_or("", Subject::zone);
-        if !zone.is_empty() {
-            self.expiries.push_back((active, zone.to_owned()));
+        let subject = self.subjects.get(session);
+        let memberships = subject.map_or(&[][..], Subject::memberships).iter();
+        if memberships.clone().any(|one| !one.zone.is_empty()) {
+            let zones = memberships.map(|one| (one.group.clone(), one.zone.clone()));
+            self.expiries.push_back(Expiry {
+                at: active,
+                zones: zones.collect(),
+            });
             if self.expiries.len() > RECENT_EXPIRIES_MAX {
                 self.expiries.pop_front();
             }
@@ -239,7 +257,7 @@ impl Detection {
     /// Updates the detectors to the current choices.
     fn adopt(&mut self, view: &impl View) {
         let mut chosen = detectors::chosen(view);
-        self.add_stand_in(&mut chosen);
+        self.add_stand_ins(&mut chosen);
         let before = self.detectors.len();
         self.detectors
             .retain(|zxid, _| chosen.iter().any(|(_, other)| other == zxid));
@@ -309,21 +327,33 @@ impl Detection {
             .collect()
     }
 
+    /// Returns the only group that the detector of `group`, or a candidate, may see (rule R56).
+    fn confinement<'a>(&self, group: &'a str) -> Option<&'a str> {
+        Some(group).filter(|group| self.has_document && !group.is_empty())
+    }
+
+    /// Returns the row of a session, unless it is outside the `only` group.
     fn row<'a>(
         &self,
         view: &impl View,
         (session, subject): Judged<'a>,
-        detector: Zxid,
+        (detector, only): (Zxid, Option<&str>),
         (now, active): (Tick, Tick),
-    ) -> Row<'a> {
+    ) -> Option<Row<'a>> {
         let record = view.session(session);
-        Row {
+        let mut memberships = subject.memberships().iter();
+        let membership = match only {
+            Some(group) => Some(memberships.find(|one| one.group == group)?),
+            None => memberships.next(),
+        };
+        Some(Row {
             session,
             subject,
+            membership,
             opened: record.map_or(LogTime::ZERO, |record| record.opened),
             state: self.state_of(subject, detector, now, active),
             server: subject.server.0,
-        }
+        })
     }
 
     fn state_of(&self, subject: &Subject, detector: Zxid, now: Tick, active: Tick) -> State {
@@ -389,18 +419,25 @@ impl Detection {
     }
 
     fn forget_old_expiries(&mut self, active: Tick) {
-        while let Some((at, _)) = self.expiries.front()
-            && active.millis_since(*at) > RECENT_EXPIRY_MS
+        while let Some(oldest) = self.expiries.front()
+            && active.millis_since(oldest.at) > RECENT_EXPIRY_MS
         {
             self.expiries.pop_front();
         }
     }
 
-    /// Returns the number of recent expiries in each zone.
-    fn expiries_by_zone(&self) -> BTreeMap<&str, u32> {
-        let mut counts = BTreeMap::new();
-        for (_, zone) in &self.expiries {
-            *counts.entry(zone.as_str()).or_default() += 1;
+    fn expiries_by_zone(&self) -> Expiries<'_> {
+        let mut counts = Expiries::new();
+        for expiry in &self.expiries {
+            let overall = expiry.zones.first().map(|(_, zone)| (None, zone));
+            let of_groups = expiry.zones.iter().filter(|_| self.has_document);
+            let of_groups = of_groups.map(|(group, zone)| (Some(group.as_str()), zone));
+            for (group, zone) in of_groups
+                .chain(overall)
+                .filter(|(_, zone)| !zone.is_empty())
+            {
+                *counts.entry(group).or_default().entry(zone).or_default() += 1;
+            }
         }
         counts
     }
@@ -422,9 +459,10 @@ impl Detection {
         let more_ms = self.subjects.len() / SUBJECTS_PER_MS;
         let pause_ms = POLL_INTERVAL_MS.max(u64::try_from(more_ms).unwrap_or(u64::MAX));
         self.next_poll = turn.tick().plus_millis(pause_ms);
+        self.has_document = turn.view().access().is_some();
         self.adopt(turn.view());
         self.update_standings();
-        if self.detectors.is_empty() && self.none_marked && self.observed.is_none() {
+        if self.detectors.is_empty() && self.none_marked && self.observed.is_empty() {
             return;
         }
         let all_read = self
@@ -448,18 +486,30 @@ impl Detection {
             detector.back_off.until() <= now && !busy.contains(&Asker::Detector(**zxid))
         };
         let free = self.detectors.iter().filter(is_free);
-        let free = free.map(|(zxid, _)| *zxid).chain(self.stand_in());
+        let free = free.map(|(zxid, _)| *zxid).chain(self.stand_ins());
         let free: Vec<Zxid> = free.collect();
         let expiries = self.expiries_by_zone();
-        let mut questions = Vec::new();
+        let (mut questions, mut copies, none) = (Vec::new(), Vec::new(), BTreeMap::new());
         for (zxid, sessions) in self.judged(&free, now, active) {
-            let row = |session| self.row(turn.view(), session, zxid, (now, active));
-            let rows: Vec<Row<'_>> = sessions.into_iter().map(row).collect();
-            let times = (active, turn.log_time());
-            questions.push((zxid, tables::input(&rows, times, &expiries, observer)));
+            let input = |group: &str| {
+                let only = self.confinement(group);
+                let row = |session| self.row(turn.view(), session, (zxid, only), (now, active));
+                let rows: Vec<Row<'_>> = sessions.iter().copied().filter_map(row).collect();
+                let expired = expiries.iter().find(|(group, _)| **group == only);
+                let expired = expired.map_or(&none, |(_, zones)| zones);
+                let times = (active, turn.log_time());
+                (!rows.is_empty()).then(|| tables::input(&rows, times, expired, observer))
+            };
+            let mut groups = self.by_group.iter();
+            if let Some((group, _)) = groups.find(|(_, detector)| **detector == zxid) {
+                questions.extend(input(group).map(|tables| (zxid, tables)));
+                copies.extend(self.copies((zxid, group), input));
+            }
+        }
+        for (id, question) in copies {
+            self.keep_copy(id, question);
         }
         for (zxid, tables) in questions {
-            self.copy_question(zxid, &tables);
             let Some(detector) = self.detectors.get_mut(&zxid) else {
                 continue;
             };

@@ -74,14 +74,10 @@ pub(super) enum Connection {
     Closed = 3,
 }
 
-/// The groups, zone and class of a session.
+/// The groups of a session.
 #[derive(Debug, Default)]
 pub(super) struct Placement {
     pub(super) memberships: Vec<Membership>,
-    /// The outermost part of its member's zone, which can fail as a whole. May be empty.
-    pub(super) zone: String,
-    /// The class of client: `class` in its member's metadata, or its group. May be empty.
-    pub(super) class: String,
     /// The longest restart that its members have announced, in milliseconds.
     pub(super) pause_ms: u64,
 }
@@ -90,6 +86,10 @@ pub(super) struct Placement {
 pub(super) struct Membership {
     pub(super) group: String,
     pub(super) member: String,
+    /// The outermost part of the member's zone, which can fail as a whole. May be empty.
+    pub(super) zone: String,
+    /// The class of client: `class` in the member's metadata, or the group.
+    pub(super) class: String,
     /// Whether the member's record marks it as suspect.
     pub(super) suspect: bool,
 }
@@ -299,11 +299,6 @@ impl Subject {
             .map_or(&[], |read| &read.memberships)
     }
 
-    /// Returns its zone, which is empty if it is unknown.
-    pub(super) fn zone(&self) -> &str {
-        self.placement.as_ref().map_or("", |read| &read.zone)
-    }
-
     /// Returns how long the session has been silent at `active`, in milliseconds.
     pub(super) fn silent_ms(&self, active: Tick) -> u64 {
         active.millis_since(self.seen_at)
@@ -334,20 +329,16 @@ fn read_placement(view: &impl View, session: SessionId) -> Placement {
         let Some((group, member)) = member_of_live_path(&path) else {
             continue;
         };
-        if placement.memberships.is_empty() {
-            let spec = view.node(&path);
-            let spec = spec.and_then(|node| serde_json::from_slice::<MemberSpec>(node.data).ok());
-            let zone = spec.as_ref().and_then(|spec| spec.zone.split('/').next());
-            zone.unwrap_or_default().clone_into(&mut placement.zone);
-            let class = spec.as_ref().and_then(|spec| spec.meta.get(CLASS));
-            class
-                .map_or(group, |class| class)
-                .clone_into(&mut placement.class);
-        }
+        let spec = view.node(&path);
+        let spec = spec.and_then(|node| serde_json::from_slice::<MemberSpec>(node.data).ok());
+        let zone = spec.as_ref().and_then(|spec| spec.zone.split('/').next());
+        let class = spec.as_ref().and_then(|spec| spec.meta.get(CLASS));
         let record = member_record(view, group, member);
         placement.memberships.push(Membership {
             group: group.to_owned(),
             member: member.to_owned(),
+            zone: zone.unwrap_or_default().to_owned(),
+            class: class.map_or(group, |class| class).to_owned(),
             suspect: record.is_some_and(|record| record.suspect),
         });
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use folkmoot_proto::{LogTime, SessionId, Tick};
 
-use super::subjects::Subject;
+use super::subjects::{Membership, Subject};
 use super::{CEILING_TIMEOUTS, Figures};
 use crate::policy::{Cells, Table};
 
@@ -16,6 +16,8 @@ const NONE: u32 = u32::MAX;
 pub(super) struct Row<'a> {
     pub(super) session: SessionId,
     pub(super) subject: &'a Subject,
+    /// The member that gives the session its zone and class.
+    pub(super) membership: Option<&'a Membership>,
     pub(super) opened: LogTime,
     pub(super) state: State,
     /// The server that its client is connected to.
@@ -66,8 +68,8 @@ pub(super) fn input(
     for (zone, count) in expiries {
         zones.entry(zone).or_default().expired = *count;
     }
-    for row in rows.iter().filter(|row| !row.subject.zone().is_empty()) {
-        let zone = zones.entry(row.subject.zone()).or_default();
+    for row in rows.iter().filter(|row| !row.zone().is_empty()) {
+        let zone = zones.entry(row.zone()).or_default();
         zone.population += 1;
         zone.suspects += u32::from(row.state != State::Fine);
     }
@@ -92,8 +94,11 @@ struct Zone {
 
 impl Row<'_> {
     fn class(&self) -> &str {
-        let placement = self.subject.placement.as_ref();
-        placement.map_or("", |placement| &placement.class)
+        self.membership.map_or("", |member| &member.class)
+    }
+
+    fn zone(&self) -> &str {
+        self.membership.map_or("", |member| &member.zone)
     }
 }
 
@@ -111,7 +116,7 @@ fn subject_table(
         .collect();
     let f64s = |cell: fn(&Figures) -> f64| Cells::F64s(figures.iter().map(cell).collect());
     let classes = rows.iter().map(|row| row.class().to_owned());
-    let zone = |row: &Row<'_>| match row.subject.zone() {
+    let zone = |row: &Row<'_>| match row.zone() {
         "" => NONE,
         name => zones.get(name).map_or(NONE, |zone| zone.row),
     };

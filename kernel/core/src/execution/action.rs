@@ -10,7 +10,7 @@ use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::zookeeper;
 use folkmoot_proto::{
-    ConnEpoch, Digest, LogIndex, ReadId, SecretHash, ServerId, SessionId, Tick, Zxid,
+    ConnEpoch, Digest, LogIndex, ReadId, SecretHash, ServerId, SessionId, Tick, Ticket, Zxid,
 };
 
 use super::ListenerId;
@@ -201,8 +201,13 @@ pub enum ExecutionAction {
     /// `replace_state`. Until then, execution takes no input.
     InstallSnapshot { meta: StateMeta },
     /// Examine an uploaded component outside the execution thread: first its digest, then its
-    /// contents. Pass the result to `handle_examined`. Only on the leader.
-    ExamineComponent { digest: Digest, bytes: Bytes },
+    /// contents. Pass the result to `handle_examined`, with the digest and the ticket.
+    /// Only on the leader.
+    ExamineComponent {
+        digest: Digest,
+        ticket: Ticket,
+        bytes: Bytes,
+    },
     /// Call a policy outside the execution thread, and pass the result to `handle_policy`. Only on
     /// the leader.
     AskPolicy {

@@ -25,7 +25,7 @@ use folkmoot_proto::access::Credential;
 use folkmoot_proto::entry::Entry;
 use folkmoot_proto::intent::Intent;
 use folkmoot_proto::peer::{ExecutionMessage, ReadContext};
-use folkmoot_proto::{Digest, LogIndex, Now, ServerId, Term, Tick};
+use folkmoot_proto::{Digest, LogIndex, Now, ServerId, Term, Tick, Ticket};
 
 use self::context::Context;
 use self::frontend::Frontend;
@@ -217,11 +217,16 @@ impl Execution {
 
     /// Passes in the result of an `ExamineComponent`: the description that the component returned,
     /// as JSON, or the reason why it cannot be installed.
-    pub fn handle_examined(&mut self, now: Now, digest: Digest, result: Result<String, String>) {
+    pub fn handle_examined(
+        &mut self,
+        now: Now,
+        upload: (Digest, Ticket),
+        result: Result<String, String>,
+    ) {
         if self.begin(now)
             && let Some(leader) = &mut self.leader
         {
-            leader.examined(digest, result);
+            leader.examined(upload, result);
         }
     }
 

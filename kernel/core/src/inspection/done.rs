@@ -6,6 +6,7 @@ use folkmoot_proto::reply::{Outcome, Reply};
 use serde_json::{Value, json};
 
 use crate::plugin::{Call, CallCost, CallResult, Called, GuestCall, GuestOutcome, PluginRuntime};
+use crate::state::kernel_nodes::is_reserved;
 use crate::transaction::TransactionBuilder;
 
 /// Maximum length of a payload that a report shows.
@@ -23,9 +24,14 @@ pub(crate) struct Done {
 impl Done {
     pub(crate) fn new(called: &Called, draft: &TransactionBuilder) -> Self {
         let (effects, completions) = draft.written();
+        // The kernel can add a session's revocations, which name its grants at other mounts.
+        let is_own = |effect: &&Effect| match effect {
+            Effect::CreateNode { path, .. } | Effect::SetNode { path, .. } => !is_reserved(path),
+            _ => true,
+        };
         Self {
             result: called.result.clone(),
-            effects: effects.to_vec(),
+            effects: effects.iter().filter(is_own).cloned().collect(),
             completions: completions.to_vec(),
             cost: called.cost,
         }

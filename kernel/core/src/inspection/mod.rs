@@ -4,6 +4,7 @@
 //! - `recorder`: the calls of a mount, for a client that records them. `recording`: their format.
 //! - [`replay()`]: the same calls with another component, without a cluster.
 //! - `done`: the result and the effects of a call, which all of them compare.
+//! - `team`: the owner of a recording or a shadow.
 
 mod done;
 mod policy_shadow;
@@ -11,6 +12,7 @@ mod recorder;
 mod recording;
 mod replay;
 mod shadow;
+mod team;
 
 pub(crate) use self::done::Done;
 pub(crate) use self::recorder::Recorder;

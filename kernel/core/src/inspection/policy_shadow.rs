@@ -122,6 +122,7 @@ impl PolicyShadow {
         (maps, detection): (&mut Maps, &mut Detection),
         (ticket, candidate): (Ticket, Digest),
     ) -> Option<Question> {
+        let mut hides_configuration = false;
         let (plan, tables, active) = match self.world {
             PolicyWorld::Rebalancer => {
                 // An earlier plan is no reason for the first comparison.
@@ -132,14 +133,16 @@ impl PolicyShadow {
                 (Some(Box::new(plan)), tables, active)
             }
             PolicyWorld::FailureDetector => {
-                let Some(question) = detection.take_question() else {
+                let Some(question) = detection.take_question(Zxid(ticket.0)) else {
                     detection.observe(&self.group, Zxid(ticket.0));
                     return None;
                 };
+                hides_configuration = question.is_excerpt;
                 (None, question.tables, question.active)
             }
         };
-        let configuration = active.as_ref().map(|policy| policy.configuration.clone());
+        let shown = active.as_ref().filter(|_| !hides_configuration);
+        let configuration = shown.map(|policy| policy.configuration.clone());
         let candidate = PolicyConfig {
             digest: candidate,
             configuration: configuration.unwrap_or_default(),

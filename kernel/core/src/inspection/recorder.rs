@@ -4,11 +4,14 @@
 //! the transactions. After that, it lists the calls with their results, and all changes to that
 //! state by any client, in the order of the transactions. The client reads the recording in parts.
 //! Nothing of it is replicated.
+//!
+//! With an access document, a session enters the recording only when the recipe meets it (rule R56).
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 
 use bytes::{Buf, BytesMut};
+use folkmoot_proto::access::Target;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::client::{ReadOutcome, ReadRefusal, RecordingEnd, RecordingPart};
 use folkmoot_proto::peer::{FrontendMessage, RecordingReader};
@@ -16,8 +19,10 @@ use folkmoot_proto::{ClusterId, MountId, ServerId, SessionId, Tick, Ticket, Wall
 
 use super::Done;
 use super::recording::{Item, RecordedCall, frame, head};
-use crate::plugin::{Call, FaultKind};
-use crate::state::{Key, Mount, PathKey, Speculative, Stamp, View, encode_recorded};
+use super::team::Team;
+use crate::plugin::{Call, Caller, FaultKind};
+use crate::state::{Key, Mount, PathKey, Speculative, View, encode_recorded};
+use crate::transaction::TransactionBuilder;
 
 /// Bytes that can wait for the client. Beyond this, the recording ends.
 const UNREAD_BYTES_MAX: u32 = 16 * 1024 * 1024;
@@ -30,28 +35,44 @@ const STEP_BYTES_MAX: usize = 256 * 1024;
 /// Time after which a client that has not read is considered gone, in milliseconds.
 const IDLE_MS: u64 = 10_000;
 
-/// Reads that can wait. Each stream has at most four.
+/// Reads of a team that can wait. Each stream has at most four.
 const WAITING_READS_MAX: usize = 64;
 /// Time between two reads, in milliseconds. A read takes about 1 ms, so that clients use at most a
 /// tenth of the leader's time.
 const READ_EVERY_MS: u64 = 10;
 
-/// The recording in progress, and the clients' reads, which the leader answers one by one.
+/// The recordings in progress, and the clients' reads, which the leader answers one by one.
 #[derive(Debug, Default)]
 pub(crate) struct Recorder {
-    recording: Option<Recording>,
-    reads: VecDeque<(ServerId, RecordingReader, RecordingPart)>,
+    /// At most one of each team, and of each session.
+    recordings: Vec<Recording>,
+    reads: VecDeque<Read>,
+    /// The team of the last answered read. The teams take turns.
+    last_team: Team,
     next_read_at: Tick,
+}
+
+#[derive(Clone, Debug)]
+struct Read {
+    team: Team,
+    from: ServerId,
+    reader: RecordingReader,
+    part: RecordingPart,
 }
 
 #[derive(Debug)]
 struct Recording {
+    team: Team,
     /// The session that reads it, and the session's number of the recording.
     reader: (SessionId, u64),
     mount: MountId,
     /// The path of the mount.
     path: String,
     progress: Progress,
+    /// Whether the cluster has an access document. Without one, all sessions are recorded.
+    has_document: bool,
+    /// The open sessions that the recipe has met.
+    callers: BTreeSet<SessionId>,
     /// The bytes that the client has not confirmed.
     unread: BytesMut,
     /// The number of bytes before them.
@@ -74,25 +95,32 @@ impl Recorder {
     /// Returns a recorder with only the waiting reads: other servers wait for the replies.
     pub(crate) fn restarted(&self) -> Self {
         Self {
-            recording: None,
             reads: self.reads.clone(),
             next_read_at: self.next_read_at,
+            ..Self::default()
         }
     }
 
-    /// Ends the recording, because it contains transactions that never take effect.
+    /// Ends the recordings, because they contain transactions that never take effect.
     pub(crate) fn overlay_dropped(&mut self) {
-        self.recording = None;
+        self.recordings.clear();
     }
 
     /// Queues a read of a server's client. Returns the refusal if too many wait.
     pub(crate) fn queue_read(
         &mut self,
+        view: &Speculative,
         from: ServerId,
         (reader, part): (RecordingReader, RecordingPart),
     ) -> Option<FrontendMessage> {
-        if self.reads.len() < WAITING_READS_MAX {
-            self.reads.push_back((from, reader, part));
+        let team = Team::of(view, reader.session, Target::Path(&part.mount));
+        if self.reads.iter().filter(|read| read.team == team).count() < WAITING_READS_MAX {
+            self.reads.push_back(Read {
+                team,
+                from,
+                reader,
+                part,
+            });
             return None;
         }
         let refused = Box::new((reader, Err(ReadRefusal::TooManyReads)));
@@ -115,10 +143,14 @@ impl Recorder {
         if now < self.next_read_at {
             return None;
         }
-        let (from, reader, part) = self.reads.pop_front()?;
+        let teams = self.reads.iter().map(|read| &read.team).enumerate();
+        let (place, _) = teams.min_by_key(|(_, team)| (**team <= self.last_team, *team))?;
+        let read = self.reads.remove(place)?;
+        self.last_team = read.team;
         self.next_read_at = now.plus_millis(READ_EVERY_MS);
-        let result = self.read(now, view, is_settled, reader.session, &part);
-        Some((from, FrontendMessage::Recording(Box::new((reader, result)))))
+        let result = self.read(now, view, is_settled, read.reader.session, &read.part);
+        let reply = FrontendMessage::Recording(Box::new((read.reader, result)));
+        Some((read.from, reply))
     }
 
     fn read(
@@ -131,65 +163,100 @@ impl Recorder {
     ) -> Result<ReadOutcome, ReadRefusal> {
         crate::access::recording(view, session, &part.mount)?;
         let refused = |reason| Err(ReadRefusal::NotRecorded { reason });
+        // A session that has ended has no identity, and so it has passed the check as `client`.
+        if view.session(session).is_none() {
+            return Err(ReadRefusal::NoLeader);
+        }
+        let team = Team::of(view, session, Target::Path(&part.mount));
         let reader = (session, part.recording);
-        let present = self.recording.as_ref();
-        let own = present.filter(|present| present.reader.0 == session);
+        let is_own = |recording: &Recording| recording.reader.0 == session;
+        let own = self.recordings.iter().find(|recording| is_own(recording));
         // A first read can be repeated, and can arrive after those of a later recording.
         if part.from == 0 && own.is_none_or(|own| own.reader < reader) {
             if !is_settled {
                 return Err(ReadRefusal::NoLeader);
             }
-            if own.is_none() && present.is_some_and(|other| !other.is_abandoned(now, view)) {
+            self.drop_abandoned(now, view);
+            let is_rival = |other: &Recording| other.team == team && !is_own(other);
+            if self.recordings.iter().any(is_rival) {
                 return refused(RecordingEnd::Busy);
             }
             let Some(mount) = view.mount_at(&part.mount) else {
                 let mount = part.mount.clone();
                 return refused(RecordingEnd::UnknownMount { mount });
             };
-            self.recording = Some(Recording::new(reader, mount, view));
+            self.recordings.retain(|other| !is_own(other));
+            (self.recordings).push(Recording::new(team, reader, mount, view));
         }
-        match &mut self.recording {
-            Some(own) if own.reader == reader => own.read(now, view, part.from).or_else(refused),
-            _ => refused(RecordingEnd::LeaderChanged),
+        // The right was checked for the path in the read.
+        let is_meant = |own: &&mut Recording| own.reader == reader && own.path == part.mount;
+        match self.recordings.iter_mut().find(is_meant) {
+            Some(own) => own.read(now, view, part.from).or_else(refused),
+            None => refused(RecordingEnd::LeaderChanged),
         }
     }
 
-    /// Returns whether the calls of this mount are recorded.
-    pub(crate) fn records_calls(&self, mount: MountId) -> bool {
-        (self.recording.as_ref()).is_some_and(|recording| recording.records_calls(mount))
+    /// Records the session of a call that begins. Returns whether the call is recorded.
+    pub(crate) fn calling(&mut self, view: &impl View, call: &Call<'_>) -> bool {
+        let mut is_recorded = false;
+        for recording in self.of_calls(call.mount.id) {
+            recording.meet(view, call.subject());
+            is_recorded = true;
+        }
+        is_recorded
     }
 
-    /// Records a call and its result, before its transaction ends.
-    pub(crate) fn called(&mut self, call: Call<'_>, stamp: Stamp, done: Done) {
+    /// Records a call and its result, before its transaction ends. The recipe has `seen` these
+    /// sessions.
+    pub(crate) fn called(
+        &mut self,
+        draft: &TransactionBuilder,
+        call: Call<'_>,
+        done: Done,
+        seen: &BTreeSet<SessionId>,
+    ) {
         // A timeout depends on the machine, so that no replay can repeat it.
-        let timed_out = matches!(&done.result, Err(fault) if fault.kind == FaultKind::Timeout);
-        if let Some(recording) = &mut self.recording
-            && recording.records_calls(call.mount.id)
-            && !timed_out
-        {
-            let call = Box::new(RecordedCall {
-                zxid: stamp.zxid,
-                log_time: stamp.log_time,
-                session: call.session,
-                call: call.function,
-                done,
-            });
+        if matches!(&done.result, Err(fault) if fault.kind == FaultKind::Timeout) {
+            return;
+        }
+        let mount = call.mount.id;
+        let call = Box::new(RecordedCall {
+            zxid: draft.stamp().zxid,
+            log_time: draft.stamp().log_time,
+            session: call.session,
+            call: call.function,
+            done,
+        });
+        let item = Item::Call { call };
+        for recording in self.of_calls(mount) {
+            // With a document, the call cannot have changed a session that is new to the recording.
+            recording.meet(draft.view(), seen.iter().copied());
             recording.calls += 1;
-            recording.push(&Item::Call { call });
+            recording.push(&item);
         }
     }
 
-    /// Records the changes of the last transaction, or ends a recording that nobody reads.
+    /// Records the changes of the last transaction, and ends the recordings that nobody reads.
     pub(crate) fn committed(&mut self, now: Tick, view: &Speculative) {
-        match &mut self.recording {
-            Some(recording) if !recording.is_abandoned(now, view) => recording.committed(view),
-            _ => self.recording = None,
+        self.drop_abandoned(now, view);
+        for recording in &mut self.recordings {
+            recording.committed(view);
         }
+    }
+
+    fn drop_abandoned(&mut self, now: Tick, view: &Speculative) {
+        (self.recordings).retain(|recording| !recording.is_abandoned(now, view));
+    }
+
+    /// Returns the recordings that take the calls of a mount.
+    fn of_calls(&mut self, mount: MountId) -> impl Iterator<Item = &mut Recording> {
+        let recordings = self.recordings.iter_mut();
+        recordings.filter(move |recording| recording.records_calls(mount))
     }
 }
 
 impl Recording {
-    fn new(reader: (SessionId, u64), mount: &Mount, view: &impl View) -> Self {
+    fn new(team: Team, reader: (SessionId, u64), mount: &Mount, view: &impl View) -> Self {
         // Only the limits matter. A recording must not contain the addresses of the servers.
         let server = BootstrapServer {
             id: ServerId(1),
@@ -205,10 +272,13 @@ impl Recording {
         };
         let root = Key::Node(PathKey::new(&mount.path));
         let mut recording = Self {
+            team,
             reader,
             mount: mount.id,
             path: mount.path.clone(),
             progress: Progress::UpTo(root.clone()),
+            has_document: view.access().is_some(),
+            callers: BTreeSet::new(),
             unread: BytesMut::from(&head()[..]),
             confirmed: 0,
             overflowed: false,
@@ -220,6 +290,7 @@ impl Recording {
             mount: mount.id,
         });
         recording.push_records(vec![encode_recorded(view, &root)]);
+        recording.push_callers(view, Vec::new());
         recording
     }
 
@@ -265,7 +336,7 @@ impl Recording {
 
     /// Records the next part of the initial state.
     fn read_state(&mut self, view: &Speculative) {
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let (mut records, mut sessions, mut bytes) = (Vec::new(), Vec::new(), 0);
         while let Progress::UpTo(passed) = &self.progress
             && records.len() < STEP_RECORDS_MAX
             && bytes < STEP_BYTES_MAX
@@ -277,9 +348,11 @@ impl Recording {
             let record = encode_recorded(view, &record_key(&next));
             bytes += record.0.len() + record.1.as_ref().map_or(0, Vec::len);
             records.push(record);
+            sessions.extend(session_of(view, &next));
             self.progress = Progress::UpTo(next);
         }
         self.push_records(records);
+        self.meet(view, sessions);
     }
 
     /// Records the changes of the last transaction.
@@ -287,16 +360,19 @@ impl Recording {
         if self.overflowed {
             return;
         }
+        self.update_callers(view);
         let keys = view.last_written().filter_map(|key| match key {
             // Each request changes its session. A recipe can only see whether the session is open,
             // and what it owns.
             Key::Session(id) if id.0 != view.zxid().0 && view.session(*id).is_some() => None,
             Key::EphemeralOf(id, _) => Some(Key::Session(*id)),
+            Key::Session(_) => Some(key.clone()),
             key => self.covers(key).then(|| key.clone()),
         });
-        let is_read = |key: &Key| match &self.progress {
-            Progress::UpTo(passed) => key <= passed,
-            Progress::Everything => true,
+        let is_read = |key: &Key| match (key, &self.progress) {
+            (Key::Session(id), _) if self.has_document => self.callers.contains(id),
+            (_, Progress::UpTo(passed)) => key <= passed,
+            (_, Progress::Everything) => true,
         };
         let keys: BTreeSet<Key> = keys.filter(is_read).collect();
         let (mut records, mut directories) = (Vec::new(), Vec::new());
@@ -315,6 +391,54 @@ impl Recording {
         if !directories.is_empty() {
             self.push(&Item::Directories { directories });
         }
+        self.meet(view, keys.iter().filter_map(|key| session_of(view, key)));
+        for key in view.last_written() {
+            if let Key::Session(id) = key
+                && view.session(*id).is_none()
+            {
+                self.callers.remove(id);
+            }
+        }
+    }
+
+    /// Records those of the sessions that are open and new to the recording.
+    fn meet(&mut self, view: &impl View, sessions: impl IntoIterator<Item = SessionId>) {
+        let open = sessions
+            .into_iter()
+            .filter(|id| view.session(*id).is_some());
+        let new: Vec<_> = open.filter(|id| self.callers.insert(*id)).collect();
+        if !new.is_empty() {
+            self.push_callers(view, new);
+        }
+    }
+
+    /// Records the callers again if the last transaction has changed their rights.
+    fn update_callers(&mut self, view: &Speculative) {
+        for key in view.last_written() {
+            match key {
+                Key::Access => {
+                    self.has_document = true;
+                    self.push_callers(view, self.callers.iter().copied().collect());
+                }
+                Key::Credential(id) if self.callers.contains(id) => {
+                    self.push_callers(view, vec![*id]);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn push_callers(&mut self, view: &impl View, mut sessions: Vec<SessionId>) {
+        sessions.retain(|id| view.session(*id).is_some());
+        if self.has_document {
+            let record = |id: &SessionId| encode_recorded(view, &Key::Session(*id));
+            self.push_records(sessions.iter().map(record).collect());
+        }
+        let caller = |id| (id, Caller::of(view, id, &self.path));
+        self.push(&Item::Callers {
+            has_document: self.has_document,
+            callers: sessions.into_iter().map(caller).collect(),
+        });
     }
 
     /// Returns whether a recipe can see the record with this key. Waits and followed sessions are
@@ -322,7 +446,7 @@ impl Recording {
     fn covers(&self, key: &Key) -> bool {
         match key {
             Key::Node(path) => path.is_within(&self.path),
-            Key::Session(_) => true,
+            Key::Session(_) => !self.has_document,
             Key::Timer(mount, _)
             | Key::Mount(mount)
             | Key::EventQueue(mount)
@@ -384,6 +508,16 @@ impl Recording {
             self.overflowed = true;
             self.unread = BytesMut::new();
         }
+    }
+}
+
+/// Returns the session that a covered record ties to the mount.
+fn session_of(view: &impl View, key: &Key) -> Option<SessionId> {
+    match key {
+        Key::Node(path) => view.node(path.as_str())?.stat.ephemeral_owner,
+        Key::WaitAt(_, ticket) => view.wait(*ticket).map(|wait| wait.session),
+        Key::FollowedBy(_, session) => Some(*session),
+        _ => None,
     }
 }
 

@@ -15,12 +15,12 @@ use folkmoot_proto::{LogTime, MountId, SessionId, Zxid};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Done;
-use crate::plugin::{CallCost, FaultKind, GuestCall, GuestOutcome, PluginFault, Rejection};
+use crate::plugin::{CallCost, Caller, FaultKind, GuestCall, GuestOutcome, PluginFault, Rejection};
 use crate::state::Directory;
 
 const MAGIC: &[u8] = b"folkmoot recording\n";
 /// The version of the format. A release that changes an item increments it. Format 2 adds
-/// the event about changed nodes.
+/// the event about changed nodes, and the identities of callers.
 const FORMAT: u32 = 2;
 
 /// The reason why a recording cannot be read.
@@ -62,6 +62,11 @@ pub(super) enum Item {
     },
     /// A call of the recipe, on the state of all records before it.
     Call { call: Box<RecordedCall> },
+    /// Sessions that the recipe can see from now on, or whose rights have changed.
+    Callers {
+        has_document: bool,
+        callers: Vec<(SessionId, Caller)>,
+    },
 }
 
 #[derive(Debug)]
@@ -144,6 +149,13 @@ folkmoot_proto::compact_enum!(Item {
     2 = Records { records },
     3 = Call { call },
     4 = Directories { directories },
+    5 = Callers { has_document, callers },
+});
+
+folkmoot_proto::compact_struct!(Caller {
+    identity,
+    roles,
+    may_call,
 });
 
 folkmoot_proto::compact_struct!(Directory {

@@ -4,6 +4,7 @@
 //! does not make all later calls differ.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::{Digest, LogTime, Term, WallTime, Zxid};
@@ -11,7 +12,7 @@ use serde_json::json;
 
 use super::Done;
 use super::recording::{BadRecording, Item, Items, RecordedCall};
-use crate::plugin::{Call, GuestCall, PluginRuntime};
+use crate::plugin::{Call, GuestCall, PluginRuntime, RecordedCallers};
 use crate::state::{Key, Mount, PathKey, Speculative, Stamp, State, Value, View, decode_recorded};
 use crate::transaction::TransactionBuilder;
 
@@ -48,6 +49,7 @@ fn compare(
     let mut state = Box::new(Speculative::new(state));
     state.move_to(Zxid::ZERO, LogTime::ZERO);
     let (mut compared, mut fuel, mut differences) = (0_u64, [0, 0], Vec::new());
+    let mut known = Arc::new(RecordedCallers::default());
     loop {
         let damaged = items.damaged();
         match items.next()? {
@@ -68,6 +70,14 @@ fn compare(
                     state.restore(key, Some(Value::Node(Box::new(node))));
                 }
             }
+            Some(Item::Callers {
+                has_document,
+                callers,
+            }) => {
+                let known = Arc::make_mut(&mut known);
+                known.has_document = has_document;
+                known.by_session.extend(callers);
+            }
             Some(Item::Call { call }) => {
                 state.move_to(Zxid(call.zxid.0.saturating_sub(1)), call.log_time);
                 let active = state.mount(mount).ok_or(damaged)?;
@@ -76,7 +86,7 @@ fn compare(
                     ..active.clone()
                 };
                 let done;
-                (state, done) = repeat(state, &mount, &call, plugins);
+                (state, done) = repeat(state, &mount, &known, &call, plugins);
                 compared += 1;
                 fuel = [fuel[0] + call.done.cost.fuel, fuel[1] + done.cost.fuel];
                 differences.extend(call.done.difference(&done, &call.call));
@@ -98,6 +108,7 @@ fn compare(
 fn repeat(
     state: Box<Speculative>,
     mount: &Mount,
+    callers: &Arc<RecordedCallers>,
     recorded: &RecordedCall,
     plugins: &mut dyn PluginRuntime,
 ) -> (Box<Speculative>, Done) {
@@ -121,6 +132,7 @@ fn repeat(
         mount,
         session: recorded.session,
         function: recorded.call.clone(),
+        recorded: Some(Arc::clone(callers)),
     };
     let (mut draft, done) = Done::by_trial(draft, call, plugins);
     draft.roll_back(mark);

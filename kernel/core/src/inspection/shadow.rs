@@ -5,13 +5,16 @@
 //! call at the same place in the order of transactions. A recipe can only see its transaction, so a
 //! candidate that does the same as the recipe has the same result and the same effects.
 
+use folkmoot_proto::access::{ClusterPart, Target};
 use folkmoot_proto::codec::Compact;
+use folkmoot_proto::detector::group_of_node;
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{Digest, MountId, RequestId, SessionId, Tick, Ticket, Zxid};
 use serde_json::{Value, json};
 
 use super::Done;
 use super::policy_shadow::{Compared, PolicyShadow};
+use super::team::Team;
 use crate::detection::Detection;
 use crate::partitions::Maps;
 use crate::plugin::{Call, CallCost, Discard, GuestCall, PluginRuntime, RECIPE};
@@ -27,20 +30,21 @@ use crate::turn::Turn;
 const MILLIS_MAX: u32 = 600_000;
 /// Time after the end in which the leader must report, in milliseconds.
 const REPORT_MS: u64 = 2_000;
-/// Share of time that the candidate can use, in percent. Calls beyond it are not compared.
+/// Share of time that all candidates can use together, in percent. Calls beyond it are not compared.
 const SHARE_PERCENT: u64 = 10;
 /// Maximum size of the reported differences. Further ones are only counted.
 const DIFFERENCES_BYTES_MAX: usize = 256 * 1024;
 
-/// The comparison in progress, if there is one. It is only in the leader's memory, and ends with its
-/// term.
+/// The comparisons in progress, at most one of each team. They are only in the leader's memory, and
+/// end with its term.
 #[derive(Debug, Default)]
-pub(crate) struct Shadow(Option<Comparison>);
+pub(crate) struct Shadow(Vec<Comparison>);
 
 #[derive(Debug)]
 struct Comparison {
     /// The request that waits for the report.
     ticket: Ticket,
+    team: Team,
     subject: Subject,
     candidate: Digest,
     began: Tick,
@@ -74,20 +78,22 @@ impl Shadow {
         name: &str,
         (candidate, millis): (Digest, u32),
     ) -> Result<Outcome, Refusal> {
+        let team = Team::of(draft.view(), session, target_of(name));
         let subject = subject_of(draft.view(), name, candidate)?;
         check_count(
             "milliseconds of a shadow",
             millis as usize,
             MILLIS_MAX as usize,
         )?;
-        let shadows = 1 + usize::from(self.0.is_some());
-        check_count("shadows of the cluster", shadows, 1)?;
+        let shadows = 1 + self.0.iter().filter(|other| other.team == team).count();
+        check_count(&format!("shadows of {}", team.name()), shadows, 1)?;
         let deadline = draft.clock().plus_millis(u64::from(millis) + REPORT_MS);
         let memo = Memo::Shadow.to_compact();
         draft.begin_wait(session, request, KERNEL_MOUNT, Some(deadline), memo)?;
         let ticket = Ticket(draft.stamp().zxid.0);
-        self.0 = Some(Comparison {
+        self.0.push(Comparison {
             ticket,
+            team,
             subject,
             candidate,
             began: now,
@@ -102,107 +108,104 @@ impl Shadow {
         Ok(Outcome::Waiting(ticket))
     }
 
-    /// Returns the wait for the report.
-    pub(crate) fn ticket(&self) -> Option<Ticket> {
-        self.0.as_ref().map(|comparison| comparison.ticket)
+    /// Returns the waits for the reports.
+    pub(crate) fn tickets(&self) -> impl Iterator<Item = Ticket> {
+        self.0.iter().map(|comparison| comparison.ticket)
     }
 
-    /// Returns when the report is due.
+    /// Returns when the next report is due.
     pub(crate) fn timeout(&self) -> Option<Tick> {
-        self.0.as_ref().map(|comparison| comparison.ends)
+        self.0.iter().map(|comparison| comparison.ends).min()
     }
 
-    /// Drops a comparison whose request was executed after `base`, with the overlay.
+    /// Drops the comparisons whose requests were executed after `base`, with the overlay.
     pub(crate) fn overlay_dropped(&mut self, base: Zxid) {
-        self.0.take_if(|comparison| comparison.ticket.0 > base.0);
+        self.0.retain(|comparison| comparison.ticket.0 <= base.0);
     }
 
-    /// Makes a call with the candidate, if the mount has one that has time left, and undoes its
-    /// effects.
-    pub(crate) fn call_candidate(
+    /// Makes a call with each candidate of the mount that has time left, and undoes its effects.
+    pub(crate) fn call_candidates(
         &mut self,
         now: Tick,
-        draft: TransactionBuilder,
+        mut draft: TransactionBuilder,
         call: &Call<'_>,
         plugins: &mut dyn PluginRuntime,
-    ) -> (TransactionBuilder, Option<Done>) {
-        let comparison = match &mut self.0 {
-            Some(comparison) if comparison.is_beside(call.mount.id) => comparison,
-            _ => return (draft, None),
-        };
-        comparison.calls += 1;
-        if !comparison.has_time(now) || !plugins.is_ready(comparison.candidate) {
-            return (draft, None);
+    ) -> (TransactionBuilder, Vec<(Ticket, Done)>) {
+        let (sharers, mut candidates) = (self.0.len() as u64, Vec::new());
+        let comparisons = self.0.iter_mut();
+        for comparison in comparisons.filter(|comparison| comparison.is_beside(call.mount.id)) {
+            comparison.calls += 1;
+            if !comparison.has_time(now, sharers) || !plugins.is_ready(comparison.candidate) {
+                continue;
+            }
+            let mount = &Mount {
+                digest: comparison.candidate,
+                // The candidate has an instance of its own, even if it is the same component.
+                version: Zxid(comparison.ticket.0),
+                ..call.mount.clone()
+            };
+            let call = Call {
+                mount,
+                ..call.clone()
+            };
+            let done;
+            (draft, done) = Done::by_trial(draft, call, plugins);
+            candidates.push((comparison.ticket, done));
         }
-        let mount = &Mount {
-            digest: comparison.candidate,
-            // The candidate has an instance of its own, even if it is the same component.
-            version: Zxid(comparison.ticket.0),
-            ..call.mount.clone()
-        };
-        let call = Call {
-            mount,
-            ..call.clone()
-        };
-        let (draft, done) = Done::by_trial(draft, call, plugins);
-        (draft, Some(done))
+        (draft, candidates)
     }
 
-    /// Compares what the candidate did with what the recipe did.
-    pub(crate) fn compare(&mut self, call: &GuestCall, active: &Done, candidate: &Done) {
-        if let Some(comparison) = &mut self.0 {
-            let difference = active.difference(candidate, call);
-            comparison.add(Compared {
-                costs: [active.cost, candidate.cost],
-                is_different: difference.is_some(),
-                difference,
-            });
+    /// Compares what the candidates did with what the recipe did.
+    pub(crate) fn compare(
+        &mut self,
+        call: &GuestCall,
+        active: &Done,
+        candidates: &[(Ticket, Done)],
+    ) {
+        for (ticket, candidate) in candidates {
+            if let Some(comparison) = self.0.iter_mut().find(|one| one.ticket == *ticket) {
+                let difference = active.difference(candidate, call);
+                comparison.add(Compared {
+                    costs: [active.cost, candidate.cost],
+                    is_different: difference.is_some(),
+                    difference,
+                });
+            }
         }
     }
 
-    /// Handles the answer of one of the compared policies.
-    pub(crate) fn answered(&mut self, id: PolicyCallId, answer: PolicyAnswer, nanos: u64) {
-        if let Some(comparison) = &mut self.0
+    /// Handles the answer of one of the policies that are compared under this ticket.
+    pub(crate) fn answered(
+        &mut self,
+        (ticket, id): (Ticket, PolicyCallId),
+        answer: PolicyAnswer,
+        nanos: u64,
+    ) {
+        if let Some(comparison) = self.0.iter_mut().find(|one| one.ticket == ticket)
             && let Subject::Policy(policies) = &mut comparison.subject
         {
             policies.answered(id, answer, nanos);
         }
     }
 
-    /// Advances a comparison of policies. Reports any comparison when its time is over, or drops it
-    /// when nobody waits for it any more.
+    /// Advances the comparisons of policies. Reports any comparison when its time is over, or drops
+    /// it when nobody waits for it any more.
     pub(crate) fn run(
         &mut self,
         turn: &mut impl Turn,
         (maps, detection): (&mut Maps, &mut Detection),
         plugins: &mut dyn PluginRuntime,
     ) {
-        let Some(comparison) = &mut self.0 else {
-            return;
-        };
-        let candidate = (comparison.ticket, comparison.candidate);
-        if let Subject::Policy(policies) = &mut comparison.subject
-            && turn.may_execute()
-            && let Some(compared) = policies.run(turn, (maps, detection), candidate)
-        {
-            comparison.calls += 1;
-            comparison.add(compared);
-        }
-        let wait = turn.view().wait(comparison.ticket).cloned();
-        let is_due = comparison.ends <= turn.tick() && turn.may_execute();
-        if wait.is_some() && !is_due {
-            return;
-        }
-        match comparison.subject {
-            // Frees the instance of the candidate.
-            Subject::Mount(mount) => plugins.discard(Discard::Mount(mount)),
-            Subject::Policy(_) => drop(detection.take_question()),
-        }
-        let report = comparison.report(turn.tick()).to_string().into_bytes();
-        self.0 = None;
-        if let Some(wait) = wait {
-            turn.transact(|draft| draft.complete(&wait, Ok(Outcome::Invoked(report))));
-        }
+        (self.0).retain_mut(|comparison| comparison.run(turn, (maps, detection), plugins));
+    }
+}
+
+/// Returns the thing whose plugin is compared.
+fn target_of(name: &str) -> Target<'_> {
+    match group_of_node(name) {
+        "" => Target::Cluster(ClusterPart::Detector),
+        path if path.starts_with('/') => Target::Path(path),
+        group => Target::Group(group),
     }
 }
 
@@ -237,14 +240,46 @@ fn subject_of(view: &impl View, name: &str, candidate: Digest) -> Result<Subject
 }
 
 impl Comparison {
+    /// Returns whether it continues.
+    fn run(
+        &mut self,
+        turn: &mut impl Turn,
+        (maps, detection): (&mut Maps, &mut Detection),
+        plugins: &mut dyn PluginRuntime,
+    ) -> bool {
+        let candidate = (self.ticket, self.candidate);
+        if let Subject::Policy(policies) = &mut self.subject
+            && turn.may_execute()
+            && let Some(compared) = policies.run(turn, (maps, detection), candidate)
+        {
+            self.calls += 1;
+            self.add(compared);
+        }
+        let wait = turn.view().wait(self.ticket).cloned();
+        let is_due = self.ends <= turn.tick() && turn.may_execute();
+        if wait.is_some() && !is_due {
+            return true;
+        }
+        match self.subject {
+            // Frees the instance of the candidate.
+            Subject::Mount(mount) => plugins.discard(Discard::Mount(mount)),
+            Subject::Policy(_) => drop(detection.take_question(Zxid(self.ticket.0))),
+        }
+        if let Some(wait) = wait {
+            let report = self.report(turn.tick()).to_string().into_bytes();
+            turn.transact(|draft| draft.complete(&wait, Ok(Outcome::Invoked(report))));
+        }
+        false
+    }
+
     fn is_beside(&self, mount: MountId) -> bool {
         matches!(self.subject, Subject::Mount(subject) if subject == mount)
     }
 
-    fn has_time(&self, now: Tick) -> bool {
+    fn has_time(&self, now: Tick, sharers: u64) -> bool {
         let [_, spent] = self.costs;
         let micros = now.0.saturating_sub(self.began.0);
-        spent.nanos <= micros.saturating_mul(10 * SHARE_PERCENT)
+        spent.nanos <= micros.saturating_mul(10 * SHARE_PERCENT) / sharers
     }
 
     fn add(&mut self, compared: Compared) {

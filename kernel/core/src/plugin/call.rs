@@ -1,7 +1,11 @@
 //! A call of a recipe within a transaction.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use folkmoot_proto::{NodePath, SessionId, Term};
 
+use super::sessions::{RecordedCallers, Sessions};
 use super::view::Scope;
 use super::{
     CallContext, CallCost, CallResult, FaultKind, GuestCall, InstanceKey, PluginFault,
@@ -18,6 +22,8 @@ pub(crate) struct Call<'a> {
     /// The calling session; `None` for events.
     pub(crate) session: Option<SessionId>,
     pub(crate) function: GuestCall,
+    /// Set in a replay.
+    pub(crate) recorded: Option<Arc<RecordedCallers>>,
 }
 
 /// The end of a call. Its effects are in the transaction.
@@ -28,6 +34,8 @@ pub(crate) struct Called {
     pub(crate) wrote: bool,
     /// The lines that the recipe has logged.
     pub(crate) lines: Vec<String>,
+    /// The open sessions that the recipe has asked about.
+    pub(crate) seen: BTreeSet<SessionId>,
 }
 
 impl Call<'_> {
@@ -56,11 +64,12 @@ impl Call<'_> {
         };
         // Another call of this transaction can have completed waits, when a mount is changed.
         let ended_before = draft.written().1.len();
-        let view = TxnView::new(draft, scope);
+        let sessions = Sessions::new(draft.view(), &self, scope.root.clone());
+        let view = TxnView::new(draft, scope, sessions);
         let (view, result) = plugins.call(key, &mount.config, self.function, view);
         let wrote = view.wrote();
         let ended_waits = view.written().1.len() > ended_before;
-        let (draft, lines) = view.into_parts();
+        let (draft, lines, seen) = view.into_parts();
         let fault = |kind, message| Err(PluginFault { kind, message });
         let result = match result {
             _ if draft.has_overflowed() => fault(
@@ -75,6 +84,7 @@ impl Call<'_> {
             cost: plugins.last_call(),
             wrote,
             lines,
+            seen,
         };
         (draft, called)
     }

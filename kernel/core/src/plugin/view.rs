@@ -1,5 +1,7 @@
 //! The access of a recipe to its transaction.
 
+use std::collections::BTreeSet;
+
 use folkmoot_proto::batch::Completion;
 use folkmoot_proto::client::Stat;
 use folkmoot_proto::effect::Effect;
@@ -8,6 +10,7 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{LogTime, MountId, NodePath, SessionId, Ticket, Zxid};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::sessions::Sessions;
 use super::{CallContext, Rejection};
 use crate::mutation::{self, Mutation};
 use crate::state::View;
@@ -32,6 +35,7 @@ pub struct TxnView(Box<TxnViewInner>);
 struct TxnViewInner {
     draft: TransactionBuilder,
     scope: Scope,
+    sessions: Sessions,
     randoms: u64,
     log: Vec<String>,
     wrote: bool,
@@ -49,19 +53,20 @@ pub(super) struct Scope {
 }
 
 impl TxnView {
-    pub(super) fn new(draft: TransactionBuilder, scope: Scope) -> Self {
+    pub(super) fn new(draft: TransactionBuilder, scope: Scope, sessions: Sessions) -> Self {
         Self(Box::new(TxnViewInner {
             draft,
             scope,
+            sessions,
             randoms: 0,
             log: Vec::new(),
             wrote: false,
         }))
     }
 
-    /// Returns the transaction and the logged lines after the call.
-    pub(super) fn into_parts(self) -> (TransactionBuilder, Vec<String>) {
-        (self.0.draft, self.0.log)
+    /// Returns the transaction, the logged lines and the seen sessions after the call.
+    pub(super) fn into_parts(self) -> (TransactionBuilder, Vec<String>, BTreeSet<SessionId>) {
+        (self.0.draft, self.0.log, self.0.sessions.into_seen())
     }
 
     #[must_use]
@@ -117,8 +122,8 @@ impl TxnView {
     }
 
     /// Creates a node, optionally a sequential one. Returns its `czxid` and its name, including the
-    /// sequence number. A node with an `owner` is deleted with that session, which must be open, and
-    /// can be another one than the caller's. A grant is a node created in this way (rule R13).
+    /// sequence number. A node with an `owner` is deleted with that session, which must be open and
+    /// use the mount (rule R56). A grant is a node created in this way (rule R13).
     ///
     /// # Errors
     ///
@@ -133,6 +138,11 @@ impl TxnView {
         let absolute = self.absolute_prefix(path, sequential)?;
         self.begin_write()?;
         let draft = &mut self.0.draft;
+        // No session has the id 0, so every refusal is the same as for a session that has ended.
+        let owner = owner.map(|owner| match self.0.sessions.may_own(draft.view(), owner) {
+            true => owner,
+            false => SessionId::ZERO,
+        });
         let created = tree::create(draft, &absolute, data, owner, sequential)?;
         let name = created.path.rsplit('/').next().unwrap_or_default();
         Ok((draft.stamp().zxid, name.to_owned()))
@@ -165,7 +175,10 @@ impl TxnView {
         }
         let path = self.absolute(path)?;
         self.begin_write()?;
-        Ok(tree::delete(&mut self.0.draft, path.as_str(), expected)?)
+        let draft = &mut self.0.draft;
+        let owner = || draft.view().node(path.as_str())?.stat.ephemeral_owner;
+        self.0.sessions.dismiss(owner);
+        Ok(tree::delete(draft, path.as_str(), expected)?)
     }
 
     /// Returns the names of a node's children in ascending order: those after `after`, at most
@@ -187,17 +200,30 @@ impl TxnView {
         Ok(view.children(path.as_str(), after, limit))
     }
 
-    /// Returns whether a session is open at this point of the transaction.
+    /// Returns whether a session is open at this point of the transaction, and uses the mount or
+    /// may call it.
     #[must_use]
     pub fn session_is_open(&self, session: SessionId) -> bool {
-        self.0.draft.view().session(session).is_some()
+        self.0.sessions.is_open(self.0.draft.view(), session)
     }
 
-    /// Requests an event for the end of a session. Returns false if the session is not open or
-    /// writes are refused.
+    /// Returns the identity of an open session that uses the mount.
+    #[must_use]
+    pub fn identity(&self, session: SessionId) -> Option<String> {
+        self.0.sessions.identity(self.0.draft.view(), session)
+    }
+
+    /// Returns whether an open session that uses the mount has a role of the access document.
+    #[must_use]
+    pub fn has_role(&self, session: SessionId, role: &str) -> bool {
+        (self.0.sessions).has_role(self.0.draft.view(), session, role)
+    }
+
+    /// Requests an event for the end of a session. Returns false if the session is not open or does
+    /// not use the mount, or writes are refused.
     pub fn follow(&mut self, session: SessionId) -> bool {
         let mount = self.0.scope.mount;
-        if !self.session_is_open(session) || self.begin_write().is_err() {
+        if !self.0.sessions.is_known(self.0.draft.view(), session) || self.begin_write().is_err() {
             return false;
         }
         if self.0.draft.view().is_following(mount, session) {
@@ -225,6 +251,7 @@ impl TxnView {
         if wait.mount != self.0.scope.mount || self.begin_write().is_err() {
             return false;
         }
+        self.0.sessions.dismiss(|| Some(wait.session));
         let reply = result.map(Outcome::Invoked).map_err(refusal_of);
         self.0.draft.complete(&wait, reply).is_ok()
     }

@@ -16,6 +16,12 @@ pub struct NodeLayout {
 }
 
 impl Component {
+    /// Returns the names under which it is installed, the oldest first.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        let names = core::iter::once(&self.name).chain(&self.aliases);
+        names.map(String::as_str)
+    }
+
     /// Returns the layout of the recipe's nodes.
     #[must_use]
     pub fn layout(&self) -> NodeLayout {

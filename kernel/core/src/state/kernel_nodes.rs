@@ -39,6 +39,8 @@ struct PluginNode<'a> {
     name: &'a str,
     size: u32,
     description: &'a str,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    aliases: &'a [String],
 }
 
 /// Returns whether only the kernel writes this path.
@@ -99,11 +101,12 @@ pub fn mount_bytes(mount: &Mount) -> usize {
 
 /// Returns the size of an installed component's node.
 #[must_use]
-pub fn component_bytes(name: &str, size: u32, description: &str) -> usize {
+pub fn component_bytes(name: &str, aliases: &[String], size: u32, description: &str) -> usize {
     json(&PluginNode {
         name,
         size,
         description,
+        aliases,
     })
     .len()
 }
@@ -147,6 +150,7 @@ pub(super) fn put_component<S: Store>(
         name: &component.name,
         size: component.size,
         description: &component.description,
+        aliases: &component.aliases,
     };
     let path = format!("{PLUGINS}/{digest}");
     put(store, stamp, &path, json(&node), changes);

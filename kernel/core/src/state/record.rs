@@ -241,9 +241,29 @@ folkmoot_proto::compact_struct!(Upload {
     sealed,
 });
 folkmoot_proto::compact_struct!(SealedUpload { name, ticket });
-folkmoot_proto::compact_struct!(Component {
-    name,
-    size,
-    description,
-    installed,
-});
+/// The aliases end the record. Without any, it has the bytes and the hash of feature level 1.
+impl Compact for Component {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.name.encode(out);
+        self.size.encode(out);
+        self.description.encode(out);
+        self.installed.encode(out);
+        for alias in &self.aliases {
+            alias.encode(out);
+        }
+    }
+
+    fn decode(input: &mut Input<'_>) -> Result<Self, DecodeError> {
+        let mut component = Self {
+            name: Compact::decode(input)?,
+            size: Compact::decode(input)?,
+            description: Compact::decode(input)?,
+            installed: Compact::decode(input)?,
+            aliases: Vec::new(),
+        };
+        while !input.is_empty() {
+            component.aliases.push(Compact::decode(input)?);
+        }
+        Ok(component)
+    }
+}

@@ -63,7 +63,9 @@ fn value_bytes(value: &Value) -> u64 {
         Value::Timer(timer) => bytes(timer.payload.len()),
         Value::Mount(mount) => bytes(mount.path.len() + mount.config.len()),
         Value::Event(event) => event_bytes(event),
-        Value::Component(component) => bytes(component.name.len() + component.description.len()),
+        Value::Component(component) => {
+            bytes(component.names().map(str::len).sum::<usize>() + component.description.len())
+        }
         Value::Chunk(chunk) => bytes(chunk.len()),
         Value::Map(map) => {
             let policy = map.config.policy.iter();

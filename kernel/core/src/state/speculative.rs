@@ -255,6 +255,15 @@ impl Speculative {
     /// state must not have the record.
     pub(crate) fn restore(&mut self, key: Key, value: Option<Value>) {
         if let Key::Node(path) = &key {
+            let former = self.node(path.as_str());
+            if let Some(owner) = former.and_then(|node| node.stat.ephemeral_owner) {
+                self.put(Key::EphemeralOf(owner, path.clone()), None);
+            }
+            if let Some(Value::Node(node)) = &value
+                && let Some(owner) = node.fixed.owner
+            {
+                self.put(Key::EphemeralOf(owner, path.clone()), Some(Value::Present));
+            }
             let before = self.node(path.as_str()).map(|node| node.data);
             let after = match &value {
                 Some(Value::Node(node)) => Some(&*node.data),

@@ -297,7 +297,7 @@ pub struct SealedUpload {
 /// An installed component. Its bytes are stored as chunks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Component {
-    /// A display name.
+    /// The oldest of its names.
     pub name: String,
     /// The size in bytes.
     pub size: u32,
@@ -305,6 +305,8 @@ pub struct Component {
     pub description: String,
     /// The transaction that installed it.
     pub installed: Zxid,
+    /// The further names under which it was installed. Only with an access document (rule R56).
+    pub aliases: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

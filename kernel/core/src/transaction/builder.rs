@@ -405,6 +405,7 @@ fn effect_bytes(effect: &Effect) -> usize {
         Effect::PutMount { path, config, .. } => path.len() + config.len(),
         Effect::PutChunk { data, .. } => data.len(),
         Effect::PutComponent { description, .. } => description.len(),
+        Effect::NameComponent { .. } | Effect::MoveUpload { .. } => compact_bytes(effect),
         Effect::CreateMap { record, layout } => compact_bytes(record) + compact_bytes(layout),
         Effect::PutMap { record, names, .. } => compact_bytes(record) + compact_bytes(names),
         Effect::PutLedger { ledger, .. } => compact_bytes(ledger),

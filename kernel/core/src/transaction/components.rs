@@ -1,23 +1,29 @@
 //! Upload, examination, installation and removal of components (rule R31).
 
+use folkmoot_proto::codec::Compact;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::limits::{
-    CHUNK_BYTES_MAX, COMPONENTS_MAX, SESSION_UPLOADS_MAX, SHORT_NAME_BYTES_MAX,
-    UPLOAD_CHUNK_BYTES_MIN, UPLOADS_MAX,
+    CHUNK_BYTES_MAX, COMPONENTS_MAX, SESSION_UPLOADS_MAX, UPLOAD_CHUNK_BYTES_MIN, UPLOADS_MAX,
 };
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{Digest, RequestId, SessionId, Ticket};
 
+use super::policies::{Memo, memo_of};
 use super::tree::{check_count, check_limit};
-use super::{KERNEL_MOUNT, TransactionBuilder, detectors};
+use super::{KERNEL_MOUNT, TransactionBuilder, component_names, detectors};
 use crate::access::party_of;
 use crate::mutation::{self, Mutation};
+use crate::plugin::NEEDS_FEATURE_LEVEL;
 use crate::policy::PolicyWorld;
-use crate::state::{View, kernel_nodes};
+use crate::state::{Upload, View};
 
 /// Time limit for the examination of a component, in milliseconds: ten times what the largest one
 /// needs to compile.
 const INSTALL_DEADLINE_MS: u64 = 300_000;
+
+/// The reason why a component is refused that a server of an earlier release could not run.
+const NEEDS_UPGRADE: &str = "its imports need all servers to have run this release together: \
+                             upgrade or start those that `folkmoot cluster status` names";
 
 /// Stores the next chunk of an upload, given the component's size and the chunk's offset.
 pub(crate) fn take_chunk(
@@ -31,6 +37,7 @@ pub(crate) fn take_chunk(
     if draft.view().component(digest).is_some() {
         return Ok(Outcome::ChunkStored);
     }
+    let digest = key_of(draft.view(), session, digest);
     let upload = draft.view().upload(digest);
     if let Some(upload) = upload
         && upload.session != session
@@ -74,6 +81,34 @@ pub(crate) fn take_chunk(
         data,
     })?;
     Ok(Outcome::ChunkStored)
+}
+
+/// Returns the key of a session's upload. That is the digest, unless another session has claimed it
+/// first: a digest is verified only at the end, so that team could block it for ever (rule R56).
+fn key_of(view: &impl View, session: SessionId, digest: Digest) -> Digest {
+    let Some(spare) = spare_key(view, session, digest) else {
+        return digest;
+    };
+    let is_claimed = view.upload(digest).is_some_and(|up| up.session != session);
+    match is_claimed || view.upload(spare).is_some() {
+        true => spare,
+        false => digest,
+    }
+}
+
+/// Returns a key that other clients cannot guess, if the cluster has an access document.
+fn spare_key(view: &impl View, session: SessionId, digest: Digest) -> Option<Digest> {
+    view.access()?;
+    let key = Digest::of(&[view.session(session)?.secret.0, digest.0].concat());
+    view.component(key).is_none().then_some(key)
+}
+
+/// Returns the digest that the session has claimed for a sealed upload.
+pub(crate) fn claimed_digest(view: &impl View, key: Digest, ticket: Ticket) -> Digest {
+    match memo_of(view, ticket) {
+        Some(Memo::Install { digest }) => digest,
+        _ => key,
+    }
 }
 
 /// Checks that there is room for a whole component, when its upload begins.
@@ -120,16 +155,17 @@ pub(crate) fn begin_install(
     digest: Digest,
     name: String,
 ) -> Result<Outcome, Refusal> {
-    check_count(
-        "bytes of a component's name",
-        name.len(),
-        SHORT_NAME_BYTES_MAX,
-    )?;
+    component_names::check(draft.view(), &name)?;
+    let key = key_of(draft.view(), session, digest);
+    let upload = draft.view().upload(key).filter(|up| up.session == session);
     if draft.view().component(digest).is_some() {
+        if upload.is_some_and(|upload| upload.sealed.is_none()) {
+            draft.effect(Effect::DropUpload { digest: key })?;
+        }
+        component_names::add(draft, session, digest, name)?;
         return Ok(Outcome::Installed);
     }
-    let upload = draft.view().upload(digest);
-    let Some(upload) = upload.filter(|upload| upload.session == session) else {
+    let Some(upload) = upload else {
         return Err(Refusal::UnknownComponent {
             digest: digest.to_string(),
         });
@@ -141,22 +177,34 @@ pub(crate) fn begin_install(
         return Err(refused("its upload is incomplete"));
     }
     let deadline = draft.stamp().log_time.plus_millis(INSTALL_DEADLINE_MS);
-    draft.begin_wait(session, request, KERNEL_MOUNT, Some(deadline), Vec::new())?;
+    let memo = draft.view().access().map(|_| Memo::Install { digest });
+    let memo = memo.map_or_else(Vec::new, |memo| memo.to_compact());
+    draft.begin_wait(session, request, KERNEL_MOUNT, Some(deadline), memo)?;
     let ticket = Ticket(draft.stamp().zxid.0);
     draft.effect(Effect::SealUpload {
-        digest,
+        digest: key,
         name,
         ticket,
     })?;
     Ok(Outcome::Waiting(ticket))
 }
 
-/// Removes a component that no mount, partition map or failure detector uses (rule R31).
-pub(crate) fn remove(draft: &mut TransactionBuilder, digest: Digest) -> Result<Outcome, Refusal> {
-    if draft.view().component(digest).is_none() {
+/// Removes the names of a component that a session manages. The last name takes the component with
+/// it, which no mount, partition map or failure detector may use then (rule R31).
+pub(crate) fn remove(
+    draft: &mut TransactionBuilder,
+    session: SessionId,
+    digest: Digest,
+) -> Result<Outcome, Refusal> {
+    let Some(component) = draft.view().component(digest) else {
         return Err(Refusal::UnknownComponent {
             digest: digest.to_string(),
         });
+    };
+    let names = component_names::foreign(draft.view(), session, component);
+    if !names.is_empty() {
+        draft.effect(Effect::NameComponent { digest, names })?;
+        return Ok(Outcome::ComponentRemoved);
     }
     if let Some(by) = user_of(draft.view(), digest) {
         return Err(Refusal::ComponentInUse { by });
@@ -216,26 +264,38 @@ fn refused(reason: &str) -> Refusal {
     }
 }
 
-/// Installs an examined component, or refuses it, and completes the request that waits for it.
+/// Installs an examined upload, or refuses it, and completes the request that waits for it. The
+/// ticket identifies the upload: a later one with the same digest can have other bytes.
 pub(crate) fn finish_install(
     draft: &mut TransactionBuilder,
-    digest: Digest,
+    (digest, ticket): (Digest, Ticket),
     result: Result<String, String>,
 ) -> Result<(), Refusal> {
-    let upload = draft.view().upload(digest);
-    let Some(sealed) = upload.and_then(|upload| upload.sealed.clone()) else {
+    let mut uploads = draft.view().uploads().into_iter();
+    let examined = uploads.find_map(|(key, upload)| {
+        let sealed = upload.sealed.as_ref().filter(|it| it.ticket == ticket)?;
+        Some((key, upload.clone(), sealed.name.clone()))
+    });
+    let Some((key, Upload { session, size, .. }, name)) = examined else {
         return Ok(());
     };
     let result = match result {
         Err(_) if mutation::is_on(Mutation::InstallRefused) => Ok(String::new()),
+        Ok(description) if needed_level(&description) > draft.view().feature_level().into() => {
+            Err(NEEDS_UPGRADE.to_owned())
+        }
         result => result,
     };
     let reply = match result {
+        Ok(_) if draft.view().component(digest).is_some() => {
+            draft.effect(Effect::DropUpload { digest: key })?;
+            component_names::add(draft, session, digest, name).map(|()| Outcome::Installed)
+        }
         Ok(description) => {
-            let (name, size) = (&sealed.name, upload.map_or(0, |upload| upload.size));
-            let bytes = kernel_nodes::component_bytes(name, size, &description);
-            let value_max = u64::from(draft.view().limits().value_bytes_max);
-            check_limit("bytes of a component's node", bytes as u64, value_max)?;
+            component_names::check_node(draft.view(), (&name, &[]), size, &description)?;
+            if key != digest {
+                take_over(draft, key, digest)?;
+            }
             draft.effect(Effect::PutComponent {
                 digest,
                 description,
@@ -243,12 +303,34 @@ pub(crate) fn finish_install(
             Ok(Outcome::Installed)
         }
         Err(reason) => {
-            draft.effect(Effect::DropUpload { digest })?;
+            draft.effect(Effect::DropUpload { digest: key })?;
             Err(Refusal::ComponentRefused { reason })
         }
     };
-    match draft.view().wait(sealed.ticket).cloned() {
+    match draft.view().wait(ticket).cloned() {
         Some(wait) => draft.complete(&wait, reply),
         None => Ok(()),
     }
+}
+
+fn needed_level(description: &str) -> u64 {
+    let fields: serde_json::Value = serde_json::from_str(description).unwrap_or_default();
+    let level = fields.get(NEEDS_FEATURE_LEVEL);
+    level.and_then(serde_json::Value::as_u64).unwrap_or(0)
+}
+
+/// Moves a verified upload to its digest. The upload that was there continues under its spare key.
+fn take_over(draft: &mut TransactionBuilder, from: Digest, to: Digest) -> Result<(), Refusal> {
+    let view = draft.view();
+    if let Some(other) = view.upload(to) {
+        let spare = spare_key(view, other.session, to);
+        draft.effect(match spare.filter(|spare| view.upload(*spare).is_none()) {
+            Some(spare) => Effect::MoveUpload {
+                from: to,
+                to: spare,
+            },
+            None => Effect::DropUpload { digest: to },
+        })?;
+    }
+    draft.effect(Effect::MoveUpload { from, to })
 }

@@ -13,6 +13,7 @@ pub(crate) mod access;
 pub(crate) mod below_mounts;
 mod bounds;
 mod builder;
+mod component_names;
 pub(crate) mod components;
 pub(crate) mod detectors;
 pub(crate) mod groups;

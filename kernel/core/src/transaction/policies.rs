@@ -1,11 +1,12 @@
 //! Requests that wait for a policy: for a preview of its plan, or for a check of its configuration.
-//! The memo of their waits also marks the request for a comparison (`plugin shadow`).
+//! The memo of their waits also marks the request for a comparison (`plugin shadow`), and for an
+//! installation.
 
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::limits::POLICY_CONFIG_BYTES_MAX;
 use folkmoot_proto::partition::PolicyConfig;
 use folkmoot_proto::reply::{Outcome, Refusal};
-use folkmoot_proto::{RequestId, SessionId, Ticket};
+use folkmoot_proto::{Digest, RequestId, SessionId, Ticket};
 
 use super::components::world_of_policy;
 use super::tree::check_count;
@@ -27,12 +28,15 @@ pub(crate) enum Memo {
     Try { choice: PolicyConfig },
     /// The report of a comparison, which only the leader that began it can make.
     Shadow,
+    /// The examination of an upload, which may be stored under another key than its digest.
+    Install { digest: Digest },
 }
 
 folkmoot_proto::compact_enum!(Memo {
     1 = Preview { group, choice },
     2 = Try { choice },
     3 = Shadow,
+    4 = Install { digest },
 });
 
 /// Makes a request wait for the plan that a policy would make for a group's map.

@@ -143,6 +143,15 @@ impl<'a> Rights<'a> {
         self.source(right, target).is_some()
     }
 
+    /// Returns the first of its roles that grants a right. There is none if a rule gives the right.
+    #[must_use]
+    pub fn granting_role(&self, right: Right, target: Target<'_>) -> Option<&'a str> {
+        match self.source(right, target)? {
+            Source::Grant(role, _) => Some(role),
+            Source::Rule(_) => None,
+        }
+    }
+
     /// Checks a right.
     ///
     /// # Errors

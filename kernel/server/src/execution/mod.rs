@@ -289,8 +289,12 @@ impl ExecutionThread {
                 }
                 ExecutionAction::Applied { index } => self.applied = Some(index),
                 ExecutionAction::InstallSnapshot { meta } => self.checkpoints.install(meta),
-                ExecutionAction::ExamineComponent { digest, bytes } => {
-                    self.plugins.service.submit_examine(digest, bytes);
+                ExecutionAction::ExamineComponent {
+                    digest,
+                    ticket,
+                    bytes,
+                } => {
+                    self.plugins.service.submit_examine(digest, ticket, bytes);
                 }
                 ExecutionAction::AskPolicy { id, call } => self.plugins.policies.ask(id, *call),
                 ExecutionAction::CompileComponent { digest, bytes } => {

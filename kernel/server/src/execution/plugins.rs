@@ -96,11 +96,15 @@ impl Plugins {
 /// Returns the input for execution that a completion causes.
 fn input(completion: Completion) -> Option<ExecutionInput> {
     match completion {
-        Completion::Examined { digest, result } => {
+        Completion::Examined {
+            digest,
+            ticket,
+            result,
+        } => {
             let result = result
                 .map(|manifest| manifest.json)
                 .map_err(|error| error.to_string());
-            Some(ExecutionInput::Examined(digest, result))
+            Some(ExecutionInput::Examined((digest, ticket), result))
         }
         Completion::Compiled {
             digest,

@@ -267,9 +267,10 @@ impl Leader {
                 self.acknowledged.push(sequence);
                 self.position = sessions.iter().find_map(|(_, position)| *position);
             }
-            ExecutionAction::ExamineComponent { digest, .. } => {
+            ExecutionAction::ExamineComponent { digest, ticket, .. } => {
                 let result = examine(digest);
-                self.execution.handle_examined(self.now, digest, result);
+                self.execution
+                    .handle_examined(self.now, (digest, ticket), result);
             }
             ExecutionAction::CompileComponent { digest, .. } => {
                 self.runtime.compiled(digest);

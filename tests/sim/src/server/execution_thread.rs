@@ -137,8 +137,9 @@ impl Server {
                     ctx.send_down(None, Some(connection), Down::Control(reply.clone()));
                 }
             }
-            ExecutionAction::ExamineComponent { digest, .. } => {
-                let input = ExecutionInput::Examined(digest, crate::runtime::examine(digest));
+            ExecutionAction::ExamineComponent { digest, ticket, .. } => {
+                let input =
+                    ExecutionInput::Examined((digest, ticket), crate::runtime::examine(digest));
                 self.later(ctx, 30_000, ToExecution::Input(input));
             }
             ExecutionAction::AskPolicy { id, call } => {

@@ -144,6 +144,7 @@ impl Leader {
             mount: &mount,
             session: Some(session),
             function: call,
+            recorded: None,
         };
         let (mut draft, called) = self.call_recipe(cx, draft, call, plugins);
         let (result, cost) = (called.result, called.cost);
@@ -213,17 +214,18 @@ impl Leader {
         call: Call<'_>,
         plugins: &mut dyn PluginRuntime,
     ) -> (TransactionBuilder, Called) {
-        let (draft, candidate) = self.shadow.call_candidate(cx.tick(), draft, &call, plugins);
+        let (draft, candidates) = self
+            .shadow
+            .call_candidates(cx.tick(), draft, &call, plugins);
         let recorder = &mut self.executor.recorder;
-        let is_inspected = candidate.is_some() || recorder.records_calls(call.mount.id);
+        let is_recorded = recorder.calling(draft.view(), &call);
+        let is_inspected = is_recorded || !candidates.is_empty();
         let inspected = is_inspected.then(|| call.clone());
         let (draft, called) = call_and_log(cx, draft, call, plugins);
         if let Some(call) = inspected {
             let done = Done::new(&called, &draft);
-            if let Some(candidate) = candidate {
-                self.shadow.compare(&call.function, &done, &candidate);
-            }
-            recorder.called(call, draft.stamp(), done);
+            self.shadow.compare(&call.function, &done, &candidates);
+            recorder.called(&draft, call, done, &called.seen);
         }
         (draft, called)
     }
@@ -281,6 +283,7 @@ impl Leader {
                 mount: &mount,
                 session: Some(session),
                 function,
+                recorded: None,
             };
             let called;
             (draft, called) = call_and_log(cx, draft, call, plugins);

@@ -77,6 +77,7 @@ impl Leader {
             mount,
             session: None,
             function: GuestCall::OnEvent { event },
+            recorded: None,
         };
         let dequeue = Effect::DequeueEvents {
             mount: mount.id,

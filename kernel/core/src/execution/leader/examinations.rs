@@ -1,6 +1,6 @@
 //! The examination of uploaded components, before they are installed (rule R31).
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::{Digest, Ticket};
@@ -8,14 +8,13 @@ use folkmoot_proto::{Digest, Ticket};
 use crate::execution::ExecutionAction;
 use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
-use crate::state::{Upload, View};
-use crate::transaction::components::finish_install;
+use crate::state::View;
+use crate::transaction::components::{claimed_digest, finish_install};
 use crate::turn::Turn;
 
-/// Components that are being examined, and the wait for each. An upload of the same bytes that is
-/// sealed later is examined again.
+/// The waits for the uploads that are being examined.
 #[derive(Debug, Default)]
-pub(super) struct Examinations(BTreeMap<Digest, Ticket>);
+pub(super) struct Examinations(BTreeSet<Ticket>);
 
 impl Examinations {
     #[cfg(test)]
@@ -27,17 +26,22 @@ impl Examinations {
     /// leader begins all examinations again.
     pub(super) fn examine_sealed(&mut self, cx: &mut Context) {
         let uploads = cx.state().uploads().into_iter();
-        let ticket = |upload: &Upload| upload.sealed.as_ref().map(|sealed| sealed.ticket);
-        let sealed: BTreeMap<Digest, Ticket> = uploads
-            .filter_map(|(digest, upload)| Some((digest, ticket(upload)?)))
-            .collect();
-        for (&digest, ticket) in &sealed {
-            if self.0.get(&digest) != Some(ticket) {
-                let bytes = cx.state().component_bytes(digest).into();
-                cx.act(ExecutionAction::ExamineComponent { digest, bytes });
+        let sealed =
+            uploads.filter_map(|(key, upload)| Some((key, upload.sealed.as_ref()?.ticket)));
+        let sealed: Vec<_> = sealed.collect();
+        let begun = core::mem::take(&mut self.0);
+        for (key, ticket) in sealed {
+            self.0.insert(ticket);
+            if !begun.contains(&ticket) {
+                let digest = claimed_digest(cx.state(), key, ticket);
+                let bytes = cx.state().component_bytes(key).into();
+                cx.act(ExecutionAction::ExamineComponent {
+                    digest,
+                    ticket,
+                    bytes,
+                });
             }
         }
-        self.0 = sealed;
     }
 }
 
@@ -58,21 +62,20 @@ pub(super) fn drop_due_uploads(turn: &mut impl Turn) {
     });
 }
 
-/// Installs or refuses an examined component, and completes the request that waits for it. The
-/// result applies to the bytes, whichever session uploaded them.
+/// Installs or refuses an examined component, and completes the request that waits for it.
 pub(super) fn install_examined(
     turn: &mut impl Turn,
-    digest: Digest,
+    upload: (Digest, Ticket),
     result: Result<String, String>,
 ) {
     turn.transact(|draft| {
         let mark = draft.mark();
-        let installed = finish_install(draft, digest, result);
+        let installed = finish_install(draft, upload, result);
         // A component that cannot be installed is refused, so that the waiting client gets the
         // reason.
         installed.or_else(|refusal| {
             draft.roll_back(mark);
-            finish_install(draft, digest, Err(refusal.to_string()))
+            finish_install(draft, upload, Err(refusal.to_string()))
         })
     });
 }

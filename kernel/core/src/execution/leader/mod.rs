@@ -37,7 +37,9 @@ use folkmoot_proto::client::{CalledPlugin, PluginUsage};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::intent::Intent;
 use folkmoot_proto::peer::{AttachAttempt, FrontendMessage, LeaderMessage};
-use folkmoot_proto::{ConnEpoch, Digest, LogIndex, MountId, ServerId, SessionId, Term, Tick};
+use folkmoot_proto::{
+    ConnEpoch, Digest, LogIndex, MountId, ServerId, SessionId, Term, Tick, Ticket,
+};
 
 use self::examinations::Examinations;
 use self::executor::{Executor, LeaderTurn};
@@ -294,7 +296,8 @@ impl Leader {
                     .loads_reported(cx.overlay(), active, session, &group, loads);
             }
             LeaderMessage::ReadRecording(read) => {
-                if let Some(refusal) = self.executor.recorder.queue_read(from, *read) {
+                let recorder = &mut self.executor.recorder;
+                if let Some(refusal) = recorder.queue_read(cx.overlay(), from, *read) {
                     cx.send_to_frontend(from, refusal);
                 }
             }
@@ -309,10 +312,10 @@ impl Leader {
     /// Handles the result of an examination.
     pub(in crate::execution) fn examined(
         &mut self,
-        digest: Digest,
+        upload: (Digest, Ticket),
         result: Result<String, String>,
     ) {
-        self.queue.push(QueuedCommand::Examined { digest, result });
+        self.queue.push(QueuedCommand::Examined { upload, result });
     }
 
     /// Passes a policy's answer to the part that asked.
@@ -351,7 +354,7 @@ impl Leader {
             }
             Asker::Map(map) => self.maps.answered(map, question.id, answer),
             Asker::Request(ticket) => self.policy_requests.answered(ticket, question.id, answer),
-            Asker::Shadow(_) => self.shadow.answered(question.id, answer, nanos),
+            Asker::Shadow(ticket) => self.shadow.answered((ticket, question.id), answer, nanos),
         }
     }
 
@@ -378,7 +381,7 @@ impl Leader {
         let expiry_ready = self.expire_sessions(cx);
         let mut turn = LeaderTurn::new(cx, &mut self.executor);
         self.policy_requests
-            .run(&mut turn, &self.maps, self.shadow.ticket());
+            .run(&mut turn, &self.maps, self.shadow.tickets());
         self.maps.run(&mut turn);
         let live = (&mut self.maps, &mut self.detection);
         self.shadow.run(&mut turn, live, plugins);

@@ -64,7 +64,7 @@ pub(super) fn execute(
             components::begin_install(draft, session, request, digest, name)
         }
         Operation::Unmount { path } => unmount(draft, &path),
-        Operation::RemoveComponent { digest } => components::remove(draft, digest),
+        Operation::RemoveComponent { digest } => components::remove(draft, session, digest),
         Operation::Group {
             group,
             member,

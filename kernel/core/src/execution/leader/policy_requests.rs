@@ -97,15 +97,20 @@ impl PolicyRequests {
     }
 
     /// Starts waiting requests, and completes those whose answers have arrived.
-    /// `shadow` is the wait for the comparison in progress.
-    pub(super) fn run(&mut self, turn: &mut impl Turn, maps: &Maps, shadow: Option<Ticket>) {
+    /// `shadows` are the waits for the comparisons in progress.
+    pub(super) fn run(
+        &mut self,
+        turn: &mut impl Turn,
+        maps: &Maps,
+        shadows: impl Iterator<Item = Ticket>,
+    ) {
         if !turn.may_execute() {
             return;
         }
         if core::mem::take(&mut self.is_new) {
             self.queue.extend(turn.view().waits_of_mount(KERNEL_MOUNT));
         }
-        if let Some(ticket) = shadow {
+        for ticket in shadows {
             self.queue.remove(&ticket);
         }
         for (ticket, waiting) in core::mem::take(&mut self.in_progress) {
@@ -128,7 +133,8 @@ impl PolicyRequests {
     /// Advances a wait by one step, unless it has ended.
     fn advance(&mut self, turn: &mut impl Turn, maps: &Maps, ticket: Ticket, waiting: Waiting) {
         let Waiting { since, step } = waiting;
-        let Some(memo) = memo_of(turn.view(), ticket) else {
+        let memo = memo_of(turn.view(), ticket);
+        let Some(memo) = memo.filter(|memo| !matches!(memo, Memo::Install { .. })) else {
             return;
         };
         let now = turn.tick();
@@ -180,7 +186,7 @@ fn ask(turn: &mut impl Turn, maps: &Maps, ticket: Ticket, memo: Memo) -> Result<
             (About::Preview(preview), choice, Some(tables))
         }
         Memo::Try { choice } => (About::Configuration, choice, None),
-        Memo::Shadow => return Err(Refusal::DeadlineExceeded),
+        Memo::Shadow | Memo::Install { .. } => return Err(Refusal::DeadlineExceeded),
     };
     let call = PolicyCall {
         world: world_of_policy(turn.view(), choice.digest)?,

@@ -8,7 +8,7 @@ use folkmoot_proto::client::{Operation, Request, TreeOperation, request_bytes};
 use folkmoot_proto::intent::Announcement;
 use folkmoot_proto::session::{ClientProcess, KERNEL};
 use folkmoot_proto::zookeeper::WriteOperation;
-use folkmoot_proto::{ConnEpoch, Digest, SecretHash, ServerId, SessionId, Tick};
+use folkmoot_proto::{ConnEpoch, Digest, SecretHash, ServerId, SessionId, Tick, Ticket};
 
 use super::Attempt;
 use crate::state::State;
@@ -62,7 +62,7 @@ pub(super) enum QueuedCommand {
     },
     /// The examination of a component has ended.
     Examined {
-        digest: Digest,
+        upload: (Digest, Ticket),
         result: Result<String, String>,
     },
 }

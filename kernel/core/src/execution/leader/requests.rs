@@ -115,8 +115,8 @@ impl Leader {
                 QueuedCommand::Request { sender, request } => {
                     called |= self.run_request(cx, sender, request, plugins)
                 }
-                QueuedCommand::Examined { digest, result } => {
-                    examinations::install_examined(&mut self.turn(cx), digest, result);
+                QueuedCommand::Examined { upload, result } => {
+                    examinations::install_examined(&mut self.turn(cx), upload, result);
                 }
             }
         }

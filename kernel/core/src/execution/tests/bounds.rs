@@ -235,8 +235,9 @@ fn r31_a_component_that_cannot_be_installed_is_refused() {
     let install = upload(&mut cluster, &mut client, b"lock");
     cluster.call_waiting(&mut client, install);
     let (now, digest) = (cluster.now(), Digest::of(b"lock"));
+    let ticket = folkmoot_proto::Ticket(cluster.last_zxid().0);
     let execution = &mut cluster.server(server(1)).execution;
-    execution.handle_examined(now, digest, Ok("x".repeat(1024 * 1024)));
+    execution.handle_examined(now, (digest, ticket), Ok("x".repeat(1024 * 1024)));
     cluster.run();
     let reply = completed(cluster.frames(&client).pop());
     assert_matches!(reply, Err(Refusal::ComponentRefused { .. }));

@@ -386,7 +386,11 @@ impl Cluster {
                 }
             }
             ExecutionAction::ExamineComponent { .. } if self.hold_examinations => {}
-            ExecutionAction::ExamineComponent { digest, bytes } => {
+            ExecutionAction::ExamineComponent {
+                digest,
+                ticket,
+                bytes,
+            } => {
                 let name = String::from_utf8_lossy(&bytes);
                 let version = name.rsplit('-').next().and_then(|last| last.parse().ok());
                 let version: u64 = version.unwrap_or(1);
@@ -399,6 +403,8 @@ impl Cluster {
                     Ok("{\"world\":\"rebalancer\"}".to_owned())
                 } else if name.starts_with("failure-detector") {
                     Ok("{\"world\":\"failure-detector\"}".to_owned())
+                } else if name.starts_with("with-callers") {
+                    Ok("{\"needs_feature_level\":2}".to_owned())
                 } else if name.contains("-back-") {
                     let before = version - 1;
                     let back = format!("\"migrates_back_to\":{before}");
@@ -409,7 +415,7 @@ impl Cluster {
                 let now = self.now();
                 self.server(id)
                     .execution
-                    .handle_examined(now, digest, result);
+                    .handle_examined(now, (digest, ticket), result);
             }
             ExecutionAction::CompileComponent { digest, bytes } => {
                 let now = self.now();

@@ -35,6 +35,7 @@ mod r51_memory;
 mod r53_outages;
 mod r54_access;
 mod r55_quotas;
+mod r56_plugins;
 mod r57_audit;
 mod random;
 mod recordings;

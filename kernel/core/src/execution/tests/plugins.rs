@@ -12,8 +12,8 @@ use crate::plugin::{
     PluginRuntime, Rejection,
 };
 
-/// Runs the recipes. The bytes of a component are the name of its recipe: `lock`, `census`, `memory`
-/// or `hostile`, the latter two with a state version such as `-2`.
+/// Runs the recipes. The bytes of a component are the name of its recipe: `lock`, `census`, `probe`,
+/// `memory` or `hostile`, the latter two with a state version such as `-2`.
 #[derive(Default)]
 pub(super) struct TestPlugins {
     kinds: BTreeMap<Digest, String>,
@@ -57,6 +57,7 @@ impl PluginRuntime for TestPlugins {
         }
         let result = match self.kinds[&key.digest].as_str() {
             "lock" => lock(&mut view, call),
+            "probe" => super::r56_plugins::probe(&mut view, call),
             "census" => super::recordings::census(&mut view, config, call),
             name if name.starts_with("memory") => self.memory(key, &mut view, &call),
             _ => self.hostile(&mut view, config, call),

@@ -2,6 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{
     NodeKind, Operation, Query, ReadOutcome, ReadRefusal, RecordingEnd, RecordingPart, ServerFrame,
     TreeOperation,
@@ -95,22 +96,26 @@ fn look(view: &mut TxnView, config: &[u8]) -> String {
     for id in 1..context.zxid.0 {
         let open = view.session_is_open(SessionId(id));
         (open, view.is_waiting(Ticket(id))).hash(&mut hasher);
+        if open {
+            let session = SessionId(id);
+            (view.identity(session), view.has_role(session, "odd")).hash(&mut hasher);
+        }
     }
     format!("{:016x}", hasher.finish())
 }
 
 /// A client that reads a recording.
-struct Reader {
+pub(super) struct Reader {
     client: Client,
     number: u64,
-    bytes: Vec<u8>,
+    pub(super) bytes: Vec<u8>,
     calls: u64,
     has_more: bool,
     reads: u64,
 }
 
 impl Reader {
-    fn new(client: Client) -> Self {
+    pub(super) fn new(client: Client) -> Self {
         Self {
             client,
             number: 1,
@@ -128,7 +133,7 @@ impl Reader {
     }
 
     /// Sends a read of the next part. The reply can follow later.
-    fn ask(&mut self, cluster: &mut Cluster, mount: &str) {
+    pub(super) fn ask(&mut self, cluster: &mut Cluster, mount: &str) {
         self.reads += 1;
         let part = RecordingPart {
             mount: mount.to_owned(),
@@ -140,7 +145,7 @@ impl Reader {
     }
 
     /// Returns the number of bytes in the reply, or the reason of a refusal.
-    fn receive(&mut self, cluster: &mut Cluster) -> Result<usize, ReadRefusal> {
+    pub(super) fn receive(&mut self, cluster: &mut Cluster) -> Result<usize, ReadRefusal> {
         match cluster.next_frame(&self.client) {
             Some(ServerFrame::ReadReply { id, result, .. }) if id.0 == self.reads => {
                 let ReadOutcome::Recording { bytes, calls, more } = result? else {
@@ -155,14 +160,18 @@ impl Reader {
         }
     }
 
-    fn read(&mut self, cluster: &mut Cluster, mount: &str) -> Result<usize, ReadRefusal> {
+    pub(super) fn read(
+        &mut self,
+        cluster: &mut Cluster,
+        mount: &str,
+    ) -> Result<usize, ReadRefusal> {
         self.ask(cluster, mount);
         cluster.pass_ms(20);
         self.receive(cluster)
     }
 }
 
-fn ended(reason: RecordingEnd) -> Result<usize, ReadRefusal> {
+pub(super) fn ended(reason: RecordingEnd) -> Result<usize, ReadRefusal> {
     Err(ReadRefusal::NotRecorded { reason })
 }
 
@@ -207,13 +216,17 @@ fn any_operation(dice: &mut Pcg64) -> Operation {
     }
 }
 
-/// Records random calls, with waits, timers, events, and writes of others in the same batches.
-fn record_anything(seed: u64, (nodes, rounds): (usize, u64)) -> Reader {
+/// Records random calls, with waits, timers, events, and writes of others in the same batches. In
+/// the rounds of `documents`, the roles of the clients change.
+fn record_anything(seed: u64, (nodes, rounds): (usize, u64), documents: &[u64]) -> Reader {
     let limits = Limits {
         session_ephemerals_max: 3,
         ..Limits::default()
     };
     let mut cluster = Cluster::with_limits(3, limits);
+    if !documents.is_empty() {
+        cluster.raise_feature_level();
+    }
     let mut admin = cluster.open(server(1));
     for path in ["/c", "/c/plain", "/d"] {
         let _ = cluster.call(&mut admin, create(path));
@@ -233,6 +246,15 @@ fn record_anything(seed: u64, (nodes, rounds): (usize, u64)) -> Reader {
     let mut dice = Pcg64::seed_from_u64(seed);
     let mut reader = Reader::new(cluster.open(server(2)));
     for round in 0..rounds {
+        if documents.contains(&round) {
+            let json = format!(
+                r#"{{"role": {{"all": {{"members": ["client", "c*"], "manage": ["*"]}},
+                "odd": {{"members": ["c{}"]}}}}}}"#,
+                1 + round % 3
+            );
+            cluster.frames(&admin);
+            cluster.apply(&mut admin, &json);
+        }
         for client in &mut clients {
             for _ in 0..dice.next_u64() % 4 {
                 let operation = any_operation(&mut dice);
@@ -240,6 +262,9 @@ fn record_anything(seed: u64, (nodes, rounds): (usize, u64)) -> Reader {
                 cluster.send(client, operation);
                 if closes {
                     cluster.run();
+                    if documents.first().is_some_and(|first| *first <= round) {
+                        cluster.connect_with(Credential::named(&format!("c{}", client.server)));
+                    }
                     *client = cluster.open(client.server);
                 }
             }
@@ -272,8 +297,14 @@ fn record_anything(seed: u64, (nodes, rounds): (usize, u64)) -> Reader {
 #[test]
 fn a_replay_of_the_same_recipe_has_no_differences() {
     // The last initial state needs several reads, during which it changes.
-    for (seed, size) in (1..).zip([(0, 120), (0, 120), (1_100, 25)]) {
-        let recorded = record_anything(seed, size);
+    let cases = [
+        ((0, 120), &[][..]),
+        ((0, 60), &[0, 25, 41]),
+        ((1_100, 25), &[]),
+        ((0, 40), &[20, 31]),
+    ];
+    for (seed, (size, documents)) in (1..).zip(cases) {
+        let recorded = record_anything(seed, size, documents);
         let report = replay_with(&recorded.bytes, "census").expect("a report");
         assert_eq!(report["differences"], Value::Array(Vec::new()), "{seed}");
         assert_eq!(report["compared"], recorded.calls, "{seed}");

@@ -93,6 +93,48 @@ pub(super) fn drop_upload<S: Store>(store: &mut S, digest: Digest) -> Result<(),
     Ok(())
 }
 
+pub(super) fn move_upload<S: Store>(
+    store: &mut S,
+    from: Digest,
+    to: Digest,
+) -> Result<(), ApplyError> {
+    let Some(upload) = store.value(&Key::Upload(from)).cloned() else {
+        return Err(refused(from, "it has no upload"));
+    };
+    if store.upload(to).is_some() || store.component(to).is_some() {
+        return Err(refused(to, "it has an upload, or is installed"));
+    }
+    for offset in store.chunk_offsets(from) {
+        let chunk = store.value(&Key::Chunk(from, offset)).cloned();
+        store.put(Key::Chunk(to, offset), chunk);
+    }
+    drop_upload(store, from)?;
+    write(store, Key::Upload(to), Some(upload));
+    Ok(())
+}
+
+pub(super) fn rename<S: Store>(
+    store: &mut S,
+    stamp: Stamp,
+    digest: Digest,
+    names: &[String],
+    changes: &mut Vec<NodeChange>,
+) -> Result<(), ApplyError> {
+    let (Some(former), Some((name, aliases))) = (store.component(digest), names.split_first())
+    else {
+        return Err(refused(digest, "it is not installed, or gets no name"));
+    };
+    let component = Component {
+        name: name.clone(),
+        aliases: aliases.to_vec(),
+        ..former.clone()
+    };
+    kernel_nodes::put_component(store, stamp, digest, &component, changes);
+    let key = Key::Component(digest);
+    write(store, key, Some(Value::Component(Box::new(component))));
+    Ok(())
+}
+
 pub(super) fn install<S: Store>(
     store: &mut S,
     stamp: Stamp,
@@ -109,6 +151,7 @@ pub(super) fn install<S: Store>(
         size,
         description: description.to_owned(),
         installed: stamp.zxid,
+        aliases: Vec::new(),
     };
     kernel_nodes::put_component(store, stamp, digest, &component, changes);
     write(store, Key::Upload(digest), None);

@@ -160,6 +160,10 @@ fn apply_strictly<S: Store>(
             description,
         } => components::install(store, stamp, *digest, description, changes),
         Effect::RemoveComponent { digest } => components::remove(store, stamp, *digest, changes),
+        Effect::NameComponent { digest, names } => {
+            components::rename(store, stamp, *digest, names, changes)
+        }
+        Effect::MoveUpload { from, to } => components::move_upload(store, *from, *to),
         Effect::CreateMap { record, layout } => maps::create(store, stamp, record, layout),
         Effect::PutMap { map, record, names } => maps::put(store, stamp, *map, record, names),
         Effect::PutWholeMap { map, record } => maps::put_whole(store, stamp, *map, record),

@@ -84,7 +84,7 @@ fn verdicts(call: &PolicyCall, judge: impl Fn(&Subject) -> Option<(bool, u64)>) 
     Ok(verdicts)
 }
 
-fn no_verdicts(_: &PolicyCall) -> PolicyAnswer {
+pub(super) fn no_verdicts(_: &PolicyCall) -> PolicyAnswer {
     Ok(vec![
         Table::new("verdicts", 0)
             .with("key", Cells::U64s(vec![]))

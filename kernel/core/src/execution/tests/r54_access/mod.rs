@@ -32,7 +32,7 @@ fn document(json: &str) -> Document {
 
 impl Cluster {
     /// Creates a cluster at feature level 2, with a session of `root` at its leader.
-    fn with_root(servers: u64) -> (Self, Client) {
+    pub(super) fn with_root(servers: u64) -> (Self, Client) {
         let mut cluster = Self::new(servers);
         cluster.raise_feature_level();
         let root = cluster.open_with(server(1), Credential::named(ROOT));
@@ -40,12 +40,12 @@ impl Cluster {
     }
 
     /// Makes the next stream one of this client.
-    fn connect_with(&mut self, credential: Credential) {
+    pub(super) fn connect_with(&mut self, credential: Credential) {
         self.credentials
             .insert(StreamId(self.streams + 1), credential.into());
     }
 
-    fn open_with(&mut self, at: ServerId, credential: Credential) -> Client {
+    pub(super) fn open_with(&mut self, at: ServerId, credential: Credential) -> Client {
         self.connect_with(credential);
         self.open(at)
     }
@@ -59,7 +59,7 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn apply(&mut self, root: &mut Client, json: &str) {
+    pub(super) fn apply(&mut self, root: &mut Client, json: &str) {
         self.call_ok(root, self.replacing(document(json)));
     }
 

@@ -1,0 +1,77 @@
+//! The names of components (rule R56). A component is public and stored once, but each of its names
+//! belongs to those who manage that name. Without an access document, it keeps its first name.
+
+use folkmoot_proto::access::{Right, Target};
+use folkmoot_proto::effect::Effect;
+use folkmoot_proto::limits::SHORT_NAME_BYTES_MAX;
+use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::{Digest, SessionId};
+
+use super::TransactionBuilder;
+use super::tree::{check_count, check_limit};
+use crate::access::rights_of;
+use crate::state::{Component, View, kernel_nodes};
+
+/// The names that a team can give to one component, so that there is room for those of others.
+const OWN_NAMES_MAX: usize = 8;
+
+pub(super) fn check(view: &impl View, name: &str) -> Result<(), Refusal> {
+    let what = "bytes of a component's name";
+    check_count(what, name.len(), SHORT_NAME_BYTES_MAX)?;
+    // On a terminal, such a name could look like that of another team.
+    if view.access().is_some() && name.contains(char::is_control) {
+        let reason = "its name has a control character: choose another name".to_owned();
+        return Err(Refusal::ComponentRefused { reason });
+    }
+    Ok(())
+}
+
+/// Checks that the node of a component can have these names.
+pub(super) fn check_node(
+    view: &impl View,
+    (name, aliases): (&str, &[String]),
+    size: u32,
+    description: &str,
+) -> Result<(), Refusal> {
+    let bytes = kernel_nodes::component_bytes(name, aliases, size, description);
+    let value_max = u64::from(view.limits().value_bytes_max);
+    check_limit("bytes of a component's node", bytes as u64, value_max)
+}
+
+/// Gives an installed component a further name.
+pub(super) fn add(
+    draft: &mut TransactionBuilder,
+    session: SessionId,
+    digest: Digest,
+    name: String,
+) -> Result<(), Refusal> {
+    let view = draft.view();
+    let is_new = |component: &&Component| component.names().all(|known| known != name);
+    let component = view.component(digest).filter(|_| view.access().is_some());
+    let Some(component) = component.filter(is_new) else {
+        return Ok(());
+    };
+    let rights = rights_of(view, session);
+    let manages = |name: &&str| rights.has(Right::Manage, Target::Plugin(name));
+    // Only a grant on all names includes the empty one. The names of teams would count against it.
+    if !manages(&"") {
+        let own = component.names().filter(manages).count();
+        check_count("own names of a component", own + 1, OWN_NAMES_MAX)?;
+    }
+    let mut names = component.aliases.clone();
+    names.push(name);
+    let Component {
+        size, description, ..
+    } = component;
+    check_node(view, (&component.name, &names), *size, description)?;
+    names.insert(0, component.name.clone());
+    draft.effect(Effect::NameComponent { digest, names })
+}
+
+/// Returns the names of a component that a session does not manage.
+pub(super) fn foreign(view: &impl View, session: SessionId, component: &Component) -> Vec<String> {
+    let rights = rights_of(view, session);
+    let names = component.names();
+    let foreign = names.filter(|name| !rights.has(Right::Manage, Target::Plugin(name)));
+    foreign.map(str::to_owned).collect()
+}
