@@ -21,7 +21,7 @@ pub struct CallContext {
 /// A recipe's access to the transaction in which it is called. Only what is written through it
 /// survives the call.
 pub struct Context<'a> {
-    host: &'a mut dyn HostCalls,
+    pub(crate) host: &'a mut dyn HostCalls,
     call: CallContext,
 }
 

@@ -97,6 +97,22 @@ pub trait HostCalls {
 
     /// Writes a line to the log of the server that runs the call.
     fn log(&mut self, message: &str);
+
+    // In a component, every method of a trait object is linked. With these two, all recipes would
+    // import `folkmoot:access`, which the servers of earlier releases refuse.
+
+    /// Returns the identity of a session, or `None` if it is not open.
+    #[cfg(not(target_arch = "wasm32"))]
+    fn identity(&self, session: SessionId) -> Option<String> {
+        self.session_is_open(session).then(|| "client".to_owned())
+    }
+
+    /// Returns whether a session has a role of the access document.
+    #[cfg(not(target_arch = "wasm32"))]
+    fn has_role(&self, session: SessionId, role: &str) -> bool {
+        let _ = (session, role);
+        false
+    }
 }
 
 /// A node, as this point of the transaction sees it.

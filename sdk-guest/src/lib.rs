@@ -36,10 +36,11 @@
 //! [`Context`](context::Context). The struct holds only the configuration: the kernel can discard
 //! an instance at any time, and it undoes a rejected call in the tree, but not in memory.
 //!
-//! The interface to the kernel is the WIT package `folkmoot:plugin`, in `wit/`.
+//! The interface to the kernel is the WIT packages `folkmoot:plugin` and `folkmoot:access`, in `wit/`.
 
 #![warn(missing_docs)]
 
+pub mod callers;
 pub mod context;
 pub mod description;
 pub mod detector;

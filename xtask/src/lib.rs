@@ -33,6 +33,7 @@ const GUESTS: &[(&str, &str, &str)] = &[
         LIB,
         "examples/custom-rebalancer",
     ),
+    ("example-four-eyes", LIB, "examples/four-eyes"),
     ("folkmoot-hostile", "--example=recipe", "for-tests/hostile"),
     (
         "folkmoot-hostile",

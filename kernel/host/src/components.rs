@@ -21,7 +21,7 @@ use wasmtime::component::Component;
 
 use crate::compile::{self, CompileError, Compiler, child_failed, file_failed, refused};
 use crate::engine::{Sandbox, compiling_engine};
-use crate::examine::{ExamineError, Manifest, gate, world_of};
+use crate::examine::{ExamineError, Manifest, gate, level_of, world_of};
 use crate::limits::CallLimits;
 use crate::policies;
 use crate::runtime::Guests;
@@ -162,7 +162,7 @@ impl Components {
             }
             Some(world) => policies::describe(&self.sandbox, world, &component)?,
         };
-        Manifest::parse(world, &description)
+        Manifest::with_level(world, level_of(bytes)?, &description)
     }
 
     /// Removes a component from memory and disk.

@@ -6,7 +6,7 @@
 
 use core::fmt;
 
-use folkmoot_core::plugin::PluginFault;
+use folkmoot_core::plugin::{NEEDS_FEATURE_LEVEL, PluginFault};
 use serde::Deserialize;
 use wasmparser::{Encoding, Parser, Payload};
 
@@ -19,6 +19,10 @@ use crate::world::{World, WrongWorld};
 const PACKAGE: &str = "folkmoot:plugin";
 /// The version of the package that this host supports.
 const VERSION: &str = "0.1.0";
+/// The interface of another package that a recipe can import.
+const CALLERS: &str = "folkmoot:access/callers@0.1.0";
+/// The feature level at which all servers provide it.
+const LEVEL_OF_CALLERS: u32 = 2;
 /// The maximum length of a plugin's name.
 const NAME_BYTES_MAX: usize = 64;
 
@@ -99,8 +103,8 @@ pub struct Manifest {
     pub operations: Vec<OperationManifest>,
     /// The columns that a policy requires, as `table.column`.
     pub needs: Vec<String>,
-    /// The description that the cluster stores: the component's own, with the field `world` set by
-    /// the host.
+    /// The description that the cluster stores: the component's own, with the fields `world` and
+    /// `needs_feature_level` set by the host.
     pub json: String,
 }
 
@@ -139,6 +143,15 @@ impl Manifest {
     /// Parses the description of a component, and checks that the kernel provides the columns that
     /// it requires.
     pub fn parse(world: World, json: &str) -> Result<Self, ExamineError> {
+        Self::with_level(world, None, json)
+    }
+
+    /// Does the same as [`Manifest::parse`], for a component whose imports can need a feature level.
+    pub(crate) fn with_level(
+        world: World,
+        level: Option<u32>,
+        json: &str,
+    ) -> Result<Self, ExamineError> {
         if json.len() > DESCRIPTION_BYTES_MAX {
             return Err(bad_description(format_args!(
                 "it is longer than {DESCRIPTION_BYTES_MAX} bytes"
@@ -147,6 +160,10 @@ impl Manifest {
         let mut fields: serde_json::Map<String, serde_json::Value> = read(json)?;
         // Replaces a field `world` from the component.
         fields.insert("world".to_owned(), world.name().into());
+        match level {
+            Some(level) => fields.insert(NEEDS_FEATURE_LEVEL.to_owned(), level.into()),
+            None => fields.remove(NEEDS_FEATURE_LEVEL),
+        };
         let json = serde_json::Value::Object(fields).to_string();
         let Description { name, version } = read(&json)?;
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
@@ -212,7 +229,8 @@ pub fn gate(bytes: &[u8], bytes_max: usize) -> Result<World, ExamineError> {
     let world = outside.world()?;
     let unknown = outside.imports.iter().find(|import| {
         let known = |interface: &&str| is_of(import, interface);
-        !world.imports().iter().any(known)
+        let is_callers = world == World::Recipe && **import == CALLERS;
+        !is_callers && !world.imports().iter().any(known)
     });
     match unknown {
         None => Ok(world),
@@ -226,6 +244,12 @@ pub fn gate(bytes: &[u8], bytes_max: usize) -> Result<World, ExamineError> {
 /// Returns the world of a component, judging only by its exports.
 pub(crate) fn world_of(bytes: &[u8]) -> Result<World, ExamineError> {
     outside(bytes, |_| Ok(()))?.world()
+}
+
+/// Returns the feature level that the imports of a component need, unless the first is enough.
+pub(crate) fn level_of(bytes: &[u8]) -> Result<Option<u32>, ExamineError> {
+    let imports = outside(bytes, |_| Ok(()))?.imports;
+    Ok(imports.contains(&CALLERS).then_some(LEVEL_OF_CALLERS))
 }
 
 /// The imports and exports of the outermost component.

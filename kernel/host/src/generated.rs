@@ -40,3 +40,12 @@ pub mod failure_detector {
         },
     });
 }
+
+/// The package `folkmoot:access`.
+pub mod access {
+    wasmtime::component::bindgen!({
+        path: ["../../wit", "../../wit/access"],
+        world: "folkmoot:access/imports",
+        imports: { default: trappable },
+    });
+}

@@ -4,6 +4,7 @@
 use folkmoot_core::plugin::{Rejection, TreeError};
 use folkmoot_proto::{LogTime, SessionId, Ticket, client};
 
+use crate::generated::access::folkmoot::access::callers;
 use crate::generated::folkmoot::plugin::{log, random, sessions, timers, tree, types, waits};
 use crate::state::CallState;
 
@@ -84,6 +85,16 @@ impl sessions::Host for CallState {
 
     fn follow(&mut self, session: u64) -> wasmtime::Result<bool> {
         Ok(self.enter()?.follow(SessionId(session)))
+    }
+}
+
+impl callers::Host for CallState {
+    fn identity(&mut self, session: u64) -> wasmtime::Result<Option<String>> {
+        Ok(self.enter()?.identity(SessionId(session)))
+    }
+
+    fn has_role(&mut self, session: u64, role: String) -> wasmtime::Result<bool> {
+        Ok(self.enter()?.has_role(SessionId(session), &role))
     }
 }
 

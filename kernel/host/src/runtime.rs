@@ -17,6 +17,7 @@ use crate::components::Components;
 use crate::engine::Sandbox;
 use crate::fault::{fault, fault_of};
 use crate::first_release;
+use crate::generated::access::folkmoot::access::callers;
 use crate::generated::exports::folkmoot::plugin::guest;
 use crate::generated::folkmoot::plugin::types;
 use crate::generated::{Recipe, RecipePre};
@@ -238,7 +239,10 @@ impl core::fmt::Debug for WasmRuntime {
 impl Guests {
     pub(crate) fn new(sandbox: Sandbox, limits: CallLimits) -> Self {
         let mut linker = Linker::new(sandbox.engine(World::Recipe));
-        let offered = Recipe::add_to_linker::<_, HasSelf<CallState>>(&mut linker, |state| state);
+        let offered = Recipe::add_to_linker::<_, HasSelf<CallState>>(&mut linker, |state| state)
+            .and_then(|()| {
+                callers::add_to_linker::<_, HasSelf<CallState>>(&mut linker, |state| state)
+            });
         // This fails only if a name is defined twice.
         assert!(offered.is_ok(), "the imports can be linked: {offered:?}");
         let mut former_linker = linker.clone();

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod callers;
 mod components;
 mod examine;
 mod execution;

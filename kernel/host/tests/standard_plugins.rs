@@ -1,4 +1,5 @@
-//! The standard plugins pass the same scenarios in WebAssembly as natively.
+//! The standard plugins pass the same scenarios in WebAssembly as natively. Here the cluster has an
+//! access document, so that they know only the sessions of their mount (rule R56).
 
 #[path = "../../../plugins/barrier/tests/scenarios/mod.rs"]
 mod barrier;
@@ -17,7 +18,12 @@ mod rate_limit;
 #[path = "../../../plugins/semaphore/tests/scenarios/mod.rs"]
 mod semaphore;
 
-use crate::support::host::mount;
+fn mount(name: &str) -> folkmoot_test_kernel::Mount {
+    let mut mount = crate::support::host::mount(name);
+    let named = mount.open_session_as("somebody", &[]);
+    mount.close_session(named);
+    mount
+}
 
 #[test]
 fn the_lock_passes_its_scenarios_in_wasm() {

@@ -170,6 +170,24 @@ impl Mount {
     /// Opens a session.
     pub fn open_session(&mut self) -> SessionId {
         let client = self.server.open();
+        self.keep(client)
+    }
+
+    /// Opens a session with an identity, such as `pay/api`. That identity then has these roles, in
+    /// all of its sessions. Other sessions have the identity `client`.
+    ///
+    /// # Panics
+    ///
+    /// If the name of the identity or of a role is invalid.
+    #[track_caller]
+    pub fn open_session_as(&mut self, identity: &str, roles: &[&str]) -> SessionId {
+        match self.server.open_as(identity, roles) {
+            Ok(client) => self.keep(client),
+            Err(refusal) => panic!("there can be no session of {identity}: {refusal}"),
+        }
+    }
+
+    fn keep(&mut self, client: Client) -> SessionId {
         let session = SessionId(client.session.0);
         self.clients.insert(session, client);
         session

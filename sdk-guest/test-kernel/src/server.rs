@@ -1,9 +1,11 @@
 //! A cluster of one server, in memory.
 
+mod identities;
 mod leadership;
 mod policies;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use folkmoot_core::consensus::{ConsensusEvent, ProposedBatch};
@@ -16,6 +18,7 @@ use folkmoot_core::plugin::{
 };
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall, PolicyCallId};
 use folkmoot_core::state::{FEATURE_LEVEL, State};
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::client::{ClientFrame, Guard, Operation, Request, ServerFrame};
 use folkmoot_proto::effect::MountEvent;
@@ -81,6 +84,7 @@ pub struct Server {
     /// Entries that execution has not received yet. They are committed immediately.
     committed: Vec<Entry>,
     frames: BTreeMap<StreamId, Vec<ServerFrame>>,
+    credentials: BTreeMap<StreamId, Arc<Credential>>,
     completions: BTreeMap<Ticket, Reply>,
     /// Completions that their clients have not acknowledged.
     unacknowledged: BTreeMap<StreamId, Vec<Ticket>>,
@@ -220,6 +224,7 @@ impl Server {
             questions: None,
             committed: Vec::new(),
             frames: BTreeMap::new(),
+            credentials: BTreeMap::new(),
             completions: BTreeMap::new(),
             unacknowledged: BTreeMap::new(),
             lines: Vec::new(),
@@ -291,7 +296,12 @@ impl Server {
 
     /// Opens a session with a timeout in milliseconds.
     pub fn open_with_timeout(&mut self, timeout_ms: u32) -> Client {
+        self.open_with(Credential::client(), timeout_ms)
+    }
+
+    fn open_with(&mut self, credential: Arc<Credential>, timeout_ms: u32) -> Client {
         let stream = StreamId(self.frames.len() as u64 + 1);
+        self.credentials.insert(stream, credential);
         let mut secret = [0; 32];
         secret[..8].copy_from_slice(&stream.0.to_be_bytes());
         let open = ClientFrame::Open {
@@ -442,7 +452,7 @@ impl Server {
         let event = ClientEvent::Frame {
             connection,
             stream,
-            credential: folkmoot_proto::access::Credential::client(),
+            credential: (self.credentials.get(&stream)).map_or_else(Credential::client, Arc::clone),
             frame,
         };
         self.execution.handle_client(self.now, event);

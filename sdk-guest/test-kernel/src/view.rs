@@ -153,6 +153,14 @@ impl sdk::HostCalls for Host<'_> {
         self.enter().session_is_open(SessionId(session.0))
     }
 
+    fn identity(&self, session: sdk::SessionId) -> Option<String> {
+        self.enter().identity(SessionId(session.0))
+    }
+
+    fn has_role(&self, session: sdk::SessionId, role: &str) -> bool {
+        self.enter().has_role(SessionId(session.0), role)
+    }
+
     fn follow(&mut self, session: sdk::SessionId) -> bool {
         self.enter_mut().follow(SessionId(session.0))
     }

@@ -10,7 +10,7 @@ use folkmoot_proto::Digest;
 use folkmoot_proto::limits::Limits;
 use serde::{Deserialize, Serialize};
 
-use super::{Language, execute, output_of, packed, scenarios};
+use super::{Language, execute, output_of, packed, scenarios, sources};
 use crate::commands::plugin;
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
@@ -26,6 +26,9 @@ const PROFILE_SETTINGS: [&str; 6] = [
     "panic='abort'",
     "strip='debuginfo'",
 ];
+
+/// The world of a recipe in Python or JavaScript that uses the interface `callers`.
+const WITH_CALLERS: &str = "folkmoot:access/recipe-with-callers@0.1.0";
 
 /// The size above which compiling a component takes more than a few seconds.
 const LARGE_BYTES: usize = 2_000_000;
@@ -133,6 +136,9 @@ fn world_of(source: &Path) -> Result<&'static str, Failure> {
         words.iter().any(|word| word.eq_ignore_ascii_case(export))
     };
     let world = World::ALL.into_iter().find(exports);
+    if world == Some(World::Recipe) && mentions_callers(source) {
+        return Ok(WITH_CALLERS);
+    }
     world.map(World::name).ok_or_else(|| {
         Failure::configuration(format!(
             "{} does not define a plugin: export a guest (for a recipe), a planner (for a \
@@ -140,6 +146,27 @@ fn world_of(source: &Path) -> Result<&'static str, Failure> {
             source.display()
         ))
     })
+}
+
+/// Returns whether a file of the project may use the interface `callers`. The compilers import all
+/// interfaces of a world, and the servers of earlier releases refuse this one.
+fn mentions_callers(source: &Path) -> bool {
+    let files = sources::files_in(source.parent().unwrap_or(source), |_| {});
+    let files = files.keys();
+    let mut files = files.filter(|file| file.extension() == source.extension());
+    files.any(|file| {
+        let bytes = std::fs::read(file).unwrap_or_default();
+        String::from_utf8_lossy(&bytes).lines().any(imports_callers)
+    })
+}
+
+fn imports_callers(line: &str) -> bool {
+    let line = line.trim();
+    let is_comment = line.starts_with('#') || line.starts_with("//");
+    let mut words = line.split(|c: char| !c.is_alphanumeric() && c != '_');
+    // A long list of Python's imports has a line for each.
+    let is_import = line.contains("import") || line.contains('@') || line.starts_with("callers");
+    !is_comment && is_import && words.any(|word| word == "callers")
 }
 
 fn build_python(directory: &Path) -> Result<(String, PathBuf), Failure> {
@@ -299,4 +326,22 @@ struct Built<'a> {
     file: &'a Path,
     bytes: usize,
     description: serde_json::Value,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_import_of_callers_counts() {
+        let imports = [
+            "from wit_world.imports import callers, tree",
+            "from wit_world.imports.callers import identity",
+            "    callers,",
+            "} from 'folkmoot:access/callers@0.1.0';",
+        ];
+        assert!(imports.into_iter().all(imports_callers));
+        let others = ["# import callers", "import my_callers", "n = len(callers)"];
+        assert!(!others.into_iter().any(imports_callers));
+    }
 }

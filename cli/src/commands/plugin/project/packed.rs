@@ -19,6 +19,8 @@ const DIGEST: &str = ".folkmoot/crates.digest";
 const INTERFACES: &str = "folkmoot-sdk/wit/";
 /// The file with the declaration of the WIT package, which must come first.
 const PACKAGE: &str = "types.wit";
+/// The only file of the package `folkmoot:access`.
+const ACCESS: &str = "folkmoot-sdk/wit/access/callers.wit";
 
 /// Returns the files of a template, with their paths.
 pub(super) fn template(name: &str) -> impl Iterator<Item = (&'static str, &'static str)> {
@@ -27,16 +29,19 @@ pub(super) fn template(name: &str) -> impl Iterator<Item = (&'static str, &'stat
     files.filter_map(move |(path, text)| Some((inside(path)?, *text)))
 }
 
-/// Returns the WIT package of all interfaces as one file.
+/// Returns the WIT packages of all interfaces as one file.
 pub(super) fn interfaces() -> String {
     let files = CRATES.iter().filter_map(|(path, text)| {
-        let file = path.strip_prefix(INTERFACES)?;
+        let file = path.strip_prefix(INTERFACES).filter(|_| *path != ACCESS)?;
         Some((file != PACKAGE, text.trim_end()))
     });
     let mut files: Vec<_> = files.collect();
     files.sort_by_key(|(is_later, _)| *is_later);
     let files: Vec<_> = files.into_iter().map(|(_, text)| text).collect();
-    files.join("\n\n") + "\n"
+    // The further packages of a file have their contents in braces.
+    let access = CRATES.iter().filter(|(path, _)| *path == ACCESS);
+    let access = access.map(|(_, text)| text.replacen(';', " {", 1) + "\n}\n");
+    files.join("\n\n") + "\n\n" + &access.collect::<String>()
 }
 
 /// Puts the definition of the interfaces into a project that is not in Rust, and returns its path.
@@ -163,7 +168,9 @@ mod tests {
     fn the_interfaces_are_one_valid_file() {
         let (mut package, mut one) = (SourceMap::default(), SourceMap::default());
         for (path, text) in CRATES.iter().filter(|(path, _)| path.ends_with(".wit")) {
-            package.push_str(path, *text);
+            if *path != ACCESS {
+                package.push_str(path, *text);
+            }
         }
         one.push_str("folkmoot.wit", interfaces());
         let package = contents(package);

@@ -70,28 +70,39 @@ impl Sources {
 
     /// Watches all directories with sources, and returns whether their files have changed.
     fn look(&mut self) -> bool {
-        let before = std::mem::take(&mut self.files);
-        let mut directories = vec![self.project.clone()];
-        while let Some(directory) = directories.pop() {
+        let files = files_in(&self.project, |directory| {
             // A recursive watch would include the many directories of a build.
             if let Some(watcher) = &mut self.watcher {
-                let _ = watcher.watch(&directory, RecursiveMode::NonRecursive);
+                let _ = watcher.watch(directory, RecursiveMode::NonRecursive);
             }
-            // A file can disappear while this runs. Its event then causes another look.
-            for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-                let path = entry.path();
-                if is_left_by_tools(&path) || NOT_SOURCES.iter().any(|name| path.ends_with(name)) {
-                    continue;
-                }
-                match entry.metadata() {
-                    Ok(found) if found.is_dir() => directories.push(path),
-                    Ok(found) => _ = self.files.insert(path, found.modified().ok()),
-                    Err(_) => {}
-                }
+        });
+        std::mem::replace(&mut self.files, files) != self.files
+    }
+}
+
+/// Returns the source files of a project, with the time of their last change. Calls `enter` before
+/// it reads a directory.
+pub(super) fn files_in(
+    project: &Path,
+    mut enter: impl FnMut(&Path),
+) -> BTreeMap<PathBuf, Option<SystemTime>> {
+    let (mut files, mut directories) = (BTreeMap::new(), vec![project.to_owned()]);
+    while let Some(directory) = directories.pop() {
+        enter(&directory);
+        // A file can disappear while this runs. Its event then causes another look.
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+            let path = entry.path();
+            if is_left_by_tools(&path) || NOT_SOURCES.iter().any(|name| path.ends_with(name)) {
+                continue;
+            }
+            match entry.metadata() {
+                Ok(found) if found.is_dir() => directories.push(path),
+                Ok(found) => _ = files.insert(path, found.modified().ok()),
+                Err(_) => {}
             }
         }
-        self.files != before
     }
+    files
 }
 
 /// Returns whether a file is one of those that editors and file managers leave in a directory.

@@ -1,4 +1,4 @@
-//! Scenarios of recipes: each line is a call.
+//! Scenarios of recipes: each line is a call, or gives a session its identity and roles.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,6 +45,19 @@ impl Calls {
         })
     }
 
+    /// Replaces a session by a new one. `names` has its identity, and then its roles.
+    fn open_as(&mut self, name: &str, names: &str) -> Result<(), String> {
+        let (identity, roles) = first_word(names);
+        let roles: Vec<_> = roles.split_whitespace().collect();
+        let opened = self.server.open_as(identity, &roles);
+        let session = Session {
+            client: opened.map_err(|refusal| refusal.to_string())?,
+            reply: Err(Refusal::WaitCancelled),
+        };
+        self.sessions.insert(name.to_owned(), session);
+        Ok(())
+    }
+
     fn session(&mut self, name: &str) -> &mut Session {
         let server = &mut self.server;
         self.sessions
@@ -58,6 +71,9 @@ impl Calls {
 
 impl Stage for Calls {
     fn act(&mut self, session: &str, line: &str) -> Result<(), String> {
+        if let Some(names) = line.strip_prefix('@') {
+            return self.open_as(session, names);
+        }
         let (operation, arguments) = match first_word(line) {
             (operation, "") => (operation, "{}"),
             call => call,
