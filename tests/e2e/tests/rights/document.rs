@@ -1,11 +1,11 @@
 //! The document's way from files to the cluster and back.
 
 use folkmoot_e2e::zookeeper::{self as wire, body};
-use folkmoot_e2e::{Cli, Cluster};
+use folkmoot_e2e::{Cli, Cluster, Signal, free_ports, wait_until};
 use serde_json::{Value, json};
 
 use super::{ADMIN, TEAMS, apply, denied, permitted, run, user, write};
-use crate::support::words;
+use crate::support::{start_dev, wait_until_ready, words};
 
 fn ask(cli: &Cli, line: &str) -> Value {
     cli.ask(&words(line))
@@ -76,7 +76,7 @@ fn files_from_git_keep_tokens_and_revocations() {
         let tokens = &ask(&cli, "auth export")["document"]["token"];
         tokens.get(&expired).is_none().then_some(())
     };
-    folkmoot_e2e::wait_until("the end of a token", dropped, String::new);
+    wait_until("the end of a token", dropped, String::new);
 }
 
 #[test]
@@ -148,6 +148,20 @@ fn the_owner_of_the_authority_ends_a_lock_out() {
 }
 
 #[test]
+fn dev_starts_under_a_document_without_the_shared_certificate() {
+    let (home, ports) = (tempfile::tempdir().unwrap(), free_ports(2));
+    std::fs::write(home.path().join("teams.toml"), TEAMS).unwrap();
+    let cli = Cli::at_home(home.path());
+    for is_first in [true, false] {
+        let mut dev = wait_until_ready(start_dev(&cli, &ports, &[]));
+        let report = ask(&cli, "auth apply teams.toml --authority folkmoot-data");
+        assert_eq!(report["applied"], is_first);
+        dev.signal(Signal::INT);
+        let _ = dev.end().succeeded();
+    }
+}
+
+#[test]
 fn a_document_waits_for_a_server_that_has_never_run() {
     let mut cluster = Cluster::init(3);
     for id in [1, 2] {
@@ -186,12 +200,8 @@ fn roles_apply_to_zookeepers_clients() {
     ] {
         assert_eq!(client.ask(operation, request), Err(wire::NO_AUTH));
     }
-    let visible = body().int(2).text("shop").text("zookeeper");
-    let listed = client.ask(wire::GET_CHILDREN, read("/")).unwrap();
-    assert!(
-        [visible, body().int(1).text("shop")].contains(&listed),
-        "{listed:?}"
-    );
+    let listed = client.ask(wire::GET_CHILDREN, read("/"));
+    assert_eq!(listed, Ok(body().int(1).text("shop")));
 
     apply(&cluster, "");
     assert_eq!(client.receive(), None);

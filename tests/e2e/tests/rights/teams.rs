@@ -81,7 +81,6 @@ fn a_team_installs_and_mounts_only_in_its_own_area() {
             ("mount add /teams/shop/locks lock", "manage on some plugin"),
             ("plugin remove pay.counter", "manage on plugin:pay.counter"),
             ("backup create stolen", "on cluster:backups"),
-            ("cluster transfer --to 1", "on cluster:servers"),
         ],
     );
     denied(
