@@ -15,6 +15,7 @@ pub(crate) use self::call::{Call, Called};
 pub(crate) use self::sessions::{Caller, RecordedCallers};
 pub(crate) use self::view::refusal_of;
 pub use self::view::{CHILDREN_MAX, TreeError, TxnView};
+pub use crate::transaction::components::NEEDS_FEATURE_LEVEL;
 
 /// The number of host calls in one call of a recipe. A call that makes more is a plugin fault.
 pub const HOST_CALLS_MAX: u32 = 1_000;
@@ -22,10 +23,6 @@ pub const HOST_CALLS_MAX: u32 = 1_000;
 /// The world of components that can be mounted, as named in the WIT and in their descriptions. See
 /// [`PolicyWorld`](crate::policy::PolicyWorld) for the others.
 pub const RECIPE: &str = "recipe";
-
-/// The field of a description that has the feature level which the component's imports need. The
-/// host sets it, unless the first level is enough.
-pub const NEEDS_FEATURE_LEVEL: &str = "needs_feature_level";
 
 /// Identifies a warm instance (rule R14): it belongs to one version of one mount in one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

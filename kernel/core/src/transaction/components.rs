@@ -13,13 +13,16 @@ use super::tree::{check_count, check_limit};
 use super::{KERNEL_MOUNT, TransactionBuilder, component_names, detectors};
 use crate::access::party_of;
 use crate::mutation::{self, Mutation};
-use crate::plugin::NEEDS_FEATURE_LEVEL;
 use crate::policy::PolicyWorld;
 use crate::state::{Upload, View};
 
 /// Time limit for the examination of a component, in milliseconds: ten times what the largest one
 /// needs to compile.
 const INSTALL_DEADLINE_MS: u64 = 300_000;
+
+/// The field of a description that has the feature level which the component's imports need. The
+/// host sets it, unless the first level is enough.
+pub const NEEDS_FEATURE_LEVEL: &str = "needs_feature_level";
 
 /// The reason why a component is refused that a server of an earlier release could not run.
 const NEEDS_UPGRADE: &str = "its imports need all servers to have run this release together: \
