@@ -1,5 +1,6 @@
 //! The commands, in one folder for each noun.
 
+pub(crate) mod audit;
 pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod bench;
@@ -127,6 +128,9 @@ pub(crate) enum Command {
     Backup(Backup),
     /// Create a new cluster with the state of a backup.
     Restore(restore::Restore),
+    /// Read and verify the audit log.
+    #[command(subcommand)]
+    Audit(audit::Audit),
     /// Write a new key, with a certificate of the cluster's authority.
     Certificate(Certificate),
     /// Inspect the cluster, and change its servers.
@@ -175,6 +179,7 @@ impl Command {
             Self::Mount(command) => mount::run(global, command, out).await?,
             Self::Member(command) => return member::run(global, command, out).await,
             Self::Backup(command) => backup::run(global, command, out).await?,
+            Self::Audit(command) => audit::run(command, out).await?,
             Self::Restore(options) => restore::run(&options, out).await?,
             Self::Certificate(options) => certificate::issue(global, &options, out)?,
             Self::Cluster(command) => cluster::run(global, command, out).await?,

@@ -28,6 +28,9 @@ pub struct Plan {
     pub authority: Option<PathBuf>,
     /// The first zxid, if the cluster begins with the state of a backup.
     pub restored: Option<Zxid>,
+    /// The directory or URL for the audit log of each server, if they have one.
+    #[serde(default)]
+    pub audit: Option<String>,
 }
 
 impl Plan {
@@ -39,6 +42,7 @@ impl Plan {
             limits: Limits::default(),
             authority: None,
             restored: None,
+            audit: None,
         }
     }
 
@@ -147,7 +151,11 @@ fn write_all(plan: &Plan, directory: &Path) -> Result<ClusterId, Failure> {
         credentials.write(&own.join("server.pem"), &own.join("server.key"))?;
         write(&own.join("ca.pem"), ca, PUBLIC)?;
         write(&own.join("bootstrap.json"), &bytes, PUBLIC)?;
-        let config = server_toml(server, plan.segment_bytes);
+        let mut config = server_toml(server, plan.segment_bytes);
+        if let Some(directory) = &plan.audit {
+            let directory = toml::Value::from(directory.as_str());
+            config += &format!("\n[audit]\ndirectory = {directory}\nkeep_bytes = \"4GiB\"\n");
+        }
         write(&own.join("server.toml"), config, PUBLIC)?;
     }
     Ok(bootstrap.cluster)

@@ -37,6 +37,9 @@
 //! keep = 24
 //! log_every_ms = 500
 //!
+//! [audit]                      # optional: a line of JSON for each transaction
+//! directory = "audit"
+//!
 //! [memory]                     # optional: limits below those of the host
 //! state_bytes_max = "2GiB"
 //! buffer_bytes_max = "256MiB"
@@ -47,6 +50,7 @@
 //! log (rule R21). Sizes and durations are numbers in the unit of their key, or texts such as
 //! `"64MiB"` and `"1h"`.
 
+mod audit;
 mod sasl;
 mod tls;
 mod zookeeper;
@@ -62,6 +66,7 @@ use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 
+pub use self::audit::Audit;
 pub use self::sasl::ZooKeeperSasl;
 pub use self::tls::{ClientAuthority, Tls};
 pub use self::zookeeper::{ZooKeeper, ZooKeeperTls};
@@ -105,6 +110,9 @@ pub struct ServerConfig {
     /// The regular backups. The default is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups: Option<Backups>,
+    /// The audit log. The default is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub audit: Option<Audit>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -359,11 +367,12 @@ impl ServerConfig {
         for outside in &mut self.tls.client_authority {
             outside.file = directory.join(&outside.file);
         }
-        if let Some(backups) = &mut self.backups
-            && !Place::is_url(&backups.directory)
-        {
-            let absolute = directory.join(&backups.directory);
-            backups.directory = absolute.to_string_lossy().into_owned();
+        let backups = self.backups.as_mut().map(|backups| &mut backups.directory);
+        let audit = self.audit.as_mut().map(|audit| &mut audit.directory);
+        for place in backups.into_iter().chain(audit) {
+            if !Place::is_url(place) {
+                *place = directory.join(&*place).to_string_lossy().into_owned();
+            }
         }
         if let Some(sasl) = self
             .zookeeper

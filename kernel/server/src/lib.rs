@@ -7,6 +7,7 @@
 //! runs the same loop: take all queued events, read the clock, make one step, and send the results
 //! together.
 
+mod audit;
 mod backups;
 pub mod config;
 mod data;
@@ -24,6 +25,7 @@ mod threads;
 pub mod tls;
 mod transport;
 
+pub use audit::{AuditFlaw, AuditReader, AuditVerdict, FlawKind, ProvedLog, ZxidRange};
 pub use backups::archive::{
     Archives, Place, PlaceError, Restored, Target, first_zxid, last_restore, record_restore,
 };

@@ -31,6 +31,8 @@ pub enum ProblemKind {
     Certificate,
     /// A peer runs on a copy of its data directory.
     CopiedData,
+    /// The audit log cannot be written, has a gap, or was changed.
+    Audit,
 }
 
 impl ProblemKind {
@@ -46,6 +48,7 @@ impl ProblemKind {
             Self::Buffers => "buffers",
             Self::Certificate => "certificate",
             Self::CopiedData => "copied-data",
+            Self::Audit => "audit",
         }
     }
 }

@@ -7,10 +7,11 @@ use std::thread::JoinHandle;
 
 use folkmoot_core::execution::{Execution, ExecutionConfig};
 use folkmoot_core::state::{State, View as _};
-use folkmoot_proto::ServerId;
+use folkmoot_proto::{LogIndex, ServerId};
 use folkmoot_storage::LogCommand;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::audit::AuditKeeper;
 use crate::backups::archive::{Keeper, LastBackup};
 use crate::config::ServerConfig;
 use crate::data::directory::{self, DataDir};
@@ -98,7 +99,7 @@ type Thread = (&'static str, Box<dyn FnOnce() + Send>);
 
 /// Creates consensus and execution, and starts the threads. They stop when `stop` is ready.
 pub(crate) fn start(
-    parts: Parts,
+    mut parts: Parts,
     sockets: Sockets,
     loaded: Loaded,
     stop: oneshot::Receiver<()>,
@@ -123,6 +124,13 @@ pub(crate) fn start(
         threads.push(("archive", Box::new(|| keeper.run(runtime))));
     }
     let (log, log_commands) = LogLink::new();
+    let (auditing, audit) = AuditKeeper::new(&parts, &services, &log, execution.state()).unzip();
+    if let Some(keeper) = auditing {
+        // Until the keeper has read its files, it may need any entry.
+        parts.data.log.keep_for_audit(LogIndex::ZERO);
+        let runtime = runtime("audit")?;
+        threads.push(("audit", Box::new(|| keeper.run(runtime))));
+    }
     let (log_results, inputs) = mpsc::unbounded_channel();
     let (checkpoints, jobs) = CheckpointQueue::new();
     let (output, outputs) = mpsc::channel(OUTPUT_TURNS_MAX);
@@ -131,7 +139,7 @@ pub(crate) fn start(
         inputs,
         log: log.clone(),
         checkpoints: checkpoints.clone(),
-        archive,
+        feeds: archive.into_iter().chain(audit).collect(),
         state_limit,
         client_ids,
         stop,

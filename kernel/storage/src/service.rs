@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, TryRecvError, at, select};
+use crossbeam_channel::{Receiver, Sender, TryRecvError, at, select};
 use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore};
 use folkmoot_core::consensus::{LogRead, LogReadRequest, PersistId, RecoveredLog};
 use folkmoot_core::log::{
@@ -14,6 +14,7 @@ use folkmoot_core::log::{
     LogRecord, RecoverError, Recovered, SnapshotStep,
 };
 use folkmoot_proto::LogIndex;
+use folkmoot_proto::entry::Entry;
 
 use crate::disk::{FileDisk, WORKER_ENDED, sync_directory};
 use crate::growth::LogGrowth;
@@ -24,6 +25,8 @@ use crate::space::LogSpace;
 const COMMANDS_PER_TURN_MAX: usize = 1024;
 /// The pause between two attempts to get space on a full disk.
 const SPACE_PAUSE: Duration = Duration::from_secs(1);
+/// The size of a read for the audit log. The next write waits for it.
+const AUDIT_READ_BYTES: usize = 256 * 1024;
 
 /// The reason a log cannot be opened. The files are unchanged, unless the disk failed.
 #[derive(Debug, thiserror::Error)]
@@ -77,6 +80,14 @@ pub enum LogCommand {
     /// Keep the entries after this one for a peer, within the log's size limit. None if no peer
     /// needs entries.
     KeepAfter(Option<LogIndex>),
+    /// See [`LogService::keep_for_audit`].
+    KeepForAudit(LogIndex),
+    /// Read the first of these committed entries. The answer is empty if the log lacks `from`.
+    ReadForAudit {
+        from: LogIndex,
+        to: LogIndex,
+        answer: Sender<Vec<Entry>>,
+    },
 }
 
 /// A result of the log thread.
@@ -108,7 +119,15 @@ pub struct LogService {
     space: Arc<LogSpace>,
     /// The time of the next attempt to get space on a full disk.
     space_due: Option<Instant>,
-    reads: VecDeque<LogReadRequest>,
+    reads: VecDeque<Read>,
+    /// The entries after which a peer, and the audit log, need the log.
+    kept_after: [Option<LogIndex>; 2],
+}
+
+#[derive(Debug)]
+enum Read {
+    ForConsensus(LogReadRequest),
+    ForAudit(LogIndex, LogIndex, Sender<Vec<Entry>>),
 }
 
 /// The duration of the log's writes, including their sync, for other threads.
@@ -252,6 +271,7 @@ impl LogService {
             space: Arc::default(),
             space_due: None,
             reads,
+            kept_after: [None; 2],
         };
         Ok((service, state))
     }
@@ -272,6 +292,17 @@ impl LogService {
     #[must_use]
     pub fn space(&self) -> Arc<LogSpace> {
         Arc::clone(&self.space)
+    }
+
+    /// Keeps the entries after this one for the audit log, within the log's size limit.
+    pub fn keep_for_audit(&mut self, after: LogIndex) {
+        let [for_peer, _] = self.kept_after;
+        self.keep_after([for_peer, Some(after)]);
+    }
+
+    fn keep_after(&mut self, after: [Option<LogIndex>; 2]) {
+        self.kept_after = after;
+        self.log.keep_after(after.into_iter().flatten().min());
     }
 
     /// Handles commands from `inbox` until its senders are dropped. Then writes the remaining
@@ -363,14 +394,19 @@ impl LogService {
 
     /// Carries out the oldest read. Returns false if there is none.
     fn read_one(&mut self, done: &mut impl FnMut(LogDone)) -> Result<bool, LogStopped> {
-        let Some(read) = self.reads.pop_front() else {
-            return Ok(false);
-        };
-        let entries = self
-            .log
-            .read(&self.disk, read.from, read.to, read.bytes_max)?;
-        let id = read.id;
-        done(LogDone::Read(LogRead { id, entries }));
+        let Self { log, disk, .. } = self;
+        match self.reads.pop_front() {
+            None => return Ok(false),
+            Some(Read::ForConsensus(read)) => {
+                let entries = log.read(disk, read.from, read.to, read.bytes_max)?;
+                let id = read.id;
+                done(LogDone::Read(LogRead { id, entries }));
+            }
+            Some(Read::ForAudit(from, to, answer)) => {
+                // This fails only while the server stops.
+                let _ = answer.try_send(log.read(disk, from, to, AUDIT_READ_BYTES)?);
+            }
+        }
         Ok(true)
     }
 
@@ -389,9 +425,16 @@ impl LogService {
     fn take(&mut self, command: LogCommand) {
         match command {
             LogCommand::Append { id, records } => self.log.append(id, records),
-            LogCommand::Read(read) => self.reads.push_back(read),
+            LogCommand::Read(read) => self.reads.push_back(Read::ForConsensus(read)),
+            LogCommand::ReadForAudit { from, to, answer } => {
+                self.reads.push_back(Read::ForAudit(from, to, answer));
+            }
             LogCommand::Compact { up_to } => self.log.compact(up_to),
-            LogCommand::KeepAfter(after) => self.log.keep_after(after),
+            LogCommand::KeepAfter(after) => {
+                let [_, for_audit] = self.kept_after;
+                self.keep_after([after, for_audit]);
+            }
+            LogCommand::KeepForAudit(after) => self.keep_for_audit(after),
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Opens and closes the connections of many clients.
 
+use std::cell::RefCell;
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -18,8 +18,14 @@ const CONNECTING: Duration = Duration::from_secs(30);
 /// The number of connections that are opened at the same time.
 const AT_ONCE: usize = 16;
 
-/// The context file with the certificates of Folkmoot's cluster.
-pub(crate) static CONTEXT: OnceLock<PathBuf> = OnceLock::new();
+thread_local! {
+    static CONTEXT: RefCell<PathBuf> = RefCell::default();
+}
+
+/// Sets the context file with which Folkmoot's clients connect. Returns the former one.
+pub(crate) fn use_context(file: PathBuf) -> PathBuf {
+    CONTEXT.replace(file)
+}
 
 /// A connection to one server that the comparison has started.
 pub(crate) trait Dial: Connection {
@@ -35,7 +41,7 @@ impl Dial for Folkmoot {
     async fn connect(endpoint: &str) -> Result<Self> {
         let choice = ContextChoice {
             endpoints: vec![endpoint.to_owned()],
-            context: CONTEXT.get().cloned(),
+            context: Some(CONTEXT.with_borrow(PathBuf::clone)),
             ..ContextChoice::default()
         };
         let mut config = choice.resolve()?.session_timeout(SESSION_TIMEOUT);

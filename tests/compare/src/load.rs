@@ -26,12 +26,14 @@ const NODES: usize = 10_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Load(pub(crate) &'static str, pub(crate) Workload, usize, usize);
 
+pub(crate) const WRITES: Load = Load("write", Workload::Write, 8, 32);
+
 /// Everything that is measured.
 #[rustfmt::skip]
 pub(crate) const LOADS: [Load; 19] = [
     Load("write", Workload::Write, 1, 1),
     Load("write", Workload::Write, 64, 1),
-    Load("write", Workload::Write, 8, 32),
+    WRITES,
     Load("create a node", Workload::Create, 8, 32),
     Load("linearizable read", Workload::Read, 8, 1),
     Load("linearizable read", Workload::Read, 8, 32),

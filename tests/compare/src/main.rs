@@ -6,6 +6,7 @@
     reason = "a defect ends the comparison, and harms nobody"
 )]
 
+mod access;
 mod answers;
 mod clients;
 #[cfg(feature = "etcd")]
@@ -112,12 +113,12 @@ impl Arguments {
 
     /// Returns how often a situation is measured.
     fn repeats_of(&self, situation: Situation) -> u32 {
-        use Situation::{Backup, Failover, Neighbours, Nodes, Replacement, Watch};
+        use Situation::{Access, Backup, Failover, Neighbours, Nodes, Replacement, Watch};
         match situation {
             _ if !self.selects(&situation) => 0,
             Nodes | Backup | Replacement if self.nodes == 0 => 0,
             // The other systems have no such figures.
-            Backup | Replacement | Neighbours if self.updates_page() => 0,
+            Access | Backup | Replacement | Neighbours if self.updates_page() => 0,
             Watch | Failover | Neighbours => self.repeats,
             // They take long, or fill the servers.
             _ => 1,
@@ -297,6 +298,9 @@ impl Task {
         let duration = Duration::from_secs(arguments.seconds);
         match self {
             Self::Load(load) => load.measure::<C>(cluster, duration, arguments.leader).await,
+            Self::Situation(Situation::Access) if cluster.system() == System::Folkmoot => {
+                access::cost(disk, arguments.repeats, duration).await
+            }
             Self::Situation(situation) => {
                 situation::observe::<C>(situation, cluster, disk, (arguments.nodes, duration)).await
             }

@@ -8,7 +8,7 @@ use folkmoot_bench::connection::PERMITS;
 use folkmoot_e2e::Cluster;
 use tempfile::TempDir;
 
-use crate::clients::CONTEXT;
+use crate::clients::use_context;
 
 /// The number of servers of each cluster.
 pub(crate) const SERVERS: usize = 3;
@@ -58,6 +58,12 @@ pub(crate) struct Own {
 }
 
 impl Own {
+    /// Takes a running cluster.
+    pub(crate) fn of(cluster: Cluster) -> Self {
+        let endpoints = IDS.map(|server| cluster.endpoint(server)).collect();
+        Self { cluster, endpoints }
+    }
+
     /// Starts a cluster with some of the standard recipes. `for_zookeeper` makes clients use the
     /// gateway.
     pub(crate) fn start_all(
@@ -71,7 +77,7 @@ impl Own {
             false => IDS.map(|server| cluster.endpoint(server)).collect(),
         };
         let cluster = cluster.start_all();
-        CONTEXT.get_or_init(|| cluster.folder().join("context.toml"));
+        use_context(cluster.folder().join("context.toml"));
         let mounts = [
             ("lock", "/locks", ""),
             ("election", "/elections", ""),

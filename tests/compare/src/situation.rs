@@ -27,6 +27,7 @@ pub(crate) enum Situation {
     Backup,
     Replacement,
     Neighbours,
+    Access,
 }
 
 /// The number of clients that watch one node.
@@ -70,6 +71,8 @@ pub(crate) async fn observe<C: Dial>(
         (Situation::Replacement, System::Folkmoot) => maintenance::replacement(disk, nodes),
         (Situation::Neighbours, System::Folkmoot) => neighbours::measure(disk, duration).await,
         (Situation::Backup | Situation::Replacement | Situation::Neighbours, _) => Ok(Vec::new()),
+        // It has rounds of its own.
+        (Situation::Access, _) => Ok(Vec::new()),
     }
 }
 

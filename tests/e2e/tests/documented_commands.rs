@@ -92,6 +92,11 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "it needs a map, which the document does not create",
     ),
     ("cli/templates/", "", BUILT),
+    (
+        "docs/operate/audit.md",
+        "folkmoot audit",
+        "it needs the files of three servers, which `tests/audit.rs` has",
+    ),
     ("docs/operate/deploy.md", "folkmoot server", SERVERS),
     ("docs/operate/deploy.md", "folkmoot cluster", SERVERS),
     (

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod audit;
 mod backups;
 mod bad_input;
 mod calls;

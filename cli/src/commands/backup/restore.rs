@@ -62,6 +62,7 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
         plan: Plan {
             limits: state.limits().clone(),
             authority: options.authority.clone(),
+            audit: options.new.audit.clone(),
             ..Plan::new(&options.new.servers, options.segment_bytes)
         },
         directory: options.new.out.clone(),

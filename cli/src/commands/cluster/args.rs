@@ -23,6 +23,17 @@ pub(crate) struct NewCluster {
     /// Directory to create. If it exists, it must be empty.
     #[arg(long, value_name = "DIR")]
     pub(crate) out: PathBuf,
+    /// Make each server write an audit log: to `audit` beside its configuration, or to this directory
+    /// or URL.
+    #[arg(
+        long,
+        value_name = "DIR",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "audit",
+        value_parser = clap::builder::NonEmptyStringValueParser::new()
+    )]
+    pub(crate) audit: Option<String>,
 }
 
 #[derive(Debug, Args)]

@@ -12,7 +12,10 @@ pub(crate) fn run(init: &args::Init, output: Output) -> Result<(), Failure> {
         true => (&init.new.servers, "server"),
         false => (&init.members, "member"),
     };
-    let plan = Plan::new(servers, init.segment_bytes);
+    let plan = Plan {
+        audit: init.new.audit.clone(),
+        ..Plan::new(servers, init.segment_bytes)
+    };
     let created = create(&plan, &init.new.out, |directory| {
         crate::renamed::use_former_files(directory, &init.members)
     })?;

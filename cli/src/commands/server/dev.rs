@@ -18,7 +18,7 @@ use folkmoot_proto::ServerId;
 use folkmoot_proto::limits::SEGMENT_BYTES_MIN;
 use folkmoot_proto::reply::STANDARD_MOUNTS;
 use folkmoot_server::ServerConfig;
-use folkmoot_server::config::ZooKeeper;
+use folkmoot_server::config::{Audit, ZooKeeper};
 
 use crate::commands::plugin::{self, standard, stem};
 use crate::commands::server;
@@ -64,6 +64,9 @@ pub(crate) struct Dev {
         default_missing_value = "127.0.0.1:2181"
     )]
     zookeeper: Option<SocketAddr>,
+    /// Write an audit log to `audit` in the data directory.
+    #[arg(long)]
+    audit: bool,
 }
 
 pub(crate) async fn run(arguments: Dev) -> Result<(), Failure> {
@@ -94,6 +97,10 @@ pub(crate) async fn serve(
     let zookeeper = arguments.zookeeper.map(ZooKeeper::at);
     config.zookeeper = zookeeper.or(config.zookeeper);
     let zookeeper = config.zookeeper.as_ref().and_then(|gateway| gateway.listen);
+    if arguments.audit && config.audit.is_none() {
+        config.audit = Some(Audit::at(directory.join("audit").display().to_string()));
+    }
+    let audit = config.audit.as_ref().map(|audit| audit.directory.clone());
     // No other server can have belonged to this cluster, so its first start waits for none.
     let first_server = vec![config.id];
     let server = server::start(config, first_server).await?;
@@ -116,6 +123,11 @@ pub(crate) async fn serve(
         note(&context);
         if let Some(address) = zookeeper {
             note(format!("ZooKeeper's clients can connect to {address}."));
+        }
+        if let Some(place) = audit {
+            note(format!(
+                "Read the audit log with `folkmoot audit show {place}`."
+            ));
         }
         tokio::select! {
             () = interrupted => Ok(()),

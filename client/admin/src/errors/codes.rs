@@ -172,6 +172,7 @@ codes! {
         TokenExpired "token-expired" [REFUSED] "The join token has expired: do the same."
         CertificatesNotRenewed "certificates-not-renewed" [REFUSED] "Some servers keep their certificates: try again."
         BackupFailed "backup-failed" [REFUSED] "A backup cannot be made, verified or restored: see the message."
+        AuditFlawed "audit-flawed" [REFUSED] "Lines or files of the audit log are missing or changed: read the report."
     }
     "Running a server" {
         PortTaken "port-taken" [REFUSED] "Another process uses the port: stop it."

@@ -2,6 +2,7 @@
 //! between two turns. Views are read in chunks, so that turns are not delayed for long. No other
 //! thread accesses the tree.
 
+use folkmoot_core::audit::Auditor;
 use folkmoot_core::execution::Execution;
 use folkmoot_core::state::{Delta, Span, State, View as _, ViewId, ViewRecords};
 use folkmoot_proto::LogIndex;
@@ -26,6 +27,8 @@ pub(crate) enum StateRequest {
     CloseView(OpenViewId),
     /// List the ephemeral nodes of each session.
     Ephemerals(oneshot::Sender<Vec<Session>>),
+    /// Copy the part of the state that the audit log needs.
+    Auditor(oneshot::Sender<Auditor>),
     /// Continue on the state of an installed snapshot.
     Replace(Box<State>),
 }
@@ -74,6 +77,7 @@ impl StateRequest {
                 };
                 let _ = answer.send(state.sessions().into_iter().map(describe).collect());
             }
+            Self::Auditor(answer) => _ = answer.send(Auditor::after(state)),
             Self::CloseView(id) => {
                 if id.is_open(state) {
                     state.close_view(id.view);
@@ -131,6 +135,13 @@ impl StateAccess {
         let (answer, answered) = oneshot::channel();
         self.ask(StateRequest::TakeDelta(answer));
         answered.blocking_recv().ok()
+    }
+
+    /// Returns an auditor for the entries after the applied ones; none if the server stops.
+    pub(crate) async fn auditor(&self) -> Option<Auditor> {
+        let (answer, answered) = oneshot::channel();
+        self.ask(StateRequest::Auditor(answer));
+        answered.await.ok()
     }
 
     pub(crate) async fn open_view(&self) -> Result<OpenView, ViewLost> {

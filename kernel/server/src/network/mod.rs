@@ -107,8 +107,8 @@ pub(crate) struct Links {
     pub(crate) inputs: mpsc::UnboundedReceiver<ConsensusInput>,
     pub(crate) log: LogLink,
     pub(crate) checkpoints: CheckpointQueue,
-    /// The recipient of committed entries, if this server makes backups.
-    pub(crate) archive: Option<LogFeed>,
+    /// The recipients of committed entries: the archive and the audit log, if this server has them.
+    pub(crate) feeds: Vec<LogFeed>,
     pub(crate) state_limit: StateLimit,
     pub(crate) client_ids: Ids,
     pub(crate) stop: oneshot::Receiver<()>,
@@ -388,8 +388,8 @@ impl NetworkThread {
                     state.peers.send(to, &PeerMessage::Consensus(message));
                 }
                 Action::ToExecution(event) => {
-                    if let Some(archive) = &self.links.archive {
-                        archive.observe(&event);
+                    for feed in &self.links.feeds {
+                        feed.observe(&event);
                     }
                     state
                         .execution

@@ -225,6 +225,7 @@ fn configure(
         },
         zookeeper: None,
         backups: None,
+        audit: None,
         memory: folkmoot_server::config::Memory::default(),
     }
 }

@@ -10,15 +10,13 @@ use tokio::sync::{Mutex, Notify, watch};
 
 use super::backups::KeptBackups;
 use super::log::{Log, LogFeed, LogProgress, Queue};
-use super::place::{Place, blocking};
+use super::place::{Place, PlaceError};
 use super::reporter::Reporter;
 use crate::config::Backups;
 use crate::threads::{Parts, Services};
 
 /// The time in which a server that is stopping writes the last entries.
 const LAST_WRITE: Duration = Duration::from_secs(2);
-/// The action that fails if the thread panics.
-const RUN: &str = "keep the archive";
 
 /// Keeps the archive of one server.
 #[derive(Debug)]
@@ -83,11 +81,11 @@ impl Keeper {
         let [cluster, server] = &self.directories;
         let open = async || {
             let directory = PathBuf::from(&self.config.directory);
-            let place = blocking(move || Ok(Place::open(&directory))).await??;
+            let place = Place::open_aside(directory).await?;
             let place = place.directory(cluster).directory(server);
             place.create().await?;
             place.delete_partial().await?;
-            Ok::<_, Box<dyn std::error::Error>>(place)
+            Ok::<_, PlaceError>(place)
         };
         let place = self.reporter.insist("open the archive", 0, open).await;
         let shared = Shared::new(place, self.reporter.clone());
@@ -108,7 +106,7 @@ impl Keeper {
 }
 
 /// Runs `keep` until it returns or the server stops, and again after each panic.
-pub(super) fn supervise(
+pub(crate) fn supervise(
     runtime: &Runtime,
     reporter: &Reporter,
     running: &watch::Receiver<()>,
@@ -127,7 +125,7 @@ pub(super) fn supervise(
         };
         let healthy = async {
             tokio::time::sleep(pause + 2 * reporter.patience).await;
-            reporter.succeeded(RUN);
+            reporter.succeeded(reporter.task);
             std::future::pending().await
         };
         let run = async {
@@ -143,7 +141,10 @@ pub(super) fn supervise(
         };
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-        reporter.failed(RUN, &format!("panic: {}", text.unwrap_or_default()));
+        reporter.failed(
+            reporter.task,
+            &format!("panic: {}", text.unwrap_or_default()),
+        );
         if running.has_changed().is_err() {
             return;
         }

@@ -1,6 +1,7 @@
 //! The archived log. Objects cannot grow, so each write is a small file of its own. These are
 //! merged into parts of some MiB, so that each entry is uploaded twice at most.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -27,7 +28,7 @@ const COMPARE_EVERY: Duration = Duration::from_secs(5);
 /// backup follows.
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Passes committed entries to the archive, without waiting for it.
+/// Passes committed entries to the archive or the audit log, without waiting for it.
 #[derive(Debug)]
 pub(crate) struct LogFeed {
     entries: mpsc::UnboundedSender<Vec<Entry>>,
@@ -38,7 +39,7 @@ pub(crate) struct LogFeed {
 
 /// The other end of a [`LogFeed`].
 #[derive(Debug)]
-pub(super) struct Queue {
+pub(crate) struct Queue {
     entries: mpsc::UnboundedReceiver<Vec<Entry>>,
     pub(super) waiting: Arc<Waiting>,
     pub(super) running: watch::Receiver<()>,
@@ -53,7 +54,7 @@ pub(super) struct Waiting {
 }
 
 impl LogFeed {
-    pub(super) fn new() -> (Self, Queue) {
+    pub(crate) fn new() -> (Self, Queue) {
         let (sender, entries) = mpsc::unbounded_channel();
         let (keep_running, running) = watch::channel(());
         let waiting = Arc::default();
@@ -84,6 +85,43 @@ impl LogFeed {
         let _ = self.entries.send(entries.clone());
         if waiting >= WAITING_BYTES_MAX / 4 {
             self.waiting.urgent.notify_one();
+        }
+    }
+}
+
+impl Queue {
+    /// Returns a receiver whose sender is dropped when the server stops.
+    pub(crate) fn running(&self) -> watch::Receiver<()> {
+        self.running.clone()
+    }
+
+    /// Takes the waiting entries. Also returns whether they are the last ones.
+    pub(crate) fn take(&mut self) -> (Vec<Entry>, bool) {
+        let mut entries = Vec::new();
+        let end = loop {
+            match self.entries.try_recv() {
+                Ok(more) => entries.extend(more),
+                Err(end) => break end,
+            }
+        };
+        (self.waiting.bytes).fetch_sub(bytes(&entries), Ordering::Relaxed);
+        (entries, end == mpsc::error::TryRecvError::Disconnected)
+    }
+
+    /// Waits between two writes, unless many entries wait or the server stops.
+    pub(crate) async fn rest(&mut self, time: Duration) {
+        tokio::select! {
+            () = tokio::time::sleep(time) => {}
+            () = self.waiting.urgent.notified() => {}
+            () = stop(&mut self.running) => {}
+        }
+    }
+
+    /// Waits after a failure. Breaks if the server stops.
+    pub(crate) async fn pause(&mut self, time: Duration) -> ControlFlow<()> {
+        match tokio::time::timeout(time, stop(&mut self.running)).await {
+            Ok(()) => ControlFlow::Break(()),
+            Err(_) => ControlFlow::Continue(()),
         }
     }
 }
@@ -161,21 +199,14 @@ impl<'a, A: Fn() -> LogIndex> Log<'a, A> {
                     continue;
                 }
             };
-            while let Ok(more) = queue.entries.try_recv() {
-                entries.extend(more);
-            }
-            let waiting = &queue.waiting;
-            waiting.bytes.fetch_sub(bytes(&entries), Ordering::Relaxed);
+            (queue.waiting.bytes).fetch_sub(bytes(&entries), Ordering::Relaxed);
+            entries.extend(queue.take().0);
             // After a restart, the server receives some entries again.
             entries.retain(|entry| entry.index >= self.next());
             for run in entries.chunk_by(|entry, after| after.index == entry.index.next()) {
                 self.write(run, &complete).await;
             }
-            tokio::select! {
-                () = tokio::time::sleep(self.every) => {}
-                () = waiting.urgent.notified() => {}
-                () = stop(&mut queue.running) => {}
-            }
+            queue.rest(self.every).await;
         }
     }
 

@@ -19,9 +19,11 @@ mod transfer;
 mod verify;
 
 pub(crate) use backups::LastBackup;
-pub(crate) use keeper::Keeper;
-pub(crate) use log::LogFeed;
+pub(crate) use keeper::{Keeper, supervise};
+pub(crate) use log::{LogFeed, Queue};
+pub(crate) use place::blocking;
 pub use place::{Place, PlaceError};
 pub use reader::Archives;
+pub(crate) use reporter::Reporter;
 pub use restore::{Restored, Target};
 pub use restores::{first_zxid, last_restore, record_restore};

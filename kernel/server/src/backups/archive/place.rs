@@ -1,8 +1,9 @@
-//! Where backups are stored: a directory, or a prefix in an object store.
+//! Where backups and the audit log are stored: a directory, or a prefix in an object store.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
@@ -11,6 +12,7 @@ use folkmoot_storage::create_private_dir;
 use url::Url;
 
 use super::s3::Prefix;
+use super::transfer::{BLOCK_BYTES, PART_BYTES};
 use crate::data::private_file::{PARTIAL, PrivateFile, parent, sync_parent};
 
 /// A directory, or the URL of one in an object store, such as `s3://bucket/backups`.
@@ -102,6 +104,13 @@ impl Place {
         }
     }
 
+    /// Opens a place on another thread, because that can read files of credentials.
+    pub(crate) async fn open_aside(location: PathBuf) -> Result<Self, PlaceError> {
+        let place = location.display().to_string();
+        let opened = blocking(move || Ok(Self::open(&location))).await;
+        opened.map_err(|error| PlaceError { place, error })?
+    }
+
     /// Opens the place that contains a file.
     ///
     /// # Errors
@@ -134,7 +143,7 @@ impl Place {
     }
 
     /// Returns the name of a file for messages.
-    pub(super) fn name_of(&self, file: &str) -> String {
+    pub(crate) fn name_of(&self, file: &str) -> String {
         format!("{}/{file}", self.name)
     }
 
@@ -147,7 +156,7 @@ impl Place {
     }
 
     /// Creates the directory of an archive, which only its owner can read.
-    pub(super) async fn create(&self) -> Result<(), PlaceError> {
+    pub(crate) async fn create(&self) -> Result<(), PlaceError> {
         let Store::Directory(path) = self.store.clone() else {
             return Ok(());
         };
@@ -167,7 +176,7 @@ impl Place {
     }
 
     /// Deletes the files that a crash has left incomplete. Nobody may be writing to the directory.
-    pub(super) async fn delete_partial(&self) -> Result<(), PlaceError> {
+    pub(crate) async fn delete_partial(&self) -> Result<(), PlaceError> {
         if let Store::Directory(_) = self.store {
             for file in self.list().await?.files {
                 if Path::new(&file)
@@ -191,6 +200,66 @@ impl Place {
             Store::S3(prefix) => prefix.put(file, content).await,
         };
         written.map_err(self.failed(file))
+    }
+
+    /// Returns whether files can grow. Objects cannot.
+    pub(crate) const fn can_append(&self) -> bool {
+        matches!(self.store, Store::Directory(_))
+    }
+
+    /// Replaces everything after the first `kept` bytes of a file, durably. A shorter file counts as
+    /// missing.
+    pub(crate) async fn append(
+        &self,
+        file: &str,
+        kept: usize,
+        content: Bytes,
+    ) -> Result<(), PlaceError> {
+        let Store::Directory(path) = &self.store else {
+            return Err(self.failed(file)(io::ErrorKind::Unsupported.into()));
+        };
+        let (path, kept) = (path.join(file), kept as u64);
+        let appended = blocking(move || {
+            let file = fs::File::options().write(true).open(path)?;
+            let (length, end) = (file.metadata()?.len(), kept + content.len() as u64);
+            if length < kept {
+                let text = "the file was truncated";
+                return Err(io::Error::new(io::ErrorKind::NotFound, text));
+            }
+            file.write_all_at(&content, kept)?;
+            if length > end {
+                file.set_len(end)?;
+            }
+            file.sync_data()
+        });
+        appended.await.map_err(self.failed(file))
+    }
+
+    /// Returns the size of each file in this directory.
+    pub(crate) async fn sizes(&self) -> Result<BTreeMap<String, u64>, PlaceError> {
+        let listed = match self.store.clone() {
+            Store::Directory(path) => {
+                let size = |path: &Path, name: String| {
+                    let bytes = fs::metadata(path.join(&name))?.len();
+                    Ok((name, bytes))
+                };
+                blocking(move || {
+                    let files = list_directory(&path)?.files.into_iter();
+                    files.map(|name| size(&path, name)).collect()
+                })
+                .await
+            }
+            Store::S3(prefix) => prefix.sizes().await,
+        };
+        listed.map_err(self.failed(""))
+    }
+
+    /// Returns the bytes that are sent at a time.
+    pub(crate) const fn piece_bytes(&self) -> usize {
+        match self.store {
+            Store::Directory(_) => BLOCK_BYTES,
+            Store::S3(_) => PART_BYTES,
+        }
     }
 
     /// Deletes a file, if it exists.
@@ -236,7 +305,7 @@ fn list_directory(path: &Path) -> io::Result<Listing> {
 }
 
 /// Runs a function on another thread, because a directory on another machine can hang.
-pub(super) async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     function: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     tokio::task::spawn_blocking(function).await?

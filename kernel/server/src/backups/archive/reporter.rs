@@ -1,4 +1,4 @@
-//! Reports the failures of an archive in the server's status and in its log.
+//! Reports the failures of an archive or of the audit log in the server's status and in its log.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -16,40 +16,58 @@ const BYTES_PER_SECOND_MIN: usize = 128 * 1024;
 
 /// Reports on actions. Each is named by a verb and its object, such as "write a backup".
 #[derive(Clone, Debug)]
-pub(super) struct Reporter {
+pub(crate) struct Reporter {
     problems: Problems,
-    pub(super) patience: Duration,
-    pub(super) retry: Duration,
+    kind: ProblemKind,
+    /// The table of `server.toml` that names the place.
+    table: &'static str,
+    /// The action that fails if the thread panics.
+    pub(super) task: &'static str,
+    pub(crate) patience: Duration,
+    pub(crate) retry: Duration,
 }
 
 impl Reporter {
-    pub(super) fn new(problems: Problems) -> Self {
+    pub(crate) fn new(problems: Problems) -> Self {
         Self {
             problems,
+            kind: ProblemKind::BackupStore,
+            table: "backups",
+            task: "keep the archive",
             patience: PATIENCE,
             retry: RETRY,
         }
     }
 
+    pub(crate) fn of_audit(problems: Problems) -> Self {
+        Self {
+            kind: ProblemKind::Audit,
+            table: "audit",
+            task: "keep the audit log",
+            ..Self::new(problems)
+        }
+    }
+
     /// Counts a failure. The first of a series is logged.
-    pub(super) fn failed(&self, what: &str, error: &dyn Display) {
+    pub(crate) fn failed(&self, what: &str, error: &dyn Display) {
         let message = format!(
             "could not {what} ({error}): check the space, the permissions and the connection of \
-             the directory in [backups]"
+             the directory in [{}]",
+            self.table
         );
-        if self.problems.begin(ProblemKind::BackupStore, what, message) {
+        if self.problems.begin(self.kind, what, message) {
             tracing::warn!(%error, "could not {what}");
         }
     }
 
-    pub(super) fn succeeded(&self, what: &str) {
-        if self.problems.end(ProblemKind::BackupStore, what) {
+    pub(crate) fn succeeded(&self, what: &str) {
+        if self.problems.end(self.kind, what) {
             tracing::info!("this server can {what} again");
         }
     }
 
     /// Reports the result of an action.
-    pub(super) fn result<T>(&self, what: &str, result: Result<T, impl Display>) -> Option<T> {
+    pub(crate) fn result<T>(&self, what: &str, result: Result<T, impl Display>) -> Option<T> {
         match &result {
             Ok(_) => self.succeeded(what),
             Err(error) => self.failed(what, error),
@@ -58,7 +76,7 @@ impl Reporter {
     }
 
     /// Waits for a step that transfers this many bytes, and reports it while it hangs.
-    pub(super) async fn watch<T>(
+    pub(crate) async fn watch<T>(
         &self,
         what: &str,
         bytes: usize,
@@ -77,7 +95,7 @@ impl Reporter {
     }
 
     /// Watches an action, and reports its result.
-    pub(super) async fn attempt<T, E: Display>(
+    pub(crate) async fn attempt<T, E: Display>(
         &self,
         what: &str,
         bytes: usize,
@@ -87,7 +105,7 @@ impl Reporter {
     }
 
     /// Repeats an action until it succeeds.
-    pub(super) async fn insist<T, E: Display>(
+    pub(crate) async fn insist<T, E: Display>(
         &self,
         what: &str,
         bytes: usize,

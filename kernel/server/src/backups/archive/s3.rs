@@ -1,5 +1,6 @@
 //! Object stores with the interface of S3.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +51,7 @@ impl Prefix {
         let url = Url::parse(text).map_err(io::Error::other)?;
         let Ok((ObjectStoreScheme::AmazonS3, path)) = ObjectStoreScheme::parse(&url) else {
             return Err(io::Error::other(
-                "backups cannot be stored at such a URL: use a directory or s3://BUCKET/DIRECTORY, \
+                "files cannot be stored at such a URL: use a directory or s3://BUCKET/DIRECTORY, \
                  and set AWS_ENDPOINT for a store other than Amazon's",
             ));
         };
@@ -117,6 +118,13 @@ impl Prefix {
             files: files.filter_map(name).collect(),
             directories: listed.common_prefixes.iter().filter_map(name).collect(),
         })
+    }
+
+    pub(super) async fn sizes(&self) -> io::Result<BTreeMap<String, u64>> {
+        let listed = self.store.list_with_delimiter(Some(&self.path));
+        let objects = within(LIST_TIMEOUT, listed).await?.objects.into_iter();
+        let size = |object: ObjectMeta| Some((object.location.filename()?.to_owned(), object.size));
+        Ok(objects.filter_map(size).collect())
     }
 
     /// Begins an object that is written in parts.

@@ -14,9 +14,9 @@ use crate::backups::file::{BackupError, Progress, load_backup_from};
 use crate::data::private_file::PrivateFile;
 
 /// The size of each read or write of a local file.
-const BLOCK_BYTES: usize = 1024 * 1024;
+pub(super) const BLOCK_BYTES: usize = 1024 * 1024;
 /// The size of each part of an object but the last. S3 accepts 10,000 parts of at least 5 MiB.
-const PART_BYTES: usize = 8 * 1024 * 1024;
+pub(super) const PART_BYTES: usize = 8 * 1024 * 1024;
 /// Maximum number of pieces that wait for the thread that loads a backup.
 const PIECES_MAX: usize = 16;
 
@@ -53,7 +53,7 @@ impl Place {
         self.read_with(file, &|_| {}).await
     }
 
-    pub(super) async fn read_with(
+    pub(crate) async fn read_with(
         &self,
         file: &str,
         progress: Progress<'_>,
@@ -173,10 +173,7 @@ impl<'a> Upload<'a> {
 
     /// Returns the bytes that are sent at a time.
     pub(super) fn piece_bytes(&self) -> usize {
-        match self.place.store {
-            Store::Directory(_) => BLOCK_BYTES,
-            Store::S3(_) => PART_BYTES,
-        }
+        self.place.piece_bytes()
     }
 
     pub(super) async fn write(&mut self, bytes: &[u8]) -> Result<(), PlaceError> {

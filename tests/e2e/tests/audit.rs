@@ -1,0 +1,232 @@
+//! The audit log of real servers.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+
+use folkmoot_e2e::{Cli, Cluster, Signal, free_ports, wait_until};
+use serde_json::Value;
+
+use crate::support::{cli_without, rebuild_files, start_dev, wait_until_ready, words};
+
+/// Creates a cluster whose servers write small files below `audit` in the home directory.
+fn audited(servers: usize) -> Cluster {
+    let home = tempfile::tempdir().unwrap();
+    let option = format!("--audit={}/audit", home.path().display());
+    let cluster = Cluster::init_in(home, servers, &["--segment-bytes", "8MiB", &option]);
+    for id in 1..=servers as u64 {
+        cluster.configure(id, |config| {
+            let audit = config["audit"].as_table_mut().unwrap();
+            audit.extend(toml::toml! {
+                every_ms = 20
+                file_bytes = "16KiB"
+            });
+        });
+    }
+    cluster
+}
+
+fn directory(cluster: &Cluster, server: u64) -> String {
+    let clusters = fs::read_dir(cluster.folder().with_file_name("audit"));
+    let own = clusters.unwrap().next().unwrap().unwrap().path();
+    format!("{}/server-{server}", own.display())
+}
+
+/// Returns the files with the lines of a server, in order.
+fn files(cluster: &Cluster, server: u64) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory(cluster, server)).unwrap();
+    let mut files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
+    files.retain(|file| file.extension().is_some_and(|ending| ending == "jsonl"));
+    files.sort();
+    files
+}
+
+/// Waits until `audit verify` proves a range that ends at `zxid` or later, and returns its report.
+fn wait_for_line(cli: &Cli, place: &str, zxid: u64) -> Value {
+    let verify = || cli.run(&["audit", "verify", place]);
+    let proved = || {
+        let report: Value = serde_json::from_str(&verify().stdout).ok()?;
+        let log = report["clusters"].as_array()?.last()?;
+        (log["proved"].as_array()?.last()?["last"].as_u64()? >= zxid).then_some(report)
+    };
+    wait_until("the audited write", proved, || verify().to_string())
+}
+
+fn write(cli: &Cli, path: &str) -> u64 {
+    cli.ask(&["create", path, "secret"])["zxid"]
+        .as_u64()
+        .unwrap()
+}
+
+fn show(cli: &Cli, arguments: &str) -> Vec<Value> {
+    let shown = cli
+        .run(&words(&format!("audit show {arguments}")))
+        .succeeded();
+    let decode = |line| serde_json::from_str(line).unwrap();
+    shown.stdout.lines().map(decode).collect()
+}
+
+fn kinds(report: &Value) -> Vec<&str> {
+    let flaws = report["flaws"].as_array().unwrap().iter();
+    flaws.map(|flaw| flaw["kind"].as_str().unwrap()).collect()
+}
+
+#[test]
+fn a_killed_server_continues_its_lines_and_changes_are_found() {
+    let mut cluster = audited(3).start_all();
+    let (cli, killed) = (cluster.cli(), cluster.leader());
+    let mut writers = cli_without(&cluster, killed).start(&words("bench write --seconds 1000"));
+    for _ in 0..2 {
+        let before = write(&cli, &format!("/{}", cluster.process(killed).id()));
+        wait_for_line(&cli, "audit", 1);
+        wait_for_line(&cli, &directory(&cluster, killed), before + 200);
+        cluster.kill(killed);
+        cluster.start_server(killed);
+    }
+    writers.signal(Signal::TERM);
+    let _ = writers.end();
+    let last = write(&cli, "/last");
+    for server in 1..=3 {
+        let report = wait_for_line(&cli, &directory(&cluster, server), last);
+        assert_eq!(kinds(&report), [""; 0], "{report}");
+        assert_eq!(report["clusters"][0]["proved"][0]["first"], 1);
+    }
+    cli.run_ok(&["audit", "verify", "audit"]);
+
+    let file = files(&cluster, killed).remove(0);
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o77, 0);
+    let content = fs::read_to_string(&file).unwrap();
+    assert!(!content.contains("secret"));
+    fs::write(&file, content.replacen("\"client\"", "\"nobody\"", 1)).unwrap();
+    fs::remove_file(&files(&cluster, killed % 3 + 1)[1]).unwrap();
+    let verified = cli.run(&["audit", "verify", "audit"]);
+    assert_eq!(verified.code, Some(1), "{verified}");
+    let report = verified.json();
+    for kind in ["edited", "differing", "removed"] {
+        assert!(kinds(&report).contains(&kind), "{report}");
+    }
+    assert_eq!(show(&cli, "audit --identity nobody"), [Value::Null; 0]);
+}
+
+#[test]
+fn a_gap_after_a_snapshot_is_filled_from_another_server() {
+    let mut cluster = audited(3).start_all();
+    let behind = cluster.leader() % 3 + 1;
+    let cli = cli_without(&cluster, behind);
+    wait_for_line(&cli, "audit", write(&cli, "/a"));
+    cluster.kill(behind);
+    // The leader sends a snapshot once its log has dropped the first segments.
+    let load = "bench load --clients 1 --pipeline 4 --value-size 500000 --nodes 80";
+    cli.run_ok(&words(load));
+    rebuild_files(&cluster, behind);
+    cluster.start_server(behind);
+    let problem = cluster.wait_for_problem(behind, "audit", false);
+    assert!(problem.contains("has a gap"), "{problem}");
+    let last = write(&cli, "/b");
+    let alone = wait_for_line(&cli, &directory(&cluster, behind), last);
+    assert_eq!(kinds(&alone), ["missing"]);
+    let all = wait_for_line(&cli, "audit", last);
+    assert_eq!(kinds(&all), [""; 0]);
+    assert_eq!(all["clusters"][0]["proved"][0]["first"], 1);
+}
+
+/// The checkpoints pass the lines, so these come from entries that the log has kept for them.
+#[test]
+fn a_place_that_fails_is_reported_and_gets_its_lines_later() {
+    let mut cluster = audited(1).start_all();
+    let cli = cluster.cli();
+    wait_for_line(&cli, "audit", write(&cli, "/a"));
+    let place = cluster.folder().with_file_name("audit");
+    fs::rename(&place, place.with_extension("away")).unwrap();
+    fs::write(&place, "not a directory").unwrap();
+    let load = "bench load --clients 1 --pipeline 4 --value-size 500000 --nodes 80";
+    cli.run_ok(&words(load));
+    let problem = cluster.wait_for_problem(1, "audit", true);
+    assert!(problem.contains("[audit]"), "{problem}");
+    cluster.kill(1);
+    fs::remove_file(&place).unwrap();
+    fs::rename(place.with_extension("away"), &place).unwrap();
+    cluster.start_server(1);
+    let report = wait_for_line(&cli, "audit", write(&cli, "/b"));
+    assert_eq!(kinds(&report), [""; 0], "{report}");
+}
+
+#[test]
+fn a_restored_cluster_has_a_log_of_its_own() {
+    let cluster = audited(1).start_all();
+    let cli = cluster.cli();
+    wait_for_line(&cli, "audit", write(&cli, "/a"));
+    let backup = cluster.folder().join("b").display().to_string();
+    cli.run_ok(&["backup", "create", &backup]);
+    let place = cluster.folder().with_file_name("audit");
+    let option = format!("--audit={}", place.display());
+    let options = ["--segment-bytes", "8MiB", &option];
+    let restored = Cluster::restore_with(tempfile::tempdir().unwrap(), 1, &backup, &options);
+    let restored = restored.start_all();
+    let report = wait_for_line(&cli, "audit", write(&restored.cli(), "/b"));
+    assert_eq!(kinds(&report), [""; 0], "{report}");
+    assert_eq!(report["clusters"].as_array().unwrap().len(), 2);
+    assert_eq!(show(&cli, "audit --path /a --path /b").len(), 2);
+}
+
+#[test]
+fn an_object_store_takes_the_lines() {
+    let store = tempfile::tempdir().unwrap();
+    let (variables, _link) = folkmoot_test_s3::serve(store.path());
+    let cluster = audited(1);
+    let place = "s3://backups/audit";
+    cluster.configure(1, |config| config["audit"]["directory"] = place.into());
+    let set = |cli: Cli, (name, value)| cli.with(name, value);
+    let cli = variables.into_iter().fold(cluster.cli(), set);
+    let config = cluster.config(1).display().to_string();
+    for path in ["/a", "/b"] {
+        let server = cli.start(&["server", "--config", &config, "--never-started", "1"]);
+        cluster.leader();
+        let report = wait_for_line(&cli, place, write(&cli, path));
+        assert_eq!(kinds(&report), [""; 0], "{report}");
+        assert_eq!(report["clusters"][0]["proved"][0]["first"], 1);
+        server.kill();
+    }
+}
+
+#[test]
+fn show_filters_the_lines_of_dev() {
+    let home = tempfile::tempdir().unwrap();
+    let cli = Cli::at_home(home.path());
+    let _dev = wait_until_ready(start_dev(&cli, &free_ports(2), &["--audit"]));
+    let place = "folkmoot-data/audit";
+    write(&cli, "/pay");
+    let _ = cli.run(&["set", "/pay/none", "secret"]);
+    wait_for_line(&cli, place, write(&cli, "/payroll"));
+    let count = |filter: &str| show(&cli, &format!("{place} {filter}")).len();
+    assert_eq!(count("--path /pay/"), 2);
+    assert_eq!(count("--path /pay --identity cli*"), 2);
+    assert_eq!(count("--path /pay --identity cli"), 0);
+    let refused = show(&cli, &format!("{place} --refused")).remove(0);
+    assert!(
+        refused["address"]
+            .as_str()
+            .unwrap()
+            .starts_with("127.0.0.1:")
+    );
+    // It was opened, refused and closed.
+    assert_eq!(count(&format!("--session {}", refused["session"])), 3);
+    let time = refused["time"].as_str().unwrap();
+    assert_eq!(count(&format!("--refused --since {time}")), 1);
+    assert_eq!(count(&format!("--refused --until {time}")), 0);
+    let text = cli.text(&["audit", "show", place, "--refused"]);
+    assert!(text.ends_with(") set /pay/none: no-node\n"), "{text}");
+
+    fs::create_dir(home.path().join("empty")).unwrap();
+    for (arguments, message) in [
+        ("verify empty", "there is no audit log"),
+        ("show missing", "cannot list"),
+        ("verify folkmoot-data/audit --from 9999", "ends before"),
+    ] {
+        let failed = cli.run(&words(&format!("audit {arguments}")));
+        assert!(
+            failed.code != Some(0) && failed.stderr.contains(message),
+            "{failed}"
+        );
+    }
+}
