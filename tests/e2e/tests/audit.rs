@@ -11,9 +11,17 @@ use crate::support::{cli_without, rebuild_files, start_dev, wait_until_ready, wo
 
 /// Creates a cluster whose servers write small files below `audit` in the home directory.
 fn audited(servers: usize) -> Cluster {
+    audited_from(servers, None)
+}
+
+fn audited_from(servers: usize, backup: Option<&str>) -> Cluster {
     let home = tempfile::tempdir().unwrap();
     let option = format!("--audit={}/audit", home.path().display());
-    let cluster = Cluster::init_in(home, servers, &["--segment-bytes", "8MiB", &option]);
+    let options = ["--segment-bytes", "8MiB", &option];
+    let cluster = match backup {
+        Some(backup) => Cluster::restore_with(home, servers, backup, &options),
+        None => Cluster::init_in(home, servers, &options),
+    };
     for id in 1..=servers as u64 {
         cluster.configure(id, |config| {
             let audit = config["audit"].as_table_mut().unwrap();
@@ -108,26 +116,46 @@ fn a_killed_server_continues_its_lines_and_changes_are_found() {
     assert_eq!(show(&cli, "audit --identity nobody"), [Value::Null; 0]);
 }
 
+/// The log of a restored cluster lacks its beginning, so a server without data gets a snapshot.
 #[test]
-fn a_gap_after_a_snapshot_is_filled_from_another_server() {
-    let mut cluster = audited(3).start_all();
+fn a_restore_begins_another_log_and_a_gap_is_filled_from_another_server() {
+    let former = audited(1).start_all();
+    wait_for_line(&former.cli(), "audit", write(&former.cli(), "/a"));
+    let backup = former.folder().join("b").display().to_string();
+    former.cli().run_ok(&["backup", "create", &backup]);
+    let mut cluster = audited_from(3, Some(&backup)).start_all();
     let behind = cluster.leader() % 3 + 1;
     let cli = cli_without(&cluster, behind);
-    wait_for_line(&cli, "audit", write(&cli, "/a"));
+    let first = write(&cli, "/b");
+    wait_for_line(&cli, "audit", first);
+    wait_for_line(&cli, &directory(&cluster, behind), first);
     cluster.kill(behind);
-    // The leader sends a snapshot once its log has dropped the first segments.
-    let load = "bench load --clients 1 --pipeline 4 --value-size 500000 --nodes 80";
-    cli.run_ok(&words(load));
+    write(&cli, "/missed");
     rebuild_files(&cluster, behind);
     cluster.start_server(behind);
     let problem = cluster.wait_for_problem(behind, "audit", false);
     assert!(problem.contains("has a gap"), "{problem}");
-    let last = write(&cli, "/b");
+    let last = write(&cli, "/c");
     let alone = wait_for_line(&cli, &directory(&cluster, behind), last);
     assert_eq!(kinds(&alone), ["missing"]);
-    let all = wait_for_line(&cli, "audit", last);
-    assert_eq!(kinds(&all), [""; 0]);
-    assert_eq!(all["clusters"][0]["proved"][0]["first"], 1);
+    for server in 1..=3 {
+        wait_for_line(&cli, &directory(&cluster, server), last);
+    }
+
+    let both = format!("audit {}", directory(&former, 1));
+    let report = cli.ask(&words(&format!("audit verify {both}")));
+    assert_eq!(report["clusters"].as_array().unwrap().len(), 2);
+    assert!(
+        report["clusters"][1]["proved"][0]["first"]
+            .as_u64()
+            .unwrap()
+            < first
+    );
+    let created = show(&cli, &format!("{both} --path /a --path /missed"));
+    assert_eq!(
+        [&created[0]["paths"][0], &created[1]["paths"][0]],
+        ["/a", "/missed"]
+    );
 }
 
 /// The checkpoints pass the lines, so these come from entries that the log has kept for them.
@@ -139,7 +167,7 @@ fn a_place_that_fails_is_reported_and_gets_its_lines_later() {
     let place = cluster.folder().with_file_name("audit");
     fs::rename(&place, place.with_extension("away")).unwrap();
     fs::write(&place, "not a directory").unwrap();
-    let load = "bench load --clients 1 --pipeline 4 --value-size 500000 --nodes 80";
+    let load = "bench load --clients 1 --pipeline 1 --value-size 500000 --nodes 80";
     cli.run_ok(&words(load));
     let problem = cluster.wait_for_problem(1, "audit", true);
     assert!(problem.contains("[audit]"), "{problem}");
@@ -149,24 +177,6 @@ fn a_place_that_fails_is_reported_and_gets_its_lines_later() {
     cluster.start_server(1);
     let report = wait_for_line(&cli, "audit", write(&cli, "/b"));
     assert_eq!(kinds(&report), [""; 0], "{report}");
-}
-
-#[test]
-fn a_restored_cluster_has_a_log_of_its_own() {
-    let cluster = audited(1).start_all();
-    let cli = cluster.cli();
-    wait_for_line(&cli, "audit", write(&cli, "/a"));
-    let backup = cluster.folder().join("b").display().to_string();
-    cli.run_ok(&["backup", "create", &backup]);
-    let place = cluster.folder().with_file_name("audit");
-    let option = format!("--audit={}", place.display());
-    let options = ["--segment-bytes", "8MiB", &option];
-    let restored = Cluster::restore_with(tempfile::tempdir().unwrap(), 1, &backup, &options);
-    let restored = restored.start_all();
-    let report = wait_for_line(&cli, "audit", write(&restored.cli(), "/b"));
-    assert_eq!(kinds(&report), [""; 0], "{report}");
-    assert_eq!(report["clusters"].as_array().unwrap().len(), 2);
-    assert_eq!(show(&cli, "audit --path /a --path /b").len(), 2);
 }
 
 #[test]
@@ -229,4 +239,43 @@ fn show_filters_the_lines_of_dev() {
             "{failed}"
         );
     }
+}
+
+#[test]
+fn with_a_document_control_requests_are_logged_before_they_begin() {
+    let cluster = audited(3).start_all();
+    let (cli, folder) = (cluster.cli(), cluster.folder());
+    cli.run_ok(&words("backup create unlogged"));
+    let document = "[role.admin]\nmembers = ['client', 'ops/*']\nmanage = ['*']\n\
+                    [role.pay]\nmembers = ['pay']\nwrite = ['/pay']";
+    fs::write(folder.join("access.toml"), document).unwrap();
+    let apply = || cli.run(&words("auth apply cluster/access.toml"));
+    let applied = || (apply().code == Some(0)).then_some(());
+    wait_until("the document", applied, || apply().to_string());
+    cluster.wait_for_agreement();
+    let [ann, pay] = [("ops/ann", "ann"), ("pay", "pay")].map(|(name, out)| {
+        cli.run_ok(&["certificate", "client", "--name", name, "--out", out]);
+        let context = folder.with_file_name(out).join("context.toml");
+        cli.clone().with("FOLKMOOT_CONTEXT", context)
+    });
+    let _ = pay.run(&["create", "/shop"]);
+    let backup = ann.ask(&words("backup create logged"));
+    ann.run_ok(&words("cluster transfer"));
+    cluster.leader_of(3);
+    let _ = ann.run(&words("cluster remove 9"));
+    wait_for_line(&cli, "audit", write(&cli, "/last"));
+
+    let denied = show(&cli, "audit --identity pay --refused").remove(0);
+    assert_eq!(denied["paths"][0], "/shop");
+    assert_eq!(denied["result"], "access-denied");
+    let backups = show(&cli, "audit --path cluster:backups");
+    assert_eq!(
+        (backups.len(), &backups[0]["identity"]),
+        (1, &"ops/ann".into())
+    );
+    assert!(backups[0]["zxid"].as_u64() <= backup["zxid"].as_u64());
+    let changes = show(&cli, "audit --identity ops/* --path cluster:servers");
+    assert_eq!(changes[0]["operation"], "transfer-leadership");
+    let removal = changes.last().unwrap();
+    assert!(removal["operation"] == "remove-server" && removal["name"] == "9");
 }

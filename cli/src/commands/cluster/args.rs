@@ -23,8 +23,8 @@ pub(crate) struct NewCluster {
     /// Directory to create. If it exists, it must be empty.
     #[arg(long, value_name = "DIR")]
     pub(crate) out: PathBuf,
-    /// Make each server write an audit log: to `audit` beside its configuration, or to this directory
-    /// or URL.
+    /// Make each server write an audit log to this URL or directory, which is relative to its
+    /// server.toml. Without a value, it is `audit`.
     #[arg(
         long,
         value_name = "DIR",

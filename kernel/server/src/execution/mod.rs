@@ -2,6 +2,7 @@
 //!
 //! All inputs arrive in one queue, so that committed entries and client requests keep their order.
 
+pub(crate) mod announcements;
 pub(crate) mod plugins;
 mod policies;
 mod queue;
@@ -23,6 +24,7 @@ use folkmoot_storage::LogPace;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 
 use crate::RunError;
+use crate::execution::announcements::{Announce, Announcements};
 use crate::execution::plugins::Plugins;
 use crate::execution::state_access::StateRequest;
 use crate::host::clock;
@@ -55,6 +57,7 @@ pub(crate) enum ToExecution {
     Input(ExecutionInput, Option<OwnedSemaphorePermit>),
     /// A request to read or replace the state.
     State(StateRequest),
+    Announce(Box<Announce>),
     Stop,
 }
 
@@ -201,6 +204,7 @@ impl ExecutionThread {
     /// Runs until the server stops or the state is wrong.
     pub(crate) fn run(mut self) {
         let mut inbox = VecDeque::new();
+        let mut announcements = Announcements::default();
         let mut progress = Progress::Idle;
         let (mut reviewed, mut reported) = (Instant::now(), Instant::now());
         let view = self.services.view.clone();
@@ -212,6 +216,9 @@ impl ExecutionThread {
                 match item {
                     ToExecution::Input(input, permit) => inbox.push_back((input, permit)),
                     ToExecution::State(request) => request.serve(&mut self.execution),
+                    ToExecution::Announce(request) => {
+                        announcements.begin(&mut self.execution, *request)
+                    }
                     ToExecution::Stop => return,
                 }
             }
@@ -234,6 +241,7 @@ impl ExecutionThread {
             let Some(mut output) = output else {
                 return;
             };
+            announcements.end_turn(&mut self.execution);
             self.listeners.end_turn(&mut output);
             if !output.is_empty() || reported.elapsed() >= REPORT_DELAY {
                 let applied = self.applied.take().map(ConsensusInput::Applied);

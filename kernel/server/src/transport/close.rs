@@ -54,6 +54,8 @@ pub(crate) enum Close {
     Copied { server: ServerId },
     #[error("the buffers of this server are full, and this connection has the largest")]
     Evicted,
+    #[error("the request must be logged for the audit first, which needs a leader: try again")]
+    NotLogged,
     /// The client is not admitted, or lacks the right for a control request (rule R54).
     #[error("{DENIED}{0}")]
     Denied(String),
@@ -87,7 +89,7 @@ impl Close {
             Self::OtherCluster { .. } => 4,
             Self::NotThatServer { .. } => 5,
             Self::TooSlow | Self::Evicted => 6,
-            Self::Overloaded => 7,
+            Self::Overloaded | Self::NotLogged => 7,
             Self::Unfinished { .. } => 8,
             Self::OtherBootstrap { .. } => 9,
             Self::Removed { .. } => REMOVED,

@@ -6,9 +6,10 @@ use folkmoot_core::access::Permitted;
 use folkmoot_core::access::control::{BackUp, Control, Heartbeat, OperatorRequest, Renewal};
 use folkmoot_core::execution::{ClientEvent, ConnectionId};
 use folkmoot_proto::client::{ControlReply, ControlRequest};
+use folkmoot_proto::servers::ChangeRefused;
 use tokio::sync::Semaphore;
 
-use super::{Client, ClientsContext, ClientsEvent};
+use super::{Client, ClientsContext, ClientsEvent, audit};
 use crate::host::clock;
 use crate::listeners::admission::until_denied;
 use crate::network::NetworkEvent;
@@ -69,7 +70,16 @@ impl ControlStream {
 
     /// Begins a permitted request, which has arrived in a batch of `bytes`.
     async fn carry_out(&self, request: Control, bytes: usize) {
+        let credential = &self.client.authenticated.credential;
+        let may_begin = audit::log(&request, credential, &self.context.services).await;
         match request {
+            Control::Operator(_) if !may_begin => {
+                let result = Box::new(Err(ChangeRefused::NotLeading { leader: None }));
+                let reply = NetworkEvent::Reply(self.id, ControlReply::ServersChanged { result });
+                // This fails only while the server stops.
+                let _ = self.context.events.send(reply).await;
+            }
+            _ if !may_begin => self.client.close(Close::NotLogged),
             Control::Hello => {}
             Control::Heartbeat(heartbeat) => self.heartbeat(heartbeat, bytes).await,
             Control::Operator(request) => self.ask_loop(request).await,

@@ -1,5 +1,6 @@
 //! The listener for QUIC: connections of clients, with their control streams and session streams.
 
+mod audit;
 mod control;
 mod hello;
 mod output;
