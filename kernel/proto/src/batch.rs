@@ -20,7 +20,7 @@
 
 use crate::codec::{Compact, DecodeError, Input, decode_many, put_byte_string, put_number};
 use crate::effect::Effect;
-use crate::reply::Reply;
+use crate::reply::{Outcome, Reply, TreeOutcome};
 use crate::{LogTime, RequestId, SessionId, Term, Ticket, WallTime, Zxid};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -165,6 +165,22 @@ impl Batch {
     /// The bytes are not exactly the encoding of a batch with at least one transaction.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut input = Input::new(bytes);
+        let (mut batch, count) = Self::decode_head(&mut input)?;
+        (batch.txns).reserve_exact(count.min(crate::limits::BATCH_TXNS_MAX));
+        for _ in 0..count {
+            batch.txns.push(Txn::from_compact(input.byte_string()?)?);
+        }
+        input.finish()?;
+        Ok(batch)
+    }
+
+    /// Decodes a batch without its transactions, and returns their number. Each follows as a byte
+    /// string.
+    ///
+    /// # Errors
+    ///
+    /// The bytes do not begin a batch with at least one transaction.
+    pub fn decode_head(input: &mut Input<'_>) -> Result<(Self, usize), DecodeError> {
         let skipped = match input.byte()? {
             FORMAT => 0,
             FORMAT_WITH_JUMP => match input.number()? {
@@ -176,10 +192,10 @@ impl Batch {
                 return Err(DecodeError::UnknownTag { what, tag });
             }
         };
-        let term = Term::decode(&mut input)?;
-        let base_zxid = Zxid::decode(&mut input)?;
-        let log_time = LogTime::decode(&mut input)?;
-        let wall_time = WallTime::decode(&mut input)?;
+        let term = Term::decode(input)?;
+        let base_zxid = Zxid::decode(input)?;
+        let log_time = LogTime::decode(input)?;
+        let wall_time = WallTime::decode(input)?;
         let count = input.count()?;
         let room = (u64::MAX - base_zxid.0).saturating_sub(skipped);
         if count == 0 || count as u64 >= room {
@@ -187,19 +203,37 @@ impl Batch {
                 what: "the count of transactions",
             });
         }
-        let mut txns = Vec::with_capacity(count.min(crate::limits::BATCH_TXNS_MAX));
-        for _ in 0..count {
-            txns.push(Txn::from_compact(input.byte_string()?)?);
-        }
-        input.finish()?;
-        Ok(Self {
+        let batch = Self {
             term,
             base_zxid,
             first_zxid: Zxid(base_zxid.0 + skipped).next(),
             log_time,
             wall_time,
-            txns,
-        })
+            txns: Vec::new(),
+        };
+        Ok((batch, count))
+    }
+}
+
+impl Txn {
+    /// Returns the session, the outcome and the path of an encoded transaction that only creates,
+    /// sets or deletes one node for a native client. It allocates nothing for these, and does not
+    /// check the bytes after the path.
+    #[must_use]
+    pub fn peek_write(bytes: &[u8]) -> Option<(SessionId, TreeOutcome, &str)> {
+        /// The first byte with an origin, one effect and no completions.
+        const HEAD: u8 = 0b11;
+        /// The tags of the effects on nodes, which all begin with the path.
+        const TAGS: [u8; 3] = [1, 2, 3];
+        let mut input = Input::new(bytes);
+        input.byte().ok().filter(|head| *head == HEAD)?;
+        let origin = Origin::decode(&mut input).ok()?;
+        input.byte().ok().filter(|tag| TAGS.contains(tag))?;
+        let Ok(Outcome::Tree(outcome)) = origin.reply else {
+            return None;
+        };
+        let path = str::from_utf8(input.byte_string().ok()?).ok()?;
+        Some((origin.session, outcome, path))
     }
 }
 

@@ -3,6 +3,7 @@
 
 use folkmoot_proto::batch::Txn;
 use folkmoot_proto::intent::TEXT_BYTES_MAX;
+use folkmoot_proto::reply::TreeOutcome;
 use folkmoot_proto::{Digest, SessionId, WallTime, Zxid};
 use serde::{Deserialize, Serialize};
 
@@ -86,10 +87,7 @@ pub(super) fn write(auditor: &Auditor, zxid: Zxid, time: &str, txn: &Txn, out: &
     if auditor.zxid.next() != zxid {
         put(out, b",\"after\":", &auditor.zxid);
     }
-    out.extend_from_slice(b",\"time\":\"");
-    out.extend_from_slice(time.as_bytes());
-    out.push(b'"');
-    write_client(auditor, &summary, out);
+    write_client(auditor, time, &summary, out);
     put(out, b",\"operation\":", summary.operation);
     if let Some(intent) = summary.intent.filter(|intent| !intent.name.is_empty()) {
         put(out, b",\"name\":", &intent.name);
@@ -115,7 +113,63 @@ pub(super) fn write(auditor: &Auditor, zxid: Zxid, time: &str, txn: &Txn, out: &
     out.extend_from_slice(b"}\n");
 }
 
-fn write_client(auditor: &Auditor, summary: &Summary<'_>, out: &mut Vec<u8>) {
+/// Writes the same lines as [`write()`] for the plain writes of a batch, without decoding their
+/// values. A busy cluster has mostly these, in runs from one session.
+pub(super) struct PlainWrites<'a> {
+    time: &'a str,
+    /// The session of the previous line, if that was a plain write.
+    session: Option<SessionId>,
+    /// The time and the client of that line.
+    client: Vec<u8>,
+}
+
+impl<'a> PlainWrites<'a> {
+    pub(super) const fn at(time: &'a str) -> Self {
+        Self {
+            time,
+            session: None,
+            client: Vec::new(),
+        }
+    }
+
+    /// Appends the line of an encoded transaction. Returns false if it is no plain write.
+    pub(super) fn write(
+        &mut self,
+        auditor: &Auditor,
+        zxid: Zxid,
+        txn: &[u8],
+        out: &mut Vec<u8>,
+    ) -> bool {
+        let previous = self.session.take();
+        let write = Txn::peek_write(txn).filter(|_| auditor.zxid.next() == zxid);
+        let Some((session, outcome, path)) = write else {
+            return false;
+        };
+        let operation: &[u8] = match outcome {
+            TreeOutcome::Created { .. } => br#","operation":"create","paths":["#,
+            TreeOutcome::Set { .. } => br#","operation":"set","paths":["#,
+            TreeOutcome::Deleted => br#","operation":"delete","paths":["#,
+            TreeOutcome::Checked => return false,
+        };
+        self.session = Some(session);
+        if self.session != previous {
+            let summary = Summary {
+                session: self.session,
+                ..Summary::default()
+            };
+            self.client.clear();
+            write_client(auditor, self.time, &summary, &mut self.client);
+        }
+        put(out, b"{\"zxid\":", &zxid);
+        out.extend_from_slice(&self.client);
+        put(out, operation, path);
+        out.extend_from_slice(b"],\"result\":\"ok\"}\n");
+        true
+    }
+}
+
+fn write_client(auditor: &Auditor, time: &str, summary: &Summary<'_>, out: &mut Vec<u8>) {
+    put(out, b",\"time\":", time);
     if let Some(session) = summary.session {
         put(out, b",\"session\":", &session);
     }

@@ -15,12 +15,13 @@ use std::collections::BTreeMap;
 
 use folkmoot_proto::access::{CLIENT, Credential};
 use folkmoot_proto::batch::{Batch, Txn};
-use folkmoot_proto::codec::DecodeError;
+use folkmoot_proto::codec::{Compact as _, DecodeError, Input};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::{LogIndex, MapId, MountId, SessionId, Zxid};
 use serde::{Deserialize, Serialize};
 
+use self::line::PlainWrites;
 pub use self::line::{Change, EndedWait, Line, time_text};
 use crate::state::{State, View};
 
@@ -100,7 +101,7 @@ impl Auditor {
     ///
     /// # Errors
     ///
-    /// The entry is not the next one, or is damaged. Nothing changes then.
+    /// The entry is not the next one, and nothing changes. Or it is damaged, and no entry can follow.
     pub fn write(
         &mut self,
         entry: &Entry,
@@ -115,17 +116,23 @@ impl Auditor {
             return Err(not_next);
         }
         if entry.kind == EntryKind::Batch {
-            let batch = Batch::decode(&entry.payload)?;
+            let mut input = Input::new(&entry.payload);
+            let (batch, count) = Batch::decode_head(&mut input)?;
             if batch.base_zxid != self.zxid {
                 return Err(not_next);
             }
             let time = time_text(batch.wall_time);
-            for (zxid, txn) in (batch.first_zxid.0..).map(Zxid).zip(&batch.txns) {
-                self.add(zxid, txn);
-                if zxid > written {
-                    line::write(self, zxid, &time, txn, out);
+            let mut plain = PlainWrites::at(&time);
+            for zxid in (batch.first_zxid.0..).map(Zxid).take(count) {
+                let bytes = input.byte_string()?;
+                if zxid <= written || !plain.write(self, zxid, bytes, out) {
+                    let txn = Txn::from_compact(bytes)?;
+                    self.add(zxid, &txn);
+                    if zxid > written {
+                        line::write(self, zxid, &time, &txn, out);
+                    }
+                    self.remove(&txn);
                 }
-                self.remove(txn);
                 self.zxid = zxid;
             }
         }

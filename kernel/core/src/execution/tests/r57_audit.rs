@@ -1,11 +1,12 @@
 //! Rule R57: the lines of the audit log.
 
 use folkmoot_proto::access::{Credential, SET_ACCESS};
-use folkmoot_proto::batch::Batch;
+use folkmoot_proto::batch::{Batch, Txn};
 use folkmoot_proto::client::{
     NodeKind, Operation, Query, RecordingPart, ServerFrame, TreeOperation,
 };
 use folkmoot_proto::codec::Compact;
+use folkmoot_proto::effect::Effect;
 use folkmoot_proto::import::ADVANCE;
 use folkmoot_proto::intent::{Intent, TARGETS_MAX, TEXT_BYTES_MAX};
 use folkmoot_proto::session::KERNEL;
@@ -72,6 +73,36 @@ fn r57_a_plain_write_has_a_line_and_no_intent() {
     );
     assert_eq!(text(&cluster).lines().last(), Some(&*expected));
     assert_ne!(batch.wall_time, WallTime::ZERO);
+}
+
+/// With a further effect, a write takes the general path.
+#[test]
+fn r57_the_short_path_for_plain_writes_makes_the_same_lines() {
+    let (mut cluster, mut client) = cluster();
+    let mut other = cluster.open(server(2));
+    let opened = cluster.log.len();
+    for number in 0..4 {
+        let path = format!("/ü{number}");
+        cluster.send(&mut client, create(&path));
+        cluster.send(&mut other, TreeOperation::set(&path, "v", None).into());
+        cluster.send(&mut other, TreeOperation::check(&path, None).into());
+        cluster.send(&mut other, TreeOperation::delete(&path, None).into());
+        cluster.send(&mut other, create(&path));
+    }
+    cluster.run();
+    let (short, mut plain) = (text(&cluster), 0);
+    for entry in &mut cluster.log[opened..] {
+        let mut batch = Batch::decode(&entry.payload).unwrap();
+        for txn in &mut batch.txns {
+            plain += usize::from(Txn::peek_write(&txn.to_compact()).is_some());
+            let (session, tickets) = (client.session, Vec::new());
+            txn.effects
+                .push(Effect::DropCompletions { session, tickets });
+        }
+        entry.payload = batch.encode().into();
+    }
+    assert_eq!(plain, 16);
+    assert_eq!(short, text(&cluster));
 }
 
 #[test]
