@@ -209,6 +209,9 @@ events! {
     CutSessionExpired => "cut sessions expired",
     /// A client had the secret of another identity's session, or of one before a restore.
     ResumeRefused => "foreign sessions refused",
+    QuotaExceeded => "writes beyond a quota",
+    /// A session was refused, because a role of its identity had all its sessions.
+    SessionQuotaReached => "sessions beyond a quota",
     /// The wall clock of a server jumped.
     ClockJump => "wall clock jumps",
 }

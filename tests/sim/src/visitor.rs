@@ -36,6 +36,7 @@ const PING: i32 = 11;
 const NO_NODE: i64 = -101;
 const NO_AUTH: i64 = -102;
 const NODE_EXISTS: i64 = -110;
+const QUOTA_EXCEEDED: i64 = -125;
 
 /// The connections of visitors. Each direction keeps its order.
 #[derive(Debug)]
@@ -170,7 +171,7 @@ pub(crate) struct Visitor {
     register: Register,
     /// The subject of its certificate.
     subject: Option<String>,
-    /// A request was denied, and the next one waits for a turn.
+    /// A request has met a right or a quota, and the next one waits for a turn.
     pauses: bool,
 }
 
@@ -401,8 +402,8 @@ impl Visitor {
         self.register.check_watch(ctx, zxid)?;
         if error == NO_AUTH {
             ctx.seen.count(Event::VisitorDenied);
-            self.pauses = true;
         }
+        self.pauses |= error == NO_AUTH || error == QUOTA_EXCEEDED;
         match xid {
             PING_ID => return Ok(()),
             REGISTER_ID => return self.register.answered(ctx, zxid, error, frame),

@@ -148,6 +148,8 @@ fn whole_clusters_keep_every_promise() {
             Event::ResumedWithNewKey,
             Event::CutSessionExpired,
             Event::ResumeRefused,
+            Event::QuotaExceeded,
+            Event::SessionQuotaReached,
             Event::ClockJump,
         ],
     );

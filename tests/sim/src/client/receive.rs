@@ -203,7 +203,9 @@ impl Client {
     ) {
         match &reply {
             Err(Refusal::GuardFailed { .. }) => ctx.seen.count(Event::StaleTokenRefused),
-            Err(Refusal::TooLarge { .. }) => ctx.seen.count(Event::CapReached),
+            Err(refusal @ Refusal::TooLarge { .. }) if !refusal.is_quota_exceeded() => {
+                ctx.seen.count(Event::CapReached)
+            }
             Err(Refusal::WaitCancelled) => ctx.seen.count(Event::WaitCancelled),
             Err(_) => ctx.seen.count(Event::Refused),
             Ok(_) => {}

@@ -20,6 +20,7 @@ mod one_leader;
 pub(crate) mod plugins;
 mod queues;
 mod quorums;
+pub(crate) mod quotas;
 pub(crate) mod rate_limits;
 mod read_barrier;
 mod reads;
@@ -80,6 +81,7 @@ pub(crate) struct Checks {
     pub(crate) streams: access::frames::Streams,
     /// Only in worlds with access documents, because it takes time.
     pub(crate) audit: Option<audit::Audit>,
+    pub(crate) recounts: quotas::Recounts,
     barriers: barriers::Barriers,
     latches: latches::Latches,
     rate_limits: rate_limits::RateLimits,
@@ -110,6 +112,7 @@ impl Checks {
             oracle,
             streams: access::frames::Streams::default(),
             audit: None,
+            recounts: quotas::Recounts::default(),
             barriers: barriers::Barriers::default(),
             latches: latches::Latches::default(),
             rate_limits: rate_limits::RateLimits::default(),
@@ -293,6 +296,8 @@ impl Checks {
         let request = origin.and_then(|from| self.requests.get(&(from.session, from.request)));
         self.events
             .extend(access::writes::check(&self.oracle, zxid, &txn, request)?);
+        self.events
+            .extend(quotas::check(&self.oracle, zxid, &txn, request)?);
         if let Some(request) = request {
             truthful::check(&self.oracle, zxid, &txn, request)?;
             plugins::check(&self.oracle, zxid, &txn, request)?;

@@ -63,6 +63,12 @@ impl Tree {
         self.below(path).any(|(_, path)| self.now(path).is_some())
     }
 
+    /// Returns the paths of the current nodes.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &str> {
+        let paths = self.paths.keys().map(String::as_str);
+        paths.filter(|path| self.now(path).is_some())
+    }
+
     /// Returns the paths that `session` owns now.
     pub(crate) fn owned_by(&self, session: SessionId) -> impl Iterator<Item = &str> {
         let owned = self.paths.iter().filter(move |(_, spans)| {

@@ -219,6 +219,9 @@ impl Server {
         ctx.checks.applied(self.id, applied)?;
         if let Some(real) = engine.real() {
             real.count(&mut ctx.seen);
+            ctx.checks
+                .recounts
+                .applied(self.id, real.execution.state())?;
             if let Some(audit) = &mut ctx.checks.audit {
                 audit.applied(self.id, real.execution.state())?;
             }

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use folkmoot_proto::Digest;
-use folkmoot_proto::access::{Document, Role};
+use folkmoot_proto::access::{Document, Quota, Role};
 
 use crate::client::worker::GROUP;
 use crate::dice::Dice;
+use crate::invariants::quotas::PLAIN;
 use crate::runtime::Known;
 
 /// The targets of native clients, besides the mounts and the group. Some are below others, and `/se`
@@ -25,6 +26,8 @@ const TARGETS: [&str; 11] = [
     "cluster:detector",
 ];
 const TARGETS_OF_VISITORS: [&str; 2] = ["/zk/lock", "/zk/register"];
+/// The targets of quotas, besides the plain subtrees and the mounts.
+const TARGETS_OF_QUOTAS: [&str; 5] = ["/zk", "group:*", "plugin:*", "/", "*"];
 
 /// The document as the administrator has it in its files.
 #[derive(Debug)]
@@ -66,7 +69,7 @@ impl Files {
     pub(super) fn change(&mut self, keys: &[Digest]) {
         let identity = self.dice.pick(&self.identities).cloned();
         let identity = identity.expect("a world has clients");
-        match self.dice.below(20) {
+        match self.dice.below(28) {
             0..6 => self.draw_grants(&identity),
             // This cuts no session, and so it is the watches that must end.
             6..9 => {
@@ -77,6 +80,8 @@ impl Files {
             9..14 => self.empty_role(&identity).manage.push("*".to_owned()),
             14 => self.remove_role(&identity),
             15..18 => self.revoke(keys),
+            18..24 => self.draw_quota(),
+            24..26 => self.limit_role(&identity),
             // A role of several identities.
             _ => {
                 if self.document.role.remove("teams").is_none() {
@@ -117,6 +122,35 @@ impl Files {
         }
         let role = self.empty_role(identity);
         [_, role.read, role.call, role.write, role.manage] = lists;
+    }
+
+    /// Sets, moves, lowers or removes one of three quotas, which can overlap.
+    fn draw_quota(&mut self) {
+        let dice = &mut self.dice;
+        let name = format!("q{}", dice.below(3));
+        let mounts = Known::ALL.map(Known::mount);
+        let targets = match dice.below(8) {
+            0 => return drop(self.document.quota.remove(&name)),
+            1..4 => &PLAIN[..],
+            4..7 => &mounts[..5],
+            _ => &TARGETS_OF_QUOTAS[..],
+        };
+        let quota: &mut Quota = self.document.quota.entry(name).or_default();
+        if quota.on.is_empty() || dice.chance(500) {
+            let on = (0..dice.between(1, 3)).filter_map(|_| dice.pick(targets));
+            quota.on = on.map(|on| (*on).to_owned()).collect();
+        }
+        quota.nodes = dice.chance(800).then(|| dice.below(24));
+        quota.bytes = dice.chance(300).then(|| dice.below(8_000));
+    }
+
+    fn limit_role(&mut self, identity: &str) {
+        let dice = &mut self.dice;
+        if let Some(role) = self.document.role.get_mut(&role_of(identity)) {
+            role.sessions = dice.chance(700).then(|| dice.below(3));
+            role.watches = dice.chance(400).then(|| dice.below(4));
+            role.writes_per_second = dice.chance(400).then(|| dice.between(1, 30));
+        }
     }
 
     fn empty_role(&mut self, identity: &str) -> &mut Role {

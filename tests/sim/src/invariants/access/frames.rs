@@ -121,6 +121,9 @@ impl Streams {
 fn event_of(frame: &ServerFrame) -> Option<Event> {
     match frame {
         ServerFrame::AttachRefused(AttachRefused::WrongSecret) => Some(Event::ResumeRefused),
+        ServerFrame::AttachRefused(AttachRefused::TooManySessions) => {
+            Some(Event::SessionQuotaReached)
+        }
         ServerFrame::ReadReply {
             result: Err(refusal),
             ..
