@@ -310,6 +310,8 @@ mutations! {
     RevokedKeepsLease = "R49",
     /// A holder that ignores a revocation keeps its session by attaching it again and again.
     RevokedAttachExtends = "R49",
+    /// A holder that ignores a revocation keeps its session by sending heartbeats without a pause.
+    RevokedTouchDelays = "R49",
     /// An operator's request ends a session while its client has a lease.
     ExpireWithoutLease = "R49",
     /// The client library releases a revoked grant while the program still relies on it.

@@ -126,6 +126,7 @@ pub const ALL: &[Scenario] = scenarios! {
     "R31" => components::an_invalid_component_is_refused,
     "R31" => components::a_stalled_upload_is_dropped,
     "R49" => revocations::a_holder_that_ignores_a_revocation_loses_its_session,
+    "R49" => revocations::a_flood_of_heartbeats_delays_no_expiry,
     "R50" => revocations::a_deleted_holder_makes_room_for_the_next,
     "R54" => access::a_stream_does_not_write_under_another_key,
 };

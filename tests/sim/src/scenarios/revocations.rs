@@ -3,7 +3,7 @@
 use folkmoot_core::state::View as _;
 use folkmoot_proto::client::{Operation, TreeOperation};
 use folkmoot_proto::reply::Outcome;
-use folkmoot_proto::session::{KERNEL, REVOKE};
+use folkmoot_proto::session::{EXPIRE, KERNEL, REVOKE};
 
 use super::leader::{Client, Leader, invoke};
 use crate::runtime::Known;
@@ -85,6 +85,32 @@ pub(super) fn a_holder_that_ignores_a_revocation_loses_its_session() -> Result<(
         }
     }
     Err("the holder still has the lock after 22 s".to_owned())
+}
+
+/// The holder is cut off, and sends a heartbeat during every quorum round. One of them is thus always
+/// waiting, and its session must still expire (rules R49, R54).
+pub(super) fn a_flood_of_heartbeats_delays_no_expiry() -> Result<(), String> {
+    let mut contest = Contest::new(true)?;
+    let arguments = serde_json::json!({"session": contest.holder.session});
+    let expire = Operation::Invoke {
+        mount: KERNEL.to_owned(),
+        operation: EXPIRE.to_owned(),
+        payload: arguments.to_string().into_bytes(),
+    };
+    let expired = contest.leader.call(&mut contest.waiter, expire)?;
+    expired.map_err(|refusal| refusal.to_string())?;
+    for sequence in 0..1_200 {
+        let leader = &mut contest.leader;
+        leader.holds_barriers = true;
+        leader.pass(10)?;
+        leader.heartbeat(&contest.holder, sequence);
+        leader.heartbeat(&contest.waiter, sequence);
+        leader.answer_barriers()?;
+    }
+    match contest.is_waiter_served() {
+        true => Ok(()),
+        false => Err("the holder still has the lock after 12 s".to_owned()),
+    }
 }
 
 /// A client deletes the node of the holder. The waiter gets the lock without another call, at each

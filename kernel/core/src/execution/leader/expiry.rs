@@ -166,8 +166,13 @@ impl Leader {
         };
         let attaches =
             |session| self.queue.attaches(session) && !mutation::is_on(Mutation::ExpireAttaching);
+        // The client of a session that is cut off could otherwise keep a touch waiting at all times.
+        let is_touched = |session| {
+            self.touches.is_pending(session)
+                && (!self.is_cut_off(cx, session) || mutation::is_on(Mutation::RevokedTouchDelays))
+        };
         let due = self.deadlines.due(confirmed).take(DUE_PER_STEP);
-        due.filter(|session| !self.touches.is_pending(*session) && !attaches(*session))
+        due.filter(|session| !is_touched(*session) && !attaches(*session))
             .collect()
     }
 }
