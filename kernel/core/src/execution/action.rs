@@ -257,6 +257,9 @@ pub struct ExecutionStatus {
     pub state_bytes: u64,
     /// The access document at that transaction, with which listeners decide on control requests.
     pub access: Option<Arc<Access>>,
+    /// Whether this run has applied an entry of a leader that it has known. Before, the state can be
+    /// as old as the last checkpoint.
+    pub has_caught_up: bool,
     /// The watches of this server's clients.
     pub watches: u64,
     /// Transactions that were executed here and not yet applied.

@@ -62,6 +62,8 @@ pub struct Execution {
     /// A snapshot replaces the state. Further inputs follow on the new state.
     awaits_state: bool,
     is_outdated: bool,
+    /// The term of the first leader that this run has known.
+    first_term: Option<Term>,
 }
 
 impl Execution {
@@ -72,6 +74,7 @@ impl Execution {
             reported: state.position().index,
             awaits_state: false,
             is_outdated: false,
+            first_term: None,
             frontend: Frontend::new(&state, now.tick, config.watch_bytes_max),
             cx: Context::new(config, state, now),
             leader: None,
@@ -95,6 +98,7 @@ impl Execution {
         let mut next = Self::new(self.cx.config.clone(), state, now);
         // Consensus counts the snapshot's entries as applied when this machine reports them.
         next.reported = self.reported;
+        next.first_term = self.first_term;
         next.cx.continue_after(&self.cx);
         next.frontend.continue_after(&self.frontend);
         let leader = self.leader.as_ref();
@@ -192,7 +196,8 @@ impl Execution {
                     leader.takes_writes = allowed;
                 }
             }
-            ConsensusEvent::LeaderChanged { leader, .. } => {
+            ConsensusEvent::LeaderChanged { leader, term } => {
+                self.first_term = self.first_term.or(leader.map(|_| term));
                 self.frontend.leader_changed(&mut self.cx, leader);
             }
             ConsensusEvent::ProposeRefused {
@@ -336,6 +341,9 @@ impl Execution {
             zookeeper: counters.zookeeper,
             state_bytes: counters.bytes,
             access: state.access().cloned(),
+            has_caught_up: self
+                .first_term
+                .is_some_and(|term| term <= state.position().term),
             watches: self.frontend.watches(),
             overlay_txns: u64::try_from(self.cx.overlay().overlay_txns()).unwrap_or(u64::MAX),
             next_timeout: self.poll_timeout(),

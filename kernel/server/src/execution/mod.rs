@@ -165,10 +165,11 @@ impl ExecutionView {
                 status.plugins.as_deref().unwrap_or_default(),
             );
         }
-        *lock(&self.status) = status;
+        // Whoever reads the status first gets a gate that is at least as new.
         if *self.gate.borrow() != gate {
             self.gate.send_replace(gate);
         }
+        *lock(&self.status) = status;
         let dirty_bytes = execution.state().dirty_bytes() as u64;
         self.dirty_bytes.store(dirty_bytes, Ordering::Relaxed);
         self.busy_since.store(0, Ordering::Relaxed);

@@ -59,6 +59,11 @@ pub(crate) enum Close {
     /// The client is not admitted, or lacks the right for a control request (rule R54).
     #[error("{DENIED}{0}")]
     Denied(String),
+    /// The same, by a document that can be outdated. Clients try again.
+    #[error(
+        "this server has not caught up with a leader since its start, and by its old state, {0}"
+    )]
+    NotYetAdmitted(String),
 }
 
 /// The code of [`Close::Removed`].
@@ -95,6 +100,7 @@ impl Close {
             Self::Removed { .. } => REMOVED,
             Self::Copied { .. } => COPIED,
             Self::Denied(_) => 12,
+            Self::NotYetAdmitted(_) => 13,
         }
     }
 }

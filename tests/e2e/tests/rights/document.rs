@@ -207,3 +207,20 @@ fn roles_apply_to_zookeepers_clients() {
     assert_eq!(client.receive(), None);
     assert!(wire::Connection::open(wire::dial(&gateway), wire::NEW).is_none());
 }
+
+#[test]
+fn a_client_waits_for_a_server_that_has_restarted_from_before_its_role() {
+    let mut cluster = Cluster::start(3);
+    apply(&cluster, TEAMS);
+    let pay = user(&cluster, "pay/api", "pay");
+    permitted(&pay, &["auth whoami"]);
+    for id in 1..=3 {
+        cluster.kill(id);
+    }
+    cluster.start_server(1);
+    let waiting = pay.start(&["auth", "whoami"]);
+    let is_refusal = |line: &str| line.contains("has not caught up with a leader");
+    cluster.process(1).note("the refusal", is_refusal);
+    cluster.start_server(2);
+    assert!(waiting.end().succeeded().stdout.contains("pay/api"));
+}

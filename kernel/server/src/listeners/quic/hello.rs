@@ -26,6 +26,10 @@ pub(super) async fn greet(
     let mut reader = FrameReader::new(receive, version, budget.unfinished.clone());
     let hello = reader.read_short(HELLO_BYTES_MAX).await?;
     let from = transport::canonical(connection.remote_address());
+    let denied = match context.services.view.status().has_caught_up {
+        true => Close::Denied,
+        false => Close::NotYetAdmitted,
+    };
     let gate = context.services.view.gate();
     let (cluster, authenticated) = match hello {
         Some(ControlRequest::Hello { cluster }) => (cluster, by_certificate(connection)),
@@ -35,13 +39,13 @@ pub(super) async fn greet(
         }
         _ => return Err(Close::NoHello),
     };
-    let authenticated = authenticated.map_err(Close::Denied)?;
+    let authenticated = authenticated.map_err(denied)?;
     *identity = Some(authenticated.credential.identity.clone());
     let ours = context.greeting.cluster;
     if let Some(theirs) = cluster.filter(|theirs| *theirs != ours) {
         return Err(Close::OtherCluster { theirs, ours });
     }
-    authenticated.check(&gate).map_err(Close::Denied)?;
+    authenticated.check(&gate).map_err(denied)?;
     // Heartbeats are small, and must not wait behind large values.
     let _ = send.set_priority(1);
     let control = Outgoing::new(budget.unread.clone());
