@@ -221,10 +221,11 @@ pub(super) fn count_node<S: Store>(store: &mut S, path: &str, data: Option<&[u8]
     if store.counters().quotas == 0 {
         return;
     }
-    let quotas = quotas_on(store, target_of_node(path));
-    if !quotas.is_empty() {
-        let before = node_space(path, store.node(path).map(|node| node.data));
-        change(store, quotas, before, node_space(path, data));
+    let before = node_space(path, store.node(path).map(|node| node.data));
+    let after = node_space(path, data);
+    if before != after {
+        let quotas = quotas_on(store, target_of_node(path));
+        change(store, quotas, before, after);
     }
 }
 
@@ -250,9 +251,6 @@ fn quotas_on(view: &impl View, target: Option<Target<'_>>) -> Vec<Arc<str>> {
 }
 
 fn change<S: Store>(store: &mut S, quotas: Vec<Arc<str>>, before: Space, after: Space) {
-    if before == after {
-        return;
-    }
     for key in quotas.into_iter().map(Key::SpaceOf) {
         let space = space_in(store.value(&key)).plus(after).minus(before);
         store.put(key, Some(Value::Space(space)));
