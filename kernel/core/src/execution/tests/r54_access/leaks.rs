@@ -6,7 +6,6 @@
 //!
 //! `FOLKMOOT_ACCESS_CASES` sets the number of cases, and `FOLKMOOT_RANDOM_FIRST` the first seed.
 
-use std::collections::HashSet;
 use std::mem::discriminant;
 
 use fastrand::Rng;
@@ -40,7 +39,7 @@ fn r54_an_identity_notices_nothing_where_it_has_no_right() {
     };
     let cases = setting("FOLKMOOT_ACCESS_CASES").unwrap_or(CASES);
     let first = setting("FOLKMOOT_RANDOM_FIRST").unwrap_or(0);
-    let (mut kinds, mut hidden, mut denied) = (HashSet::new(), 0, 0);
+    let (mut kinds, mut hidden, mut denied) = (Vec::new(), 0, 0);
     for (done, seed) in (1..).zip(first..first + cases.div_ceil(CASES_OF_A_SEED)) {
         let mut pair = Pair::new(seed);
         for _ in 0..CASES_OF_A_SEED - 1 {
@@ -53,7 +52,8 @@ fn r54_an_identity_notices_nothing_where_it_has_no_right() {
             };
             let is_denied = pair.case(frame, needed);
             denied += u64::from(is_denied);
-            kinds.extend(kind.map(|kind| (kind, is_denied)));
+            let new = kind.map(|kind| (kind, is_denied));
+            kinds.extend(new.filter(|new| !kinds.contains(new)));
         }
         let close = pair.request(Vec::new(), Operation::CloseSession);
         assert!(!pair.case(close, None));
