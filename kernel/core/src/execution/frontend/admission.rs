@@ -18,6 +18,8 @@ use crate::state::{LEVEL_OF_ACCESS, State, View};
 #[derive(Debug, Default)]
 pub(super) struct Unnamed {
     pub(super) sessions: BTreeSet<SessionId>,
+    /// Whether the leader was asked for such an attachment.
+    pub(super) has_asked: bool,
     ask_at: Tick,
 }
 
@@ -74,11 +76,17 @@ impl Frontend {
 
     /// Tells the leader the identities of unnamed sessions, until the log has them.
     pub(super) fn name_sessions(&mut self, cx: &mut Context) {
-        let Unnamed { sessions, ask_at } = &mut self.unnamed;
-        if sessions.is_empty()
-            || cx.tick() < *ask_at
-            || cx.state().feature_level() < LEVEL_OF_ACCESS
-        {
+        if cx.state().feature_level() < LEVEL_OF_ACCESS {
+            return;
+        }
+        // The leader ignores a stream without a name if its session has one.
+        if core::mem::take(&mut self.unnamed.has_asked) {
+            self.ask_again(cx);
+        }
+        let Unnamed {
+            sessions, ask_at, ..
+        } = &mut self.unnamed;
+        if sessions.is_empty() || cx.tick() < *ask_at {
             return;
         }
         *ask_at = cx.tick().plus_millis(ROUND_MS);

@@ -126,6 +126,7 @@ impl Frontend {
                 attempt,
             },
         };
+        self.unnamed.has_asked |= !is_named;
         self.streams.asked(id, cx.tick());
         cx.send_to_leader(leader, message);
         self.ask_whether_open(cx, id);

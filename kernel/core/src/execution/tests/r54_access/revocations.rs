@@ -276,3 +276,14 @@ fn r54_sessions_from_before_an_upgrade_get_their_identities() {
     );
     assert_eq!(cluster.frames(&client), []);
 }
+
+#[test]
+fn r54_a_server_that_catches_up_with_the_feature_level_asks_again_at_once() {
+    let mut cluster = Cluster::new(3);
+    cluster.server(server(2)).lags = true;
+    cluster.raise_feature_level();
+    let client = cluster.open(server(1));
+    let stream = cluster.try_resume(&client, server(2));
+    cluster.catch_up(server(2));
+    cluster.attached(server(2), stream, client.secret);
+}
