@@ -14,7 +14,9 @@ use crate::log::{decode_state_meta, encode_state_meta};
 use crate::state::{Span, State, View as _};
 
 /// The tags of the records at each feature level, from the table in `state/key.rs`.
-const TAGS: [core::ops::RangeInclusive<u8>; 2] = [1..=16, 1..=18];
+const TAGS: [core::ops::RangeInclusive<u8>; 2] = [1..=16, 1..=21];
+/// Only the end of a session with thousands of nodes has this record.
+const ENDING: u8 = 19;
 
 /// A checkpoint of each feature level. These files never change.
 const GOLDEN: [&str; 2] = [
@@ -84,6 +86,13 @@ fn state_with_every_record() -> State {
             .call_again(&mut follower, Operation::CloseSession)
             .is_ok()
     );
+    cluster.frames(&client);
+    cluster.apply(
+        &mut client,
+        r#"{"role": {"all": {"members": ["client"], "manage": ["*"]}}}"#,
+    );
+    let (digest, name) = (Digest::of(b"hostile"), "alias".to_owned());
+    cluster.call_ok(&mut client, Operation::Install { digest, name });
     let bootstrap = cluster.state(server(1)).bootstrap_bytes().clone();
     let mut state = State::new(bootstrap).expect("a bootstrap entry");
     for entry in &cluster.log {
@@ -110,8 +119,9 @@ fn text_of(state: &mut State) -> String {
         text += &format!("{} {}\n", hex(&key), hex(&value));
     }
     assert!(
-        tags.into_iter()
-            .eq(TAGS[state.feature_level() as usize - 1].clone()),
+        tags.into_iter().eq(TAGS[state.feature_level() as usize - 1]
+            .clone()
+            .filter(|tag| *tag != ENDING)),
         "not every kind of record in\n{text}"
     );
     text
