@@ -81,8 +81,8 @@ async fn greet(
     let endpoint = endpoint(&cluster.authority.pem(), own, Protocol::Client);
     let connecting = endpoint.connect(cluster.client_address(0), SERVER_NAME);
     let connection = within(connecting.expect("an address")).await.ok()?;
-    let mut control = Frames::open(&connection).await;
-    control.control(&hello).await;
+    let mut control = Frames::try_open(&connection).await?;
+    control.try_control(&hello).await?;
     control.control_reply().await?;
     Some((connection, control))
 }
@@ -94,8 +94,13 @@ async fn r54_a_certificate_of_the_cluster_names_its_identity() {
     let cluster = Cluster::started(1);
     let own = &cluster.authority;
     let api = own.named(&["folkmoot:pay/api"]);
-    let early = outcome(&cluster, &api).await;
-    assert!(early.contains("access denied: pay/api "), "{early}");
+    // A server denies nobody before it has caught up.
+    eventually(async || {
+        outcome(&cluster, &api)
+            .await
+            .contains("access denied: pay/api ")
+    })
+    .await;
     apply(&cluster, |_| {}).await;
 
     let credential = whoami(&open(config(&cluster, &api)).await.expect("a session")).await;

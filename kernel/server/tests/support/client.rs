@@ -74,18 +74,27 @@ pub(crate) struct Frames {
 
 impl Frames {
     pub(crate) async fn open(connection: &quinn::Connection) -> Self {
-        let (send, receive) = connection.open_bi().await.expect("a stream");
-        Self {
+        Self::try_open(connection).await.expect("a stream")
+    }
+
+    /// A server rejects a certificate after the client has finished its handshake.
+    pub(crate) async fn try_open(connection: &quinn::Connection) -> Option<Self> {
+        let (send, receive) = connection.open_bi().await.ok()?;
+        Some(Self {
             send,
             receive,
             buffer: BytesMut::new(),
-        }
+        })
     }
 
     pub(crate) async fn control(&mut self, request: &ControlRequest) {
+        self.try_control(request).await.expect("writable");
+    }
+
+    pub(crate) async fn try_control(&mut self, request: &ControlRequest) -> Option<()> {
         let mut bytes = Vec::new();
         frame::encode(request, Version::NEWEST, &mut bytes).expect("encodes");
-        self.send.write_all(&bytes).await.expect("writable");
+        self.send.write_all(&bytes).await.ok()
     }
 
     pub(crate) async fn session(&mut self, request: &ClientFrame) {

@@ -209,7 +209,7 @@ fn roles_apply_to_zookeepers_clients() {
 }
 
 #[test]
-fn a_client_waits_for_a_server_that_has_restarted_from_before_its_role() {
+fn a_server_that_restarts_from_before_a_role_is_unreachable_and_denies_nothing() {
     let mut cluster = Cluster::start(3);
     apply(&cluster, TEAMS);
     let pay = user(&cluster, "pay/api", "pay");
@@ -218,9 +218,8 @@ fn a_client_waits_for_a_server_that_has_restarted_from_before_its_role() {
         cluster.kill(id);
     }
     cluster.start_server(1);
-    let waiting = pay.start(&["auth", "whoami"]);
-    let is_refusal = |line: &str| line.contains("has not caught up with a leader");
-    cluster.process(1).note("the refusal", is_refusal);
+    run(&pay, "auth whoami").failed(3, "no-server-reachable", "has not caught up with a leader");
     cluster.start_server(2);
-    assert!(waiting.end().succeeded().stdout.contains("pay/api"));
+    cluster.cli().run_ok(&["create", "/after"]);
+    permitted(&pay, &["auth whoami"]);
 }
