@@ -348,12 +348,13 @@ impl Pair {
             | Effect::PutMount { path, .. } => Some(path),
             _ => None,
         });
+        let manages_servers = self.rights.has(Right::Manage, "cluster:servers");
         paths.find(|path| match path.split('/').collect::<Vec<_>>()[1..] {
             ["folkmoot", "groups" | "detectors", group, ..] => {
                 !self.rights.has(Right::Write, &format!("group:{group}"))
             }
             ["folkmoot", "revocations", ..] | ["zk"] => false,
-            ["folkmoot-join-4"] if self.rights.has(Right::Manage, "cluster:servers") => false,
+            [name] if name.starts_with("folkmoot-join-") && manages_servers => false,
             _ => {
                 !self.rights.has(Right::Write, path)
                     && !called.is_some_and(|mount| is_within(path, mount))
