@@ -15,10 +15,18 @@ export const guest = {
     });
   },
 
-  configure(configuration) {},
+  configure() {},
 
-  invoke(context, operation, payload) {
-    const caller = identity(context.session);
+  /**
+   * @param {import('folkmoot:plugin/guest@0.1.0').Context} context
+   * @param {string} operation
+   * @returns {import('folkmoot:plugin/guest@0.1.0').Outcome}
+   */
+  invoke({ session }, operation) {
+    const caller = session && identity(session);
+    if (!session || !caller) {
+      throw rejection('no-caller', 'the caller is unknown');
+    }
     const proposer = tree.statOf(PROPOSER) ? decode(tree.get(PROPOSER).data) : null;
     if (operation === 'propose') {
       if (proposer) {
@@ -30,29 +38,35 @@ export const guest = {
     if (operation !== 'approve') {
       throw rejection('unknown-operation', `unknown operation ${operation}`);
     }
-    if (!hasRole(context.session, 'approver')) {
+    if (!hasRole(session, 'approver')) {
       throw rejection('no-approver', `${caller} needs the role approver`);
     }
     if (!proposer || proposer === caller) {
       throw rejection('no-proposal', 'nobody else has made a proposal');
     }
-    tree.delete(PROPOSER, null);
+    tree.delete(PROPOSER, undefined);
     return { tag: 'reply', val: encode(JSON.stringify(proposer)) };
   },
 
-  onEvent(context, event) {},
+  onEvent() {},
 
-  migrate(context, fromStateVersion) {},
+  migrate() {},
 };
 
+/**
+ * @param {string} code
+ * @param {string} message
+ */
 function rejection(code, message) {
   return { code, message, details: [] };
 }
 
+/** @param {Uint8Array} bytes */
 function decode(bytes) {
   return decodeURIComponent(escape(String.fromCharCode(...bytes)));
 }
 
+/** @param {string} text */
 function encode(text) {
   return Uint8Array.from(unescape(encodeURIComponent(text)), (char) => char.charCodeAt(0));
 }

@@ -24,7 +24,9 @@ class Guest(exports.Guest):
         pass
 
     def invoke(self, context: Context, operation: str, payload: bytes) -> Outcome:
-        identity = callers.identity(context.session)
+        session = context.session
+        if session is None or (identity := callers.identity(session)) is None:
+            raise reject("no-caller", "the caller is unknown")
         proposer = tree.get(PROPOSER).data.decode() if tree.stat_of(PROPOSER) else None
         if operation == "propose":
             if proposer:
@@ -33,7 +35,7 @@ class Guest(exports.Guest):
             return Outcome_Reply(json.dumps(identity).encode())
         if operation != "approve":
             raise reject("unknown-operation", f"unknown operation {operation}")
-        if not callers.has_role(context.session, "approver"):
+        if not callers.has_role(session, "approver"):
             raise reject("no-approver", f"{identity} needs the role approver")
         if proposer in (None, identity):
             raise reject("no-proposal", "nobody else has made a proposal")
@@ -47,5 +49,5 @@ class Guest(exports.Guest):
         pass
 
 
-def reject(code: str, message: str) -> Err:
+def reject(code: str, message: str) -> Err[Rejection]:
     return Err(Rejection(code, message, []))
