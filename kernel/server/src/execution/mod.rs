@@ -165,7 +165,7 @@ impl ExecutionView {
                 status.plugins.as_deref().unwrap_or_default(),
             );
         }
-        // Whoever reads the status first gets a gate that is at least as new.
+        // The gate is published first, so that it is never older than the status.
         if *self.gate.borrow() != gate {
             self.gate.send_replace(gate);
         }

@@ -1,7 +1,7 @@
 //! The merged audit of the servers equals the committed log (rule R57): it has a line for each
 //! transaction, and all servers write the same bytes for it.
 //!
-//! A server audits the entries that it applies. After a restart or a snapshot it begins anew from its
+//! A server audits the entries that it applies. After a restart or a snapshot it starts over from its
 //! state, so that its own lines have gaps and repeats.
 
 use std::collections::{BTreeMap, VecDeque};

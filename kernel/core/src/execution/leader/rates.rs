@@ -160,7 +160,7 @@ impl Rates {
             return self.decided.push_back((sender, Ok(request)));
         };
         match self.held.get(&sender.session) {
-            // The client has begun anew.
+            // The client has reconnected, or resends earlier requests.
             Some(held) if held.sender.epoch != sender.epoch || request.id < held.first => {
                 self.remove(sender.session);
             }

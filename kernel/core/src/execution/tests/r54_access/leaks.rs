@@ -1,8 +1,8 @@
 //! Two clusters that differ only where an identity has no right must send it the same frames.
 //!
 //! A *case* is one request of that identity. Between its requests, `root` makes the same changes in
-//! both clusters where the identity can notice them, and different ones elsewhere. Further
-//! transactions keep the zxids equal, so the frames are compared as they are.
+//! both clusters where the identity can notice them, and different ones elsewhere. Filler
+//! transactions keep the zxids equal, so the test compares the frames unchanged.
 //!
 //! `FOLKMOOT_ACCESS_CASES` sets the number of cases, and `FOLKMOOT_RANDOM_FIRST` the first seed.
 
