@@ -16,6 +16,7 @@ use crate::session::Session;
 use crate::session::driver::Driver;
 use crate::transport::connector::{Connector, secure_bytes};
 use crate::transport::link::{self, Dialled};
+use crate::transport::links::{Links, Local};
 
 /// A client of one cluster. Cheap to clone. Its sessions share one connection, and move to another
 /// server when that connection is lost.
@@ -35,7 +36,7 @@ use crate::transport::link::{self, Dialled};
 /// ```
 #[derive(Clone)]
 pub struct Client {
-    connector: Arc<Connector>,
+    links: Links,
 }
 
 impl Client {
@@ -46,9 +47,23 @@ impl Client {
     /// The configuration is not usable, or no server can be reached. In the second case, the error
     /// lists the reason for each endpoint.
     pub async fn connect(config: ClientConfig) -> Result<Self, ConnectError> {
-        let connector = Arc::new(Connector::new(config)?);
-        connector.link(None).await?;
-        Ok(Self { connector })
+        let links = Links::Cluster(Arc::new(Connector::new(config)?));
+        links.link(None).await?;
+        Ok(Self { links })
+    }
+
+    /// Returns a client of the server in this process. It uses only the timeouts of `config`.
+    #[doc(hidden)]
+    pub fn over_pipes(
+        config: ClientConfig,
+        dial: impl Fn() -> folkmoot_io::pipes::Connection + Send + Sync + 'static,
+    ) -> Self {
+        let links = Links::Local(Arc::new(Local {
+            config,
+            dial: Box::new(dial),
+            current: Default::default(),
+        }));
+        Self { links }
     }
 
     /// Opens a session. It lives until it is closed, or until the cluster has received no heartbeat
@@ -63,7 +78,7 @@ impl Client {
     /// the cluster refused the session: because the timeout is outside the cluster's limits, or
     /// because too many sessions are open.
     pub async fn open_session(&self) -> Result<Session, ConnectError> {
-        let config = self.connector.config();
+        let config = self.links.config();
         let requested = config.session_timeout.as_millis();
         let timeout_ms = u32::try_from(requested).unwrap_or(u32::MAX);
         let core = SessionCore::new(SessionSecret(secure_bytes()), timeout_ms);
@@ -74,7 +89,7 @@ impl Client {
             expires_at: Tick::ZERO,
         });
         let (opened, answer) = oneshot::channel();
-        let driver = Driver::new(core, Arc::clone(&self.connector), inbox, lease, opened);
+        let driver = Driver::new(core, self.links.clone(), inbox, lease, opened);
         tokio::spawn(driver.run());
         let after = config.connect_timeout;
         let no_leader = || ConnectError::NoLeader { after };
@@ -94,7 +109,7 @@ impl Client {
     /// immediately. None of them can connect again. Sessions that were not closed before remain
     /// open in the cluster until they expire.
     pub async fn close(&self) {
-        self.connector.close().await;
+        self.links.close().await;
     }
 }
 
@@ -144,6 +159,19 @@ pub struct EndpointReport {
     pub health: Option<ServerHealth>,
 }
 
+impl EndpointReport {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(endpoint: String, answer: Result<link::Report, AttemptError>) -> Self {
+        let (status, health) = match answer {
+            Ok((status, health)) => (Ok(status), health),
+            Err(error) => (Err(error), None),
+        };
+        let endpoint = EndpointStatus { endpoint, status };
+        Self { endpoint, health }
+    }
+}
+
 /// Does the same as [`cluster_status`], and also returns the health of each server: the end of its
 /// log, its room for the state, and the failures that it has survived.
 ///
@@ -159,12 +187,7 @@ pub async fn cluster_report(config: ClientConfig) -> Result<Vec<EndpointReport>,
     };
     connector.close().await;
     let report = |(endpoint, answer): (String, StatusAnswer)| {
-        let (status, health) = match answer {
-            Ok((_, (status, health))) => (Ok(status), health),
-            Err(error) => (Err(error), None),
-        };
-        let endpoint = EndpointStatus { endpoint, status };
-        EndpointReport { endpoint, health }
+        EndpointReport::new(endpoint, answer.map(|(_, report)| report))
     };
     Ok(answers.into_iter().map(report).collect())
 }

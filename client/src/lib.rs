@@ -112,4 +112,6 @@ pub use renamed::*;
 pub use session::multi::{Multi, MultiResult};
 pub use session::state::StateChanges;
 pub use session::{Children, Created, Node, Session, SetResult};
+#[doc(hidden)]
+pub use transport::stream::{FrameStream, StreamLost};
 pub use watch::{Snapshot, Transaction, Watch, WatchOptions};

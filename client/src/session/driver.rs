@@ -29,8 +29,8 @@ use crate::error::{ConnectError, NoResponse, ReadError, WriteError};
 use crate::partitions::map_watch::MapState;
 use crate::session::clock;
 use crate::session::pending::{Answered, FollowUp, PendingRequest};
-use crate::transport::connector::Connector;
 use crate::transport::link::{Link, Notice};
+use crate::transport::links::Links;
 use crate::transport::stream::{FrameStream, StreamLost};
 
 /// The maximum number of requests and reads without a reply. Handles hold back further ones.
@@ -148,7 +148,7 @@ type Connecting =
 /// The state of the task.
 pub(crate) struct Driver {
     core: SessionCore,
-    connector: Arc<Connector>,
+    links: Links,
     commands: mpsc::UnboundedReceiver<Command>,
     inbox: Vec<Command>,
     attachment: Option<Attachment>,
@@ -184,14 +184,14 @@ impl Driver {
     /// Creates the task for a new session.
     pub(crate) fn new(
         core: SessionCore,
-        connector: Arc<Connector>,
+        links: Links,
         commands: mpsc::UnboundedReceiver<Command>,
         lease: watch::Sender<LeaseView>,
         opened: oneshot::Sender<Result<Opened, ConnectError>>,
     ) -> Self {
         Self {
             core,
-            connector,
+            links,
             commands,
             inbox: Vec::new(),
             attachment: None,
@@ -287,7 +287,7 @@ impl Driver {
     }
 
     fn connect(&mut self) -> Connecting {
-        let connector = Arc::clone(&self.connector);
+        let links = self.links.clone();
         let avoid = self.avoid;
         let pause = match self.failures {
             0 => Duration::ZERO,
@@ -295,7 +295,7 @@ impl Driver {
         };
         Box::pin(async move {
             tokio::time::sleep(pause).await;
-            let link = connector.link(avoid).await?;
+            let link = links.link(avoid).await?;
             let stream = link.open_stream().await.map_err(|error| {
                 let error = crate::transport::link::connection_error(error);
                 let attempt = crate::error::Attempt {
@@ -319,7 +319,7 @@ impl Driver {
             Ok((link, stream)) => {
                 let here = link.server;
                 let mut servers = vec![here];
-                if self.connector.config().learn_servers {
+                if self.links.config().learn_servers {
                     let all = link.servers().into_iter().map(|(server, _)| server);
                     servers.extend(all.filter(|server| *server != here));
                 }
@@ -381,7 +381,7 @@ impl Driver {
         while attachment.stream.queued() < WRITE_BUFFER_BYTES {
             match self.core.poll_frame(now) {
                 Some(mut frame) => {
-                    adapt(&mut frame, attachment.stream.version());
+                    adapt(&mut frame, attachment);
                     attachment.stream.queue(&frame)?;
                     attachment.link.note_use();
                 }
@@ -414,7 +414,7 @@ impl Driver {
     fn leave(&mut self) {
         self.detach("the session's task has ended");
         if let Some(opened) = self.opened.take() {
-            let after = self.connector.config().connect_timeout;
+            let after = self.links.config().connect_timeout;
             let _ = opened.send(Err(ConnectError::NoLeader { after }));
         }
     }
@@ -659,10 +659,14 @@ impl Driver {
     }
 }
 
-/// Adapts a frame to the version of the server that gets it.
-fn adapt(frame: &mut ClientFrame, version: Version) {
+/// Adapts a frame to the server that gets it.
+fn adapt(frame: &mut ClientFrame, attachment: &Attachment) {
     match frame {
-        _ if version >= Version::V3 => {
+        _ if attachment.link.is_local() => frame.name_process(|mut process| {
+            process.program = Some("HTTP API".to_owned());
+            process
+        }),
+        _ if attachment.stream.version() >= Version::V3 => {
             frame.name_process(|_| crate::session::sessions::this_process())
         }
         // An earlier release would close the connection. It refuses this read instead.

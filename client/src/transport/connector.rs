@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::ClientConfig;
 use crate::error::{Attempt, AttemptError, ConfigError, ConnectError};
-use crate::transport::link::{self, Dialled, Link};
+use crate::transport::link::{self, Dialled, Link, Wire};
 use crate::transport::renewal::Renewal;
 use crate::transport::silence::Silence;
 use crate::transport::tls::Settings;
@@ -139,7 +139,9 @@ impl Connector {
             tokio::spawn(async move { names.look_up(&other).await });
         }
         tracing::debug!(endpoint, server = %greeted.1.server, "connected");
-        let (link, silence) = Link::start(state.generation, endpoint, connection, greeted);
+        let wire = Wire::Quic(connection.clone());
+        let link = Link::start(state.generation, endpoint, wire, greeted);
+        let silence = link.silence(connection);
         let (connector, generation) = (Arc::downgrade(self), state.generation);
         tokio::spawn(async move {
             tokio::select! {

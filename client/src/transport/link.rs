@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use folkmoot_client_core::{Heartbeat, Heartbeats};
+use folkmoot_io::pipes;
 use folkmoot_proto::access::BearerToken;
 use folkmoot_proto::client::{ControlReply, ControlRequest, ServerStatus};
 use folkmoot_proto::handshake::Version;
@@ -33,6 +34,13 @@ pub(crate) struct Dialled {
     pub(crate) connection: quinn::Connection,
     /// The token for the hello, if the handshake had no certificate.
     pub(crate) token: Option<BearerToken>,
+}
+
+/// The transport of a link.
+#[derive(Clone)]
+pub(crate) enum Wire {
+    Quic(quinn::Connection),
+    Pipes(pipes::Connection),
 }
 
 /// The server's first reply.
@@ -68,10 +76,11 @@ pub(crate) struct Link {
     pub(crate) server: ServerId,
     /// The servers of the cluster, as last reported.
     servers: watch::Receiver<Servers>,
-    connection: quinn::Connection,
+    wire: Wire,
     version: Version,
     control: mpsc::UnboundedSender<Control>,
     used: Arc<Notify>,
+    probe: Arc<Notify>,
 }
 
 impl Link {
@@ -97,10 +106,20 @@ impl Link {
             }
         };
         let opened = connection.open_bi().await;
-        let mut stream = FrameStream::new(version, opened.map_err(connection_error)?);
-        stream.queue(&hello).map_err(|error| failed(error.into()))?;
+        let stream = FrameStream::new(version, opened.map_err(connection_error)?);
+        Self::exchange(stream, &hello, cluster, failed).await
+    }
+
+    /// Sends the hello on a control stream, and waits for the reply.
+    pub(crate) async fn exchange(
+        mut stream: FrameStream,
+        hello: &ControlRequest,
+        cluster: Option<ClusterId>,
+        failed: impl Fn(StreamLost) -> AttemptError,
+    ) -> Result<(FrameStream, Welcome), AttemptError> {
+        stream.queue(hello).map_err(|error| failed(error.into()))?;
         loop {
-            match stream.next().await.map_err(failed)? {
+            match stream.next().await.map_err(&failed)? {
                 ControlReply::Welcome {
                     cluster: actual,
                     server,
@@ -124,42 +143,52 @@ impl Link {
         }
     }
 
-    /// Starts the control stream's task. Returns the link, and the means to notice its silence.
+    /// Starts the control stream's task.
     pub(crate) fn start(
         generation: u64,
         endpoint: String,
-        connection: quinn::Connection,
+        wire: Wire,
         (stream, welcome): (FrameStream, Welcome),
-    ) -> (Self, Silence) {
-        let silence = Silence {
-            connection: connection.clone(),
-            used: Arc::default(),
-            probe: Arc::default(),
-        };
+    ) -> Self {
+        let probe = Arc::<Notify>::default();
         let (control, commands) = mpsc::unbounded_channel();
         let (reported, servers) = watch::channel(welcome.servers);
         let version = stream.version();
         let task = ControlTask {
-            connection: connection.clone(),
+            wire: wire.clone(),
             stream,
             commands,
             heartbeats: Heartbeats::default(),
             notices: BTreeMap::new(),
             servers: reported,
-            probe: silence.probe.clone(),
+            probe: probe.clone(),
         };
         tokio::spawn(task.run());
-        let link = Self {
+        Self {
             generation,
             endpoint,
             server: welcome.server,
             servers,
-            connection,
+            wire,
             version,
             control,
-            used: silence.used.clone(),
-        };
-        (link, silence)
+            used: Arc::default(),
+            probe,
+        }
+    }
+
+    /// Returns the means to notice the silence of this link's connection.
+    pub(crate) fn silence(&self, connection: quinn::Connection) -> Silence {
+        Silence {
+            connection,
+            used: self.used.clone(),
+            probe: self.probe.clone(),
+        }
+    }
+
+    /// Returns whether the server is in this process.
+    pub(crate) fn is_local(&self) -> bool {
+        matches!(self.wire, Wire::Pipes(_))
     }
 
     /// Records that a session sends or receives something, so that silence matters.
@@ -173,13 +202,19 @@ impl Link {
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.connection.close_reason().is_some() || self.control.is_closed()
+        let is_closed = match &self.wire {
+            Wire::Quic(connection) => connection.close_reason().is_some(),
+            Wire::Pipes(connection) => connection.close_reason().is_some(),
+        };
+        is_closed || self.control.is_closed()
     }
 
     /// Opens a stream for a session.
     pub(crate) async fn open_stream(&self) -> Result<FrameStream, quinn::ConnectionError> {
-        let streams = self.connection.open_bi().await?;
-        Ok(FrameStream::new(self.version, streams))
+        Ok(match &self.wire {
+            Wire::Quic(connection) => FrameStream::new(self.version, connection.open_bi().await?),
+            Wire::Pipes(connection) => FrameStream::open(connection),
+        })
     }
 
     /// Adds the session to the heartbeats of this connection.
@@ -324,7 +359,7 @@ async fn ask<T>(
 
 /// Runs the control stream. One heartbeat frame covers all sessions.
 struct ControlTask {
-    connection: quinn::Connection,
+    wire: Wire,
     stream: FrameStream,
     commands: mpsc::UnboundedReceiver<Control>,
     heartbeats: Heartbeats,
@@ -343,8 +378,10 @@ impl ControlTask {
                 lost.to_string()
             }
         };
-        self.connection
-            .close(quinn::VarInt::from_u32(0), reason.as_bytes());
+        match &self.wire {
+            Wire::Quic(connection) => connection.close(0_u32.into(), reason.as_bytes()),
+            Wire::Pipes(connection) => connection.close(&reason),
+        }
     }
 
     async fn serve(&mut self) -> Result<(), StreamLost> {

@@ -1,15 +1,18 @@
-//! A stream of frames over QUIC.
+//! A stream of frames over QUIC, or over pipes.
 
 use bytes::{Buf, BytesMut};
+use folkmoot_io::pipes;
 use folkmoot_proto::frame::{self, Frame, FrameError};
 use folkmoot_proto::handshake::Version;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// The size of a read: a few packets.
 const READ_BYTES: usize = 64 * 1024;
 
 /// The reason a stream is no longer usable.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum StreamLost {
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum StreamLost {
     #[error("the stream ended")]
     Ended,
     #[error("cannot read: {0}")]
@@ -20,12 +23,16 @@ pub(crate) enum StreamLost {
     Frame(#[from] FrameError),
 }
 
+enum Halves {
+    Quic(quinn::SendStream, quinn::RecvStream),
+    Pipes(pipes::Writer, pipes::Reader),
+}
+
 /// A stream of frames in both directions. Its buffers keep partial frames when a future is dropped.
-pub(crate) struct FrameStream {
+pub struct FrameStream {
     /// The version of the stream's connection.
     version: Version,
-    send: quinn::SendStream,
-    recv: quinn::RecvStream,
+    halves: Halves,
     outgoing: BytesMut,
     incoming: BytesMut,
     scratch: Vec<u8>,
@@ -36,10 +43,20 @@ impl FrameStream {
         version: Version,
         (send, recv): (quinn::SendStream, quinn::RecvStream),
     ) -> Self {
+        Self::with(version, Halves::Quic(send, recv))
+    }
+
+    /// Opens a stream to a server in this process.
+    #[must_use]
+    pub fn open(connection: &pipes::Connection) -> Self {
+        let (writer, reader) = connection.open();
+        Self::with(Version::NEWEST, Halves::Pipes(writer, reader))
+    }
+
+    fn with(version: Version, halves: Halves) -> Self {
         Self {
             version,
-            send,
-            recv,
+            halves,
             outgoing: BytesMut::new(),
             incoming: BytesMut::new(),
             scratch: Vec::new(),
@@ -51,7 +68,7 @@ impl FrameStream {
     }
 
     /// Appends a frame to the write buffer.
-    pub(crate) fn queue(&mut self, value: &impl Frame) -> Result<(), FrameError> {
+    pub fn queue(&mut self, value: &impl Frame) -> Result<(), FrameError> {
         self.scratch.clear();
         frame::encode(value, self.version, &mut self.scratch)?;
         self.outgoing.extend_from_slice(&self.scratch);
@@ -59,26 +76,35 @@ impl FrameStream {
     }
 
     /// Returns the number of bytes in the write buffer.
-    pub(crate) fn queued(&self) -> usize {
+    pub fn queued(&self) -> usize {
         self.outgoing.len()
     }
 
     /// Writes from the buffer and reads into the buffer, until one of them makes progress.
-    pub(crate) async fn progress(&mut self) -> Result<(), StreamLost> {
-        tokio::select! {
-            written = self.send.write(&self.outgoing), if !self.outgoing.is_empty() => {
-                self.outgoing.advance(written?);
-            }
-            chunk = self.recv.read_chunk(READ_BYTES, true) => {
-                let chunk = chunk?.ok_or(StreamLost::Ended)?;
-                self.incoming.extend_from_slice(&chunk.bytes);
-            }
+    pub async fn progress(&mut self) -> Result<(), StreamLost> {
+        let (outgoing, incoming) = (&mut self.outgoing, &mut self.incoming);
+        match &mut self.halves {
+            Halves::Quic(send, recv) => tokio::select! {
+                written = send.write(outgoing), if !outgoing.is_empty() => outgoing.advance(written?),
+                chunk = recv.read_chunk(READ_BYTES, true) => {
+                    incoming.extend_from_slice(&chunk?.ok_or(StreamLost::Ended)?.bytes);
+                }
+            },
+            Halves::Pipes(writer, reader) => tokio::select! {
+                // The last frames of the server say why it does not read.
+                written = writer.write(outgoing), if !outgoing.is_empty() => {
+                    outgoing.advance(written.unwrap_or(outgoing.len()));
+                }
+                read = reader.read_buf(incoming) => if !matches!(read, Ok(1..)) {
+                    return Err(StreamLost::Ended);
+                }
+            },
         }
         Ok(())
     }
 
     /// Returns the next frame, if it has arrived completely.
-    pub(crate) fn take<T: Frame>(&mut self) -> Result<Option<T>, StreamLost> {
+    pub fn take<T: Frame>(&mut self) -> Result<Option<T>, StreamLost> {
         match frame::split(&mut self.incoming)? {
             None => Ok(None),
             Some(payload) => Ok(Some(T::from_payload(&payload, self.version)?)),
@@ -86,7 +112,7 @@ impl FrameStream {
     }
 
     /// Waits for the next frame.
-    pub(crate) async fn next<T: Frame>(&mut self) -> Result<T, StreamLost> {
+    pub async fn next<T: Frame>(&mut self) -> Result<T, StreamLost> {
         loop {
             if let Some(frame) = self.take()? {
                 return Ok(frame);

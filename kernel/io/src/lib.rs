@@ -5,6 +5,7 @@ pub mod certificate;
 pub mod escape;
 pub mod names;
 pub mod pem;
+pub mod pipes;
 pub mod text;
 pub mod units;
 pub mod verifier;

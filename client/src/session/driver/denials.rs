@@ -64,7 +64,7 @@ impl Driver {
             let endpoint = attachment.map(|own| own.link.endpoint.clone());
             return self.refuse_opening(endpoint.unwrap_or_default(), denial);
         }
-        if denials.is_certain || lasted >= self.connector.config().session_timeout {
+        if denials.is_certain || lasted >= self.links.config().session_timeout {
             self.end_watches();
             if self.lease.borrow().state_at(clock::now()) >= SessionState::LeaseExpired {
                 self.core.give_up();

@@ -60,7 +60,10 @@ fn a_snapshot_larger_than_the_budget_does_not_end_its_watch() {
 /// A task whose session is attached to a server that the test simulates.
 fn driver() -> Driver {
     let core = SessionCore::new(folkmoot_proto::SessionSecret([1; 32]), 10_000);
-    let connector = Connector::new(crate::transport::connector::tests::credentials()).unwrap();
+    let connector = crate::transport::connector::Connector::new(
+        crate::transport::connector::tests::credentials(),
+    )
+    .unwrap();
     let (_, commands) = mpsc::unbounded_channel();
     let (lease, _) = watch::channel(LeaseView {
         state: crate::SessionState::Active,
@@ -68,7 +71,13 @@ fn driver() -> Driver {
         expires_at: folkmoot_proto::Tick::ZERO,
     });
     let (opened, _) = oneshot::channel();
-    let mut driver = Driver::new(core, Arc::new(connector), commands, lease, opened);
+    let mut driver = Driver::new(
+        core,
+        Links::Cluster(Arc::new(connector)),
+        commands,
+        lease,
+        opened,
+    );
     driver.core.handle_connected(clock::now(), Vec::new());
     receive(
         &mut driver,

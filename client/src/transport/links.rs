@@ -1,0 +1,78 @@
+//! The source of a client's connections: a cluster, or a server in this process.
+
+use std::sync::Arc;
+
+use folkmoot_io::pipes;
+use folkmoot_proto::client::ControlRequest;
+use tokio::sync::Mutex;
+
+use crate::ClientConfig;
+use crate::error::{Attempt, AttemptError, ConnectError};
+use crate::transport::connector::Connector;
+use crate::transport::link::{Link, Wire};
+use crate::transport::stream::{FrameStream, StreamLost};
+
+/// The name of the server in this process, in errors.
+const ENDPOINT: &str = "this server";
+
+#[derive(Clone)]
+pub(crate) enum Links {
+    Cluster(Arc<Connector>),
+    Local(Arc<Local>),
+}
+
+pub(crate) struct Local {
+    pub(crate) config: ClientConfig,
+    pub(crate) dial: Box<dyn Fn() -> pipes::Connection + Send + Sync>,
+    pub(crate) current: Mutex<Option<Arc<Link>>>,
+}
+
+impl Links {
+    pub(crate) fn config(&self) -> &ClientConfig {
+        match self {
+            Self::Cluster(connector) => connector.config(),
+            Self::Local(local) => &local.config,
+        }
+    }
+
+    /// Returns the shared connection. If there are other servers, it does not have the generation
+    /// `avoid`.
+    pub(crate) async fn link(&self, avoid: Option<u64>) -> Result<Arc<Link>, ConnectError> {
+        match self {
+            Self::Cluster(connector) => connector.link(avoid).await,
+            Self::Local(local) => local.link().await.map_err(|error| {
+                let endpoint = ENDPOINT.to_owned();
+                let attempts = vec![Attempt { endpoint, error }];
+                ConnectError::NoServerReachable { attempts }
+            }),
+        }
+    }
+
+    pub(crate) async fn close(&self) {
+        match self {
+            Self::Cluster(connector) => connector.close().await,
+            Self::Local(local) => *local.current.lock().await = None,
+        }
+    }
+}
+
+impl Local {
+    async fn link(&self) -> Result<Arc<Link>, AttemptError> {
+        let mut current = self.current.lock().await;
+        if let Some(open) = current.as_ref().filter(|link| !link.is_closed()) {
+            return Ok(open.clone());
+        }
+        let connection = (self.dial)();
+        let failed = |lost: StreamLost| AttemptError::Failed {
+            reason: lost.to_string(),
+        };
+        let hello = ControlRequest::Hello { cluster: None };
+        let greeted = tokio::select! {
+            Ok(greeted) = Link::exchange(FrameStream::open(&connection), &hello, None, failed) => greeted,
+            // The server closes a connection whose hello it does not answer.
+            reason = connection.closed() => return Err(AttemptError::Failed { reason }),
+        };
+        let link = Link::start(0, ENDPOINT.to_owned(), Wire::Pipes(connection), greeted);
+        Ok(current.insert(Arc::new(link)).clone())
+    }
+}
