@@ -6,8 +6,9 @@
 //! connection.
 
 use crate::access::Credential;
-use crate::client::{NotAdmitted, ReadOutcome, ReadRefusal, RecordingPart, Request};
+use crate::client::{NotAdmitted, ReadOutcome, ReadRefusal, RecordingPart, Request, ServerStatus};
 use crate::entry::Entry;
+use crate::health::ServerHealth;
 use crate::partition::PartitionLoad;
 use crate::record::StateMeta;
 use crate::session::ClientProcess;
@@ -65,6 +66,12 @@ pub enum PeerMessage {
     Room {
         state_bytes_max: u64,
     },
+    /// Requests a `Report`, for a client of the sender. Since version 3.
+    AskReport {
+        round: u64,
+    },
+    /// The sender's status and health, with the round of the request. Since version 3.
+    Report(Box<(u64, ServerStatus, ServerHealth)>),
 }
 
 impl PeerMessage {

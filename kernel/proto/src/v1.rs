@@ -105,6 +105,8 @@ former!(enum PeerMessage = crate::peer::PeerMessage {
     Consensus(message: ConsensusMessage),
     Execution(message: ExecutionMessage),
     Room { state_bytes_max: u64, },
+    AskReport { round: u64, },
+    Report(report: Box<(u64, crate::client::ServerStatus, crate::health::ServerHealth)>),
 });
 
 former!(enum ConsensusMessage = crate::peer::ConsensusMessage {

@@ -22,6 +22,9 @@
 //! file = "spire-bundle.pem"
 //! prefix = "spiffe://example.org/ns/pay"
 //!
+//! [http.tls]                   # optional: the HTTP API and the dashboard
+//! listen = "0.0.0.0:7201"
+//!
 //! [zookeeper]                  # optional: serves ZooKeeper's clients
 //! listen = "127.0.0.1:2181"
 //!
@@ -51,6 +54,7 @@
 //! `"64MiB"` and `"1h"`.
 
 mod audit;
+mod http;
 mod sasl;
 mod tls;
 mod zookeeper;
@@ -67,6 +71,7 @@ use folkmoot_proto::handshake::Version;
 use folkmoot_proto::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 
 pub use self::audit::Audit;
+pub use self::http::{Http, HttpTls};
 pub use self::sasl::ZooKeeperSasl;
 pub use self::tls::{ClientAuthority, Tls};
 pub use self::zookeeper::{ZooKeeper, ZooKeeperTls};
@@ -104,6 +109,9 @@ pub struct ServerConfig {
     pub log: Log,
     #[serde(default, skip_serializing_if = "Memory::is_default")]
     pub memory: Memory,
+    /// The listeners for the HTTP API and the dashboard. The default is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub http: Option<Http>,
     /// The listener for ZooKeeper's clients. The default is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zookeeper: Option<ZooKeeper>,
@@ -334,6 +342,10 @@ impl ServerConfig {
                 address,
             });
         }
+        if let Some(Err(reason)) = config.http.as_ref().map(Http::check) {
+            let path = path.to_owned();
+            return Err(ConfigError::Malformed { path, reason });
+        }
         config.resolve(path.parent().unwrap_or(Path::new("")));
         Ok(config)
     }
@@ -366,6 +378,9 @@ impl ServerConfig {
         }
         for outside in &mut self.tls.client_authority {
             outside.file = directory.join(&outside.file);
+        }
+        if let Some(http) = &mut self.http {
+            http.resolve(directory);
         }
         let backups = self.backups.as_mut().map(|backups| &mut backups.directory);
         let audit = self.audit.as_mut().map(|audit| &mut audit.directory);

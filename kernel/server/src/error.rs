@@ -164,7 +164,8 @@ impl StartError {
     }
 
     /// Returns the error for a socket that cannot be bound.
-    pub(crate) fn listening(what: &'static str, address: SocketAddr, source: io::Error) -> Self {
+    #[must_use]
+    pub fn listening(what: &'static str, address: SocketAddr, source: io::Error) -> Self {
         match source.kind() {
             io::ErrorKind::AddrInUse => Self::PortTaken { what, address },
             _ => Self::Listen {

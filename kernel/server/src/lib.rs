@@ -39,6 +39,8 @@ pub use data::directory::set_data_aside;
 pub use data::servers_file::servers_path;
 pub use error::{RunError, StartError};
 pub use folkmoot_host::Compiler;
+pub use listeners::quic::{Admitted, Entrance, NotAdmitted, Presented, Report};
 pub use problems::{ProblemKind, Problems};
 pub use server::{CheckpointPolicy, Server, ServerOptions};
+pub use tls::http::HttpCertificates;
 pub use transport::EndpointError;

@@ -16,6 +16,7 @@ use crate::config::{Endpoint, ServerConfig};
 use crate::data::{self, directory, servers_file};
 use crate::error::{RunError, StartError};
 use crate::fatal::Fatal;
+use crate::listeners::quic::Entrance;
 use crate::listeners::zookeeper;
 use crate::problems::Problems;
 use crate::threads::{self, Parts, Sockets, Threads};
@@ -182,6 +183,12 @@ impl Server {
     #[must_use]
     pub fn client_address(&self) -> SocketAddr {
         self.client_address
+    }
+
+    /// Returns the entrance for further listeners in this process.
+    #[must_use]
+    pub fn entrance(&self) -> Entrance {
+        self.threads.entrance.clone()
     }
 
     /// Serves until `shutdown` is ready. A leader then transfers its leadership, clients are

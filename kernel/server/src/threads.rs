@@ -81,11 +81,13 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(crate) struct Threads {
     handles: Vec<JoinHandle<()>>,
     pub(crate) directory: DataDir,
+    pub(crate) entrance: quic::Entrance,
 }
 
 impl Threads {
     /// Waits until all threads have ended.
     pub(crate) fn join(self) {
+        drop(self.entrance);
         for handle in self.handles {
             // The thread's guard has reported a panic.
             let _ = handle.join();
@@ -147,6 +149,7 @@ pub(crate) fn start(
     let udp = (sockets.peer, sockets.client);
     let runtime = runtime("network")?;
     let network = NetworkThread::new(&runtime, &parts, udp, replica, links, &services)?;
+    let entrance = network.entrance(&runtime, &parts.config.client.advertise);
     threads.push(as_task("network", runtime, network.run()));
 
     let Parts { data, fatal, .. } = parts;
@@ -183,6 +186,7 @@ pub(crate) fn start(
     Ok(Threads {
         handles,
         directory: data.directory,
+        entrance,
     })
 }
 

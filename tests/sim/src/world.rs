@@ -428,7 +428,7 @@ impl World {
                 self.server(to).give_network(input);
             }
             // The simulated servers have no limit of memory.
-            PeerMessage::Room { .. } => {}
+            PeerMessage::Room { .. } | PeerMessage::AskReport { .. } | PeerMessage::Report(_) => {}
             PeerMessage::Execution(_) if self.servers[place(to)].replaced(from, incarnation) => {}
             PeerMessage::Execution(message) => {
                 let input = ExecutionInput::Peer(from, message);

@@ -131,8 +131,12 @@ fn add_frames_of_health(lines: &mut Lines) {
     let token = folkmoot_proto::access::BearerToken([11; 32]);
     let with_token = ControlRequest::HelloWithToken(Box::new((None, token)));
     lines.extend([ControlRequest::Health, with_token]);
-    lines.extend([ControlReply::Health(Box::new(health))]);
-    lines.extend([PeerMessage::Room { state_bytes_max: 8 }]);
+    lines.extend([ControlReply::Health(Box::new(health.clone()))]);
+    lines.extend([
+        PeerMessage::Room { state_bytes_max: 8 },
+        PeerMessage::AskReport { round: 12 },
+        PeerMessage::Report(Box::new((12, clients::server_status(), health))),
+    ]);
     lines.extend([PeerProcess { starts: 9, run: 10 }]);
 }
 

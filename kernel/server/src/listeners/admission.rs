@@ -58,6 +58,11 @@ impl Authenticated {
         Ok(Self::new(identity, Proof::Token(hash), from, None))
     }
 
+    /// Returns the credential of clients that the configuration admits without a proof.
+    pub(crate) fn anonymous(identity: &str, from: SocketAddr) -> Self {
+        Self::new(identity.to_owned(), Proof::None, from, None)
+    }
+
     fn new(identity: String, proof: Proof, from: SocketAddr, end: Option<SystemTime>) -> Self {
         let credential = Credential {
             identity,

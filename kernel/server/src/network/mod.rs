@@ -6,6 +6,7 @@
 pub(crate) mod ensemble;
 mod handover;
 mod operator;
+pub(crate) mod reports;
 mod stall;
 mod start;
 
@@ -87,6 +88,8 @@ pub(crate) enum NetworkEvent {
     },
     /// The reply to a request that needs nothing from this thread.
     Reply(ConnectionId, ControlReply),
+    /// A client needs the reports of all servers.
+    Reports(reports::Answers),
     PeerMessages(ServerId, Incarnation, Vec<PeerMessage>),
     /// A server has connected from this address.
     PeerHello(PeerHello, SocketAddr),
@@ -178,6 +181,7 @@ impl NetworkThread {
             held_until: may_be_outgrown.then(|| Instant::now() + FOUNDER_WAIT),
             room: room::Room::new(self.links.state_limit.clone()),
             handover: handover::Handover::default(),
+            round: reports::Round::default(),
             ensemble: ensemble::Publisher::new(
                 self.services.ensemble.clone(),
                 self.election_timeout_ms,
@@ -272,6 +276,10 @@ impl NetworkThread {
             NetworkEvent::Reply(connection, reply) => {
                 state.clients.send_on_controls(Some(connection), &reply);
             }
+            NetworkEvent::Reports(answers) => {
+                let own = self.report(&state.peers);
+                state.round.begin(own, &state.peers, answers);
+            }
             NetworkEvent::Clients(event) => {
                 let leader = self.consensus.leader();
                 state.clients.handle(event, leader, &mut state.execution);
@@ -320,6 +328,12 @@ impl NetworkThread {
                                 .room
                                 .reported(from, state_bytes_max, clock::now().tick);
                         }
+                        PeerMessage::AskReport { round } => {
+                            let (status, health) = self.report(&state.peers);
+                            let report = PeerMessage::Report(Box::new((round, status, health)));
+                            state.peers.send(from, &report);
+                        }
+                        PeerMessage::Report(report) => state.round.answered(from, *report),
                         PeerMessage::Execution(message) => {
                             state
                                 .execution
@@ -513,6 +527,7 @@ struct Loop {
     held_until: Option<Instant>,
     room: room::Room,
     handover: handover::Handover,
+    round: reports::Round,
     ensemble: ensemble::Publisher,
     clients: quic::Clients,
     stalls: stall::Stalls,

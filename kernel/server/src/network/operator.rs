@@ -57,6 +57,13 @@ impl NetworkThread {
         ControlReply::ServersChanged { result }
     }
 
+    /// Returns all that this server reports, for a server that filters it by a client's rights.
+    pub(super) fn report(&self, peers: &Peers) -> (ServerStatus, ServerHealth) {
+        let mut health = self.server_health();
+        health.bootstrap.clear();
+        (self.server_status(peers), health)
+    }
+
     fn server_health(&self) -> ServerHealth {
         let mut health = ServerHealth::default();
         (health.last_term, health.last_zxid) = self.consensus.log_end();

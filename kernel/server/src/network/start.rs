@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use super::{EVENTS_MAX, Founder, Links, NetworkThread};
 use crate::data::servers_file::ServersFile;
 use crate::host::clock;
-use crate::listeners::quic::{ClientsContext, Greeting, OwnCertificate};
+use crate::listeners::quic::{ClientsContext, Entrance, Greeting, OwnCertificate};
 use crate::peers::socket::PeerSocket;
 use crate::peers::{LocalServer, PeersContext};
 use crate::snapshots::Snapshots;
@@ -131,6 +131,12 @@ impl NetworkThread {
             services: services.clone(),
             own,
         })
+    }
+
+    /// Returns the entrance to this thread, which runs on `runtime`.
+    pub(crate) fn entrance(&self, runtime: &Runtime, endpoint: &str) -> Entrance {
+        let context = self.clients_context.clone();
+        Entrance::new(context, runtime.handle().clone(), endpoint)
     }
 }
 

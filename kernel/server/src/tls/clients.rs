@@ -106,11 +106,13 @@ pub(super) struct ClientVerifier {
     pub(super) own: Arc<dyn ClientCertVerifier>,
     /// The outside authorities, each with its prefix.
     pub(super) outside: Vec<(String, Arc<dyn ClientCertVerifier>)>,
+    /// The authorities that the handshake names to clients.
+    pub(super) hints: Vec<DistinguishedName>,
 }
 
 impl ClientCertVerifier for ClientVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
+        &self.hints
     }
 
     /// A client without a certificate must have a token in its hello.

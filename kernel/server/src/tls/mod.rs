@@ -7,6 +7,7 @@
 //! have `member` in place of `server`, which is accepted too.
 
 pub(crate) mod clients;
+pub(crate) mod http;
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -229,15 +230,20 @@ impl Identity {
 
     /// Returns the configuration of the endpoint for clients.
     pub(crate) fn client_server(&self) -> Result<rustls::ServerConfig, CertificateError> {
+        self.server(self.client_verifier()?, Protocol::Client)
+    }
+
+    fn client_verifier(&self) -> Result<ClientVerifier, CertificateError> {
         let trusting = |roots| self.trusting(roots).map_err(|error| self.key_error(&error));
         let mut verifier = ClientVerifier {
             own: trusting(&self.roots)?,
             outside: Vec::new(),
+            hints: Vec::new(),
         };
         for (prefix, roots) in &self.outside {
             verifier.outside.push((prefix.clone(), trusting(roots)?));
         }
-        self.server(verifier, Protocol::Client)
+        Ok(verifier)
     }
 
     /// Returns the configuration of the endpoint for other servers.

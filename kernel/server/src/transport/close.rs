@@ -1,5 +1,7 @@
 //! The reasons a connection is closed, as a text for people and as a code for programs.
 
+use std::net::SocketAddr;
+
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::reply::DENIED;
 use folkmoot_proto::{ClusterId, ServerId};
@@ -84,6 +86,13 @@ pub(crate) fn verdict(error: &quinn::ConnectionError, by: ServerId) -> Option<Ru
 }
 
 impl Close {
+    /// Logs that a connection is closed, which can have the identity of a client.
+    pub(crate) fn log(&self, identity: Option<&str>, from: SocketAddr) {
+        if *self != Self::Gone {
+            tracing::warn!(identity, %from, reason = self.to_string(), "closed a connection");
+        }
+    }
+
     /// Returns the code, which is part of the protocol.
     fn code(&self) -> u32 {
         match self {
@@ -107,16 +116,8 @@ impl Close {
 
 /// Closes the connection, and reports the reason to the other side and in the log.
 pub(crate) fn close(connection: &quinn::Connection, reason: Close) {
-    close_of(connection, None, &reason);
-}
-
-/// Does the same for a connection that can have the identity of a client.
-pub(crate) fn close_of(connection: &quinn::Connection, identity: Option<&str>, reason: &Close) {
-    if *reason != Close::Gone {
-        let from = crate::transport::canonical(connection.remote_address());
-        tracing::warn!(identity, %from, reason = reason.to_string(), "closed a connection");
-    }
-    close_quietly(connection, reason);
+    reason.log(None, super::canonical(connection.remote_address()));
+    close_quietly(connection, &reason);
 }
 
 /// Closes the connection, and reports the reason only to the other side.

@@ -1,13 +1,14 @@
-//! Frames on QUIC streams. They are read in the batches in which they arrive, and all frames of a
+//! Frames on streams. They are read in the batches in which they arrive, and all frames of a
 //! turn are sent with one write.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::{Bytes, BytesMut};
+use folkmoot_io::pipes;
 use folkmoot_proto::frame::{self, Frame, FrameError};
 use folkmoot_proto::handshake::Version;
-use tokio::io::{AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Notify;
 
 use super::close::Close;
@@ -68,9 +69,29 @@ impl From<ReadError> for Close {
     }
 }
 
+/// The receiving half of a stream.
+#[derive(Debug)]
+pub(crate) enum Source {
+    Quic(quinn::RecvStream),
+    Pipe(pipes::Reader),
+}
+
+impl From<quinn::RecvStream> for Source {
+    fn from(stream: quinn::RecvStream) -> Self {
+        Self::Quic(stream)
+    }
+}
+
+/// The sending half of a client's stream.
+#[derive(Debug)]
+pub(crate) enum Sink {
+    Quic(quinn::SendStream),
+    Pipe(pipes::Writer),
+}
+
 #[derive(Debug)]
 pub(crate) struct FrameReader {
-    stream: quinn::RecvStream,
+    stream: Source,
     /// The version of the stream's connection.
     version: Version,
     buffer: BytesMut,
@@ -88,9 +109,9 @@ impl Drop for FrameReader {
 
 impl FrameReader {
     /// Returns a reader for a stream. `version` and `unfinished` belong to the stream's connection.
-    pub(crate) fn new(stream: quinn::RecvStream, version: Version, unfinished: Meter) -> Self {
+    pub(crate) fn new(stream: impl Into<Source>, version: Version, unfinished: Meter) -> Self {
         Self {
-            stream,
+            stream: stream.into(),
             version,
             buffer: BytesMut::new(),
             unfinished,
@@ -146,13 +167,20 @@ impl FrameReader {
 
     /// Waits for more bytes. Returns false when the stream ends properly.
     async fn fill(&mut self) -> Result<bool, ReadError> {
-        match self.stream.read_chunk(READ_BYTES, true).await? {
-            Some(chunk) => {
-                self.buffer.extend_from_slice(&chunk.bytes);
-                Ok(true)
+        let has_more = match &mut self.stream {
+            Source::Quic(stream) => {
+                let chunk = stream.read_chunk(READ_BYTES, true).await?;
+                let append = |chunk: quinn::Chunk| self.buffer.extend_from_slice(&chunk.bytes);
+                chunk.map(append).is_some()
             }
-            None if self.buffer.is_empty() => Ok(false),
-            None => Err(ReadError::Truncated {
+            Source::Pipe(pipe) => matches!(pipe.read_buf(&mut self.buffer).await, Ok(1..)),
+        };
+        match has_more {
+            true => Ok(true),
+            false if self.buffer.is_empty() => Ok(false),
+            // The writer of a pipe was dropped, which is not a fault.
+            false if matches!(self.stream, Source::Pipe(_)) => Ok(false),
+            false => Err(ReadError::Truncated {
                 bytes: self.buffer.len(),
             }),
         }
@@ -289,7 +317,23 @@ impl Outgoing {
         Ok(())
     }
 
-    /// The same for a TCP connection. Calls `written` with the length of each part, so that a slow
+    /// The same for the stream of a client. Its reader notices a loss.
+    pub(crate) async fn write_to_client(&self, sink: Sink, written: impl Fn(usize)) {
+        match sink {
+            Sink::Quic(mut stream) => _ = self.write(&mut stream, written).await,
+            Sink::Pipe(mut pipe) => {
+                let written = |bytes| {
+                    let pending = self.0.pending();
+                    let is_empty = pending.bytes.is_empty() && pending.writing == 0;
+                    drop(pending);
+                    written(if is_empty { usize::MAX } else { bytes });
+                };
+                _ = self.write_to(&mut pipe, written).await;
+            }
+        }
+    }
+
+    /// The same for a TCP connection or a pipe. Calls `written` with the length of each part, so that a slow
     /// client shows its progress.
     pub(crate) async fn write_to(
         &self,

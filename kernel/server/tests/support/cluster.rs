@@ -223,6 +223,7 @@ fn configure(
         log: Log {
             segment_bytes: SEGMENT_BYTES,
         },
+        http: None,
         zookeeper: None,
         backups: None,
         audit: None,

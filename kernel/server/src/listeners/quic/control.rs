@@ -16,7 +16,7 @@ use crate::network::NetworkEvent;
 use crate::snapshots::transfer;
 use crate::threads::lock;
 use crate::tls;
-use crate::transport::close::{Close, close_quietly};
+use crate::transport::close::Close;
 use crate::transport::stream::FrameReader;
 
 pub(super) struct ControlStream {
@@ -61,7 +61,7 @@ impl ControlStream {
                     Err(denial) => {
                         let (identity, from) = (client.identity(), client.address());
                         tracing::warn!(identity, %from, "refused a control request: {denial}");
-                        return close_quietly(&client.handle, &Close::Denied(denial.to_string()));
+                        return client.handle.close(&Close::Denied(denial.to_string()));
                     }
                 }
             }
@@ -149,13 +149,17 @@ impl ControlStream {
 /// that backups cannot slow down the server together.
 async fn back_up(_: Permitted<BackUp>, client: Client, context: ClientsContext) {
     let (services, identity) = (&context.services, client.identity());
+    let Some(connection) = client.handle.quic() else {
+        let reason = "a backup needs a QUIC connection".to_owned();
+        return client.close(Close::Malformed { reason });
+    };
     let denied = until_denied(services.view.gates(), |gate| {
         let permitted = gate.permit(&client.authenticated.credential, ControlRequest::BackUp);
         permitted.map(|_| None).map_err(|denial| denial.to_string())
     });
     let sent = async {
         let _turn = context.backups.acquire().await;
-        transfer::back_up(&client.handle, &services.state()).await
+        transfer::back_up(connection, &services.state()).await
     };
     tokio::select! {
         // Execution publishes a document before it reads from a state that contains it. So in this

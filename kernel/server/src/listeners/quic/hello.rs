@@ -1,14 +1,14 @@
 //! The first frame of a connection, at which a client is admitted or refused.
 
 use folkmoot_proto::client::ControlRequest;
-use folkmoot_proto::handshake::Protocol;
+use folkmoot_proto::handshake::{Protocol, Version};
 use rustls::pki_types::CertificateDer;
 
-use super::{Budget, Client, ClientsContext};
+use super::{Budget, Client, ClientsContext, Handle};
 use crate::listeners::admission::Authenticated;
 use crate::transport;
 use crate::transport::close::Close;
-use crate::transport::stream::{FrameReader, Outgoing};
+use crate::transport::stream::{FrameReader, Outgoing, Sink};
 
 /// The bytes that are kept for a hello. Anybody can send one, because a token needs no certificate.
 const HELLO_BYTES_MAX: usize = 1024;
@@ -16,23 +16,30 @@ const HELLO_BYTES_MAX: usize = 1024;
 /// Reads the hello from the control stream, and answers it. Sets `identity` once the client has
 /// proved one.
 pub(super) async fn greet(
-    connection: &quinn::Connection,
+    connection: &Handle,
+    proved: Option<Authenticated>,
     budget: &Budget,
     context: &ClientsContext,
     identity: &mut Option<String>,
 ) -> Result<(Client, Outgoing, FrameReader), Close> {
-    let version = transport::version(connection, Protocol::Client).ok_or(Close::Version)?;
-    let (mut send, receive) = connection.accept_bi().await.map_err(|_| Close::Gone)?;
+    let version = match connection.quic() {
+        Some(quic) => transport::version(quic, Protocol::Client).ok_or(Close::Version)?,
+        None => Version::NEWEST,
+    };
+    let (send, receive) = connection.accept().await.ok_or(Close::Gone)?;
     let mut reader = FrameReader::new(receive, version, budget.unfinished.clone());
     let hello = reader.read_short(HELLO_BYTES_MAX).await?;
-    let from = transport::canonical(connection.remote_address());
+    let from = connection.address();
     let denied = match context.services.view.status().has_caught_up {
         true => Close::Denied,
         false => Close::NotYetAdmitted,
     };
     let gate = context.services.view.gate();
     let (cluster, authenticated) = match hello {
-        Some(ControlRequest::Hello { cluster }) => (cluster, by_certificate(connection)),
+        Some(ControlRequest::Hello { cluster }) => (
+            cluster,
+            proved.map_or_else(|| by_certificate(connection), Ok),
+        ),
         Some(ControlRequest::HelloWithToken(hello)) => {
             let (cluster, token) = *hello;
             (cluster, Authenticated::by_token(&gate, &token, from))
@@ -47,10 +54,12 @@ pub(super) async fn greet(
     }
     authenticated.check(&gate).map_err(denied)?;
     // Heartbeats are small, and must not wait behind large values.
-    let _ = send.set_priority(1);
+    if let Sink::Quic(stream) = &send {
+        let _ = stream.set_priority(1);
+    }
     let control = Outgoing::new(budget.unread.clone());
     let writer = control.clone();
-    let write = async move { writer.write(&mut send, |_| {}).await };
+    let write = async move { writer.write_to_client(send, |_| {}).await };
     context.services.fatal.spawn(write);
     let _ = control.push_frame(&context.greeting.welcome(), version);
     let client = Client {
@@ -61,10 +70,10 @@ pub(super) async fn greet(
     Ok((client, control, reader))
 }
 
-fn by_certificate(connection: &quinn::Connection) -> Result<Authenticated, String> {
-    let chain = connection.peer_identity();
+fn by_certificate(connection: &Handle) -> Result<Authenticated, String> {
+    let chain = connection.quic().and_then(quinn::Connection::peer_identity);
     let chain = chain.and_then(|chain| chain.downcast::<Vec<CertificateDer<'_>>>().ok());
     let own = chain.as_deref().and_then(|chain| chain.first());
     let own = own.ok_or("the client has neither a certificate nor a token")?;
-    Authenticated::by_certificate(own, transport::canonical(connection.remote_address()))
+    Authenticated::by_certificate(own, connection.address())
 }

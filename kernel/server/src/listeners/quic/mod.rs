@@ -1,7 +1,10 @@
 //! The listener for QUIC: connections of clients, with their control streams and session streams.
+//! It serves the pipes of the [`Entrance`] in the same way.
 
 mod audit;
 mod control;
+mod entrance;
+mod handle;
 mod hello;
 mod output;
 mod registry;
@@ -23,11 +26,13 @@ use crate::listeners::admission::{Authenticated, until_denied};
 use crate::listeners::buffers::Meter;
 use crate::network::NetworkEvent;
 use crate::threads::{Services, lock};
-use crate::transport::close::{Close, close_of, close_quietly};
-use crate::transport::stream::{FrameReader, Outgoing};
+use crate::transport::close::Close;
+use crate::transport::stream::{FrameReader, Outgoing, Sink, Source};
 use crate::{RunError, transport};
 
 use control::ControlStream;
+pub use entrance::{Admitted, Entrance, NotAdmitted, Presented, Report};
+use handle::Handle;
 pub(crate) use output::Frames;
 pub(crate) use registry::Clients;
 use registry::{Connection, SessionStream};
@@ -191,7 +196,7 @@ pub(crate) async fn accept(endpoint: quinn::Endpoint, context: ClientsContext) {
             let connected = transport::handshake(incoming, "client").await;
             drop(handshake);
             if let Some(connection) = connected {
-                serve(connection, context).await;
+                serve(Handle::Quic(connection), None, context).await;
             }
         });
     }
@@ -214,7 +219,7 @@ struct Budget {
 /// The connection of an admitted client.
 #[derive(Clone, Debug)]
 struct Client {
-    handle: quinn::Connection,
+    handle: Handle,
     version: Version,
     authenticated: Authenticated,
 }
@@ -225,15 +230,17 @@ impl Client {
     }
 
     fn address(&self) -> SocketAddr {
-        transport::canonical(self.handle.remote_address())
+        self.handle.address()
     }
 
     fn close(&self, reason: Close) {
-        close_of(&self.handle, Some(self.identity()), &reason);
+        reason.log(Some(self.identity()), self.address());
+        self.handle.close(&reason);
     }
 }
 
-async fn serve(connection: quinn::Connection, context: ClientsContext) {
+/// Serves a connection. Its client has `proved` an identity already, or does so with its hello.
+async fn serve(connection: Handle, proved: Option<Authenticated>, context: ClientsContext) {
     let services = context.services.clone();
     let account = services.buffers.account();
     let budget = Budget {
@@ -244,17 +251,17 @@ async fn serve(connection: quinn::Connection, context: ClientsContext) {
     let mut evicted = std::pin::pin!(account.evicted());
     let mut identity = None;
     let greeted = tokio::select! {
-        greeted = hello::greet(&connection, &budget, &context, &mut identity) => greeted,
+        greeted = hello::greet(&connection, proved, &budget, &context, &mut identity) => greeted,
         () = tokio::time::sleep(HELLO_TIMEOUT) => Err(Close::NoHello),
         () = &mut evicted => Err(Close::Evicted),
     };
     let (client, control, reader) = match greeted {
         Ok(greeted) => greeted,
-        Err(Close::Gone) => return close_quietly(&connection, &Close::Gone),
+        Err(Close::Gone) => return connection.close(&Close::Gone),
         Err(reason) => {
-            let from = transport::canonical(connection.remote_address());
+            let from = connection.address();
             tracing::warn!(identity, %from, "refused a connection: {reason}");
-            return close_quietly(&connection, &reason);
+            return connection.close(&reason);
         }
     };
     tracing::debug!(identity, from = %client.address(), "a client has connected");
@@ -297,13 +304,15 @@ async fn serve_streams(
     let control = ControlStream::new(client.clone(), id, context.clone());
     let control = context.services.fatal.spawn(control.serve(reader));
     let mut allowed = transport::SESSION_STREAMS_FIRST;
-    while let Ok(streams) = connection.accept_bi().await {
+    while let Some(streams) = connection.accept().await {
         open_stream(client, id, streams, &budget, &context).await;
-        let open = Arc::strong_count(&budget.streams);
-        allowed = transport::more_streams(connection, open, allowed);
+        if let Some(connection) = connection.quic() {
+            let open = Arc::strong_count(&budget.streams);
+            allowed = transport::more_streams(connection, open, allowed);
+        }
     }
     control.abort();
-    let by_client = is_closed_by_client(connection);
+    let by_client = connection.is_closed_by_client();
     let closed = ClientsEvent::Closed {
         connection: id,
         by_client,
@@ -314,7 +323,7 @@ async fn serve_streams(
 async fn open_stream(
     client: &Client,
     id: ConnectionId,
-    (mut send, receive): (quinn::SendStream, quinn::RecvStream),
+    (send, receive): (Sink, Source),
     budget: &Budget,
     context: &ClientsContext,
 ) {
@@ -323,9 +332,8 @@ async fn open_stream(
     let writer = outgoing.clone();
     let drained = context.drained.clone();
     let writing = context.services.fatal.spawn(async move {
-        writer
-            .write(&mut send, |bytes| drained.add(stream, bytes))
-            .await
+        let written = |bytes| drained.add(stream, bytes);
+        writer.write_to_client(send, written).await;
     });
     let (begin, begun) = tokio::sync::oneshot::channel();
     let reading = context.services.fatal.spawn({
@@ -381,17 +389,12 @@ async fn read_session(
                 client.close(Close::from(error));
                 break true;
             }
-            Err(_) => break is_closed_by_client(&client.handle),
+            Err(_) => break client.handle.is_closed_by_client(),
         }
     };
+    let by_client = by_client && client.handle.is_direct();
     let closed = ClientsEvent::StreamClosed { stream, by_client };
     context.send(closed).await;
-}
-
-/// Returns whether the client closed the connection. If not, it was lost.
-fn is_closed_by_client(connection: &quinn::Connection) -> bool {
-    let reason = connection.close_reason();
-    matches!(reason, Some(quinn::ConnectionError::ApplicationClosed(_)))
 }
 
 #[cfg(test)]

@@ -52,7 +52,7 @@ impl Connection {
     fn check(&self, control_waiting: usize) -> bool {
         let is_read = control_waiting <= CONTROL_WAITING_BYTES_MAX
             && self.unread.bytes() <= CONNECTION_WAITING_BYTES_MAX;
-        if !is_read && self.client.handle.close_reason().is_none() {
+        if !is_read && !self.client.handle.is_closed() {
             self.client.close(Close::TooSlow);
         }
         is_read
@@ -98,8 +98,9 @@ impl Clients {
         let share = self.windows_bytes / (self.connections.len() + 1).next_power_of_two();
         if !(self.window_bytes..4 * self.window_bytes).contains(&share) {
             self.window_bytes = share;
-            for connection in self.connections.values() {
-                transport::set_windows(&connection.client.handle, share);
+            let others = self.connections.values();
+            for connection in others.filter_map(|other| other.client.handle.quic()) {
+                transport::set_windows(connection, share);
             }
         }
         transport::set_windows(new, self.window_bytes);
@@ -117,7 +118,9 @@ impl Clients {
             ClientsEvent::Opened(connection, opened) => {
                 let reply = ControlReply::Leader { leader };
                 let _ = opened.control.push_frame(&reply, opened.client.version);
-                self.share_windows(&opened.client.handle);
+                if let Some(new) = opened.client.handle.quic() {
+                    self.share_windows(new);
+                }
                 self.connections.insert(connection, opened);
             }
             ClientsEvent::StreamOpened(stream, opened) => _ = self.streams.insert(stream, opened),
@@ -173,7 +176,10 @@ impl Clients {
     }
 
     fn closed(&mut self, connection: ConnectionId, by_client: bool, inputs: &mut Vec<ToExecution>) {
-        self.connections.remove(&connection);
+        if let Some(closed) = self.connections.remove(&connection) {
+            // Its writer would wait for ever, and keep the memory of the connection.
+            closed.control.finish();
+        }
         self.streams.retain(|&stream, session| {
             let lost = session.connection == connection;
             if lost {

@@ -1,0 +1,174 @@
+//! The way into the kernel for listeners that run outside this crate, such as that of HTTP.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use folkmoot_io::pipes;
+use folkmoot_proto::access::{BearerToken, Credential};
+use folkmoot_proto::client::{ControlRequest, ServerStatus};
+use folkmoot_proto::health::ServerHealth;
+use folkmoot_proto::{ClusterId, ServerId};
+use rustls::pki_types::CertificateDer;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use super::{ClientsContext, Handle, serve};
+use crate::listeners::admission::Authenticated;
+use crate::network::reports;
+use crate::transport::close::Close;
+
+/// The time for which the reports of all servers are used again. It bounds the work that clients
+/// can cause on the network threads.
+const REPORTS_KEPT: Duration = Duration::from_millis(200);
+
+/// The proof that a client has presented.
+#[derive(Clone, Copy, Debug)]
+pub enum Presented<'a> {
+    /// A certificate that a handshake with [`HttpCertificates`](crate::HttpCertificates) has
+    /// verified.
+    Certificate(&'a CertificateDer<'a>),
+    Token(&'a BearerToken),
+    /// None, and the configuration gives such clients this identity.
+    Nothing(&'a str),
+}
+
+/// A client whose identity the server admits at present.
+#[derive(Clone, Debug)]
+pub struct Admitted {
+    authenticated: Authenticated,
+    from: SocketAddr,
+}
+
+impl Admitted {
+    #[must_use]
+    pub fn credential(&self) -> &Credential {
+        &self.authenticated.credential
+    }
+}
+
+/// The reason why the server refuses a client.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct NotAdmitted {
+    pub message: String,
+    /// False if the server has decided by a document that can be outdated.
+    pub is_certain: bool,
+}
+
+/// The answer of one server of the cluster, or the reason why there is none.
+#[derive(Clone, Debug)]
+pub struct Report {
+    /// The server's address for clients.
+    pub endpoint: String,
+    pub answer: Result<(ServerStatus, ServerHealth), String>,
+}
+
+/// Admits clients, and connects them to a server in this process. Such a connection has the limits
+/// and the rights of one over QUIC. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Entrance {
+    context: ClientsContext,
+    network: tokio::runtime::Handle,
+    /// This server's address for clients.
+    endpoint: Arc<str>,
+    reports: Arc<Mutex<(Instant, Vec<Report>)>>,
+}
+
+impl Entrance {
+    pub(crate) fn new(
+        context: ClientsContext,
+        network: tokio::runtime::Handle,
+        endpoint: &str,
+    ) -> Self {
+        Self {
+            context,
+            network,
+            endpoint: endpoint.into(),
+            reports: Arc::new(Mutex::new((Instant::now(), Vec::new()))),
+        }
+    }
+
+    #[must_use]
+    pub fn cluster(&self) -> ClusterId {
+        self.context.greeting.cluster
+    }
+
+    #[must_use]
+    pub fn server(&self) -> ServerId {
+        self.context.greeting.server
+    }
+
+    /// Checks a proof against the access document (rule R54).
+    ///
+    /// # Errors
+    ///
+    /// The proof is unknown, revoked or expired, or its identity has no role.
+    pub fn admit(&self, proof: Presented<'_>, from: SocketAddr) -> Result<Admitted, NotAdmitted> {
+        let view = &self.context.services.view;
+        let gate = view.gate();
+        let authenticated = match proof {
+            Presented::Certificate(own) => Authenticated::by_certificate(own, from),
+            Presented::Token(token) => Authenticated::by_token(&gate, token, from),
+            Presented::Nothing(identity) => Ok(Authenticated::anonymous(identity, from)),
+        };
+        let checked = authenticated.and_then(|client| client.check(&gate).map(|_| client));
+        let authenticated = checked.map_err(|reason| {
+            let is_certain = view.status().has_caught_up;
+            let message = match is_certain {
+                true => Close::Denied(reason).to_string(),
+                false => Close::NotYetAdmitted(reason).to_string(),
+            };
+            NotAdmitted {
+                message,
+                is_certain,
+            }
+        })?;
+        Ok(Admitted {
+            authenticated,
+            from,
+        })
+    }
+
+    /// Opens a connection with the newest protocol. Its first stream must begin with a `Hello`.
+    #[must_use]
+    pub fn connect(&self, client: &Admitted) -> pipes::Connection {
+        let (ours, theirs) = pipes::Connection::pair();
+        let handle = Handle::Pipes(ours, client.from);
+        let proved = Some(client.authenticated.clone());
+        let _entered = self.network.enter();
+        let fatal = &self.context.services.fatal;
+        fatal.spawn(serve(handle, proved, self.context.clone()));
+        theirs
+    }
+
+    /// Returns the reports of all servers, without the parts that the client may not read. This
+    /// needs no leader.
+    ///
+    /// # Errors
+    ///
+    /// The client may not see the status of servers.
+    pub async fn reports(&self, client: &Admitted) -> Result<Vec<Report>, NotAdmitted> {
+        let mut kept = self.reports.lock().await;
+        if kept.0 <= Instant::now() {
+            let reports = reports::collect(&self.context.events, &self.endpoint).await;
+            *kept = (Instant::now() + REPORTS_KEPT, reports);
+        }
+        let mut reports = kept.1.clone();
+        drop(kept);
+        let (view, credential) = (&self.context.services.view, client.credential());
+        let (gate, mounts) = (view.gate(), view.mounts());
+        if let Err(denial) = gate.permit(credential, ControlRequest::Status) {
+            return Err(NotAdmitted {
+                message: Close::Denied(denial.to_string()).to_string(),
+                is_certain: true,
+            });
+        }
+        for (status, health) in reports.iter_mut().flat_map(|report| &mut report.answer) {
+            let path_of = |id| mounts.get(&id).map(String::as_str);
+            gate.filter_status(&credential.identity, status, path_of);
+            gate.filter_health(&credential.identity, health);
+        }
+        Ok(reports)
+    }
+}
