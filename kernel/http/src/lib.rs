@@ -1,1 +1,17 @@
-//! HTTP.
+//! The HTTP listeners of a server.
+//!
+//! The API is a client of the kernel in the same process, so the kernel alone checks rights and
+//! limits. It runs on a thread of its own, for which no other thread waits.
+
+mod api;
+mod listeners;
+mod serve;
+
+pub use listeners::{Http, Listeners};
+
+/// Locks a mutex even after a panic, which only ends the request that caused it.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex
+        .lock()
+        .unwrap_or_else(|poisoned| poisoned.into_inner())
+}

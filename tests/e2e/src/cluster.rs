@@ -156,6 +156,24 @@ impl Cluster {
         addresses.collect()
     }
 
+    /// Makes all servers serve plain HTTP from their next start on, at the number of their client
+    /// port. `keys` are further lines of the section.
+    pub fn serve_http(&self, keys: &str) {
+        for Server { id, address, .. } in &self.servers {
+            let section = format!("listen = '127.0.0.1:{}'\n{keys}", address.client);
+            let section: toml::Table = toml::from_str(&section).expect("TOML");
+            self.configure(*id, |config| {
+                _ = config.insert("http".into(), section.into())
+            });
+        }
+    }
+
+    /// The address of a server's plain HTTP, without a slash at its end.
+    #[must_use]
+    pub fn url(&self, id: u64) -> String {
+        format!("http://{}", self.endpoint(id))
+    }
+
     /// Starts all servers, and waits until there is a leader and all servers are reachable.
     #[must_use]
     pub fn start_all(mut self) -> Self {

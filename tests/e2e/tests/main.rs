@@ -16,6 +16,7 @@ mod first_release;
 mod grants;
 mod groups;
 mod hosts;
+mod http;
 mod jobs;
 mod loads;
 mod lost_data;

@@ -18,7 +18,7 @@ use folkmoot_proto::ServerId;
 use folkmoot_proto::limits::SEGMENT_BYTES_MIN;
 use folkmoot_proto::reply::STANDARD_MOUNTS;
 use folkmoot_server::ServerConfig;
-use folkmoot_server::config::{Audit, ZooKeeper};
+use folkmoot_server::config::{Audit, Http, ZooKeeper};
 
 use crate::commands::plugin::{self, standard, stem};
 use crate::commands::server;
@@ -55,6 +55,10 @@ pub(crate) struct Dev {
     /// Port for other servers on 127.0.0.1. Later starts use the port of the first one.
     #[arg(long, default_value_t = 7101)]
     peer_port: u16,
+    /// Also serve the dashboard, the HTTP API and metrics, to all users of this machine. [default:
+    /// the client port, on TCP]
+    #[arg(long, value_name = "IP:PORT", num_args = 0..=1, require_equals = true)]
+    http: Option<Option<SocketAddr>>,
     /// Also serve ZooKeeper's clients. They see the nodes below /zk.
     #[arg(
         long,
@@ -97,18 +101,30 @@ pub(crate) async fn serve(
     let zookeeper = arguments.zookeeper.map(ZooKeeper::at);
     config.zookeeper = zookeeper.or(config.zookeeper);
     let zookeeper = config.zookeeper.as_ref().and_then(|gateway| gateway.listen);
+    if let Some(address) = arguments.http {
+        let http = Http::open_at(address.unwrap_or(config.client.listen));
+        http.check().map_err(|_| {
+            Failure::configuration(
+                "--http needs no credentials, so it must be on loopback: for other machines, \
+                 configure [http.tls] in server.toml",
+            )
+        })?;
+        config.http = Some(http);
+    }
     if arguments.audit && config.audit.is_none() {
         config.audit = Some(Audit::at(directory.join("audit").display().to_string()));
     }
     let audit = config.audit.as_ref().map(|audit| audit.directory.clone());
     // No other server can have belonged to this cluster, so its first start waits for none.
     let first_server = vec![config.id];
-    let server = server::start(config, first_server).await?;
+    let (server, http) = server::start(config, first_server).await?;
+    let urls = http.as_ref().map(|http| http.urls().to_vec());
     let address = server.client_address();
     let context = write_context(&directory)?;
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let serving = server.run(async {
         let _ = stopped.await;
+        server::stop_http(http).await;
     });
     let interrupted = interrupt();
     tokio::pin!(serving, interrupted);
@@ -121,6 +137,11 @@ pub(crate) async fn serve(
             arguments.data.display()
         ));
         note(&context);
+        for url in urls.iter().flatten() {
+            note(format!(
+                "The dashboard is at {url}, and the HTTP API at {url}v1."
+            ));
+        }
         if let Some(address) = zookeeper {
             note(format!("ZooKeeper's clients can connect to {address}."));
         }

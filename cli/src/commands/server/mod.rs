@@ -11,6 +11,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 
+use folkmoot_http::{Http, Listeners};
 use folkmoot_proto::ServerId;
 use folkmoot_server::tls::CertificateError;
 use folkmoot_server::{Compiler, RunError, Server, ServerConfig, ServerOptions, StartError};
@@ -35,11 +36,14 @@ pub(crate) async fn run(config: &Path, never_started: Vec<u64>) -> Result<(), Fa
     };
     // The handlers come first: process 1 of a container receives no signal without one. The data
     // directory survives an end at any moment of the start.
-    let server = tokio::select! {
+    let (server, http) = tokio::select! {
         biased;
         () = &mut interrupted => return Ok(()),
         server = starting => server?,
     };
+    for url in http.iter().flat_map(Http::urls) {
+        note(format!("the dashboard and the HTTP API are at {url}"));
+    }
     note(format!(
         "server {} serves clients on {} and other servers on {}",
         server.server(),
@@ -51,8 +55,16 @@ pub(crate) async fn run(config: &Path, never_started: Vec<u64>) -> Result<(), Fa
         interrupted.await;
         tracing::info!("a signal stops the server");
         notify("STOPPING=1");
+        stop_http(http).await;
     };
     server.run(stopped).await.map_err(ended)
+}
+
+/// Stops the HTTP API while the server still runs, so that it can close its sessions.
+pub(crate) async fn stop_http(http: Option<Http>) {
+    if let Some(http) = http {
+        http.stop().await;
+    }
 }
 
 fn ignore(number: i32) {
@@ -87,7 +99,7 @@ fn notify(state: &str) {
 pub(crate) async fn start(
     config: ServerConfig,
     never_started: Vec<ServerId>,
-) -> Result<Server, Failure> {
+) -> Result<(Server, Option<Http>), Failure> {
     tokio::spawn(log::watch_writes());
     // Components are compiled in a child process of low priority, which runs this same program.
     let program = PathBuf::from(OWN_PROGRAM);
@@ -98,7 +110,13 @@ pub(crate) async fn start(
         problems: log::PROBLEMS.clone(),
         ..ServerOptions::default()
     };
-    let started = tokio::task::spawn_blocking(move || Server::start(config, options)).await;
+    let start = move || {
+        let listeners = Listeners::bind(&config)?;
+        let server = Server::start(config, options)?;
+        let http = listeners.map(|listeners| listeners.serve(server.entrance()));
+        Ok((server, http.transpose()?))
+    };
+    let started = tokio::task::spawn_blocking(start).await;
     started
         .map_err(|error| Code::Panicked.because(error))?
         .map_err(not_started)

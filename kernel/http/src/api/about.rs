@@ -1,0 +1,72 @@
+//! The routes that describe the API and the caller.
+
+use std::sync::LazyLock;
+
+use axum::Router;
+use axum::http::header;
+use axum::response::IntoResponse;
+use axum::routing::get;
+use folkmoot_proto::{ClusterId, ServerId};
+use serde_json::Value;
+
+use super::caller::Caller;
+use super::input::Json;
+
+/// The parts of the OpenAPI document. They are written by hand, so that no change of the code
+/// changes the contract unnoticed.
+const PARTS: &[&str] = &[include_str!("../../openapi/base.json")];
+
+pub(super) fn routes() -> Router {
+    Router::new().route("/v1/whoami", get(whoami))
+}
+
+pub(super) fn public_routes() -> Router {
+    Router::new().route("/v1/openapi.json", get(openapi))
+}
+
+#[derive(serde::Serialize)]
+struct Whoami {
+    identity: String,
+    anonymous: bool,
+    server: ServerId,
+    cluster: ClusterId,
+    version: &'static str,
+}
+
+async fn whoami(caller: Caller) -> Json<Whoami> {
+    Json(Whoami {
+        identity: caller.identity().to_owned(),
+        anonymous: caller.is_anonymous(),
+        server: caller.entrance().server(),
+        cluster: caller.entrance().cluster(),
+        version: env!("CARGO_PKG_VERSION"),
+    })
+}
+
+async fn openapi() -> impl IntoResponse {
+    static DOCUMENT: LazyLock<String> = LazyLock::new(|| format!("{:#}\n", document()));
+    ([(header::CONTENT_TYPE, "application/json")], &**DOCUMENT)
+}
+
+fn document() -> Value {
+    let mut document = Value::Null;
+    for part in PARTS {
+        match serde_json::from_str(part) {
+            Ok(part) => merge(&mut document, part),
+            Err(error) => panic!("a part of the OpenAPI document is not JSON: {error}"),
+        }
+    }
+    document
+}
+
+fn merge(into: &mut Value, part: Value) {
+    match (into, part) {
+        (Value::Object(into), Value::Object(part)) => {
+            for (key, value) in part {
+                merge(into.entry(key).or_insert(Value::Null), value);
+            }
+        }
+        (into @ Value::Null, part) => *into = part,
+        (into, part) => assert_eq!(*into, part, "two parts of the OpenAPI document differ"),
+    }
+}

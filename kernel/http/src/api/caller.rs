@@ -1,0 +1,223 @@
+//! The callers of the API, and what the server keeps for each.
+
+use std::any::{Any, TypeId};
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use folkmoot_admin::Code;
+use folkmoot_admin::status::ClusterStatus;
+use folkmoot_client::{AttemptError, Client, ClientConfig, EndpointReport, Session, SessionState};
+use folkmoot_io::pipes;
+use folkmoot_proto::Digest;
+use folkmoot_proto::access::Proof;
+use folkmoot_server::{Admitted, Entrance, Report, config};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use super::error::ApiError;
+use super::guard::{BODIES_BYTES_MAX, Rate};
+use crate::lock;
+
+/// The time after its last request at which a caller is removed, and its session closed.
+const IDLE: Duration = Duration::from_secs(60);
+/// The time between two searches for such callers.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// The time for which a request waits for a session. An election takes less.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time for which a request waits for the kernel's reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time for closing sessions. Without a leader, they expire instead.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// An identity, the hash of its key or token, and an address. The audit log thus names the address
+/// from which each write came.
+type Key = (String, Option<Digest>, IpAddr);
+
+/// The callers of a server.
+pub(crate) struct Callers {
+    pub(super) entrance: Entrance,
+    pub(super) section: config::Http,
+    /// A permit for each byte of the bodies that are being read or handled.
+    pub(super) bodies: Semaphore,
+    all: Mutex<HashMap<Key, Caller>>,
+}
+
+impl Callers {
+    pub(crate) fn new(entrance: Entrance, section: config::Http) -> Self {
+        Self {
+            entrance,
+            section,
+            bodies: Semaphore::new(BODIES_BYTES_MAX),
+            all: Mutex::default(),
+        }
+    }
+
+    /// Returns the caller that the server has just admitted.
+    pub(super) fn of(&self, admitted: Admitted, from: SocketAddr) -> Caller {
+        let credential = admitted.credential();
+        let (identity, proof) = (credential.identity.clone(), credential.proof);
+        let mut all = lock(&self.all);
+        let caller = all.entry((identity, proof.hash(), from.ip()));
+        let caller = caller.or_insert_with(|| Caller::new(self, admitted.clone()));
+        // A renewed certificate can have the same key.
+        *lock(&caller.0.admitted) = admitted;
+        *lock(&caller.0.used) = Instant::now();
+        caller.clone()
+    }
+
+    /// Removes idle callers until the runtime ends.
+    pub(crate) async fn remove_idle(&self) {
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            let is_idle = |caller: &mut Caller| {
+                let mut used = lock(&caller.0.used);
+                if Arc::strong_count(&caller.0) > 1 {
+                    *used = Instant::now();
+                }
+                used.elapsed() >= IDLE
+            };
+            let idle = Vec::from_iter(lock(&self.all).extract_if(|_, caller| is_idle(caller)));
+            close(idle.into_iter().map(|(_, caller)| caller)).await;
+        }
+    }
+
+    /// Closes the shared sessions of all callers.
+    pub(crate) async fn close(&self) {
+        let all = std::mem::take(&mut *lock(&self.all));
+        close(all.into_values()).await;
+    }
+}
+
+async fn close(callers: impl Iterator<Item = Caller>) {
+    let close = async |caller: Caller| {
+        let session = caller.0.session.lock().await.take();
+        if let Some(session) = session {
+            let _ = session.close().await;
+        }
+    };
+    let closing: JoinSet<_> = callers.map(close).collect();
+    let _ = timeout(CLOSE_TIMEOUT, closing.join_all()).await;
+}
+
+/// A credential at one IP address. Cheap to clone, and not idle while a clone exists.
+#[derive(Clone)]
+pub(crate) struct Caller(Arc<State>);
+
+struct State {
+    identity: String,
+    entrance: Entrance,
+    admitted: Arc<Mutex<Admitted>>,
+    client: Client,
+    session: tokio::sync::Mutex<Option<Session>>,
+    shared: Mutex<HashMap<TypeId, Arc<dyn Any + Send + Sync>>>,
+    used: Mutex<Instant>,
+    rate: Rate,
+}
+
+impl Caller {
+    fn new(callers: &Callers, admitted: Admitted) -> Self {
+        let identity = admitted.credential().identity.clone();
+        let admitted = Arc::new(Mutex::new(admitted));
+        let mut config = ClientConfig::new([""; 0], [], [], []).request_timeout(REPLY_TIMEOUT);
+        (config.connect_timeout, config.learn_servers) = (OPEN_TIMEOUT, false);
+        let (entrance, own) = (callers.entrance.clone(), admitted.clone());
+        Self(Arc::new(State {
+            identity,
+            entrance: entrance.clone(),
+            admitted,
+            client: Client::over_pipes(config, move || entrance.connect(&lock(&own))),
+            session: Default::default(),
+            shared: Mutex::default(),
+            used: Mutex::new(Instant::now()),
+            rate: Rate::new(callers.section.requests_per_second_max),
+        }))
+    }
+
+    pub(crate) fn identity(&self) -> &str {
+        &self.0.identity
+    }
+
+    pub(super) fn is_anonymous(&self) -> bool {
+        lock(&self.0.admitted).credential().proof == Proof::None
+    }
+
+    pub(super) fn entrance(&self) -> &Entrance {
+        &self.0.entrance
+    }
+
+    pub(super) fn rate(&self) -> &Rate {
+        &self.0.rate
+    }
+
+    /// Returns the session that the caller's requests share. It must hold no grant: the server keeps
+    /// it alive, whether the caller lives or not.
+    pub(crate) async fn session(&self) -> Result<Session, ApiError> {
+        let open = async {
+            let mut shared = self.0.session.lock().await;
+            shared.take_if(|session| matches!(session.state(), SessionState::Ended { .. }));
+            match &*shared {
+                Some(session) => Ok(session.clone()),
+                None => Ok(shared.insert(self.0.client.open_session().await?).clone()),
+            }
+        };
+        timeout(OPEN_TIMEOUT, open).await.unwrap_or_else(|_| {
+            let text = "this server cannot reach a leader: try again, or try another server";
+            Err(Code::NoLeader.because(text).into())
+        })
+    }
+
+    /// Returns a client with the caller's rights, for further sessions.
+    pub(crate) async fn client(&self) -> Result<Client, ApiError> {
+        Ok(self.0.client.clone())
+    }
+
+    /// Opens a connection to the kernel. Its first stream is the control stream.
+    pub(crate) fn connect(&self) -> pipes::Connection {
+        self.0.entrance.connect(&lock(&self.0.admitted))
+    }
+
+    /// Returns the caller's value of a type, such as a cache. It lives as long as the caller, so it
+    /// must not contain the caller.
+    pub(crate) fn shared<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
+        let mut shared = lock(&self.0.shared);
+        let value = shared.entry(TypeId::of::<T>());
+        let value = value.or_insert_with(|| Arc::new(T::default())).clone();
+        value
+            .downcast()
+            .unwrap_or_else(|_| panic!("a value is stored under the id of its type"))
+    }
+
+    /// Returns the reports of all servers, as far as the caller may read them. This needs no leader.
+    pub(crate) async fn reports(&self) -> Result<Vec<EndpointReport>, ApiError> {
+        let admitted = lock(&self.0.admitted).clone();
+        let convert = |Report { endpoint, answer }| {
+            let answer = answer.map(|(status, health)| (status, Some(health)));
+            EndpointReport::new(
+                endpoint,
+                answer.map_err(|reason| AttemptError::Failed { reason }),
+            )
+        };
+        let reports = self.0.entrance.reports(&admitted).await?;
+        Ok(reports.into_iter().map(convert).collect())
+    }
+
+    pub(crate) async fn cluster(&self) -> Result<ClusterStatus, ApiError> {
+        Ok(self.reports().await?.into())
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Caller {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        match parts.extensions.get::<Self>() {
+            Some(caller) => Ok(caller.clone()),
+            None => panic!("the route {} is not behind the guard", parts.uri.path()),
+        }
+    }
+}

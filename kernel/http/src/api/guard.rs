@@ -1,0 +1,288 @@
+//! The checks before a route: the web site, the credential, the rate and the body, in this order.
+//! So the server reads no body for a stranger.
+
+use std::net::IpAddr;
+use std::num::NonZeroU32;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody as _};
+use axum::extract::{Request, State};
+use axum::http::request::Parts;
+use axum::http::uri::Authority;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::Response;
+use folkmoot_proto::access::BearerToken;
+use folkmoot_server::Presented;
+use futures_util::StreamExt as _;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, timeout};
+
+use super::caller::{Caller, Callers};
+use super::error::ApiError;
+use crate::lock;
+use crate::serve::Peer;
+
+/// The size of a request's body.
+const BODY_BYTES_MAX: usize = 4 << 20;
+/// The size of all bodies that are being read or handled. A caller can use half of it.
+pub(super) const BODIES_BYTES_MAX: usize = 64 << 20;
+/// The time in which a body must arrive.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The number of a caller's requests that wait for their responses.
+const REQUESTS_MAX: usize = 4096;
+
+/// The limits of a caller.
+pub(super) struct Rate {
+    per_second: NonZeroU32,
+    /// The time until which the admitted requests would last at that rate.
+    busy_until: Mutex<Instant>,
+    requests: Semaphore,
+    bodies: Semaphore,
+}
+
+impl Rate {
+    pub(super) fn new(per_second: NonZeroU32) -> Self {
+        Self {
+            per_second,
+            busy_until: Mutex::new(Instant::now()),
+            requests: Semaphore::new(REQUESTS_MAX),
+            bodies: Semaphore::new(BODIES_BYTES_MAX / 2),
+        }
+    }
+
+    /// Admits a request, with a burst of one second.
+    fn admit(&self, now: Instant) -> Result<SemaphorePermit<'_>, ApiError> {
+        let (second, rate) = (Duration::from_secs(1), self.per_second);
+        let mut busy_until = lock(&self.busy_until);
+        let next = now.max(*busy_until) + second / rate.get();
+        if next > now + second {
+            return Err(too_many(format!(
+                "this credential sends more than {rate} requests per second from this address: \
+                 send fewer, or raise http.requests_per_second_max"
+            )));
+        }
+        *busy_until = next;
+        self.requests.try_acquire().map_err(|_| {
+            too_many(format!(
+                "this credential has {REQUESTS_MAX} open requests from this address: wait for \
+                 their responses"
+            ))
+        })
+    }
+}
+
+fn too_many(message: String) -> ApiError {
+    ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too-many-requests", message).retryable()
+}
+
+/// Runs a route if the request passes all checks.
+pub(super) async fn admit(
+    State(callers): State<Arc<Callers>>,
+    request: Request,
+    route: Next,
+) -> Result<Response, ApiError> {
+    let (mut parts, body) = request.into_parts();
+    check_site(&parts)?;
+    let caller = authenticate(&callers, &parts)?;
+    let _request = caller.rate().admit(Instant::now())?;
+    let budgets = [&caller.rate().bodies, &callers.bodies];
+    let (body, _bytes) = read_body(&parts, body, budgets).await?;
+    parts.extensions.insert(caller.clone());
+    let response = route.run(Request::from_parts(parts, body.into())).await;
+    // A stream of events needs the caller's session for as long as it lasts.
+    let in_use = caller.clone();
+    Ok(response.map(|body| match body.size_hint().exact() {
+        Some(_) => body,
+        None => Body::from_stream(
+            body.into_data_stream()
+                .inspect(move |_| _ = in_use.identity()),
+        ),
+    }))
+}
+
+/// Keeps responses out of caches and other web sites, unless the route has decided otherwise.
+pub(super) async fn protect(mut response: Response) -> Response {
+    for (name, value) in [
+        ("cache-control", "no-store"),
+        (
+            "content-security-policy",
+            "default-src 'none'; frame-ancestors 'none'",
+        ),
+        ("cross-origin-resource-policy", "same-origin"),
+        ("x-content-type-options", "nosniff"),
+    ] {
+        let header = response.headers_mut().entry(name);
+        header.or_insert(HeaderValue::from_static(value));
+    }
+    response
+}
+
+fn text<'a>(parts: &'a Parts, name: &str) -> Option<&'a str> {
+    let value = parts.headers.get(name)?;
+    Some(value.to_str().unwrap_or_default())
+}
+
+/// Returns the host and the port that the client has addressed.
+fn authority(parts: &Parts) -> &str {
+    let of_http2 = parts.uri.authority().map(Authority::as_str);
+    of_http2.or(text(parts, "host")).unwrap_or_default()
+}
+
+/// Refuses a request that a page of another site has caused. The browser would add its certificate
+/// to it, or send it from a machine that `http.anonymous` trusts.
+fn check_site(parts: &Parts) -> Result<(), ApiError> {
+    // A proxy can change `Host`, but not `Sec-Fetch-Site`. Browsers send that only to secure origins.
+    let is_own = match (text(parts, "sec-fetch-site"), text(parts, "origin")) {
+        (Some(site), _) => ["same-origin", "none"].contains(&site),
+        (None, Some(origin)) => {
+            origin.split_once("://").map(|(_, own)| own) == Some(authority(parts))
+        }
+        (None, None) => true,
+    };
+    let message = "pages of other web sites may not use this API: open the dashboard instead";
+    match is_own {
+        true => Ok(()),
+        false => Err(ApiError::new(StatusCode::FORBIDDEN, "other-site", message)),
+    }
+}
+
+/// Refuses a name that another site can have pointed at this server, so that its pages count as the
+/// same origin (DNS rebinding).
+fn check_host(parts: &Parts, hosts: &[String]) -> Result<(), ApiError> {
+    let authority = authority(parts).parse::<Authority>().ok();
+    let host = authority.as_ref().map_or("", Authority::host);
+    let mut names = hosts.iter().map(String::as_str).chain(["localhost"]);
+    if host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+        || names.any(|name| name.eq_ignore_ascii_case(host))
+    {
+        return Ok(());
+    }
+    Err(unauthenticated(format!(
+        "requests for the host {host:?} need a token: send one, or add the name to http.hosts"
+    )))
+}
+
+fn unauthenticated(message: impl std::fmt::Display) -> ApiError {
+    ApiError::new(StatusCode::UNAUTHORIZED, "unauthenticated", message)
+}
+
+fn authenticate(callers: &Callers, parts: &Parts) -> Result<Caller, ApiError> {
+    let Some(peer) = parts.extensions.get::<Peer>() else {
+        panic!("the listener adds the peer to each request");
+    };
+    let token = text(parts, "authorization").map(bearer).transpose()?;
+    let proof = match (&token, &peer.certificate, &callers.section.anonymous) {
+        (Some(token), _, _) => Presented::Token(token),
+        (None, Some(certificate), _) => Presented::Certificate(certificate),
+        (None, None, Some(identity)) => {
+            check_host(parts, &callers.section.hosts)?;
+            Presented::Nothing(identity)
+        }
+        (None, None, None) => {
+            return Err(unauthenticated(
+                "the request has no credential: send a token of `folkmoot auth token` as \
+                 `Authorization: Bearer TOKEN`, or use a client certificate",
+            ));
+        }
+    };
+    let from = peer.address;
+    let admitted = callers.entrance.admit(proof, from).map_err(|refusal| {
+        tracing::warn!(%from, "refused an HTTP request: {refusal}");
+        match refusal.is_certain {
+            true => unauthenticated(refusal),
+            false => refusal.into(),
+        }
+    })?;
+    peer.is_admitted();
+    Ok(callers.of(admitted, from))
+}
+
+fn bearer(authorization: &str) -> Result<BearerToken, ApiError> {
+    match authorization.split_once(' ') {
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => {
+            let token = token.parse();
+            token.map_err(|reason| unauthenticated(format!("invalid token: {reason}")))
+        }
+        _ => Err(unauthenticated(
+            "unknown scheme of authorization: send `Authorization: Bearer TOKEN`",
+        )),
+    }
+}
+
+/// Reads a body, and takes a permit of each budget for each byte that has arrived.
+async fn read_body<'a>(
+    parts: &Parts,
+    body: Body,
+    budgets: [&'a Semaphore; 2],
+) -> Result<(Vec<u8>, Vec<SemaphorePermit<'a>>), ApiError> {
+    let too_large = || {
+        let message = format!("the body has more than {BODY_BYTES_MAX} bytes: send less at once");
+        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", message)
+    };
+    if body.size_hint().lower() > BODY_BYTES_MAX as u64 {
+        return Err(too_large());
+    }
+    let read = async {
+        let (mut bytes, mut permits) = (Vec::new(), Vec::<SemaphorePermit<'_>>::new());
+        let mut chunks = body.into_data_stream();
+        while let Some(chunk) = chunks.next().await {
+            let chunk = chunk.map_err(ApiError::bad_request)?;
+            if bytes.len() + chunk.len() > BODY_BYTES_MAX {
+                return Err(too_large());
+            }
+            for (index, budget) in budgets.into_iter().enumerate() {
+                let permit = budget.try_acquire_many(chunk.len() as u32).map_err(|_| {
+                    too_many("too many large requests are open: wait for their responses".into())
+                })?;
+                match permits.get_mut(index) {
+                    Some(earlier) => earlier.merge(permit),
+                    None => permits.push(permit),
+                }
+            }
+            bytes.extend_from_slice(&chunk);
+        }
+        Ok((bytes, permits))
+    };
+    let read = timeout(BODY_TIMEOUT, read).await.unwrap_or_else(|_| {
+        let seconds = BODY_TIMEOUT.as_secs();
+        let message = format!("the body has not arrived within {seconds} s: send it at once");
+        Err(ApiError::new(StatusCode::REQUEST_TIMEOUT, "too-slow", message).retryable())
+    })?;
+    // A form of another site cannot have this type, even in a browser that names no origin.
+    let kind = text(parts, header::CONTENT_TYPE.as_str());
+    let kind = kind.and_then(|kind| kind.split(';').next()).map(str::trim);
+    match kind.is_some_and(|kind| kind.eq_ignore_ascii_case("application/json")) {
+        false if !read.0.is_empty() => Err(ApiError::new(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            "bad-request",
+            "the body must be JSON: send `Content-Type: application/json`, as `curl --json` does",
+        )),
+        _ => Ok(read),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_caller_gets_a_burst_of_one_second_and_then_its_rate() {
+        let rate = Rate::new(NonZeroU32::new(100).unwrap());
+        let admitted = |now| (0..1000).filter(|_| rate.admit(now).is_ok()).count();
+        let start = Instant::now();
+        assert_eq!(admitted(start), 100);
+        assert_eq!(admitted(start + Duration::from_millis(250)), 25);
+        assert_eq!(admitted(start + Duration::from_secs(3600)), 100);
+    }
+
+    #[test]
+    fn the_open_requests_of_a_caller_are_limited() {
+        let rate = Rate::new(NonZeroU32::MAX);
+        let mut open = Vec::from_iter(std::iter::from_fn(|| rate.admit(Instant::now()).ok()));
+        assert_eq!(open.len(), REQUESTS_MAX);
+        open.pop();
+        assert!(rate.admit(Instant::now()).is_ok());
+    }
+}

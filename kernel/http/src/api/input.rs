@@ -1,0 +1,79 @@
+//! Extractors that refuse bad input with an [`ApiError`].
+
+use axum::body::Bytes;
+use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::http::request::Parts;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::error::ApiError;
+
+/// The body of a request or a response. A request without a body has `{}`.
+#[derive(Debug)]
+pub(crate) struct Json<T>(pub(crate) T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
+        // The guard has read the body, and checked its type and size.
+        let body = axum::body::to_bytes(request.into_body(), usize::MAX).await;
+        let body = body.map_err(ApiError::bad_request)?;
+        let body = if body.is_empty() {
+            Bytes::from("{}")
+        } else {
+            body
+        };
+        let parsed = axum::Json::from_bytes(&body).map(|axum::Json(value)| Self(value));
+        parsed.map_err(|error| invalid("body", &error))
+    }
+}
+
+impl<T: Serialize> IntoResponse for Json<T> {
+    fn into_response(self) -> Response {
+        match serde_json::to_vec(&self.0) {
+            Ok(mut body) => {
+                // For terminals.
+                body.push(b'\n');
+                ([(header::CONTENT_TYPE, "application/json")], body).into_response()
+            }
+            Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+        }
+    }
+}
+
+/// The parameters after the `?` of a request.
+#[derive(Debug)]
+pub(crate) struct Query<T>(pub(crate) T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Query<T> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        let parsed = axum::extract::Query::try_from_uri(&parts.uri);
+        let parsed = parsed.map(|axum::extract::Query(value)| Self(value));
+        parsed.map_err(|error| invalid("query", &error))
+    }
+}
+
+/// The parameters in the path of a request.
+#[derive(Debug)]
+pub(crate) struct Path<T>(pub(crate) T);
+
+impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Path<T> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        let parsed = axum::extract::Path::from_request_parts(parts, state).await;
+        let parsed = parsed.map(|axum::extract::Path(value)| Self(value));
+        parsed.map_err(|error| invalid("path", &error))
+    }
+}
+
+/// The source of a rejection names the key and the mistake.
+fn invalid(part: &str, rejection: &dyn std::error::Error) -> ApiError {
+    let reason = rejection.source().unwrap_or(rejection);
+    ApiError::bad_request(format!("invalid {part}: {reason}"))
+}

@@ -1,0 +1,41 @@
+//! The HTTP API. The files in `openapi` are its contract.
+
+mod about;
+mod caller;
+mod error;
+mod guard;
+mod input;
+
+use std::sync::Arc;
+
+use axum::http::{Method, StatusCode, Uri};
+use axum::{Router, middleware};
+
+pub(crate) use self::caller::Callers;
+use self::error::ApiError;
+
+/// Returns the routes that need a [`caller::Caller`].
+fn routes() -> Router {
+    Router::new().merge(about::routes())
+}
+
+/// Returns all that the listeners of `[http]` serve.
+pub(crate) fn router(callers: &Arc<Callers>) -> Router {
+    let admit = middleware::from_fn_with_state(callers.clone(), guard::admit);
+    routes()
+        .method_not_allowed_fallback(wrong_method)
+        .route_layer(admit)
+        .merge(about::public_routes())
+        .fallback(no_route)
+        .layer(middleware::map_response(guard::protect))
+}
+
+async fn no_route(uri: Uri) -> ApiError {
+    let message = format!("there is no route {}: see /v1/openapi.json", uri.path());
+    ApiError::new(StatusCode::NOT_FOUND, "no-route", message)
+}
+
+async fn wrong_method(method: Method) -> ApiError {
+    let message = format!("this route has no method {method}: see /v1/openapi.json");
+    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "no-route", message)
+}

@@ -1,0 +1,287 @@
+//! Accepts connections, and ends those that are slow, idle or too many.
+
+use std::collections::HashMap;
+use std::io::{self, Write as _};
+use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use axum::Router;
+use hyper::service::Service as _;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use hyper_util::service::TowerToHyperService;
+use rustls::pki_types::CertificateDer;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+
+use crate::lock;
+
+/// The time for a handshake, and then for a request with a valid credential. Without one, the
+/// connection has the same time again to finish its responses.
+const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time after the last request with a valid credential at which a connection takes no further
+/// ones. Its responses continue.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time for which a client can leave sent data unread or unacknowledged.
+const UNREAD_TIMEOUT: Duration = Duration::from_secs(30);
+/// The size of a request's head. It holds the longest path of a node, if little of it is escaped.
+const HEAD_BYTES_MAX: u32 = 64 * 1024;
+/// The number of concurrent requests on a connection with HTTP/2.
+const STREAMS_MAX: u32 = 256;
+/// The bytes of request bodies that such a connection buffers.
+const WINDOW_BYTES: u32 = 256 * 1024;
+/// The default number of connections. It suffices for scrapers and probes.
+const CONNECTIONS_MAX: usize = 64;
+/// The pause after a connection could not be accepted, usually because of too many open files.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The connection of a request, among its extensions.
+#[derive(Clone, Debug)]
+pub(crate) struct Peer {
+    pub(crate) address: SocketAddr,
+    /// The client's certificate, which the handshake has verified.
+    pub(crate) certificate: Option<Arc<CertificateDer<'static>>>,
+    admitted: Arc<Notify>,
+}
+
+impl Peer {
+    /// Records a request with a valid credential, which keeps the connection open.
+    pub(crate) fn is_admitted(&self) {
+        self.admitted.notify_one();
+    }
+}
+
+/// A bound socket.
+#[derive(Debug)]
+pub(crate) struct Listener {
+    what: &'static str,
+    socket: std::net::TcpListener,
+    pub(crate) connections_max: usize,
+    /// The settings for new connections, if they use TLS.
+    pub(crate) tls: Option<watch::Receiver<Arc<rustls::ServerConfig>>>,
+}
+
+impl Listener {
+    /// `what` is the section of the configuration.
+    pub(crate) fn bind(what: &'static str, address: SocketAddr) -> io::Result<Self> {
+        let socket = std::net::TcpListener::bind(address)?;
+        socket.set_nonblocking(true)?;
+        // The default backlog would drop the clients of a failed server, which arrive together.
+        SockRef::from(&socket).listen(4096)?;
+        Ok(Self {
+            what,
+            socket,
+            connections_max: CONNECTIONS_MAX,
+            tls: None,
+        })
+    }
+
+    pub(crate) fn address(&self) -> io::Result<SocketAddr> {
+        self.socket.local_addr()
+    }
+
+    /// Serves connections until the runtime ends.
+    pub(crate) async fn serve(self, router: Router) {
+        let (what, places) = (self.what, Arc::<Places>::default());
+        let socket = match tokio::net::TcpListener::from_std(self.socket) {
+            Ok(socket) => socket,
+            Err(error) => return tracing::error!(%error, "cannot serve {what}.listen"),
+        };
+        loop {
+            let (stream, from) = match socket.accept().await {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a connection at {what}.listen");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    continue;
+                }
+            };
+            let from = SocketAddr::new(from.ip().to_canonical(), from.port());
+            let Some(place) = Place::take(&places, from.ip(), self.connections_max) else {
+                tracing::warn!(%from, "refused a connection: {what}.listen has too many");
+                if self.tls.is_none() {
+                    refuse(stream);
+                }
+                continue;
+            };
+            let (tls, router) = (
+                self.tls.as_ref().map(|tls| tls.borrow().clone()),
+                router.clone(),
+            );
+            tokio::spawn(async move {
+                if let Err(error) = connect(stream, from, tls, router).await {
+                    tracing::debug!(%from, %error, "a connection at {what}.listen has failed");
+                }
+                drop(place);
+            });
+        }
+    }
+}
+
+/// The numbers of open connections: in all, and by address.
+type Places = Mutex<(usize, HashMap<IpAddr, usize>)>;
+
+struct Place(Arc<Places>, IpAddr);
+
+impl Place {
+    /// An address gets a further place only while it has fewer than three times the free ones. So a
+    /// few addresses cannot take all of them.
+    fn take(places: &Arc<Places>, from: IpAddr, places_max: usize) -> Option<Self> {
+        let (all, by_address) = &mut *lock(places);
+        if by_address.get(&from).copied().unwrap_or(0) >= 3 * (places_max - *all) {
+            return None;
+        }
+        *all += 1;
+        *by_address.entry(from).or_default() += 1;
+        Some(Self(places.clone(), from))
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let (all, by_address) = &mut *lock(&self.0);
+        *all -= 1;
+        match by_address.get_mut(&self.1) {
+            Some(count @ 2..) => *count -= 1,
+            _ => _ = by_address.remove(&self.1),
+        }
+    }
+}
+
+/// Answers without reading the request, as far as the socket takes it.
+fn refuse(stream: TcpStream) {
+    let body = r#"{"error":{"code":"too-many-connections","message":"the server has too many connections: reuse yours, or try another server","retryable":true,"outcome_unknown":false}}"#;
+    let response = format!(
+        "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\nretry-after: 1\r\n\
+         content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    let stream = stream.into_std();
+    let _ = stream.and_then(|mut stream| stream.write(response.as_bytes()));
+}
+
+async fn connect(
+    stream: TcpStream,
+    address: SocketAddr,
+    tls: Option<Arc<rustls::ServerConfig>>,
+    router: Router,
+) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let socket = SockRef::from(&stream);
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(UNREAD_TIMEOUT))?;
+    socket.set_tcp_user_timeout(Some(UNREAD_TIMEOUT))?;
+    let mut peer = Peer {
+        address,
+        certificate: None,
+        admitted: Arc::default(),
+    };
+    let Some(tls) = tls else {
+        return answer(stream, peer, router).await;
+    };
+    let handshake = timeout(STRANGER_TIMEOUT, TlsAcceptor::from(tls).accept(stream));
+    let stream = handshake.await?.inspect_err(|error| {
+        // Probes of load balancers close their connections without a handshake.
+        if error.kind() == io::ErrorKind::InvalidData {
+            tracing::warn!(from = %address, %error, "the TLS handshake of an HTTP client has failed");
+        }
+    })?;
+    let chain = stream.get_ref().1.peer_certificates();
+    peer.certificate = chain.and_then(<[_]>::first).cloned().map(Arc::new);
+    answer(stream, peer, router).await
+}
+
+async fn answer(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    peer: Peer,
+    router: Router,
+) -> io::Result<()> {
+    let (admitted, router) = (peer.admitted.clone(), TowerToHyperService::new(router));
+    let service = hyper::service::service_fn(move |mut request: hyper::Request<_>| {
+        request.extensions_mut().insert(peer.clone());
+        router.call(request)
+    });
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder
+        .http1()
+        .max_buf_size(HEAD_BYTES_MAX as usize)
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(UNREAD_TIMEOUT)
+        .max_header_list_size(HEAD_BYTES_MAX)
+        .max_concurrent_streams(STREAMS_MAX)
+        .initial_connection_window_size(WINDOW_BYTES);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let mut within = STRANGER_TIMEOUT;
+    loop {
+        tokio::select! {
+            ended = &mut connection => return ended.map_err(io::Error::other),
+            request = timeout(within, admitted.notified()) => match request {
+                Ok(()) => within = IDLE_TIMEOUT,
+                Err(_) => break,
+            },
+        }
+    }
+    connection.as_mut().graceful_shutdown();
+    let ended = match within == IDLE_TIMEOUT {
+        true => connection.await,
+        false => tokio::select! {
+            ended = &mut connection => ended,
+            // The first request can have arrived in the last moment.
+            request = timeout(STRANGER_TIMEOUT, admitted.notified()) => {
+                request?;
+                connection.await
+            }
+        },
+    };
+    ended.map_err(io::Error::other)
+}
+
+/// A thread with a runtime of its own. It ends when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Thread {
+    _stop: oneshot::Sender<()>,
+}
+
+impl Thread {
+    pub(crate) fn spawn(
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> io::Result<Self> {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_all().build()?;
+        let (stop, stopped) = oneshot::channel();
+        runtime.spawn(task);
+        let run = move || {
+            let _ = runtime.block_on(stopped);
+            runtime.shutdown_background();
+        };
+        std::thread::Builder::new()
+            .name(name.to_owned())
+            .spawn(run)?;
+        Ok(Self { _stop: stop })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_address_cannot_take_all_connections() {
+        let places = Arc::default();
+        let take_all = |last| {
+            let from = IpAddr::from([10, 0, 0, last]);
+            std::iter::from_fn(|| Place::take(&places, from, 64)).collect::<Vec<_>>()
+        };
+        let taken = [1, 2, 3, 4, 5].map(take_all);
+        assert_eq!(taken.each_ref().map(Vec::len), [48, 12, 3, 1, 0]);
+        drop(taken);
+        assert_eq!(*lock(&places), (0, HashMap::new()));
+    }
+}

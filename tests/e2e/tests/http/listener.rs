@@ -1,0 +1,191 @@
+//! Credentials, other web sites, and the limits of connections and requests.
+
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
+
+use folkmoot_e2e::{Cluster, PATIENCE, Process, free_ports, wait_until};
+use serde_json::{Value, json};
+
+use super::support::{Http, cluster, token};
+use crate::rights::{apply, user};
+use crate::support::words;
+
+const WHOAMI: &str = "/v1/whoami";
+const PAY: &str = "[role.pay]\nmembers = ['pay/*']\nmanage = ['/teams/pay']\n";
+
+#[test]
+fn a_port_opens_only_when_it_is_configured() {
+    let mut cluster = Cluster::start(1);
+    let taken = TcpListener::bind(cluster.endpoint(1)).unwrap();
+    cluster.kill(1);
+    cluster.serve_http("");
+    let ran = cluster.run_server(1).end();
+    ran.failed(1, "port-taken", "http.listen");
+    drop(taken);
+    cluster.start_server(1);
+    let refused = Http::of(&cluster, 1).get(WHOAMI);
+    assert_eq!(refused.headers["www-authenticate"], "Bearer");
+    refused.refused(401, "unauthenticated");
+}
+
+#[test]
+fn certificates_and_tokens_prove_identities_until_they_are_revoked() {
+    let cluster = Cluster::init(1);
+    let port = free_ports(1)[0];
+    cluster.serve_http(&format!("tls.listen = '127.0.0.1:{port}'"));
+    let cluster = cluster.start_all();
+    apply(&cluster, PAY);
+    user(&cluster, "pay/api", "api");
+    user(&cluster, "shop/web", "web");
+    let curl = |options: &str| {
+        let host = format!("server.folkmoot.internal:{port}");
+        let line = format!(
+            "-q -s --noproxy * --cacert cluster/ca.pem --resolve {host}:127.0.0.1 {options} \
+             https://{host}{WHOAMI}"
+        );
+        let mut curl = Command::new("curl");
+        curl.current_dir(cluster.folder().with_file_name(""));
+        let ran = Process::start(curl.args(words(&line))).end();
+        serde_json::from_str(&ran.stdout).unwrap_or(Value::Null)
+    };
+    let refusal = |options: &str| curl(options)["error"]["message"].to_string();
+    let api = "--cert api/client.pem --key api/client.key";
+    for version in ["--http1.1", "--http2", "--tls-max 1.2"] {
+        assert_eq!(curl(&format!("{api} {version}"))["identity"], "pay/api");
+    }
+    let bearer = format!("--oauth2-bearer {}", token(&cluster, "pay/ann"));
+    assert_eq!(curl(&bearer)["identity"], "pay/ann");
+    assert!(refusal("").contains("has no credential"));
+    assert!(refusal("--oauth2-bearer secret").contains("invalid token"));
+    assert!(refusal("--cert web/client.pem --key web/client.key").contains("has no role"));
+    let of_server = "--cert cluster/server-1/server.pem --key cluster/server-1/server.key";
+    assert_eq!(curl(of_server), Value::Null);
+
+    let revoke = format!("auth revoke api/client.pem {}", words(&bearer)[1]);
+    cluster.cli().run_ok(&words(&revoke));
+    assert!(refusal(api).contains("revoked key"));
+    assert!(refusal(&bearer).contains("not in the access document"));
+}
+
+#[test]
+fn new_connections_get_a_renewed_certificate() {
+    let (cluster, other) = (Cluster::init(1), Cluster::init(1));
+    let port = free_ports(1)[0];
+    let show = |of: &Cluster| {
+        for kind in ["pem", "key"] {
+            let from = of.server_folder(1).join(format!("server.{kind}"));
+            std::fs::copy(from, cluster.server_folder(1).join(format!("web.{kind}"))).unwrap();
+        }
+    };
+    show(&cluster);
+    cluster.serve_http(&format!(
+        "tls = {{ listen = '127.0.0.1:{port}', certificate = 'web.pem', key = 'web.key' }}"
+    ));
+    let is_signed_by = |of: &Cluster| {
+        let host = format!("server.folkmoot.internal:{port}");
+        let line = format!(
+            "-q -sf --noproxy * --cacert ca.pem --resolve {host}:127.0.0.1 \
+             https://{host}/v1/openapi.json"
+        );
+        let mut curl = Command::new("curl");
+        let ran = Process::start(curl.current_dir(of.folder()).args(words(&line))).end();
+        ran.stdout.contains("openapi").then_some(())
+    };
+    let _server = cluster.run_server(1);
+    wait_until("HTTP", || is_signed_by(&cluster), String::new);
+    assert_eq!(is_signed_by(&other), None);
+    show(&other);
+    wait_until("the new certificate", || is_signed_by(&other), String::new);
+}
+
+#[test]
+fn other_web_sites_cannot_use_the_access_of_a_browser() {
+    let cluster = Cluster::init(1);
+    cluster.serve_http("anonymous = 'client'\nhosts = ['proxy.example']");
+    let cluster = cluster.start_all();
+    let http = Http::of(&cluster, 1);
+    for (name, value) in [
+        ("sec-fetch-site", "same-origin"),
+        ("sec-fetch-site", "none"),
+        ("origin", &cluster.url(1)),
+        ("host", "localhost:1"),
+        ("host", "[::1]"),
+        ("host", "Proxy.example"),
+    ] {
+        assert_eq!(http.with(name, value).get(WHOAMI).ok()["anonymous"], true);
+    }
+    for (name, value) in [
+        ("sec-fetch-site", "cross-site"),
+        ("sec-fetch-site", "same-site"),
+        ("origin", "http://127.0.0.1:1"),
+        ("origin", "null"),
+    ] {
+        let answer = http.with(name, value).get(WHOAMI);
+        assert!(!answer.headers.contains_key("access-control-allow-origin"));
+        answer.refused(403, "other-site");
+    }
+    for rebound in ["other.example", "localhost.other.example"] {
+        let answer = http.with("host", rebound).get(WHOAMI);
+        answer.refused(401, "unauthenticated");
+    }
+    let form = "content-type: text/plain\r\ncontent-length: 2\r\nconnection: close\r\n\r\n{}";
+    assert!(rest(begin(&cluster, form)).starts_with("HTTP/1.1 415"));
+    // A wrong token must not fall back to the anonymous identity.
+    let wrong = http.with_token(&format!("folkmoot_{}", "0".repeat(64)));
+    wrong.get(WHOAMI).refused(401, "unauthenticated");
+}
+
+/// Sends the first lines of a request, and then `more`.
+fn begin(cluster: &Cluster, more: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(cluster.endpoint(1)).unwrap();
+    write!(stream, "GET {WHOAMI} HTTP/1.1\r\nhost: localhost\r\n{more}").unwrap();
+    stream
+}
+
+/// Reads until the server closes the connection.
+fn rest(mut stream: TcpStream) -> String {
+    stream.set_read_timeout(Some(PATIENCE / 2)).unwrap();
+    let mut text = String::new();
+    stream.read_to_string(&mut text).unwrap();
+    text
+}
+
+#[test]
+fn large_slow_and_idle_requests_are_refused_while_others_are_served() {
+    let cluster = cluster(1);
+    let json = "content-type: application/json\r\n";
+    let silent = TcpStream::connect(cluster.endpoint(1)).unwrap();
+    let slow_head = begin(&cluster, "accept: ");
+    let slow_body = begin(&cluster, &format!("{json}content-length: 9\r\n\r\n{{"));
+
+    let http = Http::of(&cluster, 1);
+    let largest = 4 << 20;
+    http.send("GET", WHOAMI, json!("x".repeat(largest - 2)))
+        .ok();
+    let announced = format!("{json}content-length: {}\r\n\r\n", largest + 1);
+    assert!(rest(begin(&cluster, &announced)).starts_with("HTTP/1.1 413"));
+    let chunk = format!("{:x}\r\n{}", largest + 1, "x".repeat(largest + 1));
+    let chunked = format!("{json}transfer-encoding: chunked\r\n\r\n{chunk}");
+    assert!(rest(begin(&cluster, &chunked)).starts_with("HTTP/1.1 413"));
+    http.get("/v1/nothing").refused(404, "no-route");
+    http.send("PUT", WHOAMI, json!({})).refused(405, "no-route");
+
+    assert_eq!([silent, slow_head].map(rest), ["", ""]);
+    assert!(rest(slow_body).starts_with("HTTP/1.1 408"));
+}
+
+#[test]
+fn a_flood_costs_only_its_own_credential() {
+    let cluster = Cluster::init(1);
+    cluster.serve_http("anonymous = 'client'\nrequests_per_second_max = 2");
+    let cluster = cluster.start_all();
+    apply(&cluster, PAY);
+    let http = Http::of(&cluster, 1);
+    let other = http.with_token(&token(&cluster, "pay/api"));
+    let flood = || Some(http.get(WHOAMI)).filter(|answer| answer.status != 200);
+    let refused = wait_until("a refusal", flood, String::new);
+    assert_eq!(refused.headers["retry-after"], "1");
+    assert_eq!(refused.refused(429, "too-many-requests")["retryable"], true);
+    assert_eq!(other.get(WHOAMI).ok()["identity"], "pay/api");
+}

@@ -1,0 +1,4 @@
+//! The HTTP API of real servers.
+
+mod listener;
+mod support;
