@@ -1,1 +1,307 @@
-//! Relay.
+//! Turns the requests of HTTP clients into the frames of their sessions (rule R58), without I/O.
+//!
+//! A [`Relay`] serves one caller, over one connection to its own server. Replies and the results of
+//! waits are replicated, so it holds only a cache, and any server can continue any session. It acts
+//! only for a request that is waiting: it sends no heartbeat of its own, and never attaches a
+//! session again after it has lost it.
+//!
+//! Inputs are passed to `submit` and `handle_*`. After each, take everything from `poll_output`.
+//! [`Leases`] is the part that clients implement.
+
+mod beat;
+mod call;
+mod lease;
+mod maps;
+mod session;
+#[cfg(test)]
+mod tests;
+mod writes;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use folkmoot_proto::client::{ClientFrame, ControlReply, ControlRequest, ServerFrame};
+use folkmoot_proto::{SecretHash, SessionId, Tick, Zxid};
+
+pub use beat::GRANTS_MAX;
+pub use call::{
+    Ask, Call, CallId, Duty, Failure, Holding, Interests, Member, Partition, Renewal, Response,
+    SessionKey, Unavailable, Write,
+};
+pub use lease::{Leases, Terms};
+use session::{Session, Task};
+
+/// Identifies a stream of the connection. No key is used twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StreamKey(pub u64);
+
+/// An action for the driver.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Output {
+    /// Open a stream, and send its first frame.
+    Open(StreamKey, ClientFrame),
+    Send(StreamKey, ClientFrame),
+    /// Close a stream, if it is still open. Its session continues.
+    Close(StreamKey),
+    /// Send a frame on the control stream, on which the driver has sent the hello.
+    Control(ControlRequest),
+    /// Each call gets exactly one response, unless it was abandoned.
+    Respond(CallId, Result<Response, Failure>),
+}
+
+/// The bounds of one relay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// Cached sessions. A new one displaces the one that has been idle for longest.
+    pub sessions_max: usize,
+    /// Calls in progress. Heartbeats have a limit for each session, so that others cannot crowd
+    /// them out.
+    pub calls_max: usize,
+    /// Bytes of cached replies, results and partitions. A single session can exceed this, within
+    /// the limits of the kernel.
+    pub cached_bytes_max: usize,
+    /// The time after which a call fails with [`Unavailable::Timeout`], in milliseconds.
+    pub call_ms: u64,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            sessions_max: 8 * 1024,
+            calls_max: 8 * 1024,
+            cached_bytes_max: 64 * 1024 * 1024,
+            call_ms: 5000,
+        }
+    }
+}
+
+/// The secret of a session, and its id unless it is being opened. Only a request with both finds a
+/// cached session. Any other one gets a stream of its own, and the kernel decides.
+type Name = (SecretHash, Option<SessionId>);
+
+/// The outputs, and the books that all sessions share.
+#[derive(Debug, Default)]
+struct Outbox {
+    outputs: VecDeque<Output>,
+    calls: BTreeMap<CallId, StreamKey>,
+    /// The heartbeats without an acknowledgement, by sequence number.
+    heartbeats: BTreeMap<u64, StreamKey>,
+    sequence: u64,
+}
+
+impl Outbox {
+    fn respond(&mut self, call: CallId, result: Result<Response, Failure>) {
+        self.calls.remove(&call);
+        self.outputs.push_back(Output::Respond(call, result));
+    }
+}
+
+/// The sessions of one caller on one server.
+#[derive(Debug, Default)]
+pub struct Relay {
+    limits: Limits,
+    sessions: BTreeMap<StreamKey, Session>,
+    names: BTreeMap<Name, StreamKey>,
+    due: BTreeSet<(Tick, StreamKey)>,
+    cached_bytes: usize,
+    streams_opened: u64,
+    outbox: Outbox,
+}
+
+impl Relay {
+    #[must_use]
+    pub fn new(limits: Limits) -> Self {
+        Self {
+            limits,
+            ..Self::default()
+        }
+    }
+
+    /// Returns whether no session is cached, so that the connection is not needed.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.sessions.is_empty()
+    }
+
+    /// Begins to serve a request.
+    pub fn submit(&mut self, now: Tick, id: CallId, call: Call) {
+        if let Err(failure) = self.admit(now, id, call) {
+            self.outbox.respond(id, Err(failure));
+        }
+    }
+
+    fn admit(&mut self, now: Tick, id: CallId, call: Call) -> Result<(), Failure> {
+        let (name, greeting, task) = match call {
+            Call::Open {
+                secret,
+                timeout_ms,
+                process,
+            } => {
+                let greeting = ClientFrame::OpenFor {
+                    secret,
+                    timeout_ms,
+                    process: Box::new(process),
+                };
+                ((secret.hash(), None), greeting, Task::open())
+            }
+            Call::Session(SessionKey { id, secret }, ask) => {
+                let greeting = ClientFrame::Resume {
+                    session: id,
+                    secret,
+                    // The attachment is logged after everything that the client has seen.
+                    last_seen: Zxid::ZERO,
+                };
+                ((secret.hash(), Some(id)), greeting, Task::new(now, ask)?)
+            }
+        };
+        if self.outbox.calls.len() >= self.limits.calls_max && !task.is_heartbeat() {
+            return Err(Unavailable::Busy.into());
+        }
+        let stream = match self.names.get(&name) {
+            Some(stream) => *stream,
+            None => self.attach(now, name, greeting)?,
+        };
+        let deadline = now.plus_millis(self.limits.call_ms);
+        self.outbox.calls.insert(id, stream);
+        self.with(now, stream, |session, outbox| {
+            session.add(outbox, id, task, (now, deadline));
+        });
+        Ok(())
+    }
+
+    fn attach(&mut self, now: Tick, name: Name, frame: ClientFrame) -> Result<StreamKey, Failure> {
+        if self.sessions.len() >= self.limits.sessions_max {
+            let idle = self.least_used(Session::is_idle);
+            self.evict(now, idle.ok_or(Unavailable::Busy)?);
+        }
+        self.streams_opened += 1;
+        let stream = StreamKey(self.streams_opened);
+        self.outbox.outputs.push_back(Output::Open(stream, frame));
+        self.names.insert(name, stream);
+        self.sessions.insert(stream, Session::new(stream, name));
+        Ok(stream)
+    }
+
+    /// Forgets a request whose client has gone. A write can still take effect, and a wait continues.
+    pub fn abandon(&mut self, now: Tick, id: CallId) {
+        if let Some(stream) = self.outbox.calls.remove(&id) {
+            self.with(now, stream, |session, outbox| session.abandon(outbox, id));
+        }
+    }
+
+    /// Handles a frame on a session's stream. Frames of closed streams are ignored.
+    pub fn handle_frame(&mut self, now: Tick, stream: StreamKey, frame: ServerFrame) {
+        if let ServerFrame::Attached { session, .. } = frame {
+            self.rename(now, stream, session);
+        }
+        self.with(now, stream, |session, outbox| {
+            session.handle_frame(outbox, frame);
+        });
+        while self.cached_bytes > self.limits.cached_bytes_max
+            && let Some(other) = self.least_used(|of| of.stream != stream && of.bytes() > 0)
+        {
+            self.evict(now, other);
+        }
+    }
+
+    /// Lets requests find a session that was opened. The server has closed any former stream of it.
+    fn rename(&mut self, now: Tick, stream: StreamKey, id: SessionId) {
+        let Some(opened) = self.sessions.get_mut(&stream) else {
+            return;
+        };
+        let (secret, None) = opened.name else {
+            return;
+        };
+        self.names.remove(&opened.name);
+        opened.name = (secret, Some(id));
+        if let Some(former) = self.names.get(&opened.name).copied() {
+            self.handle_stream_lost(now, former, "the session was opened again");
+        }
+        self.names.insert((secret, Some(id)), stream);
+    }
+
+    /// Handles a frame on the control stream.
+    pub fn handle_control(&mut self, now: Tick, reply: ControlReply) {
+        match reply {
+            ControlReply::HeartbeatAck { sequence, sessions } => {
+                if let Some(stream) = self.outbox.heartbeats.remove(&sequence) {
+                    self.with(now, stream, |session, _| {
+                        session.handle_ack(now, sequence, &sessions);
+                    });
+                }
+            }
+            // The server has dropped the heartbeats that were waiting.
+            ControlReply::Leader { leader: Some(_) } => {
+                let lost = std::mem::take(&mut self.outbox.heartbeats);
+                for (sequence, stream) in lost {
+                    self.with(now, stream, |session, _| session.heartbeat_lost(sequence));
+                }
+            }
+            ControlReply::Closing { reason } => self.handle_connection_lost(now, &reason),
+            _ => {}
+        }
+    }
+
+    /// Handles the end of a stream.
+    pub fn handle_stream_lost(&mut self, now: Tick, stream: StreamKey, reason: &str) {
+        self.with(now, stream, |session, _| session.lose(reason.to_owned()));
+    }
+
+    /// Handles the end of the connection. The relay is then empty, and can use a new one.
+    pub fn handle_connection_lost(&mut self, now: Tick, reason: &str) {
+        while let Some(&stream) = self.sessions.keys().next() {
+            self.handle_stream_lost(now, stream, reason);
+        }
+    }
+
+    /// Returns the time at which to call [`Relay::handle_timeout`].
+    #[must_use]
+    pub fn poll_timeout(&self) -> Option<Tick> {
+        self.due.first().map(|(at, _)| *at)
+    }
+
+    pub fn handle_timeout(&mut self, now: Tick) {
+        let due = self.due.iter().take_while(|(at, _)| *at <= now);
+        for stream in due.map(|(_, stream)| *stream).collect::<Vec<_>>() {
+            self.with(now, stream, |_, _| ());
+        }
+    }
+
+    pub fn poll_output(&mut self) -> Option<Output> {
+        self.outbox.outputs.pop_front()
+    }
+
+    fn least_used(&self, is_candidate: impl Fn(&Session) -> bool) -> Option<StreamKey> {
+        let candidates = self.sessions.values().filter(|of| is_candidate(of));
+        let least = candidates.min_by_key(|of| (!of.is_idle(), of.used));
+        least.map(|session| session.stream)
+    }
+
+    fn evict(&mut self, now: Tick, stream: StreamKey) {
+        self.with(now, stream, |session, _| {
+            session.end(Unavailable::Busy.into());
+        });
+    }
+
+    /// Changes a session, lets its calls continue, and updates the books.
+    fn with(
+        &mut self,
+        now: Tick,
+        stream: StreamKey,
+        change: impl FnOnce(&mut Session, &mut Outbox),
+    ) {
+        let Some(session) = self.sessions.get_mut(&stream) else {
+            return;
+        };
+        self.due.remove(&(session.due, stream));
+        self.cached_bytes -= session.bytes();
+        change(session, &mut self.outbox);
+        if session.advance(now, &mut self.outbox) {
+            self.due.insert((session.due, stream));
+            self.cached_bytes += session.bytes();
+            return;
+        }
+        self.names.remove(&session.name);
+        self.sessions.remove(&stream);
+        self.outbox.outputs.push_back(Output::Close(stream));
+    }
+}

@@ -1,0 +1,207 @@
+//! One heartbeat of a client, and the reads and maps from which its response is made.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use folkmoot_proto::client::{Guard, Query, ReadOutcome, ReadRefusal};
+use folkmoot_proto::group::{check_name, live_path};
+use folkmoot_proto::limits::{PATH_BYTES_MAX, SESSION_MEMBERSHIPS_MAX};
+use folkmoot_proto::session::Revocations;
+use folkmoot_proto::{ReadId, SessionId, Tick, Zxid};
+
+use crate::maps::MapCopy;
+use crate::{Failure, Holding, Interests, Member, Renewal, Terms, Unavailable};
+
+/// Grants about which one heartbeat can ask. Each costs a read.
+pub const GRANTS_MAX: usize = 128;
+
+/// An acknowledged heartbeat waits for maps and reads for the session timeout divided by this. The
+/// lease of the session must not depend on a large map.
+const PATIENCE_DIVISOR: u64 = 10;
+
+/// The object of a read, with its place in [`Interests`].
+#[derive(Clone, Copy, Debug)]
+enum Subject {
+    Revocations,
+    Member(usize),
+    Grant(usize),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Ack {
+    is_accepted: bool,
+    position: Option<Zxid>,
+    /// The time from which the response waits for nothing.
+    until: Tick,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Beat {
+    interests: Interests,
+    /// Whether the reads and the watches of maps were sent.
+    pub(crate) has_begun: bool,
+    /// The number of the heartbeat that waits for its acknowledgement.
+    pub(crate) sequence: Option<u64>,
+    ack: Option<Ack>,
+    reads: BTreeMap<ReadId, Subject>,
+    revocations: Revocations,
+    /// The members that were looked up: the incarnation, if it is alive in this session.
+    incarnations: BTreeMap<usize, Option<Zxid>>,
+    denials: BTreeMap<usize, String>,
+    lost: Vec<Guard>,
+}
+
+impl Beat {
+    pub(crate) fn new(interests: Interests) -> Result<Self, Failure> {
+        let Interests { members, grants } = &interests;
+        if members.len() > SESSION_MEMBERSHIPS_MAX || grants.len() > GRANTS_MAX {
+            return Err(Failure::Invalid(format!(
+                "a heartbeat can name at most {SESSION_MEMBERSHIPS_MAX} members and {GRANTS_MAX} \
+                 grants"
+            )));
+        }
+        for member in members {
+            check_name("group", &member.group).map_err(Failure::Invalid)?;
+            check_name("member", &member.id).map_err(Failure::Invalid)?;
+        }
+        if grants.iter().any(|of| of.path.len() > PATH_BYTES_MAX) {
+            return Err(Failure::Invalid(format!(
+                "the path of a grant can have at most {PATH_BYTES_MAX} bytes"
+            )));
+        }
+        Ok(Self {
+            interests,
+            ..Self::default()
+        })
+    }
+
+    /// Returns the ids of the members in each group.
+    pub(crate) fn groups(&self) -> BTreeMap<String, BTreeSet<String>> {
+        let mut groups = BTreeMap::<_, BTreeSet<_>>::new();
+        for Member { group, id } in self.interests.members.iter().cloned() {
+            groups.entry(group).or_default().insert(id);
+        }
+        groups
+    }
+
+    /// Sends the reads. They need no quorum: the acknowledgement shows that this server has the
+    /// session's latest attachment, and so everything that its client has seen.
+    pub(crate) fn read(&mut self, session: SessionId, mut send: impl FnMut(Query) -> ReadId) {
+        let path = Revocations::path(session);
+        (self.reads).insert(send(Query::Get { path }), Subject::Revocations);
+        for (place, member) in self.interests.members.iter().enumerate() {
+            let path = format!("{}/{}", live_path(&member.group), member.id);
+            (self.reads).insert(send(Query::Exists { path }), Subject::Member(place));
+        }
+        for (place, grant) in self.interests.grants.iter().enumerate() {
+            let path = grant.path.clone();
+            (self.reads).insert(send(Query::Exists { path }), Subject::Grant(place));
+        }
+    }
+
+    pub(crate) fn handle_read(
+        &mut self,
+        session: SessionId,
+        id: ReadId,
+        result: &Result<ReadOutcome, ReadRefusal>,
+    ) {
+        let Some(subject) = self.reads.remove(&id) else {
+            return;
+        };
+        match (subject, result) {
+            (Subject::Revocations, Ok(ReadOutcome::Node { data, .. })) => {
+                self.revocations = Revocations::parse(data);
+            }
+            (Subject::Member(place), Ok(ReadOutcome::Exists(stat))) => {
+                let own = stat.filter(|stat| stat.ephemeral_owner == Some(session));
+                self.incarnations.insert(place, own.map(|stat| stat.czxid));
+            }
+            (Subject::Member(place), Err(refusal)) if refusal.is_access_denied() => {
+                self.denials.insert(place, refusal.to_string());
+            }
+            (Subject::Grant(place), Ok(ReadOutcome::Exists(stat))) => {
+                let grant = self.interests.grants.get(place);
+                let lost = grant.filter(|of| stat.map(|stat| stat.czxid) != Some(of.token));
+                self.lost.extend(lost.cloned());
+            }
+            (Subject::Grant(place), Err(ReadRefusal::BadPath { .. })) => {
+                self.lost.extend(self.interests.grants.get(place).cloned());
+            }
+            _ => {}
+        }
+    }
+
+    /// Records the acknowledgement. `accepted` has the position if it names the session.
+    pub(crate) fn handle_ack(
+        &mut self,
+        now: Tick,
+        timeout_ms: u32,
+        accepted: Option<Option<Zxid>>,
+    ) {
+        self.ack = Some(Ack {
+            is_accepted: accepted.is_some(),
+            position: accepted.flatten(),
+            until: now.plus_millis(u64::from(timeout_ms) / PATIENCE_DIVISOR),
+        });
+    }
+
+    /// Returns the time at which an acknowledged heartbeat gets its response at the latest.
+    pub(crate) fn due(&self) -> Option<Tick> {
+        self.ack.map(|ack| ack.until)
+    }
+
+    /// Returns the response, once it is complete or due.
+    pub(crate) fn finish(
+        &self,
+        now: Tick,
+        timeout_ms: u32,
+        maps: &BTreeMap<String, MapCopy>,
+    ) -> Option<Result<Renewal, Failure>> {
+        let ack = self.ack?;
+        let is_due = ack.until <= now;
+        if !self.reads.is_empty() && !is_due {
+            return None;
+        }
+        if !ack.is_accepted {
+            let demands = self.revocations.clone();
+            return Some(Err(Unavailable::NotRenewed(demands).into()));
+        }
+        let members = self.interests.members.iter().enumerate();
+        let members = members.map(|(place, member)| {
+            let holding = self.holding(place, member, ack.position, maps.get(&member.group));
+            let holding = holding.or(is_due.then_some(Holding::Unknown))?;
+            Some((member.clone(), holding))
+        });
+        let revoked = self.revocations.grants.iter().map(|grant| Guard {
+            path: grant.path.clone(),
+            token: grant.token,
+        });
+        Some(Ok(Renewal {
+            terms: Terms::of(timeout_ms),
+            members: members.collect::<Option<_>>()?,
+            revoked: revoked.collect(),
+            lost: self.lost.clone(),
+        }))
+    }
+
+    /// Returns the partitions of a member, or `None` while its map is on the way.
+    fn holding(
+        &self,
+        place: usize,
+        member: &Member,
+        position: Option<Zxid>,
+        map: Option<&MapCopy>,
+    ) -> Option<Holding> {
+        let denial = self.denials.get(&place).map(String::as_str);
+        if let Some(reason) = denial.or(map.and_then(MapCopy::refusal)) {
+            return Some(Holding::Refused(reason.to_owned()));
+        }
+        match (self.incarnations.get(&place), map.zip(position)) {
+            (Some(None), _) => Some(Holding::Gone),
+            // An earlier list could extend a partition whose revoke is still on the way (rule R35).
+            (Some(Some(incarnation)), Some((map, position))) => map
+                .has_reached(&member.id, position)
+                .then(|| map.holding(*incarnation)),
+            _ => Some(Holding::Unknown),
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! The requests of HTTP clients, and the responses to them.
+
+use folkmoot_proto::client::{AttachRefused, Guard, NotAdmitted, Operation};
+use folkmoot_proto::partition::{PartitionId, PartitionKey, PartitionLoad};
+use folkmoot_proto::reply::Reply;
+use folkmoot_proto::session::{ClientProcess, Revocations};
+use folkmoot_proto::{RequestId, SessionId, SessionSecret, Zxid};
+
+use crate::lease::Terms;
+
+/// Identifies an HTTP request until its response. The driver chooses it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CallId(pub u64);
+
+/// A session, with the secret that authorises its use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SessionKey {
+    pub id: SessionId,
+    pub secret: SessionSecret,
+}
+
+/// An HTTP request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Call {
+    /// Opens a session, or finds the open one with this secret (rule R10). It includes a heartbeat,
+    /// so that the lease counts from this request, like any other. Returns [`Response::Opened`].
+    Open {
+        secret: SessionSecret,
+        timeout_ms: u32,
+        process: ClientProcess,
+    },
+    Session(SessionKey, Ask),
+}
+
+/// A request within a session.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Ask {
+    /// Executes a write once, however often it is sent. The first one has the number 1, and each
+    /// acknowledges the reply to the one before. Returns [`Response::Replied`].
+    Write { number: RequestId, write: Write },
+    /// Extends the leases. Returns [`Response::Renewed`].
+    Heartbeat(Interests),
+    /// Waits for the end of the wait that this request began. Returns [`Response::Replied`], or
+    /// [`Response::Waiting`] after `block_ms`.
+    Wait { number: RequestId, block_ms: u64 },
+    /// Reports loads, which can be lost. Returns [`Response::Done`].
+    Loads {
+        group: String,
+        loads: Vec<PartitionLoad>,
+    },
+    /// Closes the session, which needs no number. Returns [`Response::Done`], also if the session
+    /// has ended before.
+    Close,
+}
+
+/// A numbered write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Write {
+    Operation(Operation, Vec<Guard>),
+    /// Deletes the results of the waits that these requests began. Ignores other numbers.
+    Acknowledge(Vec<RequestId>),
+}
+
+/// The subjects about which a heartbeat asks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Interests {
+    /// At most [`SESSION_MEMBERSHIPS_MAX`](folkmoot_proto::limits::SESSION_MEMBERSHIPS_MAX).
+    pub members: Vec<Member>,
+    /// At most [`GRANTS_MAX`](crate::GRANTS_MAX).
+    pub grants: Vec<Guard>,
+}
+
+/// A member of a group.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Member {
+    pub group: String,
+    pub id: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Response {
+    Opened {
+        session: SessionId,
+        timeout_ms: u32,
+        /// The number of the next write.
+        next: RequestId,
+        terms: Terms,
+    },
+    /// The reply to a write, or the result of a wait.
+    Replied {
+        zxid: Zxid,
+        reply: Reply,
+    },
+    Renewed(Renewal),
+    /// The wait has not ended.
+    Waiting,
+    Done,
+}
+
+/// The response to a heartbeat that the leader has accepted (rule R16).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Renewal {
+    pub terms: Terms,
+    /// The grants that operators demand back (rule R49).
+    pub revoked: Vec<Guard>,
+    /// The grants of [`Interests`] that no longer exist.
+    pub lost: Vec<Guard>,
+    /// The members of [`Interests`], in their order.
+    pub members: Vec<(Member, Holding)>,
+}
+
+/// The partitions of a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Holding {
+    /// The server does not have the current map yet. All partitions keep their deadlines.
+    Unknown,
+    /// The member is not alive in this session, and owns nothing.
+    Gone,
+    /// The session cannot follow the map, for this reason. All partitions keep their deadlines.
+    Refused(String),
+    /// The complete list. The member has lost the partitions that are missing.
+    Listed {
+        incarnation: Zxid,
+        /// The zxid of the map's layout (rule R39); zero without a map.
+        layout: Zxid,
+        partitions: Vec<Partition>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Partition {
+    pub id: PartitionId,
+    pub key: PartitionKey,
+    pub duty: Duty,
+}
+
+/// The task of a member for one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Duty {
+    /// Bring the replica up to date, and report that it is ready.
+    Prepare { movement: Zxid },
+    /// Keep the replica, which is ready.
+    Follow,
+    /// Serve the partition. The heartbeat extends its lease.
+    Own { token: Zxid },
+    /// Stop serving the partition, and report its release. It keeps its last deadline (rule R35).
+    Release { token: Zxid, movement: Zxid },
+}
+
+/// The reason why a request has no [`Response`]. It consumes no number.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// Repeat the same request, here or at another server. A write can have taken effect.
+    Unavailable(Unavailable),
+    /// The session has ended, or never existed. A write can have taken effect before.
+    Ended,
+    WrongSecret,
+    /// The cluster refused to open the session, for its timeout or for the number of sessions.
+    NotOpened(AttachRefused),
+    /// The identity may not have the session, for this reason (rule R54).
+    Denied(String),
+    /// The number is neither that of the last write nor the next one.
+    WrongNumber {
+        expected: RequestId,
+    },
+    /// Another write has used this number. Only the server that received both can notice that.
+    NumberReused,
+    /// This request began no wait, or its result was acknowledged.
+    UnknownWait,
+    /// The request is malformed or exceeds a limit, as the text explains.
+    Invalid(String),
+}
+
+/// The reason why this server cannot serve a request now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Unavailable {
+    NotAdmitted(NotAdmitted),
+    /// The caller has too many requests or sessions in progress on this server.
+    Busy,
+    /// The cluster did not answer within [`Limits::call_ms`](crate::Limits::call_ms).
+    Timeout,
+    /// The stream ended, for this reason. Usually, another server has attached the session.
+    Detached(String),
+    /// The leader did not accept the heartbeat: the session has moved or is ending, or operators
+    /// have cut it off with these demands (rule R49).
+    NotRenewed(Revocations),
+}
+
+impl From<Unavailable> for Failure {
+    fn from(reason: Unavailable) -> Self {
+        Self::Unavailable(reason)
+    }
+}

@@ -1,0 +1,497 @@
+//! One stream, and the calls that wait on it. The session leaves the cache with its stream.
+
+use std::collections::BTreeMap;
+
+use folkmoot_proto::client::{
+    AttachRefused, ClientFrame, ControlRequest, NotAdmitted, Query, Read, ReadOutcome, ReadRefusal,
+    ServerFrame,
+};
+use folkmoot_proto::group::check_name;
+use folkmoot_proto::limits::{MAP_NAMED_MAX, STREAM_MAPS_MAX};
+use folkmoot_proto::partition::{MapDetail, PartitionLoad};
+use folkmoot_proto::reply::{DENIED, Outcome};
+use folkmoot_proto::session::SessionQuery;
+use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, Tick, Zxid};
+
+use crate::beat::Beat;
+use crate::maps::MapCopy;
+use crate::writes::{Numbered, Progress, Writes};
+use crate::{Ask, CallId, Failure, Name, Outbox, Output, Response, StreamKey, Terms, Unavailable};
+
+/// Heartbeats of one session that can wait. A client sends one at a time.
+const HEARTBEATS_MAX: usize = 8;
+
+type Answer = Result<Response, Failure>;
+
+/// The work for one call.
+#[derive(Debug)]
+pub(crate) enum Task {
+    Open(Beat),
+    Heartbeat(Beat),
+    Write(Numbered),
+    Wait { number: RequestId, until: Tick },
+    Loads(String, Vec<PartitionLoad>),
+    Close { tried: Option<RequestId> },
+}
+
+impl Task {
+    pub(crate) fn open() -> Self {
+        Self::Open(Beat::default())
+    }
+
+    /// Checks a request. The server would close the stream for some of these faults.
+    pub(crate) fn new(now: Tick, ask: Ask) -> Result<Self, Failure> {
+        Ok(match ask {
+            Ask::Write { number, write } => Self::Write(Numbered::new(number, write)?),
+            Ask::Heartbeat(interests) => Self::Heartbeat(Beat::new(interests)?),
+            Ask::Wait { number, block_ms } => Self::Wait {
+                number,
+                until: now.plus_millis(block_ms),
+            },
+            Ask::Loads { loads, .. } if loads.len() > MAP_NAMED_MAX => {
+                return Err(Failure::Invalid(format!(
+                    "a request can report at most {MAP_NAMED_MAX} loads: send several"
+                )));
+            }
+            Ask::Loads { group, loads } => {
+                check_name("group", &group).map_err(Failure::Invalid)?;
+                Self::Loads(group, loads)
+            }
+            Ask::Close => Self::Close { tried: None },
+        })
+    }
+
+    pub(crate) fn is_heartbeat(&self) -> bool {
+        matches!(self, Self::Open(_) | Self::Heartbeat(_))
+    }
+
+    fn beat(&mut self) -> Option<&mut Beat> {
+        match self {
+            Self::Open(beat) | Self::Heartbeat(beat) => Some(beat),
+            _ => None,
+        }
+    }
+}
+
+/// A linearizable read after the arrival of a call. Its reply shows that the session has not moved,
+/// and that the cache is complete. Without it, a server that is cut off would report a right number
+/// as wrong, or a result as missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Check {
+    NotSent,
+    Sent(ReadId),
+    Passed { has_waits: bool },
+    Refused(NotAdmitted),
+}
+
+#[derive(Debug)]
+struct Pending {
+    id: CallId,
+    task: Task,
+    deadline: Tick,
+    check: Check,
+}
+
+impl Pending {
+    /// Returns the time at which the call gets a response at the latest.
+    fn due(&self) -> Tick {
+        match (&self.task, self.check) {
+            (Task::Wait { until, .. }, Check::Passed { .. }) => *until,
+            (Task::Open(beat) | Task::Heartbeat(beat), _) => beat.due().unwrap_or(self.deadline),
+            _ => self.deadline,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Session {
+    pub(crate) stream: StreamKey,
+    pub(crate) name: Name,
+    /// The last time at which a call was in progress.
+    pub(crate) used: Tick,
+    /// The time of the next timeout.
+    pub(crate) due: Tick,
+    attached: Option<Attached>,
+    calls: Vec<Pending>,
+    /// The reason why the stream is of no more use.
+    end: Option<Failure>,
+}
+
+/// The cache of an attached session.
+#[derive(Debug)]
+struct Attached {
+    stream: StreamKey,
+    id: SessionId,
+    epoch: ConnEpoch,
+    timeout_ms: u32,
+    writes: Writes,
+    maps: BTreeMap<String, MapCopy>,
+    last_read: ReadId,
+}
+
+impl Session {
+    pub(crate) fn new(stream: StreamKey, name: Name) -> Self {
+        Self {
+            stream,
+            name,
+            used: Tick::ZERO,
+            due: Tick::ZERO,
+            attached: None,
+            calls: Vec::new(),
+            end: None,
+        }
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.calls.is_empty()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.attached.as_ref().map_or(0, |attached| {
+            attached.writes.bytes() + attached.maps.values().map(MapCopy::bytes).sum::<usize>()
+        })
+    }
+
+    pub(crate) fn add(
+        &mut self,
+        outbox: &mut Outbox,
+        id: CallId,
+        task: Task,
+        (now, deadline): (Tick, Tick),
+    ) {
+        self.used = now;
+        let heartbeats = self.calls.iter().filter(|call| call.task.is_heartbeat());
+        if task.is_heartbeat() && heartbeats.count() >= HEARTBEATS_MAX {
+            return outbox.respond(id, Err(Unavailable::Busy.into()));
+        }
+        self.calls.push(Pending {
+            id,
+            task,
+            deadline,
+            check: Check::NotSent,
+        });
+    }
+
+    pub(crate) fn abandon(&mut self, outbox: &mut Outbox, id: CallId) {
+        for mut call in self.calls.extract_if(.., |call| call.id == id) {
+            forget_heartbeat(outbox, &mut call);
+        }
+    }
+
+    pub(crate) fn end(&mut self, failure: Failure) {
+        self.end.get_or_insert(failure);
+    }
+
+    /// Handles the end of the stream. If the relay attached the session again for the calls that
+    /// wait, two servers would take it from each other.
+    pub(crate) fn lose(&mut self, reason: String) {
+        self.end(match reason.starts_with(DENIED) {
+            true => Failure::Denied(reason),
+            false => Unavailable::Detached(reason).into(),
+        });
+    }
+
+    pub(crate) fn handle_frame(&mut self, outbox: &mut Outbox, frame: ServerFrame) {
+        match frame {
+            ServerFrame::Attached {
+                session,
+                epoch,
+                timeout_ms,
+                last_id,
+                ..
+            } => {
+                let attached = self.attached.insert(Attached {
+                    stream: self.stream,
+                    id: session,
+                    epoch,
+                    timeout_ms,
+                    writes: Writes::after(last_id),
+                    maps: BTreeMap::new(),
+                    last_read: ReadId::ZERO,
+                });
+                attached.send(outbox, ClientFrame::WatchesResumed);
+            }
+            ServerFrame::AttachRefused(refused) => self.end(match refused {
+                AttachRefused::UnknownSession => Failure::Ended,
+                AttachRefused::WrongSecret => Failure::WrongSecret,
+                AttachRefused::NoLeader => Unavailable::NotAdmitted(NotAdmitted::NoLeader).into(),
+                AttachRefused::BadTimeout { .. } | AttachRefused::TooManySessions => {
+                    Failure::NotOpened(refused)
+                }
+            }),
+            ServerFrame::SessionEnded { .. } => self.end(Failure::Ended),
+            ServerFrame::Closing { reason } => self.lose(reason),
+            frame => self.handle_attached_frame(outbox, frame),
+        }
+    }
+
+    fn handle_attached_frame(&mut self, outbox: &mut Outbox, frame: ServerFrame) {
+        let Some(attached) = &mut self.attached else {
+            return;
+        };
+        match frame {
+            // A close has no number of the client's, so no write may take this reply for its own.
+            ServerFrame::Reply {
+                reply: Ok(Outcome::SessionClosed),
+                ..
+            } => self.end(Failure::Ended),
+            ServerFrame::Reply { id, zxid, reply } => attached.writes.handle_reply(id, zxid, reply),
+            ServerFrame::Completion {
+                ticket,
+                id,
+                zxid,
+                reply,
+            } => attached.writes.handle_completion((id, ticket), zxid, reply),
+            ServerFrame::Rewind { next } => {
+                attached.writes.rewind(next);
+            }
+            // The client chooses between waiting and another server.
+            ServerFrame::NotAdmitted { id, reason } if attached.writes.rewind(id) => {
+                let is_refused = |call: &mut Pending| match &call.task {
+                    Task::Write(write) => write.number == id,
+                    task => matches!(task, Task::Close { .. }),
+                };
+                for call in self.calls.extract_if(.., is_refused) {
+                    outbox.respond(call.id, Err(Unavailable::NotAdmitted(reason).into()));
+                }
+            }
+            ServerFrame::ReadReply { id, result, .. } => {
+                for call in &mut self.calls {
+                    if call.check == Check::Sent(id) {
+                        call.check = checked(&result);
+                    } else if let Some(beat) = call.task.beat() {
+                        beat.handle_read(attached.id, id, &result);
+                    }
+                }
+            }
+            ServerFrame::Map(update) => {
+                let map = attached.maps.get_mut(&update.group);
+                if let Some(Err(reason)) = map.map(|map| map.apply(&update)) {
+                    self.lose(reason);
+                }
+            }
+            ServerFrame::MapRefused { group, reason, .. } => {
+                if let Some(map) = attached.maps.get_mut(&group) {
+                    map.refuse(reason);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn handle_ack(
+        &mut self,
+        now: Tick,
+        sequence: u64,
+        sessions: &[(SessionId, Option<Zxid>)],
+    ) {
+        let Some(attached) = &self.attached else {
+            return;
+        };
+        let accepted = sessions.iter().find(|(id, _)| *id == attached.id);
+        let (timeout_ms, accepted) = (attached.timeout_ms, accepted.map(|(_, at)| *at));
+        if let Some(beat) = self.beat(sequence) {
+            beat.handle_ack(now, timeout_ms, accepted);
+        }
+    }
+
+    /// Repeats the heartbeat of a request that still waits.
+    pub(crate) fn heartbeat_lost(&mut self, sequence: u64) {
+        if let Some(beat) = self.beat(sequence) {
+            beat.sequence = None;
+        }
+    }
+
+    fn beat(&mut self, sequence: u64) -> Option<&mut Beat> {
+        let mut beats = self.calls.iter_mut().filter_map(|call| call.task.beat());
+        beats.find(|beat| beat.sequence == Some(sequence))
+    }
+
+    /// Sends what the calls need, and answers those that are complete. Returns whether the session
+    /// stays in the cache.
+    pub(crate) fn advance(&mut self, now: Tick, outbox: &mut Outbox) -> bool {
+        if !self.calls.is_empty() {
+            self.used = now;
+        }
+        self.calls.retain_mut(|call| {
+            let answer = match (&self.end, &mut self.attached) {
+                (Some(end), _) => Some(ended(&call.task, end)),
+                (None, Some(attached)) => attached.advance(now, outbox, call),
+                (None, None) => None,
+            };
+            let timeout = || (call.due() <= now).then(|| Err(Unavailable::Timeout.into()));
+            let Some(answer) = answer.or_else(timeout) else {
+                return true;
+            };
+            forget_heartbeat(outbox, call);
+            outbox.respond(call.id, answer);
+            false
+        });
+        if self.end.is_none()
+            && self
+                .attached
+                .as_ref()
+                .is_some_and(Attached::has_excess_maps)
+        {
+            self.lose("the stream has the maps of too many former groups".to_owned());
+            return self.advance(now, outbox);
+        }
+        // An attachment without a call would only take the session from the server that has it now.
+        let Some(due) = self.calls.iter().map(Pending::due).min().or_else(|| {
+            let attached = self.attached.as_ref()?;
+            Some(self.used.plus_millis(attached.timeout_ms.into()))
+        }) else {
+            return false;
+        };
+        self.due = due;
+        self.end.is_none() && now < due
+    }
+}
+
+impl Attached {
+    fn send(&self, outbox: &mut Outbox, frame: ClientFrame) {
+        outbox.outputs.push_back(Output::Send(self.stream, frame));
+    }
+
+    fn read(&mut self, outbox: &mut Outbox, linearizable: bool, query: Query) -> ReadId {
+        self.last_read = self.last_read.next();
+        let read = Read {
+            id: self.last_read,
+            after: RequestId::ZERO,
+            linearizable,
+            query,
+        };
+        self.send(outbox, ClientFrame::Read(read));
+        self.last_read
+    }
+
+    /// Returns whether the maps of former memberships leave no room. They end only with the
+    /// stream, because a position could otherwise refer to a copy that gets no more updates.
+    fn has_excess_maps(&self) -> bool {
+        self.maps.len() > STREAM_MAPS_MAX
+    }
+
+    fn advance(&mut self, now: Tick, outbox: &mut Outbox, call: &mut Pending) -> Option<Answer> {
+        let check = &mut call.check;
+        if let Check::Refused(reason) = *check {
+            return Some(Err(Unavailable::NotAdmitted(reason).into()));
+        }
+        let progress = match &mut call.task {
+            Task::Open(beat) => {
+                self.beat(outbox, beat);
+                let renewal = beat.finish(now, self.timeout_ms, &self.maps)?;
+                return Some(renewal.map(|_| Response::Opened {
+                    session: self.id,
+                    timeout_ms: self.timeout_ms,
+                    next: self.writes.next(),
+                    terms: Terms::of(self.timeout_ms),
+                }));
+            }
+            Task::Heartbeat(beat) => {
+                self.beat(outbox, beat);
+                let renewal = beat.finish(now, self.timeout_ms, &self.maps)?;
+                return Some(renewal.map(Response::Renewed));
+            }
+            Task::Wait { number, until } => {
+                if let Some(result) = self.writes.result(*number) {
+                    return Some(Ok(result));
+                }
+                let has_waits = self.check(outbox, check)?;
+                if !has_waits || *number >= self.writes.next() {
+                    return Some(Err(Failure::UnknownWait));
+                }
+                return (*until <= now).then_some(Ok(Response::Waiting));
+            }
+            Task::Loads(group, loads) => {
+                let (group, loads) = (std::mem::take(group), std::mem::take(loads));
+                self.send(outbox, ClientFrame::Loads { group, loads });
+                return Some(Ok(Response::Done));
+            }
+            Task::Write(write) => {
+                if self.writes.lacks_result(write) {
+                    self.check(outbox, check)?;
+                }
+                self.writes.advance(write)
+            }
+            Task::Close { tried } => self.writes.close(tried),
+        };
+        match progress {
+            Progress::Send(frame) => self.send(outbox, frame),
+            Progress::InFlight => {}
+            Progress::Done(answer) => return Some(answer),
+            Progress::OutOfOrder => {
+                self.check(outbox, check)?;
+                let expected = self.writes.next();
+                return Some(Err(Failure::WrongNumber { expected }));
+            }
+        }
+        None
+    }
+
+    /// Begins the check of a call. Once it has passed, returns whether the session has waits.
+    fn check(&mut self, outbox: &mut Outbox, check: &mut Check) -> Option<bool> {
+        if *check == Check::NotSent {
+            let query = Query::Sessions(Box::new(SessionQuery::One(self.id)));
+            *check = Check::Sent(self.read(outbox, true, query));
+        }
+        match *check {
+            Check::Passed { has_waits } => Some(has_waits),
+            _ => None,
+        }
+    }
+
+    /// Sends a heartbeat for this request alone. The acknowledgement of an earlier one would not
+    /// cover a lease that counts from this request.
+    fn beat(&mut self, outbox: &mut Outbox, beat: &mut Beat) {
+        if !std::mem::replace(&mut beat.has_begun, true) {
+            for (group, ids) in beat.groups() {
+                if self.maps.entry(group.clone()).or_default().follow(ids) {
+                    let (detail, since) = (MapDetail::Full, None);
+                    let watch = ClientFrame::WatchMap {
+                        group,
+                        detail,
+                        since,
+                    };
+                    self.send(outbox, watch);
+                }
+            }
+            beat.read(self.id, |query| self.read(outbox, false, query));
+        }
+        if beat.sequence.is_none() {
+            outbox.sequence += 1;
+            let (sequence, sessions) = (outbox.sequence, vec![(self.id, self.epoch)]);
+            beat.sequence = Some(sequence);
+            outbox.heartbeats.insert(sequence, self.stream);
+            let heartbeat = ControlRequest::Heartbeat { sequence, sessions };
+            outbox.outputs.push_back(Output::Control(heartbeat));
+        }
+    }
+}
+
+fn forget_heartbeat(outbox: &mut Outbox, call: &mut Pending) {
+    if let Some(sequence) = call.task.beat().and_then(|beat| beat.sequence) {
+        outbox.heartbeats.remove(&sequence);
+    }
+}
+
+fn checked(result: &Result<ReadOutcome, ReadRefusal>) -> Check {
+    match result {
+        Ok(ReadOutcome::Sessions(sessions)) => Check::Passed {
+            has_waits: sessions.iter().any(|session| session.waits > 0),
+        },
+        Err(ReadRefusal::NoLeader) => Check::Refused(NotAdmitted::NoLeader),
+        _ => Check::Refused(NotAdmitted::Overloaded),
+    }
+}
+
+/// Returns the response to a call whose stream has ended.
+fn ended(task: &Task, end: &Failure) -> Answer {
+    match (task, end) {
+        (Task::Close { .. }, Failure::Ended) => Ok(Response::Done),
+        // A repetition opens a new session.
+        (Task::Open(_), Failure::Ended) => {
+            Err(Unavailable::Detached("the session has ended".to_owned()).into())
+        }
+        _ => Err(end.clone()),
+    }
+}

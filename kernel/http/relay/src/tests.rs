@@ -1,0 +1,427 @@
+//! The relay against scripted frames. The simulator runs it against the kernel.
+
+use folkmoot_proto::client::{
+    AttachRefused, NodeKind, NotAdmitted, Operation, ReadOutcome, ReadRefusal, Request, Stat,
+    TreeOperation,
+};
+use folkmoot_proto::codec::Compact as _;
+use folkmoot_proto::partition::{
+    Assignment, FullBody, MapDetail, MapUpdate, MemberIndex, Move, MovePhase, MoveReason, Owner,
+    PartitionId, PartitionKey, PartitionRecord, PartitionSpec, RoutedMember,
+};
+use folkmoot_proto::reply::Outcome;
+use folkmoot_proto::session::SessionInfo;
+use folkmoot_proto::{ConnEpoch, LogTime, ReadId, RequestId, SessionSecret, Ticket};
+
+use super::*;
+
+const KEY: SessionKey = key(7);
+const STREAM: StreamKey = StreamKey(1);
+const TIMEOUT_MS: u32 = 10_000;
+const INCARNATION: Zxid = Zxid(8);
+const TOKEN: Zxid = Zxid(9);
+
+const fn key(id: u8) -> SessionKey {
+    SessionKey {
+        id: SessionId(id as u64),
+        secret: SessionSecret([id; 32]),
+    }
+}
+
+/// A relay, and its outputs since the last input.
+#[derive(Default)]
+struct Bench {
+    relay: Relay,
+    now: Tick,
+    calls: u64,
+    outputs: Vec<Output>,
+}
+
+impl Bench {
+    fn step(&mut self, input: impl FnOnce(&mut Relay, Tick)) -> &mut Self {
+        input(&mut self.relay, self.now);
+        self.outputs = std::iter::from_fn(|| self.relay.poll_output()).collect();
+        self
+    }
+
+    fn ask_as(&mut self, key: SessionKey, ask: Ask) -> &mut Self {
+        self.calls += 1;
+        let id = CallId(self.calls);
+        self.step(|relay, now| relay.submit(now, id, Call::Session(key, ask)))
+    }
+
+    fn ask(&mut self, ask: Ask) -> &mut Self {
+        self.ask_as(KEY, ask)
+    }
+
+    fn frame(&mut self, frame: ServerFrame) -> &mut Self {
+        self.step(|relay, now| relay.handle_frame(now, STREAM, frame))
+    }
+
+    fn attach(&mut self, last_id: u64) -> &mut Self {
+        self.frame(attached(KEY, last_id))
+    }
+
+    fn reply(&mut self, id: u64, outcome: Outcome) -> &mut Self {
+        self.frame(ServerFrame::Reply {
+            id: RequestId(id),
+            zxid: Zxid(100 + id),
+            reply: Ok(outcome),
+        })
+    }
+
+    fn read(&mut self, id: u64, result: Result<ReadOutcome, ReadRefusal>) -> &mut Self {
+        let (id, zxid) = (ReadId(id), Zxid(1));
+        self.frame(ServerFrame::ReadReply { id, zxid, result })
+    }
+
+    fn confirm(&mut self, id: u64, waits: u32) -> &mut Self {
+        let mut info = SessionInfo::default();
+        info.waits = waits;
+        self.read(id, Ok(ReadOutcome::Sessions(vec![info])))
+    }
+
+    fn ack(&mut self, sequence: u64, sessions: Vec<(SessionId, Option<Zxid>)>) -> &mut Self {
+        let ack = ControlReply::HeartbeatAck { sequence, sessions };
+        self.step(|relay, now| relay.handle_control(now, ack))
+    }
+
+    fn pass(&mut self, millis: u64) -> &mut Self {
+        self.now = self.now.plus_millis(millis);
+        self.step(Relay::handle_timeout)
+    }
+
+    fn responses(&self) -> Vec<Result<Response, Failure>> {
+        let responses = self.outputs.iter().filter_map(|output| match output {
+            Output::Respond(_, result) => Some(result.clone()),
+            _ => None,
+        });
+        responses.collect()
+    }
+
+    fn requests(&self) -> Vec<Request> {
+        let requests = self.outputs.iter().filter_map(|output| match output {
+            Output::Send(_, ClientFrame::Request(request)) => Some(request.clone()),
+            _ => None,
+        });
+        requests.collect()
+    }
+
+    fn numbers(&self) -> Vec<u64> {
+        self.requests().iter().map(|request| request.id.0).collect()
+    }
+
+    /// Begins a heartbeat of a member, and answers its reads.
+    fn beat_of_member(&mut self, first_read: u64) -> &mut Self {
+        let (members, grants) = (vec![member()], Vec::new());
+        self.ask(Ask::Heartbeat(Interests { members, grants }));
+        if first_read == 1 {
+            self.attach(0);
+        }
+        let stat = Stat {
+            czxid: INCARNATION,
+            ephemeral_owner: Some(KEY.id),
+            ..Stat::default()
+        };
+        let path = String::new();
+        self.read(first_read, Err(ReadRefusal::NoNode { path }))
+            .read(first_read + 1, Ok(ReadOutcome::Exists(Some(stat))))
+    }
+
+    fn renewal(&self) -> Renewal {
+        match self.responses().as_slice() {
+            [Ok(Response::Renewed(renewal))] => renewal.clone(),
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+fn attached(key: SessionKey, last_id: u64) -> ServerFrame {
+    ServerFrame::Attached {
+        session: key.id,
+        epoch: ConnEpoch(2),
+        timeout_ms: TIMEOUT_MS,
+        last_id: RequestId(last_id),
+        zxid: Zxid(50),
+    }
+}
+
+fn create(number: u64, path: &str) -> Ask {
+    let operation = TreeOperation::create(path, "", NodeKind::PERSISTENT);
+    Ask::Write {
+        number: RequestId(number),
+        write: Write::Operation(operation.into(), Vec::new()),
+    }
+}
+
+fn wait(number: u64) -> Ask {
+    Ask::Wait {
+        number: RequestId(number),
+        block_ms: 30_000,
+    }
+}
+
+fn replied(id: u64, outcome: Outcome) -> Result<Response, Failure> {
+    let (zxid, reply) = (Zxid(100 + id), Ok(outcome));
+    Ok(Response::Replied { zxid, reply })
+}
+
+fn member() -> Member {
+    let (group, id) = ("g".to_owned(), "a".to_owned());
+    Member { group, id }
+}
+
+/// Returns an update in which the member owns partition 0.
+fn map(base: Option<u64>, through: u64, is_revoked: bool) -> ServerFrame {
+    let movement = is_revoked.then_some(Move {
+        id: Zxid(through),
+        phase: MovePhase::Revoking,
+        target: Vec::new(),
+        reason: MoveReason::Drain,
+        deadline: LogTime(0),
+    });
+    let owner = Some(Owner {
+        member: MemberIndex(0),
+        incarnation: INCARNATION,
+        token: TOKEN,
+    });
+    let record = PartitionRecord {
+        key: PartitionKey::Name("p".to_owned()),
+        spec: PartitionSpec::default(),
+        assignment: Assignment {
+            owner,
+            movement,
+            ..Assignment::default()
+        },
+        created: Zxid(1),
+        changed: Zxid(through),
+    };
+    let body = FullBody {
+        members: vec![RoutedMember {
+            member: MemberIndex(0),
+            id: member().id,
+            incarnation: Some(INCARNATION),
+            address: String::new(),
+            zone: String::new(),
+        }],
+        partitions: vec![(PartitionId(0), record)],
+        ..FullBody::default()
+    };
+    ServerFrame::Map(MapUpdate {
+        group: member().group,
+        detail: MapDetail::Full,
+        base: base.map(Zxid),
+        through: Zxid(through),
+        body: body.to_compact(),
+    })
+}
+
+#[test]
+fn r58_repetitions_share_one_request_and_its_reply() {
+    let mut bench = Bench::default();
+    let sent = bench.ask(create(4, "/a")).attach(3).requests();
+    assert_eq!((sent[0].id.0, sent[0].acked_up_to.0), (4, 3));
+    assert_eq!(bench.ask(create(4, "/a")).outputs, []);
+    let reused = [Err(Failure::NumberReused)];
+    assert_eq!(bench.ask(create(4, "/b")).responses(), reused);
+    let reply = || replied(4, Outcome::Synced);
+    let responses = bench.reply(4, Outcome::Synced).responses();
+    assert_eq!(responses, [reply(), reply()]);
+    assert_eq!(bench.ask(create(4, "/a")).responses(), [reply()]);
+    assert_eq!(bench.ask(create(4, "/b")).responses(), reused);
+}
+
+#[test]
+fn the_next_write_follows_a_late_repetition_on_a_new_stream() {
+    let mut bench = Bench::default();
+    assert_eq!(bench.ask(create(3, "/a")).attach(3).numbers(), [3]);
+    assert_eq!(bench.ask(create(4, "/b")).outputs, []);
+    assert_eq!(bench.reply(3, Outcome::Synced).numbers(), [4]);
+}
+
+#[test]
+fn r58_a_number_is_wrong_only_after_a_quorum_has_confirmed_the_cache() {
+    let mut bench = Bench::default();
+    assert_eq!(bench.ask(create(6, "/a")).attach(3).responses(), []);
+    let expected = RequestId(4);
+    let wrong = [Err(Failure::WrongNumber { expected })];
+    assert_eq!(bench.confirm(1, 0).responses(), wrong);
+    assert_eq!(bench.ask(create(0, "/a")).confirm(2, 0).responses(), wrong);
+    bench.ask(create(6, "/a"));
+    let no_leader = Unavailable::NotAdmitted(NotAdmitted::NoLeader);
+    let responses = bench.read(3, Err(ReadRefusal::NoLeader)).responses();
+    assert_eq!(responses, [Err(no_leader.into())]);
+}
+
+#[test]
+fn a_dropped_write_is_sent_again_only_for_a_request_that_waits() {
+    let mut bench = Bench::default();
+    let rewind = || ServerFrame::Rewind { next: RequestId(1) };
+    bench.ask(create(1, "/a")).attach(0);
+    assert_eq!(bench.frame(rewind()).numbers(), [1]);
+    let (id, reason) = (RequestId(1), NotAdmitted::Overloaded);
+    let responses = bench
+        .frame(ServerFrame::NotAdmitted { id, reason })
+        .responses();
+    assert_eq!(responses, [Err(Unavailable::NotAdmitted(reason).into())]);
+    assert_eq!(bench.frame(rewind()).outputs, []);
+    assert_eq!(bench.ask(create(1, "/a")).numbers(), [1]);
+}
+
+#[test]
+fn r58_a_lost_session_is_not_taken_back() {
+    let mut bench = Bench::default();
+    bench.ask(wait(1)).attach(1).confirm(1, 1);
+    let reason = "the session was attached to another server".to_owned();
+    let detached = Err(Unavailable::Detached(reason.clone()).into());
+    assert_eq!(
+        bench.frame(ServerFrame::Closing { reason }).outputs,
+        [Output::Respond(CallId(1), detached), Output::Close(STREAM)]
+    );
+    bench.ask(wait(1));
+    bench.step(|relay, now| relay.abandon(now, CallId(2)));
+    assert_eq!(bench.outputs, [Output::Close(StreamKey(2))]);
+}
+
+#[test]
+fn r58_an_idle_session_gets_no_heartbeat_and_leaves_the_cache() {
+    let mut bench = Bench::default();
+    bench.ask(create(1, "/a")).attach(0);
+    bench.reply(1, Outcome::Synced);
+    assert_eq!(bench.pass(u64::from(TIMEOUT_MS) - 1).outputs, []);
+    assert_eq!(bench.pass(1).outputs, [Output::Close(STREAM)]);
+    assert!(bench.relay.is_empty() && bench.relay.poll_timeout().is_none());
+}
+
+#[test]
+fn a_wrong_secret_neither_reads_nor_disturbs_the_cache() {
+    let mut bench = Bench::default();
+    bench.ask(create(1, "/a")).attach(0);
+    bench.reply(1, Outcome::Synced);
+    let secret = key(1).secret;
+    bench.ask_as(SessionKey { secret, ..KEY }, create(1, "/a"));
+    assert!(matches!(bench.outputs[..], [Output::Open(StreamKey(2), _)]));
+    let refused = ServerFrame::AttachRefused(AttachRefused::WrongSecret);
+    bench.step(|relay, now| relay.handle_frame(now, StreamKey(2), refused));
+    assert_eq!(bench.responses(), [Err(Failure::WrongSecret)]);
+    let responses = bench.ask(create(1, "/a")).responses();
+    assert_eq!(responses, [replied(1, Outcome::Synced)]);
+}
+
+#[test]
+fn a_result_stays_until_it_is_acknowledged() {
+    let mut bench = Bench::default();
+    let acknowledge = || Ask::Write {
+        number: RequestId(2),
+        write: Write::Acknowledge(vec![RequestId(1)]),
+    };
+    assert_eq!(bench.ask(acknowledge()).attach(1).requests(), []);
+    bench.frame(ServerFrame::Completion {
+        ticket: Ticket(60),
+        id: RequestId(1),
+        zxid: Zxid(101),
+        reply: Ok(Outcome::Synced),
+    });
+    let tickets = vec![Ticket(60)];
+    let operation = Operation::AcknowledgeCompletions { tickets };
+    assert_eq!(bench.requests()[0].operation, operation);
+    let result = [replied(1, Outcome::Synced)];
+    assert_eq!(bench.ask(wait(1)).responses(), result);
+    let done = [replied(2, Outcome::Acknowledged)];
+    assert_eq!(bench.reply(2, Outcome::Acknowledged).responses(), done);
+    assert_eq!(bench.ask(acknowledge()).responses(), done);
+    let responses = bench.ask(wait(1)).confirm(2, 0).responses();
+    assert_eq!(responses, [Err(Failure::UnknownWait)]);
+}
+
+#[test]
+fn a_close_follows_the_write_in_flight_and_can_be_repeated() {
+    let mut bench = Bench::default();
+    bench.ask(create(1, "/a")).attach(0);
+    assert_eq!(bench.ask(Ask::Close).outputs, []);
+    assert_eq!(bench.reply(1, Outcome::Synced).numbers(), [2]);
+    bench.ask(create(2, "/b"));
+    let responses = bench.reply(2, Outcome::SessionClosed).responses();
+    assert_eq!(responses, [Ok(Response::Done), Err(Failure::Ended)]);
+    bench.ask(Ask::Close);
+    let refused = ServerFrame::AttachRefused(AttachRefused::UnknownSession);
+    bench.step(|relay, now| relay.handle_frame(now, StreamKey(2), refused));
+    assert_eq!(bench.responses(), [Ok(Response::Done)]);
+}
+
+#[test]
+fn r58_a_heartbeat_needs_its_own_acknowledgement_that_names_the_session() {
+    let mut bench = Bench::default();
+    bench.beat_of_member(1).beat_of_member(3);
+    assert_eq!(bench.ack(1, vec![(KEY.id, None)]).responses().len(), 1);
+    assert_eq!(bench.renewal().members, [(member(), Holding::Unknown)]);
+    let refused = Unavailable::NotRenewed(Default::default());
+    assert_eq!(bench.ack(2, Vec::new()).responses(), [Err(refused.into())]);
+}
+
+#[test]
+fn r58_a_list_waits_for_the_revoke_and_does_not_extend_it() {
+    let mut bench = Bench::default();
+    let mut leases = Leases::new(Tick::ZERO, Terms::of(TIMEOUT_MS));
+    let at = |millis| Tick::ZERO.plus_millis(millis);
+    bench.beat_of_member(1).frame(map(None, 20, false));
+    let owning = bench.ack(1, vec![(KEY.id, Some(Zxid(20)))]).renewal();
+    leases.renew(at(100), at(900), &owning);
+
+    bench.beat_of_member(3);
+    assert_eq!(bench.ack(2, vec![(KEY.id, Some(Zxid(30)))]).outputs, []);
+    let releasing = bench.frame(map(Some(20), 30, true)).renewal();
+    leases.renew(at(2100), at(2200), &releasing);
+    leases.renew(at(2150), at(2300), &owning);
+    let owned = Vec::from_iter(leases.owned(&member(), at(3000)));
+    assert_eq!(owned, [(PartitionId(0), TOKEN, at(10_000))]);
+    assert_eq!(leases.expires_at(), at(12_000));
+
+    bench.beat_of_member(5);
+    bench.ack(3, vec![(KEY.id, Some(Zxid(40)))]);
+    let late = bench.pass(1000).renewal();
+    assert_eq!(late.members, [(member(), Holding::Unknown)]);
+
+    leases.leave(&member(), INCARNATION);
+    leases.renew(at(4000), at(4100), &owning);
+    assert_eq!(leases.owned(&member(), at(4100)).count(), 0);
+}
+
+#[test]
+fn the_limits_displace_idle_sessions_and_spare_heartbeats() {
+    let limits = Limits {
+        sessions_max: 2,
+        calls_max: 2,
+        cached_bytes_max: 1000,
+        ..Limits::default()
+    };
+    let mut bench = Bench {
+        relay: Relay::new(limits),
+        ..Bench::default()
+    };
+    let busy = [Err(Unavailable::Busy.into())];
+    let heartbeat = || Ask::Heartbeat(Interests::default());
+    bench.ask(create(1, "/a")).attach(0);
+    bench.ask_as(key(1), create(1, "/a"));
+    assert_eq!(bench.ask(wait(1)).responses(), busy);
+    assert_eq!(bench.ask_as(key(1), heartbeat()).responses(), []);
+    assert_eq!(bench.ask_as(key(2), heartbeat()).responses(), busy);
+
+    let large = || Outcome::Invoked(vec![0; 600]);
+    bench.reply(1, large());
+    let reply = ServerFrame::Reply {
+        id: RequestId(1),
+        zxid: Zxid(1),
+        reply: Ok(large()),
+    };
+    bench.step(|relay, now| relay.handle_frame(now, StreamKey(2), attached(key(1), 0)));
+    bench.step(|relay, now| relay.handle_frame(now, StreamKey(2), reply));
+    assert_eq!(bench.outputs.last(), Some(&Output::Close(STREAM)));
+
+    bench.ask_as(key(2), heartbeat()).pass(limits.call_ms);
+    let timeout = Err(Unavailable::Timeout.into());
+    assert_eq!(bench.responses(), [timeout.clone(), timeout]);
+    bench.ask_as(key(3), heartbeat());
+    bench.ask_as(key(4), heartbeat());
+    assert_eq!(bench.outputs[0], Output::Close(StreamKey(2)));
+}
