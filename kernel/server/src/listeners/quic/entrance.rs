@@ -172,3 +172,60 @@ impl Entrance {
         Ok(reports)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_client::FrameStream;
+    use folkmoot_core::driver::ExecutionInput;
+    use folkmoot_core::execution::ClientEvent;
+    use folkmoot_proto::client::ControlReply;
+
+    use super::super::Clients;
+    use super::*;
+    use crate::execution::ToExecution;
+    use crate::network::NetworkEvent;
+
+    /// A detector may expire a session at once whose client has ended its stream.
+    #[tokio::test]
+    async fn the_end_of_a_pipe_gives_up_no_lease_and_leaves_no_task() {
+        let (context, mut events) = super::super::tests::context();
+        let runtime = tokio::runtime::Handle::current();
+        let entrance = Entrance::new(context, runtime.clone(), "localhost:1");
+        let from = "127.0.0.1:1".parse().unwrap();
+        let client = entrance.admit(Presented::Nothing("client"), from).unwrap();
+        let connection = entrance.connect(&client);
+        let mut control = FrameStream::open(&connection);
+        control
+            .queue(&ControlRequest::Hello { cluster: None })
+            .unwrap();
+        let welcome = control.next().await.unwrap();
+        assert!(matches!(welcome, ControlReply::Welcome { .. }));
+        drop(connection.open());
+
+        let (mut clients, mut inputs) = (Clients::new(1 << 20), Vec::new());
+        let mut next_input = async || loop {
+            let Some(NetworkEvent::Clients(event)) = events.recv().await else {
+                panic!("an event of a client");
+            };
+            clients.handle(event, None, &mut inputs);
+            if let Some(ToExecution::Input(ExecutionInput::Client(event), _)) = inputs.pop() {
+                return event;
+            }
+        };
+        let ended = next_input().await;
+        assert!(matches!(
+            ended,
+            ClientEvent::StreamClosed {
+                by_client: false,
+                ..
+            }
+        ));
+        connection.close("the test has ended");
+        let closed = next_input().await;
+        assert!(matches!(closed, ClientEvent::ConnectionClosed { .. }));
+        for _ in 0..100 {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(runtime.metrics().num_alive_tasks(), 0);
+    }
+}

@@ -405,12 +405,10 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn a_server_that_cannot_accept_clients_stops() {
-        let any = "127.0.0.1:0".parse().expect("an address");
-        let endpoint = quinn::Endpoint::client(any).expect("a loopback port");
+    /// Returns the context of a server whose threads do not run, and the events for its loop.
+    pub(super) fn context() -> (ClientsContext, mpsc::Receiver<NetworkEvent>) {
         let greeting = Greeting::new(ClusterId([1; 16]), ServerId(1));
-        let (events, _inbox) = mpsc::channel(1);
+        let (events, inbox) = mpsc::channel(1);
         let services = Services::idle().0;
         let certificate = OwnCertificate {
             files: Mutex::new(Tls {
@@ -424,6 +422,15 @@ mod tests {
         };
         let ids = Ids::new(ListenerId(0));
         let context = ClientsContext::new(events, greeting, certificate, &services, ids);
+        (context, inbox)
+    }
+
+    #[tokio::test]
+    async fn a_server_that_cannot_accept_clients_stops() {
+        let any = "127.0.0.1:0".parse().expect("an address");
+        let endpoint = quinn::Endpoint::client(any).expect("a loopback port");
+        let context = context().0;
+        let services = context.services.clone();
         endpoint.close(0_u32.into(), b"as when its socket fails");
         accept(endpoint, context).await;
         assert!(matches!(
