@@ -8,7 +8,8 @@ pub(crate) mod progress;
 
 use std::io::{IsTerminal as _, Write};
 
-use folkmoot_client::{Digest, Zxid};
+pub(crate) use folkmoot_admin::nodes::{At, Changed};
+use folkmoot_client::Zxid;
 use folkmoot_io::escape;
 use serde::Serialize;
 
@@ -135,28 +136,6 @@ impl Output {
             .collect();
         self.bytes(format!("{}\n", lines.join("\n")).as_bytes())
     }
-}
-
-/// A document with the zxid of its write, or of the state that it describes.
-#[derive(Serialize)]
-pub(crate) struct At<T> {
-    pub(crate) zxid: Zxid,
-    #[serde(flatten)]
-    pub(crate) facts: T,
-}
-
-/// The subject of a write.
-#[derive(Serialize)]
-#[serde(untagged)]
-pub(crate) enum Changed<'a> {
-    Node { path: &'a str },
-    Value { path: &'a str, version: u64 },
-    Mount { path: &'a str, digest: Digest },
-    Plugin { digest: Digest },
-    Group { group: &'a str },
-    Member { group: &'a str, member: &'a str },
-    Map { group: &'a str, partitions: usize },
-    Detector { group: &'a str, digest: Digest },
 }
 
 /// Returns a document as one line of JSON.

@@ -14,6 +14,7 @@ pub mod files;
 pub mod init;
 mod invitation;
 pub mod join;
+pub mod nodes;
 mod pki;
 pub mod retry;
 pub mod servers;

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use folkmoot_admin::nodes::Data;
 use folkmoot_client::{CallError, CancelOutcome, Refusal, Session};
 use serde_json::Value;
 
-use super::Data;
 use crate::args::{Format, json_error};
 use crate::commands::plugin::standard;
 use crate::connect::retry_transient;

@@ -7,10 +7,10 @@ mod watch;
 
 use std::io::Read;
 
+use folkmoot_admin::nodes::{Children, Content, Metadata};
 use folkmoot_client::{
     NodeKind, ReadError, ReadRefusal, Refusal, Session, SessionState, Stat, WriteError,
 };
-use serde::Serialize;
 
 use crate::args::{Format, Global, for_plugin};
 use crate::connect::{self, Interrupts, with_session};
@@ -18,45 +18,6 @@ use crate::failure::{Code, Failure, NO_CLUSTER};
 use crate::ui::{At, Changed, Output, note};
 use args::{Create, Guards, Node, ReadOptions};
 use call::Call;
-
-/// A value as text if it is UTF-8, or else in hexadecimal digits.
-#[derive(Serialize)]
-enum Data {
-    #[serde(rename = "data")]
-    Text(String),
-    #[serde(rename = "data_hex")]
-    Hex(String),
-}
-
-impl Data {
-    fn new(data: &[u8]) -> Self {
-        match std::str::from_utf8(data) {
-            Ok(text) => Self::Text(text.to_owned()),
-            Err(_) => Self::Hex(data.iter().map(|byte| format!("{byte:02x}")).collect()),
-        }
-    }
-}
-
-#[derive(Serialize)]
-struct Metadata<'a> {
-    path: &'a str,
-    #[serde(flatten)]
-    stat: Stat,
-}
-
-#[derive(Serialize)]
-struct Content<'a> {
-    path: &'a str,
-    #[serde(flatten)]
-    data: Data,
-    stat: Metadata<'a>,
-}
-
-#[derive(Serialize)]
-struct Children<'a> {
-    path: String,
-    children: &'a [String],
-}
 
 pub(crate) async fn run(global: &Global, command: Node, out: Output) -> Result<(), Failure> {
     let input = input(&command)?;
@@ -89,7 +50,7 @@ pub(crate) async fn run(global: &Global, command: Node, out: Output) -> Result<(
         }
         Node::Ls { path, read } => {
             let read = reader(session, read).children(&path).await?;
-            let (zxid, children) = (read.zxid, &read.names);
+            let (zxid, path, children) = (read.zxid, &path, &read.names);
             let facts = Children { path, children };
             out.print_lines(children, &At { zxid, facts })
         }
@@ -124,9 +85,7 @@ async fn get(session: &Session, path: &str, out: Output) -> Result<(), Failure> 
     if out.format == Format::Text {
         return out.raw(&node.data, b"");
     }
-    let (data, stat) = (Data::new(&node.data), node.stat);
-    let stat = Metadata { path, stat };
-    out.print_at("", node.zxid, Content { path, data, stat })
+    out.print_at("", node.zxid, Content::new(path, &node.data, node.stat))
 }
 
 fn lines(stat: &Stat) -> [String; 10] {

@@ -1,9 +1,8 @@
 //! `folkmoot watch`: prints changes as they happen.
 
-use folkmoot_client::{ChangeKind, Session, WatchOptions, Zxid};
-use serde::Serialize;
+use folkmoot_admin::nodes::{Change, Changes, Data};
+use folkmoot_client::{Session, WatchOptions, Zxid};
 
-use super::Data;
 use crate::failure::Failure;
 use crate::ui::{At, Output, note};
 
@@ -31,28 +30,12 @@ pub(crate) struct Watch {
     count: Option<u64>,
 }
 
-#[derive(Serialize)]
-struct Change<'a> {
-    path: &'a str,
-    change: &'static str,
-    version: u64,
-    #[serde(flatten)]
-    data: Option<Data>,
-}
-
-impl Change<'_> {
-    fn line(&self, zxid: Zxid) -> String {
-        let Self { path, change, .. } = self;
-        match &self.data {
-            Some(Data::Text(text) | Data::Hex(text)) => format!("{zxid} {change} {path} {text}"),
-            None => format!("{zxid} {change} {path}"),
-        }
+fn line(zxid: Zxid, of: &Change) -> String {
+    let Change { path, change, .. } = of;
+    match &of.data {
+        Some(Data::Text(text) | Data::Hex(text)) => format!("{zxid} {change} {path} {text}"),
+        None => format!("{zxid} {change} {path}"),
     }
-}
-
-#[derive(Serialize)]
-struct Changes<'a> {
-    changes: &'a [Change<'a>],
 }
 
 pub(crate) async fn run(session: &Session, arguments: Watch, out: Output) -> Result<(), Failure> {
@@ -65,17 +48,11 @@ pub(crate) async fn run(session: &Session, arguments: Watch, out: Output) -> Res
     };
     options.from = arguments.from.map(Zxid);
     options.data = arguments.data;
-    let data = |data: &[u8]| arguments.data.then(|| Data::new(data));
     let mut watch = if arguments.read {
         let (snapshot, watch) = session.watch_and_read(options).await?;
         for node in &snapshot.nodes {
-            let change = Change {
-                path: &node.path,
-                change: "is",
-                version: node.stat.version,
-                data: data(&node.data),
-            };
-            out.print_at(&change.line(snapshot.zxid), snapshot.zxid, change)?;
+            let change = Change::of_snapshot(node, arguments.data);
+            out.print_at(&line(snapshot.zxid, &change), snapshot.zxid, change)?;
         }
         watch
     } else {
@@ -88,18 +65,10 @@ pub(crate) async fn run(session: &Session, arguments: Watch, out: Output) -> Res
         && let Some(transaction) = watch.next().await
     {
         let transaction = transaction?;
-        let changes = transaction.changes.iter().map(|change| Change {
-            path: &change.path,
-            change: match change.kind {
-                ChangeKind::Created => "created",
-                ChangeKind::Set => "set",
-                ChangeKind::Deleted => "deleted",
-            },
-            version: change.version,
-            data: data(&change.data),
-        });
+        let changes = transaction.changes.iter();
+        let changes = changes.map(|change| Change::new(change, arguments.data));
         let (zxid, changes) = (transaction.zxid, &changes.collect::<Vec<_>>());
-        let lines = changes.iter().map(|change| change.line(zxid));
+        let lines = changes.iter().map(|change| line(zxid, change));
         let facts = Changes { changes };
         out.print_lines(lines, &At { zxid, facts })?;
         left = left.map(|left| left - 1);

@@ -1,0 +1,120 @@
+//! The JSON of nodes, of writes and of the changes that watches report.
+
+use folkmoot_client::{ChangeKind, Digest, SnapshotNode, Stat, Zxid};
+use serde::Serialize;
+
+/// A document with the zxid of its write, or of the state that it describes.
+#[derive(Serialize)]
+pub struct At<T> {
+    pub zxid: Zxid,
+    #[serde(flatten)]
+    pub facts: T,
+}
+
+/// The subject of a write.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub enum Changed<'a> {
+    Node { path: &'a str },
+    Value { path: &'a str, version: u64 },
+    Mount { path: &'a str, digest: Digest },
+    Plugin { digest: Digest },
+    Group { group: &'a str },
+    Member { group: &'a str, member: &'a str },
+    Map { group: &'a str, partitions: usize },
+    Detector { group: &'a str, digest: Digest },
+}
+
+/// A value as text if it is UTF-8, or else in hexadecimal digits.
+#[derive(Serialize)]
+pub enum Data {
+    #[serde(rename = "data")]
+    Text(String),
+    #[serde(rename = "data_hex")]
+    Hex(String),
+}
+
+impl Data {
+    pub fn new(data: &[u8]) -> Self {
+        Self::beginning(data, data.len())
+    }
+
+    /// Returns at most the first `bytes` of a value. A text ends with a whole character.
+    pub fn beginning(data: &[u8], bytes: usize) -> Self {
+        let Ok(text) = std::str::from_utf8(data) else {
+            let halves = data.iter().take(bytes);
+            let halves = halves.flat_map(|byte| [byte >> 4, byte & 15]);
+            let digits = halves.filter_map(|half| char::from_digit(half.into(), 16));
+            return Self::Hex(digits.collect());
+        };
+        let (kept, _) = text.split_at(text.floor_char_boundary(bytes));
+        Self::Text(kept.to_owned())
+    }
+}
+
+#[derive(Serialize)]
+pub struct Metadata<'a> {
+    pub path: &'a str,
+    #[serde(flatten)]
+    pub stat: Stat,
+}
+
+#[derive(Serialize)]
+pub struct Content<'a> {
+    path: &'a str,
+    #[serde(flatten)]
+    data: Data,
+    stat: Metadata<'a>,
+}
+
+impl<'a> Content<'a> {
+    pub fn new(path: &'a str, data: &[u8], stat: Stat) -> Self {
+        let (data, stat) = (Data::new(data), Metadata { path, stat });
+        Self { path, data, stat }
+    }
+}
+
+#[derive(Serialize)]
+pub struct Children<'a> {
+    pub path: &'a str,
+    pub children: &'a [String],
+}
+
+/// A change that a watch reports, or a node of its snapshot.
+#[derive(Serialize)]
+pub struct Change<'a> {
+    pub path: &'a str,
+    pub change: &'static str,
+    pub version: u64,
+    #[serde(flatten)]
+    pub data: Option<Data>,
+}
+
+impl<'a> Change<'a> {
+    pub fn new(change: &'a folkmoot_client::Change, with_data: bool) -> Self {
+        Self {
+            path: &change.path,
+            change: match change.kind {
+                ChangeKind::Created => "created",
+                ChangeKind::Set => "set",
+                ChangeKind::Deleted => "deleted",
+            },
+            version: change.version,
+            data: with_data.then(|| Data::new(&change.data)),
+        }
+    }
+
+    pub fn of_snapshot(node: &'a SnapshotNode, with_data: bool) -> Self {
+        Self {
+            path: &node.path,
+            change: "is",
+            version: node.stat.version,
+            data: with_data.then(|| Data::new(&node.data)),
+        }
+    }
+}
+
+#[derive(Serialize)]
+pub struct Changes<'a> {
+    pub changes: &'a [Change<'a>],
+}
