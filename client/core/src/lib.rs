@@ -161,6 +161,11 @@ impl SessionCore {
             .submit(self.requests.last_submitted(), linearizable, query)
     }
 
+    /// Adds a read that does not wait for requests. It reflects those that have a reply.
+    pub fn submit_read_at_once(&mut self, linearizable: bool, query: Query) -> ReadId {
+        self.reads.submit(RequestId::ZERO, linearizable, query)
+    }
+
     /// Adds a watch, and returns its id.
     pub fn submit_watch(&mut self, watch: Watch) -> WatchId {
         self.watches.submit(watch)

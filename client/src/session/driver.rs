@@ -79,6 +79,8 @@ pub(crate) enum Command {
     Missed(Answered),
     Read {
         linearizable: bool,
+        /// Whether the read waits for the requests before it.
+        ordered: bool,
         query: Query,
         answer: PendingRead,
     },
@@ -453,10 +455,14 @@ impl Driver {
             Command::Missed(answered) => self.follow(answered.follow()),
             Command::Read {
                 linearizable,
+                ordered,
                 query,
                 answer,
             } => {
-                let id = self.core.submit_read(linearizable, query);
+                let id = match ordered {
+                    true => self.core.submit_read(linearizable, query),
+                    false => self.core.submit_read_at_once(linearizable, query),
+                };
                 self.reads.insert(id, answer);
             }
             Command::Watch { key, watch, sink } => {

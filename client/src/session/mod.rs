@@ -68,6 +68,8 @@ pub struct Session {
     shared: Arc<Shared>,
     guards: Guards,
     linearizable: bool,
+    /// Whether reads wait for the writes that were submitted before them.
+    ordered: bool,
 }
 
 struct Shared {
@@ -146,6 +148,7 @@ impl Session {
             shared: Arc::new(shared),
             guards: Guards::default(),
             linearizable: false,
+            ordered: true,
         }
     }
 
@@ -197,6 +200,17 @@ impl Session {
     pub fn linearizable(&self) -> Self {
         Self {
             linearizable: true,
+            ..self.clone()
+        }
+    }
+
+    /// Returns a handle of the same session whose reads do not wait for writes without a reply.
+    /// Independent HTTP requests share a session in this way.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unordered(&self) -> Self {
+        Self {
+            ordered: false,
             ..self.clone()
         }
     }
@@ -512,7 +526,9 @@ impl Session {
             .await
     }
 
-    async fn request_with(&self, operation: Operation, guards: Vec<Guard>) -> RequestResult {
+    /// Submits any write with exactly these guards, and waits for its reply or the end of its wait.
+    #[doc(hidden)]
+    pub async fn request_with(&self, operation: Operation, guards: Vec<Guard>) -> RequestResult {
         check::request(&operation, &guards)?;
         let permit = self.permit().await?;
         let (pending, mut handle) = PendingRequest::new(None, None);
@@ -608,6 +624,7 @@ impl Session {
         let linearizable = self.linearizable;
         self.command(Command::Read {
             linearizable,
+            ordered: self.ordered,
             query,
             answer: (answer, permit),
         })?;
