@@ -133,6 +133,7 @@ codes! {
         NotHeld "not-held" [REFUSED] "Nobody holds the grant: see `mount show`."
         NotAGrant "not-a-grant" [REFUSED] "The node has no session: delete it instead."
         UnknownSession "unknown-session" [REFUSED] "The session is not open: see `session list`."
+        SessionNeeded "session-needed" [REFUSED] "Grants and ephemeral nodes need a session: open one for the HTTP request."
         OwnSession "own-session" [REFUSED] "A session cannot expire itself: close it."
         UnknownOperation "unknown-operation" [REFUSED] "The mount lacks this operation: correct its name."
         BadName "bad-name" [REFUSED] "The recipe refuses this name: choose another."

@@ -14,7 +14,10 @@ use super::input::Json;
 
 /// The parts of the OpenAPI document. They are written by hand, so that no change of the code
 /// changes the contract unnoticed.
-const PARTS: &[&str] = &[include_str!("../../openapi/base.json")];
+const PARTS: &[&str] = &[
+    include_str!("../../openapi/base.json"),
+    include_str!("../../openapi/nodes.json"),
+];
 
 pub(super) fn routes() -> Router {
     Router::new().route("/v1/whoami", get(whoami))

@@ -1,10 +1,16 @@
 //! The HTTP API. The files in `openapi` are its contract.
 
 mod about;
+mod call;
 mod caller;
 mod error;
+mod fields;
 mod guard;
 mod input;
+mod reads;
+mod replies;
+mod watch;
+mod writes;
 
 use std::sync::Arc;
 
@@ -16,7 +22,12 @@ use self::error::ApiError;
 
 /// Returns the routes that need a [`caller::Caller`].
 fn routes() -> Router {
-    Router::new().merge(about::routes())
+    Router::new()
+        .merge(about::routes())
+        .merge(call::routes())
+        .merge(reads::routes())
+        .merge(watch::routes())
+        .merge(writes::routes())
 }
 
 /// Returns all that the listeners of `[http]` serve.

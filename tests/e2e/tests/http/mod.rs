@@ -1,4 +1,7 @@
 //! The HTTP API of real servers.
 
+mod calls;
 mod listener;
+mod nodes;
 mod support;
+mod watches;

@@ -1,0 +1,190 @@
+//! Reads of a node and of its children.
+
+use std::pin::pin;
+
+use axum::Router;
+use axum::response::Response;
+use axum::routing::get;
+use folkmoot_admin::nodes::{Children, Content, Data};
+use folkmoot_client::{ReadError, ReadRefusal, Session, Stat};
+use futures_util::{StreamExt as _, stream};
+use serde::{Deserialize, Serialize};
+
+use super::caller::Caller;
+use super::error::ApiError;
+use super::fields::{NodePath, for_each_path};
+use super::input::Query;
+use super::replies::at;
+
+/// Children in a page.
+const PAGE_MAX: u32 = 1000;
+/// Bytes of each child's value in a page.
+const BEGINNING_BYTES: usize = 1024;
+/// Bytes of values after which a page ends. The kernel reads only whole values.
+const PAGE_VALUE_BYTES: u64 = 4 * 1024 * 1024;
+/// Reads of one page that are in progress at a time, so that the caller's other reads get a turn.
+const READS_AT_ONCE: usize = 64;
+
+pub(super) fn routes() -> Router {
+    let nodes = for_each_path("/v1/nodes", get(node));
+    nodes.merge(for_each_path("/v1/children", get(children)))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Read {
+    #[serde(default)]
+    stale: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct List {
+    #[serde(default)]
+    stale: bool,
+    after: Option<String>,
+    limit: Option<u32>,
+    #[serde(default)]
+    stat: bool,
+    #[serde(default)]
+    data: bool,
+}
+
+#[derive(Serialize)]
+struct Page<'a> {
+    #[serde(flatten)]
+    names: Children<'a>,
+    /// The `after` of the next page.
+    next: Option<&'a String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    nodes: Option<Vec<Child>>,
+}
+
+#[derive(Serialize)]
+struct Child {
+    name: String,
+    path: String,
+    stat: Stat,
+    #[serde(flatten)]
+    value: Option<Beginning>,
+}
+
+#[derive(Serialize)]
+struct Beginning {
+    #[serde(flatten)]
+    data: Data,
+    truncated: bool,
+}
+
+/// Returns the caller's shared session, whose reads do not wait for the caller's other requests.
+async fn reader(caller: &Caller) -> Result<Session, ApiError> {
+    Ok(caller.session().await?.unordered())
+}
+
+fn recent(session: &Session, stale: bool) -> Session {
+    match stale {
+        true => session.clone(),
+        false => session.linearizable(),
+    }
+}
+
+async fn node(
+    caller: Caller,
+    NodePath(path): NodePath,
+    Query(read): Query<Read>,
+) -> Result<Response, ApiError> {
+    let session = recent(&reader(&caller).await?, read.stale);
+    let node = session.get(&path).await?;
+    Ok(at(node.zxid, Content::new(&path, &node.data, node.stat)))
+}
+
+async fn children(
+    caller: Caller,
+    NodePath(path): NodePath,
+    Query(list): Query<List>,
+) -> Result<Response, ApiError> {
+    let limit = list.limit.unwrap_or(PAGE_MAX);
+    if !(1..=PAGE_MAX).contains(&limit) {
+        return Err(ApiError::bad_request(format!(
+            "`limit` must be between 1 and {PAGE_MAX}: read more children in pages, with `after`"
+        )));
+    }
+    let session = reader(&caller).await?;
+    let lister = recent(&session, list.stale);
+    // One more name shows whether another page follows.
+    let listed = lister.children_page(&path, list.after.as_deref(), limit + 1);
+    let listed = listed.await?;
+    let mut children = listed.names;
+    let count = children.len();
+    children.truncate(limit as usize);
+    let mut nodes = None;
+    if list.stat || list.data {
+        // These reads are at least as recent as the list, and so need no quorum round.
+        let found = stats(&session, &path, &mut children, list.data).await?;
+        nodes = Some(match list.data {
+            true => with_values(&session, found).await?,
+            false => found,
+        });
+    }
+    let next = children.last().filter(|_| children.len() < count);
+    let (path, children) = (&path, &children);
+    let names = Children { path, children };
+    Ok(at(listed.zxid, Page { names, next, nodes }))
+}
+
+/// Returns the children that still exist. If their values are to be read, it shortens `names` to
+/// those that fit into a page.
+async fn stats(
+    session: &Session,
+    parent: &str,
+    names: &mut Vec<String>,
+    with_data: bool,
+) -> Result<Vec<Child>, ReadError> {
+    let read = |name: String| async move {
+        let path = format!("{}/{name}", parent.trim_end_matches('/'));
+        let stat = session.exists(&path).await?;
+        Ok::<_, ReadError>(stat.map(|stat| Child {
+            name,
+            path,
+            stat,
+            value: None,
+        }))
+    };
+    let reads = stream::iter(names.clone()).map(read);
+    let mut reads = pin!(reads.buffered(READS_AT_ONCE));
+    let (mut found, mut count, mut bytes) = (Vec::new(), 0, 0);
+    while !(with_data && bytes >= PAGE_VALUE_BYTES)
+        && let Some(child) = reads.next().await
+    {
+        count += 1;
+        if let Some(child) = child? {
+            bytes += u64::from(child.stat.data_length);
+            found.push(child);
+        }
+    }
+    names.truncate(count);
+    Ok(found)
+}
+
+/// Adds the beginnings of the values that the caller may read.
+async fn with_values(session: &Session, children: Vec<Child>) -> Result<Vec<Child>, ReadError> {
+    let read = |child: Child| async move {
+        match session.get(&child.path).await {
+            Ok(node) => Ok(Some(Child {
+                stat: node.stat,
+                value: Some(Beginning {
+                    data: Data::beginning(&node.data, BEGINNING_BYTES),
+                    truncated: node.data.len() > BEGINNING_BYTES,
+                }),
+                ..child
+            })),
+            Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => Ok(None),
+            // An identity sees the nodes on the way to its grants, but not their values.
+            Err(ReadError::Refused(ReadRefusal::Forbidden { .. })) => Ok(Some(child)),
+            Err(error) => Err(error),
+        }
+    };
+    let reads = stream::iter(children).map(read).buffered(READS_AT_ONCE);
+    let read: Vec<_> = reads.collect().await;
+    read.into_iter().filter_map(Result::transpose).collect()
+}

@@ -1,0 +1,109 @@
+//! The responses to writes. They are the same with and without a session of the client.
+
+use std::collections::BTreeMap;
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
+use folkmoot_admin::nodes::{At, Changed, Data};
+use folkmoot_proto::client::{Operation, TreeOperation};
+use folkmoot_proto::reply::{Outcome, Refusal, Reply, TreeOutcome};
+use folkmoot_proto::{RequestId, Zxid};
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+use super::error::ApiError;
+use super::input::Json;
+
+/// The facts about a write that the command line does not print.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Done<'a> {
+    Multi { results: Vec<Changed<'a>> },
+    Called { reply: &'a RawValue },
+    Waiting { wait: Option<RequestId> },
+    Cancelled { cancelled: bool },
+    Reported { current: u32 },
+    Other {},
+}
+
+/// Returns the response to a write. `request` is its number in the client's session.
+pub(super) fn respond(
+    operation: &Operation,
+    request: Option<RequestId>,
+    zxid: Zxid,
+    reply: Reply,
+) -> Response {
+    match (operation, reply) {
+        (Operation::Tree(operation), Ok(Outcome::Tree(outcome))) => {
+            let status = match outcome {
+                TreeOutcome::Created { .. } => StatusCode::CREATED,
+                _ => StatusCode::OK,
+            };
+            let path = path(operation, &outcome);
+            (status, at(zxid, changed(&path, &outcome))).into_response()
+        }
+        (Operation::Multi(operations), Ok(Outcome::Multi(outcomes))) => {
+            let paths = operations.iter().zip(&outcomes);
+            let paths: Vec<_> = paths.map(|(of, outcome)| path(of, outcome)).collect();
+            let results = paths.iter().zip(&outcomes);
+            let results = results.map(|(path, of)| changed(path, of)).collect();
+            at(zxid, Done::Multi { results })
+        }
+        (Operation::Group { group, member, .. }, Ok(Outcome::GroupChanged)) => {
+            at(zxid, Changed::Member { group, member })
+        }
+        (_, Ok(Outcome::Waiting(_))) => {
+            let waiting = at(zxid, Done::Waiting { wait: request });
+            (StatusCode::ACCEPTED, waiting).into_response()
+        }
+        (_, reply) => result(zxid, reply),
+    }
+}
+
+/// Returns the response for a reply that needs no operation, such as the end of a wait.
+pub(super) fn result(zxid: Zxid, reply: Reply) -> Response {
+    match reply {
+        Ok(Outcome::Invoked(reply)) => match serde_json::from_slice(&reply) {
+            Ok(reply) => at(zxid, Done::Called { reply }),
+            Err(_) => at(zxid, Data::new(&reply)),
+        },
+        Ok(Outcome::Cancelled) => at(zxid, Done::Cancelled { cancelled: true }),
+        Ok(Outcome::AlreadyCompleted) => at(zxid, Done::Cancelled { cancelled: false }),
+        Ok(Outcome::Reported { current }) => at(zxid, Done::Reported { current }),
+        Ok(_) => at(zxid, Done::Other {}),
+        Err(refusal) => refused(refusal).into_response(),
+    }
+}
+
+/// Returns the error for a refusal, with the facts on which a program can act.
+fn refused(refusal: Refusal) -> ApiError {
+    let error = ApiError::from(refusal.clone());
+    match refusal {
+        Refusal::Rejected { details, .. } => error.with("details", BTreeMap::from_iter(details)),
+        Refusal::MultiRefused { index, code, .. } => error.with("index", index).with("cause", code),
+        Refusal::BadVersion { actual, .. } => error.with("version", actual),
+        _ => error,
+    }
+}
+
+/// Returns a document with its zxid.
+pub(super) fn at(zxid: Zxid, facts: impl Serialize) -> Response {
+    Json(At { zxid, facts }).into_response()
+}
+
+/// Returns the path of an operation's node, with the number of a sequential one.
+fn path(operation: &TreeOperation, outcome: &TreeOutcome) -> String {
+    match outcome {
+        TreeOutcome::Created {
+            sequence: Some(sequence),
+        } => format!("{}{sequence:020}", operation.path()),
+        _ => operation.path().to_owned(),
+    }
+}
+
+fn changed<'a>(path: &'a str, outcome: &TreeOutcome) -> Changed<'a> {
+    match *outcome {
+        TreeOutcome::Set { version } => Changed::Value { path, version },
+        _ => Changed::Node { path },
+    }
+}

@@ -1,0 +1,150 @@
+//! Turns the frames of a watch into server-sent events.
+//!
+//! An event has an id only if the watch has delivered everything up to that zxid (rule R29).
+
+use std::time::{Duration, Instant};
+
+use folkmoot_admin::Code;
+use folkmoot_admin::nodes::{At, Change, Changes};
+use folkmoot_client::{WatchEnd, WatchError};
+use folkmoot_proto::Zxid;
+use folkmoot_proto::client::ServerFrame;
+use serde::Serialize;
+
+use super::link::interrupted;
+use crate::api::error::ApiError;
+
+/// The least time between two events of progress. The kernel reports it far more often.
+const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Transaction,
+    /// A chunk of a snapshot, except the last one.
+    PartOfSnapshot,
+    /// The last chunk of a snapshot, or progress.
+    Position,
+}
+
+pub(super) struct Events {
+    with_data: bool,
+    /// The changes of a transaction whose last frame is missing.
+    partial: Vec<folkmoot_client::Change>,
+    has_chunk: bool,
+    progressed: Option<Instant>,
+}
+
+#[derive(Serialize)]
+struct Chunk<'a> {
+    changes: &'a [Change<'a>],
+    first: bool,
+    last: bool,
+}
+
+#[derive(Serialize)]
+struct Failed<'a> {
+    error: &'a ApiError,
+}
+
+#[derive(Serialize)]
+struct Nothing {}
+
+impl Events {
+    pub(super) fn new(with_data: bool) -> Self {
+        Self {
+            with_data,
+            partial: Vec::new(),
+            has_chunk: false,
+            progressed: None,
+        }
+    }
+
+    /// Returns the event that a frame completes, or the error with which it ends the watch.
+    pub(super) fn handle(
+        &mut self,
+        frame: ServerFrame,
+    ) -> Result<Option<(Kind, String)>, ApiError> {
+        let with_data = self.with_data;
+        Ok(Some(match frame {
+            ServerFrame::Events {
+                zxid,
+                changes,
+                last,
+                ..
+            } => {
+                self.partial.extend(changes);
+                if !last {
+                    return Ok(None);
+                }
+                let whole = std::mem::take(&mut self.partial);
+                let changes = whole.iter().map(|change| Change::new(change, with_data));
+                let changes = &changes.collect::<Vec<_>>();
+                let text = with_id("transaction", zxid, Changes { changes });
+                (Kind::Transaction, text)
+            }
+            ServerFrame::WatchSnapshot {
+                zxid, nodes, last, ..
+            } => {
+                let changes = nodes.iter().map(|of| Change::of_snapshot(of, with_data));
+                let facts = Chunk {
+                    changes: &changes.collect::<Vec<_>>(),
+                    first: !std::mem::replace(&mut self.has_chunk, true),
+                    last,
+                };
+                match last {
+                    true => (Kind::Position, with_id("snapshot", zxid, facts)),
+                    false => (Kind::PartOfSnapshot, event("snapshot", &At { zxid, facts })),
+                }
+            }
+            ServerFrame::Progress { zxid, .. } => {
+                if self
+                    .progressed
+                    .is_some_and(|at| at.elapsed() < PROGRESS_EVERY)
+                {
+                    return Ok(None);
+                }
+                self.progressed = Some(Instant::now());
+                (Kind::Position, with_id("progress", zxid, Nothing {}))
+            }
+            ServerFrame::WatchEnded { reason, .. } => return Err(ended(reason)),
+            ServerFrame::SessionEnded { .. } => return Err(interrupted("its session has ended")),
+            ServerFrame::Closing { reason } => return Err(interrupted(&reason)),
+            _ => return Ok(None),
+        }))
+    }
+}
+
+fn ended(reason: WatchEnd) -> ApiError {
+    match reason {
+        WatchEnd::Compacted { floor } => {
+            let message = format!(
+                "this server has only the events after zxid {floor}: try the other servers, or \
+                 begin again with `snapshot=true` and without an id"
+            );
+            ApiError::from(Code::Compacted.because(message)).with("floor", floor)
+        }
+        WatchEnd::TooSlow { .. } if reason != WatchEnd::ACCESS_DENIED => {
+            interrupted(&reason.to_string())
+        }
+        WatchEnd::SessionEnded => interrupted("its session has ended"),
+        reason => WatchError::Ended(reason).into(),
+    }
+}
+
+/// Returns the last event of a stream.
+pub(super) fn end(error: Option<&ApiError>) -> String {
+    match error {
+        Some(error) => event("end", &Failed { error }),
+        None => event("end", &Nothing {}),
+    }
+}
+
+fn with_id(name: &str, zxid: Zxid, facts: impl Serialize) -> String {
+    format!("id: {zxid}\n{}", event(name, &At { zxid, facts }))
+}
+
+fn event(name: &str, document: &impl Serialize) -> String {
+    // Only a key that is not text can fail. JSON escapes line breaks, so the data is one line.
+    let data = serde_json::to_string(document).unwrap_or_default();
+    format!("event: {name}\ndata: {data}\n\n")
+}

@@ -1,0 +1,199 @@
+//! Watches, as server-sent events.
+//!
+//! Each watch has a stream of frames, and thus a session, of its own. The reader's pace then reaches
+//! the kernel, which limits the events that wait and sends a snapshot chunk by chunk. The client
+//! library would keep the whole snapshot, and 16 MiB of events, in this server's memory.
+
+mod events;
+mod link;
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use folkmoot_admin::Code;
+use folkmoot_client::{WatchEnd, WatchError};
+use folkmoot_proto::client::{ClientFrame, Watch, WatchScope};
+use folkmoot_proto::{WatchId, Zxid};
+use futures_util::{StreamExt as _, stream};
+use serde::Deserialize;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use self::events::{Events, Kind};
+use self::link::{Frames, Link};
+use super::caller::Caller;
+use super::error::ApiError;
+use super::fields::{NodePath, for_each_path};
+use super::input::Query;
+
+/// The time within which a watch must have its first event.
+const BEGIN_WITHIN: Duration = Duration::from_secs(10);
+/// The silence after which a comment is sent. It keeps proxies from closing the connection, and
+/// fails if the reader has gone.
+const COMMENT_AFTER: Duration = Duration::from_secs(15);
+/// The time after which a watch ends if its reader takes no event.
+const UNREAD_MAX: Duration = Duration::from_secs(30);
+
+/// The channel to the response. An error is the last item.
+type Sink = mpsc::Sender<Result<String, ApiError>>;
+
+pub(super) fn routes() -> Router {
+    for_each_path("/v1/watch", get(watch))
+}
+
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Scope {
+    #[default]
+    Node,
+    Children,
+    Recursive,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Options {
+    #[serde(default)]
+    scope: Scope,
+    #[serde(default)]
+    snapshot: bool,
+    #[serde(default)]
+    data: bool,
+    from: Option<u64>,
+    count: Option<u64>,
+    duration_ms: Option<u32>,
+}
+
+async fn watch(
+    caller: Caller,
+    NodePath(path): NodePath,
+    Query(options): Query<Options>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let ended = |error| WatchError::Ended(WatchEnd::BadPath { error });
+    folkmoot_proto::NodePath::check(&path).map_err(ended)?;
+    // A browser reconnects with its first URL, so the header overrides the query.
+    let from = last_event_id(&headers)?.or(options.from).map(Zxid);
+    let watch = Watch {
+        id: WatchId::ZERO.next(),
+        path,
+        scope: match options.scope {
+            Scope::Node => WatchScope::Node,
+            Scope::Children => WatchScope::Children,
+            Scope::Recursive => WatchScope::Recursive,
+        },
+        from,
+        with_snapshot: options.snapshot && from.is_none(),
+        with_data: options.data,
+    };
+    let (sink, mut events) = mpsc::channel(1);
+    tokio::spawn(serve(caller, watch, options, sink));
+    // Until the first event, a failure can still be the status of the response.
+    let first = timeout(BEGIN_WITHIN, events.recv()).await.ok().flatten();
+    let after = BEGIN_WITHIN;
+    let first = first.ok_or(WatchError::TimedOut { after })??;
+    let rest = stream::unfold(events, |mut events| async {
+        let text = match timeout(COMMENT_AFTER, events.recv()).await {
+            Ok(event) => event?.unwrap_or_else(|error| events::end(Some(&error))),
+            Err(_) => ":\n\n".to_owned(),
+        };
+        Some((text, events))
+    });
+    let texts = stream::iter([first]).chain(rest).map(Ok::<_, Infallible>);
+    let headers = [
+        (header::CONTENT_TYPE.as_str(), "text/event-stream"),
+        (header::CACHE_CONTROL.as_str(), "no-store"),
+        // Otherwise nginx holds events back until its buffer is full.
+        ("x-accel-buffering", "no"),
+    ];
+    Ok((headers, Body::from_stream(texts)).into_response())
+}
+
+fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, ApiError> {
+    let Some(id) = headers.get("last-event-id") else {
+        return Ok(None);
+    };
+    let zxid = id.to_str().ok().and_then(|id| id.parse().ok());
+    let problem = "Last-Event-ID is not a zxid: send the last `id` of the stream";
+    zxid.map(Some).ok_or_else(|| ApiError::bad_request(problem))
+}
+
+/// Runs a watch until it ends or its reader goes away, and closes its session.
+async fn serve(caller: Caller, watch: Watch, options: Options, sink: Sink) {
+    let connection = caller.connect();
+    match timeout(BEGIN_WITHIN, Link::open(&connection)).await {
+        Ok(Ok(mut link)) => {
+            let ended = tokio::select! {
+                () = sink.closed() => Ok(()),
+                ended = link.heartbeats.run() => ended,
+                ended = forward(&mut link.stream, link.opened, watch, options, &sink) => ended,
+            };
+            let last = async move {
+                let last = ended.map(|()| events::end(None));
+                let _ = sink.send_timeout(last, UNREAD_MAX).await;
+            };
+            tokio::join!(last, link.close());
+        }
+        Ok(Err(error)) => drop(sink.send(Err(error)).await),
+        Err(_) => {}
+    }
+    connection.close("the watch has ended");
+}
+
+/// Begins the watch, and passes its events on until `count` or `duration_ms` is reached.
+async fn forward(
+    stream: &mut Frames,
+    opened: Zxid,
+    watch: Watch,
+    options: Options,
+    sink: &Sink,
+) -> Result<(), ApiError> {
+    // This server has applied the opening of the session, and with it every transaction that another
+    // server had sent before. A later zxid is wrong, and would hide events.
+    if let Some(from) = watch.from.filter(|from| *from > opened) {
+        let message = format!(
+            "this cluster has not reached zxid {from}: resume with an id of its own, or begin again \
+             with `snapshot=true`"
+        );
+        return Err(Code::Compacted.because(message).into());
+    }
+    stream.queue(&ClientFrame::Watch(watch))?;
+    let mut events = Events::new(options.data);
+    let (mut left, mut until) = (options.count, None);
+    loop {
+        let frame = match until {
+            None => stream.next().await?,
+            Some(until) if Instant::now() >= until => return Ok(()),
+            Some(until) => match timeout_at(until, stream.next()).await {
+                Ok(frame) => frame?,
+                Err(_) => return Ok(()),
+            },
+        };
+        let Some((kind, text)) = events.handle(frame)? else {
+            continue;
+        };
+        if let (Kind::Transaction, Some(left)) = (kind, &mut left) {
+            if *left == 0 {
+                return Ok(());
+            }
+            *left -= 1;
+        }
+        let sent = sink.send_timeout(Ok(text), UNREAD_MAX).await;
+        sent.map_err(|_| link::interrupted("the events were not read"))?;
+        // A snapshot is never cut short.
+        if kind != Kind::PartOfSnapshot {
+            if left == Some(0) {
+                return Ok(());
+            }
+            let duration = options
+                .duration_ms
+                .map(|ms| Duration::from_millis(ms.into()));
+            until = until.or(duration.map(|duration| Instant::now() + duration));
+        }
+    }
+}
