@@ -9,6 +9,8 @@
 //!
 //! A block of TOML with a comment such as `# access/teams.toml` is written to that file.
 //!
+//! The server of a document with [`HTTP`] serves HTTP, at a free port that replaces this address.
+//!
 //! In a tutorial, a link to a file of `examples/tutorials` copies that file to `src/lib.rs`.
 //! `folkmoot plugin dev` continues to run, and the next command waits until it has replaced the
 //! plugin.
@@ -123,6 +125,9 @@ const BUILT: &str = "it needs a plugin that an earlier command has built";
 const SERVERS: &str = "it needs three machines, which `tests/cluster.rs` simulates";
 const CHANGES: &str =
     "it needs a stopped server, which `tests/servers.rs` and `tests/backups.rs` have";
+
+/// The address of `folkmoot dev --http`.
+const HTTP: &str = "http://127.0.0.1:7201";
 
 /// The file with the output of the background commands of a document.
 const BACKGROUND: &str = "background.txt";
@@ -266,6 +271,7 @@ impl Shell {
         let path = std::env::var("PATH").unwrap();
         let mut bash = std::process::Command::new("bash");
         bash.current_dir(home)
+            .env("no_proxy", "127.0.0.1")
             .env("PATH", format!("{}:{path}", binaries.display()));
         for (name, value) in cli.command(&[]).get_envs() {
             match value {
@@ -359,8 +365,13 @@ impl Project {
 }
 
 /// Runs the commands of a document, and returns the problems.
-fn run(document: &str, commands: &[Command], home: &Path) -> Vec<String> {
-    for command in commands {
+fn run(document: &str, commands: &mut [Command], home: &Path) -> Vec<String> {
+    let (address, mut http) = (format!("127.0.0.1:{}", free_ports(1)[0]), None);
+    for command in &mut *commands {
+        if command.text.contains(HTTP) {
+            command.text = command.text.replace(HTTP, &format!("http://{address}"));
+            http = Some(format!("--http={address}"));
+        }
         for name in command.own_programs() {
             let script = match command.is_in_background() {
                 true => "#!/bin/sh\nexec sleep 600\n",
@@ -372,12 +383,12 @@ fn run(document: &str, commands: &[Command], home: &Path) -> Vec<String> {
         }
     }
     let cli = author(home, env!("CARGO_TARGET_TMPDIR"));
-    let server = Process::start(&mut cli.command(&["dev"]));
+    let server = Process::start(cli.command(&["dev"]).args(http));
     server.note("a cluster that is ready", is_ready);
     let mut shell = Shell::open(&cli, home);
     let mut project = Project::default();
     let mut problems = Vec::new();
-    for command in commands {
+    for command in &*commands {
         let fails = command
             .output
             .iter()
@@ -530,7 +541,7 @@ fn check(wanted: fn(&str) -> bool) {
             let mut copy = std::process::Command::new("cp");
             let copied = copy.arg("-a").args([&prepared, &home]).status();
             assert!(copied.unwrap().success());
-            problems.extend(run(&name, &commands, &home));
+            problems.extend(run(&name, &mut commands, &home));
             fs::remove_dir_all(&home).unwrap();
         }
     }
