@@ -113,6 +113,13 @@ codes! {
         LockOut "lock-out" [REFUSED] "The document takes `cluster:access` from you: keep it, or use `--authority`."
         NoDocument "no-document" [REFUSED] "Tokens and revocations need an access document: apply one."
     }
+    "Sessions over HTTP" {
+        WrongSecret "wrong-secret" [REFUSED] "The session has another secret or identity: check both."
+        WrongNumber "wrong-number" [REFUSED] "The write is neither the last nor the next one: use `next_request`."
+        NumberReused "number-reused" [REFUSED] "Another write has this number: repeat that one, then use the next."
+        UnknownWait "unknown-wait" [REFUSED] "The request began no wait, or its result was acknowledged."
+        NotRenewed "not-renewed" [NO_CLUSTER] "The heartbeat extended no lease: release revoked grants, and repeat it."
+    }
     "Clients and connections" {
         Configuration "configuration" [CONFIGURATION, REFUSED] "An option or file is invalid or unusable: correct it."
         NoServerReachable "no-server-reachable" [NO_CLUSTER] "No server answers: check addresses and certificates."

@@ -17,6 +17,7 @@ use super::input::Json;
 const PARTS: &[&str] = &[
     include_str!("../../openapi/base.json"),
     include_str!("../../openapi/nodes.json"),
+    include_str!("../../openapi/sessions.json"),
 ];
 
 pub(super) fn routes() -> Router {

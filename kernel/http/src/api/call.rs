@@ -22,6 +22,7 @@ use super::error::ApiError;
 use super::fields::{Guards, NoParameters, NodePath, present, value};
 use super::input::{Json, Query};
 use super::replies::result;
+use super::sessions::Numbered;
 use super::writes::{reply_of, session_needed};
 
 /// The default and the longest wait of a call without a session. Proxies end longer requests.
@@ -51,6 +52,7 @@ struct Call {
 
 async fn call(
     caller: Caller,
+    numbered: Option<Numbered>,
     NodePath(mount): NodePath,
     _: Query<NoParameters>,
     Json(body): Json<Call>,
@@ -76,6 +78,9 @@ async fn call(
         payload,
     };
     let guards = body.guards.into();
+    if let Some(numbered) = numbered {
+        return numbered.respond(operation, guards).await;
+    }
     // A task closes the session even if the client goes away.
     let (respond, response) = oneshot::channel();
     let wait = Duration::from_millis(wait_ms);

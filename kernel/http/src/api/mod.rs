@@ -9,6 +9,7 @@ mod guard;
 mod input;
 mod reads;
 mod replies;
+mod sessions;
 mod watch;
 mod writes;
 
@@ -26,6 +27,7 @@ fn routes() -> Router {
         .merge(about::routes())
         .merge(call::routes())
         .merge(reads::routes())
+        .merge(sessions::routes())
         .merge(watch::routes())
         .merge(writes::routes())
 }

@@ -17,6 +17,7 @@ use super::error::ApiError;
 use super::fields::{Guard, Guards, NoParameters, NodePath, for_each_path, present, value};
 use super::input::{Json, Query};
 use super::replies::respond;
+use super::sessions::Numbered;
 
 pub(super) fn routes() -> Router {
     for_each_path("/v1/nodes", post(create).put(set).delete(delete)).route("/v1/multi", post(multi))
@@ -141,28 +142,31 @@ fn setting(
 
 async fn create(
     caller: Caller,
+    numbered: Option<Numbered>,
     NodePath(path): NodePath,
     _: Query<NoParameters>,
     Json(body): Json<Create>,
 ) -> Result<Response, ApiError> {
     let data = value(body.data, body.data_hex)?;
     let operation = creation(path, data, body.ephemeral, body.sequential);
-    write(&caller, operation.into(), body.guards).await
+    write(&caller, numbered, operation.into(), body.guards).await
 }
 
 async fn set(
     caller: Caller,
+    numbered: Option<Numbered>,
     NodePath(path): NodePath,
     _: Query<NoParameters>,
     Json(body): Json<Set>,
 ) -> Result<Response, ApiError> {
     let operation = setting(path, value(body.data, body.data_hex)?, body.version)?;
-    write(&caller, operation.into(), body.guards).await
+    write(&caller, numbered, operation.into(), body.guards).await
 }
 
 /// Takes the conditions from the query, because a proxy may drop the body of this method.
 async fn delete(
     caller: Caller,
+    numbered: Option<Numbered>,
     NodePath(path): NodePath,
     Query(query): Query<Vec<(String, String)>>,
     body: Body,
@@ -187,25 +191,30 @@ async fn delete(
         }
     }
     let operation = TreeOperation::delete(path, version);
-    write(&caller, operation.into(), guards).await
+    write(&caller, numbered, operation.into(), guards).await
 }
 
 async fn multi(
     caller: Caller,
+    numbered: Option<Numbered>,
     _: Query<NoParameters>,
     Json(body): Json<Multi>,
 ) -> Result<Response, ApiError> {
     let operations = body.operations.into_iter().map(Step::operation);
     let operation = Operation::Multi(operations.collect::<Result<_, _>>()?);
-    write(&caller, operation, body.guards).await
+    write(&caller, numbered, operation, body.guards).await
 }
 
 /// Writes in the client's session, or else in the one that the caller's requests share.
 async fn write(
     caller: &Caller,
+    numbered: Option<Numbered>,
     operation: Operation,
     guards: Guards,
 ) -> Result<Response, ApiError> {
+    if let Some(numbered) = numbered {
+        return numbered.respond(operation, guards.into()).await;
+    }
     let steps = match &operation {
         Operation::Tree(step) => std::slice::from_ref(step),
         Operation::Multi(steps) => steps,

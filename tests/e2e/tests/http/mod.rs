@@ -3,5 +3,6 @@
 mod calls;
 mod listener;
 mod nodes;
+mod sessions;
 mod support;
 mod watches;

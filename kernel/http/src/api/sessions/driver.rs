@@ -1,0 +1,237 @@
+//! Runs the relay of a caller: one task for the relay, and one for each stream.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use folkmoot_client::{FrameStream, StreamLost};
+use folkmoot_io::pipes;
+use folkmoot_proto::Tick;
+use folkmoot_proto::client::{ClientFrame, ControlReply, ControlRequest, ServerFrame};
+use folkmoot_proto::frame::Frame;
+use folkmoot_proto::limits::FRAME_BYTES_MAX;
+use folkmoot_relay::{Call, CallId, Failure, Output, Relay, Response, StreamKey, Unavailable};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep_until};
+
+use crate::api::caller::Caller;
+
+/// The frames that wait for the relay. The streams then wait too.
+const EVENTS_MAX: usize = 64;
+/// The bytes that wait for the kernel on one stream, such as loads while execution hangs.
+const QUEUED_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
+
+type Answer = Result<Response, Failure>;
+
+/// Passes a request to the caller's relay, and waits for the response.
+pub(super) async fn ask(caller: &Caller, call: Call) -> Answer {
+    let handle = caller.shared::<Handle>();
+    let id = CallId(handle.calls.fetch_add(1, Ordering::Relaxed));
+    let (respond, response) = oneshot::channel();
+    let _waiting = Waiting(&handle, id);
+    let submit = Command::Submit(id, Box::new(call), caller.clone(), respond);
+    let _ = handle.commands.send(submit);
+    let stopped = |_| Err(Unavailable::Detached("the server is stopping".to_owned()).into());
+    response.await.unwrap_or_else(stopped)
+}
+
+/// The way to a caller's task, which ends with it. The caller's limit on open requests bounds the
+/// channel.
+struct Handle {
+    commands: mpsc::UnboundedSender<Command>,
+    calls: AtomicU64,
+}
+
+impl Default for Handle {
+    fn default() -> Self {
+        let (commands, inbox) = mpsc::unbounded_channel();
+        let driver = Driver {
+            relay: Relay::default(),
+            began: Instant::now(),
+            waiting: BTreeMap::new(),
+            link: None,
+        };
+        tokio::spawn(driver.run(inbox));
+        Self {
+            commands,
+            calls: AtomicU64::new(0),
+        }
+    }
+}
+
+enum Command {
+    Submit(CallId, Box<Call>, Caller, oneshot::Sender<Answer>),
+    Abandon(CallId),
+}
+
+/// Abandons a call when its client goes away, so that the relay sends nothing more for it.
+struct Waiting<'a>(&'a Handle, CallId);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        let _ = self.0.commands.send(Command::Abandon(self.1));
+    }
+}
+
+enum Event {
+    Frame(StreamKey, ServerFrame),
+    Control(ControlReply),
+    /// A stream has ended. Without a key, it is the control stream.
+    Lost(Option<StreamKey>, StreamLost),
+}
+
+struct Driver {
+    relay: Relay,
+    /// The origin of the relay's clock. No lease depends on it.
+    began: Instant,
+    waiting: BTreeMap<CallId, oneshot::Sender<Answer>>,
+    /// Exists while the relay has a session.
+    link: Option<Link>,
+}
+
+impl Driver {
+    async fn run(mut self, mut inbox: mpsc::UnboundedReceiver<Command>) {
+        loop {
+            let due = self.relay.poll_timeout();
+            let due = due.map(|at| self.began + Duration::from_micros(at.0));
+            let event = async { self.link.as_mut()?.events.recv().await };
+            tokio::select! {
+                command = inbox.recv() => match command {
+                    Some(command) => self.handle_command(command),
+                    None => return,
+                },
+                Some(event) = event => self.handle_event(event),
+                () = sleep_until(due.unwrap_or(self.began)), if due.is_some() => {
+                    self.relay.handle_timeout(self.now());
+                }
+            }
+            while let Some(output) = self.relay.poll_output() {
+                self.act(output);
+            }
+            self.link.take_if(|_| self.relay.is_empty());
+        }
+    }
+
+    fn now(&self) -> Tick {
+        Tick(u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX))
+    }
+
+    fn handle_command(&mut self, command: Command) {
+        match command {
+            Command::Submit(id, call, caller, respond) => {
+                self.link.get_or_insert_with(|| Link::open(caller));
+                self.waiting.insert(id, respond);
+                self.relay.submit(self.now(), id, *call);
+            }
+            Command::Abandon(id) => {
+                self.waiting.remove(&id);
+                self.relay.abandon(self.now(), id);
+            }
+        }
+    }
+
+    fn handle_event(&mut self, event: Event) {
+        let now = self.now();
+        match event {
+            Event::Frame(stream, frame) => self.relay.handle_frame(now, stream, frame),
+            Event::Control(reply) => self.relay.handle_control(now, reply),
+            Event::Lost(stream, lost) => {
+                let closed = self
+                    .link
+                    .as_ref()
+                    .and_then(|of| of.connection.close_reason());
+                let reason = closed.unwrap_or_else(|| lost.to_string());
+                match stream {
+                    Some(stream) => self.relay.handle_stream_lost(now, stream, &reason),
+                    None => self.relay.handle_connection_lost(now, &reason),
+                }
+            }
+        }
+    }
+
+    fn act(&mut self, output: Output) {
+        match (output, &mut self.link) {
+            (Output::Respond(id, answer), _) => {
+                if let Some(respond) = self.waiting.remove(&id) {
+                    let _ = respond.send(answer);
+                }
+            }
+            (Output::Open(key, frame), Some(link)) => {
+                let (connection, events) = (&link.connection, &link.sender);
+                let event = move |frame| Event::Frame(key, frame);
+                let stream = open_stream(connection, Some(key), frame, events.clone(), event);
+                link.streams.insert(key, stream);
+            }
+            (Output::Send(key, frame), Some(link)) => {
+                if let Some(stream) = link.streams.get(&key) {
+                    let _ = stream.send(frame);
+                }
+            }
+            (Output::Close(key), Some(link)) => _ = link.streams.remove(&key),
+            (Output::Control(request), Some(link)) => _ = link.control.send(request),
+            (_, None) => {}
+        }
+    }
+}
+
+/// A connection to the kernel. Dropping it ends the tasks of its streams.
+struct Link {
+    connection: pipes::Connection,
+    control: mpsc::UnboundedSender<ControlRequest>,
+    streams: BTreeMap<StreamKey, mpsc::UnboundedSender<ClientFrame>>,
+    events: mpsc::Receiver<Event>,
+    sender: mpsc::Sender<Event>,
+    /// Keeps the relay between the heartbeats of a session with a long timeout.
+    _caller: Caller,
+}
+
+impl Link {
+    fn open(caller: Caller) -> Self {
+        let connection = caller.connect();
+        let (sender, events) = mpsc::channel(EVENTS_MAX);
+        let hello = ControlRequest::Hello { cluster: None };
+        Self {
+            control: open_stream(&connection, None, hello, sender.clone(), Event::Control),
+            connection,
+            streams: BTreeMap::new(),
+            events,
+            sender,
+            _caller: caller,
+        }
+    }
+}
+
+/// Opens a stream, which lasts until the returned sender is dropped.
+fn open_stream<Out: Frame + Send + 'static, In: Frame + Send>(
+    connection: &pipes::Connection,
+    key: Option<StreamKey>,
+    first: Out,
+    events: mpsc::Sender<Event>,
+    event: impl Fn(In) -> Event + Send + Sync + 'static,
+) -> mpsc::UnboundedSender<Out> {
+    let mut stream = FrameStream::open(connection);
+    let (sender, mut outgoing) = mpsc::unbounded_channel();
+    let _ = sender.send(first);
+    tokio::spawn(async move {
+        let passed: Result<(), StreamLost> = async {
+            loop {
+                tokio::select! {
+                    frame = outgoing.recv() => match frame {
+                        Some(_) if stream.queued() > QUEUED_BYTES_MAX => return Err(StreamLost::Ended),
+                        Some(frame) => stream.queue(&frame)?,
+                        None => return Ok(()),
+                    },
+                    frame = stream.next() => {
+                        let event = event(frame?);
+                        let _ = events.send(event).await;
+                    }
+                }
+            }
+        }
+        .await;
+        if let Err(lost) = passed {
+            let _ = events.send(Event::Lost(key, lost)).await;
+        }
+    });
+    sender
+}

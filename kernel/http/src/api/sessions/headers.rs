@@ -1,0 +1,143 @@
+//! The headers that name a session and number its writes.
+
+use axum::extract::{FromRequestParts, OptionalFromRequestParts};
+use axum::http::request::Parts;
+use axum::response::{IntoResponse as _, Response};
+use folkmoot_proto::client::{Guard, Operation};
+use folkmoot_proto::reply::Reply;
+use folkmoot_proto::{Digest, RequestId, SessionId, SessionSecret, Zxid};
+use folkmoot_relay::{self as relay, Ask, Call, Failure, SessionKey, Write};
+
+use super::{driver, failures};
+use crate::api::caller::Caller;
+use crate::api::error::ApiError;
+use crate::api::replies;
+
+const SESSION: &str = "Folkmoot-Session";
+const REQUEST: &str = "Folkmoot-Request";
+/// Marks the response to a write that has consumed its number. The status cannot show that: the
+/// kernel's refusals consume a number, and those of this server do not.
+const NEXT_REQUEST: &str = "folkmoot-next-request";
+
+/// Returns the value of the header that names a session.
+pub(super) fn session_header(SessionKey { id, secret }: SessionKey) -> String {
+    format!("{id}.{}", Digest(secret.0))
+}
+
+/// Reads 64 hexadecimal digits. The error does not repeat them.
+pub(super) fn parse_secret(text: &str) -> Result<SessionSecret, ApiError> {
+    let problem = "a session's secret must be 32 random bytes, as 64 hexadecimal digits";
+    let secret = text.parse().map(|Digest(bytes)| SessionSecret(bytes));
+    secret.map_err(|_| ApiError::bad_request(problem))
+}
+
+fn header<'a>(parts: &'a Parts, name: &str) -> Result<Option<&'a str>, ApiError> {
+    let mut values = parts.headers.get_all(name).iter();
+    match (values.next(), values.next()) {
+        (value, None) => Ok(value.map(|value| value.to_str().unwrap_or_default())),
+        _ => Err(ApiError::bad_request(format!(
+            "the request has several headers {name}: send one"
+        ))),
+    }
+}
+
+/// A request in a session of the client. Only the kernel checks the secret.
+pub(crate) struct Held {
+    caller: Caller,
+    key: SessionKey,
+}
+
+impl Held {
+    pub(super) async fn ask(&self, ask: Ask) -> Result<relay::Response, Failure> {
+        driver::ask(&self.caller, Call::Session(self.key, ask)).await
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Held {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        let named = header(parts, SESSION)?.and_then(|text| {
+            let (id, secret) = text.split_once('.')?;
+            let (id, secret) = (SessionId(id.parse().ok()?), parse_secret(secret).ok()?);
+            Some(SessionKey { id, secret })
+        });
+        let key = named.ok_or_else(|| {
+            ApiError::bad_request(format!(
+                "the header {SESSION} is missing or invalid: send the value of `session` that \
+                 `POST /v1/sessions` returns"
+            ))
+        })?;
+        let caller = <Caller as FromRequestParts<S>>::from_request_parts(parts, state).await?;
+        Ok(Self { caller, key })
+    }
+}
+
+/// A write in a session of the client, which takes effect once however often it is sent.
+pub(crate) struct Numbered {
+    held: Held,
+    number: RequestId,
+}
+
+impl Numbered {
+    /// Executes the write, or finds its first reply.
+    pub(crate) async fn respond(
+        self,
+        operation: Operation,
+        guards: Vec<Guard>,
+    ) -> Result<Response, ApiError> {
+        let (write, number) = (Write::Operation(operation.clone(), guards), self.number);
+        let respond = |zxid, reply| replies::respond(&operation, Some(number), zxid, reply);
+        self.write(write, respond).await
+    }
+
+    pub(super) async fn write(
+        self,
+        write: Write,
+        respond: impl FnOnce(Zxid, Reply) -> Response,
+    ) -> Result<Response, ApiError> {
+        let number = self.number;
+        match self.held.ask(Ask::Write { number, write }).await {
+            Ok(relay::Response::Replied { zxid, reply }) => {
+                let next = [(NEXT_REQUEST, number.next().to_string())];
+                Ok((next, respond(zxid, reply)).into_response())
+            }
+            Ok(other) => failures::unexpected(&other),
+            // Even if this attempt was not sent, an earlier one can have been.
+            Err(failure @ (Failure::Unavailable(_) | Failure::Ended)) => {
+                Err(ApiError::from(failure).outcome_unknown())
+            }
+            Err(failure) => Err(failure.into()),
+        }
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Numbered {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        let held = Held::from_request_parts(parts, state).await?;
+        let number = header(parts, REQUEST)?.and_then(|text| text.parse().ok());
+        let number = number.filter(|number| *number > 0).ok_or_else(|| {
+            ApiError::bad_request(format!(
+                "the header {REQUEST} is missing or invalid: number the writes of a session 1, 2, \
+                 3 and so on"
+            ))
+        })?;
+        let number = RequestId(number);
+        Ok(Self { held, number })
+    }
+}
+
+impl<S: Send + Sync> OptionalFromRequestParts<S> for Numbered {
+    type Rejection = ApiError;
+
+    /// Refuses one header without the other, because the client expects a write that it can repeat.
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Option<Self>, ApiError> {
+        if !parts.headers.contains_key(SESSION) && !parts.headers.contains_key(REQUEST) {
+            return Ok(None);
+        }
+        let numbered = <Self as FromRequestParts<S>>::from_request_parts(parts, state);
+        numbered.await.map(Some)
+    }
+}

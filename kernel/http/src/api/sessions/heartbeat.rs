@@ -1,0 +1,179 @@
+//! Heartbeats, and the leases, grants and partitions in their responses.
+
+use folkmoot_proto::Zxid;
+use folkmoot_proto::client::Guard;
+use folkmoot_proto::partition::{PartitionId, PartitionKey};
+use folkmoot_relay::{Ask, Duty, Holding, Interests, Member, Partition, Response, Terms};
+use serde::{Deserialize, Serialize};
+
+use super::failures;
+use super::headers::Held;
+use crate::api::error::ApiError;
+use crate::api::fields::NoParameters;
+use crate::api::input::{Json, Query};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Heartbeat {
+    #[serde(default)]
+    members: Vec<Named>,
+    #[serde(default)]
+    grants: Vec<Grant>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Named {
+    group: String,
+    member: String,
+}
+
+#[derive(Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Grant {
+    pub(super) path: String,
+    pub(super) token: Zxid,
+}
+
+#[derive(Serialize)]
+pub(super) struct Lease {
+    lease_ms: u64,
+    jeopardy_ms: u64,
+    next_ms: u64,
+}
+
+impl From<Terms> for Lease {
+    fn from(terms: Terms) -> Self {
+        Self {
+            lease_ms: terms.lease_ms,
+            jeopardy_ms: terms.jeopardy_ms,
+            next_ms: terms.next_ms,
+        }
+    }
+}
+
+#[derive(Serialize)]
+pub(super) struct Renewed {
+    #[serde(flatten)]
+    lease: Lease,
+    revoked: Vec<Grant>,
+    lost: Vec<Grant>,
+    members: Vec<Membership>,
+}
+
+#[derive(Serialize)]
+struct Membership {
+    group: String,
+    member: String,
+    #[serde(flatten)]
+    state: State,
+}
+
+#[derive(Serialize)]
+#[serde(tag = "state", rename_all = "lowercase")]
+enum State {
+    Unknown,
+    Gone,
+    Refused {
+        reason: String,
+    },
+    Listed {
+        incarnation: Zxid,
+        layout: Zxid,
+        partitions: Vec<Listed>,
+    },
+}
+
+#[derive(Serialize)]
+struct Listed {
+    partition: PartitionId,
+    #[serde(flatten)]
+    task: Task,
+    #[serde(flatten)]
+    key: Key,
+}
+
+#[derive(Serialize)]
+#[serde(tag = "state", rename_all = "lowercase")]
+enum Task {
+    Prepare { r#move: Zxid },
+    Follow,
+    Own { token: Zxid },
+    Release { token: Zxid, r#move: Zxid },
+}
+
+/// Hashes are texts, because many parsers of JSON round numbers above 2^53.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Key {
+    Range { first: String, last: String },
+    Name { name: String },
+}
+
+pub(super) async fn heartbeat(
+    held: Held,
+    _: Query<NoParameters>,
+    Json(body): Json<Heartbeat>,
+) -> Result<Json<Renewed>, ApiError> {
+    let member = |Named { group, member: id }| Member { group, id };
+    let guard = |Grant { path, token }| Guard { path, token };
+    let interests = Interests {
+        members: body.members.into_iter().map(member).collect(),
+        grants: body.grants.into_iter().map(guard).collect(),
+    };
+    let renewal = match held.ask(Ask::Heartbeat(interests)).await? {
+        Response::Renewed(renewal) => renewal,
+        other => failures::unexpected(&other),
+    };
+    let grant = |Guard { path, token }| Grant { path, token };
+    Ok(Json(Renewed {
+        lease: renewal.terms.into(),
+        revoked: renewal.revoked.into_iter().map(grant).collect(),
+        lost: renewal.lost.into_iter().map(grant).collect(),
+        members: renewal.members.into_iter().map(membership).collect(),
+    }))
+}
+
+fn membership((Member { group, id: member }, holding): (Member, Holding)) -> Membership {
+    let state = match holding {
+        Holding::Unknown => State::Unknown,
+        Holding::Gone => State::Gone,
+        Holding::Refused(reason) => State::Refused { reason },
+        Holding::Listed {
+            incarnation,
+            layout,
+            partitions,
+        } => State::Listed {
+            incarnation,
+            layout,
+            partitions: partitions.into_iter().map(listed).collect(),
+        },
+    };
+    Membership {
+        group,
+        member,
+        state,
+    }
+}
+
+fn listed(Partition { id, key, duty }: Partition) -> Listed {
+    Listed {
+        partition: id,
+        task: match duty {
+            Duty::Prepare { movement } => Task::Prepare { r#move: movement },
+            Duty::Follow => Task::Follow,
+            Duty::Own { token } => Task::Own { token },
+            Duty::Release { token, movement } => Task::Release {
+                token,
+                r#move: movement,
+            },
+        },
+        key: match key {
+            PartitionKey::Range { first, last } => Key::Range {
+                first: format!("{first:016x}"),
+                last: format!("{last:016x}"),
+            },
+            PartitionKey::Name(name) => Key::Name { name },
+        },
+    }
+}

@@ -1,0 +1,211 @@
+//! The members of groups, and their reports about partitions.
+
+use std::collections::BTreeMap;
+
+use axum::Router;
+use axum::response::Response;
+use axum::routing::{post, put};
+use folkmoot_proto::Zxid;
+use folkmoot_proto::client::Operation;
+use folkmoot_proto::group::{GroupOperation, MemberSpec};
+use folkmoot_proto::partition::{MapOperation, PartitionId, PartitionLoad, PartitionReport};
+use folkmoot_relay::Ask;
+use serde::Deserialize;
+
+use super::Empty;
+use super::headers::{Held, Numbered, parse_secret};
+use crate::api::caller::Caller;
+use crate::api::error::ApiError;
+use crate::api::fields::{NoParameters, present};
+use crate::api::input::{Json, Path, Query};
+use crate::api::replies;
+use crate::api::writes::reply_of;
+
+pub(super) fn routes() -> Router {
+    let path = |end| format!("/v1/groups/{{group}}/members/{{member}}{end}");
+    Router::new()
+        .route(&path(""), put(join).delete(leave))
+        .route(&path("/drain"), post(drain))
+        .route(&path("/health"), post(health))
+        .route(&path("/report"), post(report))
+        .route(&path("/loads"), post(loads))
+}
+
+#[derive(Deserialize)]
+struct Member {
+    group: String,
+    member: String,
+}
+
+impl Member {
+    fn operation(self, operation: GroupOperation) -> Operation {
+        Operation::Group {
+            group: self.group,
+            member: self.member,
+            operation,
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Join {
+    #[serde(default)]
+    address: String,
+    #[serde(default)]
+    zone: String,
+    #[serde(default)]
+    capacity: Vec<u64>,
+    #[serde(default)]
+    meta: BTreeMap<String, String>,
+    #[serde(default, deserialize_with = "present")]
+    predecessor: Option<String>,
+}
+
+async fn join(
+    numbered: Numbered,
+    Path(member): Path<Member>,
+    _: Query<NoParameters>,
+    Json(body): Json<Join>,
+) -> Result<Response, ApiError> {
+    let spec = MemberSpec {
+        address: body.address,
+        zone: body.zone,
+        capacity: body.capacity,
+        meta: body.meta,
+    };
+    let predecessor = body.predecessor.as_deref().map(parse_secret).transpose()?;
+    let join = member.operation(GroupOperation::Join { spec, predecessor });
+    numbered.respond(join, Vec::new()).await
+}
+
+async fn leave(
+    numbered: Numbered,
+    Path(member): Path<Member>,
+    _: Query<NoParameters>,
+) -> Result<Response, ApiError> {
+    let leave = member.operation(GroupOperation::Leave);
+    numbered.respond(leave, Vec::new()).await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Drain {
+    #[serde(default, deserialize_with = "present")]
+    drain: Option<bool>,
+}
+
+/// Needs no session, because operators drain the members of others.
+async fn drain(
+    caller: Caller,
+    numbered: Option<Numbered>,
+    Path(member): Path<Member>,
+    _: Query<NoParameters>,
+    Json(body): Json<Drain>,
+) -> Result<Response, ApiError> {
+    let drain = body.drain.unwrap_or(true);
+    let operation = member.operation(GroupOperation::Drain { drain });
+    if let Some(numbered) = numbered {
+        return numbered.respond(operation, Vec::new()).await;
+    }
+    let session = caller.session().await?;
+    let (zxid, reply) = reply_of(session.request_with(operation.clone(), Vec::new()).await)?;
+    Ok(replies::respond(&operation, None, zxid, reply))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Health {
+    healthy: bool,
+    #[serde(default, deserialize_with = "present")]
+    restart_delay_ms: Option<u64>,
+}
+
+async fn health(
+    numbered: Numbered,
+    Path(member): Path<Member>,
+    _: Query<NoParameters>,
+    Json(body): Json<Health>,
+) -> Result<Response, ApiError> {
+    let report = member.operation(GroupOperation::Report {
+        healthy: body.healthy,
+        restart_delay_ms: body.restart_delay_ms,
+    });
+    numbered.respond(report, Vec::new()).await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Reports {
+    #[serde(default)]
+    ready: Vec<Ready>,
+    #[serde(default)]
+    released: Vec<Released>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Ready {
+    partition: PartitionId,
+    r#move: Zxid,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Released {
+    partition: PartitionId,
+    r#move: Zxid,
+    token: Zxid,
+}
+
+async fn report(
+    numbered: Numbered,
+    Path(Member { group, member }): Path<Member>,
+    _: Query<NoParameters>,
+    Json(body): Json<Reports>,
+) -> Result<Response, ApiError> {
+    let ready = body.ready.iter().map(|of| PartitionReport::Ready {
+        partition: of.partition,
+        movement: of.r#move,
+    });
+    let released = body.released.iter().map(|of| PartitionReport::Released {
+        partition: of.partition,
+        movement: of.r#move,
+        token: of.token,
+    });
+    let reports = ready.chain(released).collect();
+    let operation = MapOperation::Report { member, reports };
+    let report = Operation::Map { group, operation };
+    numbered.respond(report, Vec::new()).await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Loads {
+    loads: Vec<Load>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Load {
+    partition: PartitionId,
+    token: Zxid,
+    load: u64,
+}
+
+/// Ignores the member's id: the leader finds the owner by its session and token.
+async fn loads(
+    held: Held,
+    Path(Member { group, .. }): Path<Member>,
+    _: Query<NoParameters>,
+    Json(body): Json<Loads>,
+) -> Result<Json<Empty>, ApiError> {
+    let loads = body.loads.iter().map(|of| PartitionLoad {
+        partition: of.partition,
+        token: of.token,
+        load: of.load,
+    });
+    let loads = loads.collect();
+    held.ask(Ask::Loads { group, loads }).await?;
+    Ok(Json(Empty {}))
+}
