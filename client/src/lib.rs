@@ -75,6 +75,7 @@ pub use folkmoot_proto::client::{
     PeerStatus, PluginUsage, ReadRefusal, RecordingEnd, ServerStatus, SnapshotNode, Stat, WatchEnd,
     WatchScope,
 };
+pub use folkmoot_proto::ended::{EndCause, EndedSession, LastConnection};
 pub use folkmoot_proto::group::{MemberRecord, MemberSpec, MemberState};
 pub use folkmoot_proto::health::{Problem, ServerHealth};
 pub use folkmoot_proto::partition::{

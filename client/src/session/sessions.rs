@@ -2,11 +2,12 @@
 
 use std::sync::LazyLock;
 
-use folkmoot_proto::SessionId;
 use folkmoot_proto::client::{Guard, Query, ReadOutcome};
+use folkmoot_proto::ended::EndedSession;
 use folkmoot_proto::session::{
     ClientProcess, EXPIRE, Expire, KERNEL, REVOKE, Revoke, SessionInfo, SessionQuery,
 };
+use folkmoot_proto::{SessionId, Zxid};
 
 use crate::error::{CallError, ReadError};
 use crate::plugins::call::json;
@@ -56,6 +57,53 @@ impl Session {
     async fn read_sessions(&self, query: SessionQuery) -> Result<Vec<SessionInfo>, ReadError> {
         match self.read(Query::Sessions(Box::new(query))).await? {
             (_, ReadOutcome::Sessions(sessions)) => Ok(sessions),
+            (_, other) => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Lists up to `limit` sessions that have ended, newest first. For the next ones, pass the `zxid`
+    /// of the last as `before`.
+    ///
+    /// The connected server remembers the last 10,000 whose end it has applied. After a restart, the
+    /// list begins at its checkpoint.
+    ///
+    /// # Errors
+    ///
+    /// See [`Session::sessions`].
+    pub async fn ended_sessions(
+        &self,
+        before: Option<Zxid>,
+        limit: usize,
+    ) -> Result<Vec<EndedSession>, ReadError> {
+        let mut all: Vec<EndedSession> = Vec::new();
+        while all.len() < limit {
+            let before = all.last().map(|last| last.zxid).or(before);
+            let query = SessionQuery::EndedBefore {
+                zxid: before.unwrap_or(Zxid(u64::MAX)),
+                limit: u32::try_from(limit - all.len()).unwrap_or(u32::MAX),
+            };
+            let page = self.read_ended(query).await?;
+            if page.is_empty() {
+                break;
+            }
+            all.extend(page);
+        }
+        Ok(all)
+    }
+
+    /// Explains why a session has ended. Returns `None` if it is open, or if the connected server
+    /// does not remember it: see [`Session::ended_sessions`].
+    ///
+    /// # Errors
+    ///
+    /// See [`Session::sessions`].
+    pub async fn ended_session(&self, id: SessionId) -> Result<Option<EndedSession>, ReadError> {
+        Ok(self.read_ended(SessionQuery::Ended(id)).await?.pop())
+    }
+
+    async fn read_ended(&self, query: SessionQuery) -> Result<Vec<EndedSession>, ReadError> {
+        match self.read(Query::Sessions(Box::new(query))).await? {
+            (_, ReadOutcome::EndedSessions(sessions)) => Ok(sessions),
             (_, other) => Err(unexpected_reply(&other).into()),
         }
     }

@@ -295,6 +295,8 @@ pub enum ReadOutcome {
     Sessions(Vec<SessionInfo>),
     /// The reply to `Access`, as JSON.
     Access(Vec<u8>),
+    /// The reply to `Sessions` about ended ones. An empty one ends a list.
+    EndedSessions(Vec<crate::ended::EndedSession>),
 }
 
 /// The nodes whose changes a watch delivers.

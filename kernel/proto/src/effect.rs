@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use crate::access::{Access, Credential};
+use crate::ended::EndCause;
 use crate::import::History;
 use crate::intent::{Announcement, Intent};
 use crate::partition::{
@@ -267,6 +268,11 @@ pub enum Effect {
         from: Digest,
         to: Digest,
     },
+    /// Changes nothing, and gives the leader's reason for the expiry in this transaction. Since
+    /// feature level 2.
+    ExplainExpiry {
+        cause: Box<EndCause>,
+    },
 }
 
 /// How a session ends.
@@ -379,6 +385,7 @@ crate::compact_enum!(Effect {
     41 = Intent { intent },
     42 = Announce { announcement },
     43 = MoveUpload { from, to },
+    44 = ExplainExpiry { cause },
 });
 
 crate::compact_enum!(MountEvent {

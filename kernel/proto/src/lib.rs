@@ -7,7 +7,7 @@
 //! - [`peer`]: the frames between servers.
 //! - [`reply`]: outcomes and refusals of writes.
 //! - [`entry`], [`batch`] and [`effect`]: the entries of the log, in a compact encoding.
-//! - [`session`]: sessions as operators see them, and revocations.
+//! - [`session`]: sessions as operators see them, and revocations. [`ended`]: why they ended.
 //! - [`access`]: identities, rights and quotas.
 //! - [`intent`]: descriptions of requests, for the audit log.
 //! - [`group`]: members of groups.
@@ -29,6 +29,7 @@ pub mod client;
 pub mod codec;
 pub mod detector;
 pub mod effect;
+pub mod ended;
 pub mod entry;
 pub mod frame;
 pub mod group;

@@ -97,7 +97,7 @@ pub struct Opener {
     pub opened: WallTime,
 }
 
-/// A read of open sessions, in ascending order of their ids.
+/// A read of sessions. Open ones are in ascending order of their ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum SessionQuery {
     /// Up to [`PAGE_SESSIONS_MAX`] sessions after this one, without their paths.
@@ -106,6 +106,10 @@ pub enum SessionQuery {
     One(SessionId),
     /// This session with its paths.
     WithPaths(SessionId),
+    /// Up to `limit` sessions that have ended before this zxid, newest first. A page can be shorter.
+    EndedBefore { zxid: Zxid, limit: u32 },
+    /// This session, if it has ended.
+    Ended(SessionId),
 }
 
 /// An open session.

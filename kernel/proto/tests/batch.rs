@@ -331,6 +331,8 @@ fn every_effect() -> Vec<Effect> {
             }),
         },
     ]);
+    let causes = samples::end_causes().into_iter().map(Box::new);
+    effects.extend(causes.map(|cause| Effect::ExplainExpiry { cause }));
     effects
 }
 

@@ -131,7 +131,21 @@ fn a_deleted_node_or_an_expired_session_stops_the_job_and_serves_the_queue() {
         }
         assert_eq!(holder.end().code, Some(75), "{how}");
         assert_eq!(waiter.end().code, Some(0), "{how}");
+        if how != "delete" {
+            let ended = cli.ask(&["session", "show", &session]);
+            assert_eq!(ended["cause"], "operator");
+            assert_eq!(ended["now"], how == "expire now");
+            assert_eq!(ended["paths"], json!(["/locks/holders/job"]));
+            let listed = cli.ask(&["session", "list", "--ended"]);
+            assert!(listed.as_array().unwrap().contains(&ended), "{listed}");
+            let text = cli.text(&["session", "show", &session]);
+            assert!(text.contains("why         An operator"), "{text}");
+        }
     }
+    let last = cli.ask(&["session", "list", "--ended", "--limit", "1"]);
+    assert_eq!(last.as_array().unwrap().len(), 1, "{last}");
+    cli.run(&["session", "show", "99999"])
+        .failed(1, "unknown-session", "does not remember");
 }
 
 #[test]

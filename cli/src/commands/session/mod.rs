@@ -1,5 +1,7 @@
 //! `folkmoot session`: the sessions of all clients.
 
+mod ended;
+
 use std::time::Duration;
 
 use clap::Subcommand;
@@ -20,8 +22,15 @@ pub(crate) enum SessionCommand {
     /// List the open sessions, except that of this command.
     ///
     /// Without read on cluster:access, this lists only the sessions of your identity.
-    List,
-    /// Print the identity and process of a session, and its ephemeral nodes, which include its grants.
+    List {
+        /// List the sessions that have ended instead, newest first, each with the cause.
+        #[arg(long)]
+        ended: bool,
+        /// Number of ended sessions to list.
+        #[arg(long, value_name = "N", default_value_t = 100, requires = "ended")]
+        limit: usize,
+    },
+    /// Print a session with its process and ephemeral nodes, which include its grants, or why it ended.
     Show {
         /// Id of the session.
         id: u64,
@@ -54,7 +63,8 @@ pub(crate) async fn run(
     out: Output,
 ) -> Result<(), Failure> {
     let body = async |session: &Session| match command {
-        SessionCommand::List => list(session, out).await,
+        SessionCommand::List { ended: false, .. } => list(session, out).await,
+        SessionCommand::List { limit, .. } => ended::list(session, limit, out).await,
         SessionCommand::Show { id } => show(session, SessionId(id), out).await,
         SessionCommand::Expire { id, now, wait } => {
             let id = SessionId(id);
@@ -101,8 +111,7 @@ async fn list(session: &Session, out: Output) -> Result<(), Failure> {
 
 async fn show(session: &Session, id: SessionId, out: Output) -> Result<(), Failure> {
     let Some(info) = session.session_with_paths(id).await.map_err(of_read)? else {
-        let text = format!("session {id} is not open: see `folkmoot session list`");
-        return Err(Code::UnknownSession.because(text));
+        return ended::show(session, id, out).await;
     };
     let address = info.process.address.clone().unwrap_or_default();
     let paths = info.paths.iter().flatten();

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use folkmoot_proto::access::{
-    AccessQuery, ClusterPart, Credential, Denial, Right, Rights, Target, is_of_zookeeper,
+    AccessQuery, CLIENT, ClusterPart, Credential, Denial, Right, Rights, Target, is_of_zookeeper,
 };
 use folkmoot_proto::client::{
     ClientFrame, Query, ReadRefusal, RecordingPart, ServerFrame, Stat, Watch, WatchEnd, WatchScope,
@@ -116,6 +116,11 @@ impl<'a, V: View> Reader<'a, V> {
 
     pub(crate) fn has_identity_of(&self, session: SessionId) -> bool {
         identity_of(self.view, session) == self.rights.identity()
+    }
+
+    /// The same for the identity of an ended session. See [`identity_of`] for one without.
+    pub(crate) fn has_identity(&self, identity: Option<&str>) -> bool {
+        identity.unwrap_or(CLIENT) == self.rights.identity()
     }
 
     /// Returns whether a session has a node that this one may read. A team can thus learn who holds
@@ -232,7 +237,11 @@ impl<'a, V: View> Reader<'a, V> {
             }
             Query::ZooKeeper(read) => self.zookeeper(read),
             Query::Sessions(query) => match **query {
-                SessionQuery::After(_) | SessionQuery::One(_) | SessionQuery::WithPaths(_) => {
+                SessionQuery::After(_)
+                | SessionQuery::One(_)
+                | SessionQuery::WithPaths(_)
+                | SessionQuery::EndedBefore { zxid: _, limit: _ }
+                | SessionQuery::Ended(_) => {
                     self.needs(Right::Read, document).or(Ok(Sight::OwnSessions))
                 }
             },

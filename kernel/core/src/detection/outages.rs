@@ -96,6 +96,11 @@ impl Outages {
         }
     }
 
+    /// Returns whether a session has had no contact since the leader began to work.
+    pub(super) fn is_awaited(&self, subject: &Subject) -> bool {
+        subject.seen_at < self.resumed_at
+    }
+
     /// Returns whether an outage can be the cause of a session's silence.
     pub(super) fn affects(&self, subject: &Subject, now: Tick) -> bool {
         self.of_server(subject, now) || self.of_cluster(subject, now)
@@ -148,8 +153,7 @@ impl Outages {
     fn of_cluster(&self, subject: &Subject, now: Tick) -> bool {
         let silent = self.all.last_silence(subject, now);
         let silent = silent.filter(|_| !mutation::is_on(Mutation::IgnoreSilentCluster));
-        let may_return =
-            subject.seen_at < self.resumed_at && !mutation::is_on(Mutation::IgnoreReturns);
+        let may_return = self.is_awaited(subject) && !mutation::is_on(Mutation::IgnoreReturns);
         let returning = may_return.then_some(self.returned_at);
         !subject.has_left && is_recent(silent.max(returning), subject, now)
     }

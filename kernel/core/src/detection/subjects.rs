@@ -60,6 +60,16 @@ pub(super) struct Subject {
     pub(super) verdicts: Vec<DetectorVerdict>,
     /// The recent changes of its suspicion.
     pub(super) suspicion: SuspicionState,
+    /// The delays of its expiry since its last contact.
+    pub(super) delays: Delays,
+}
+
+/// The reasons for which a session has outlasted its timeout.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Delays {
+    pub(super) outage: bool,
+    /// The last detector that has objected, identified by the zxid of its choice.
+    pub(super) detector: Option<Zxid>,
 }
 
 /// The state of the connection to a session's client, as in `subjects.connection`.
@@ -157,12 +167,14 @@ impl Subjects {
             stale: true,
             verdicts: Vec::new(),
             suspicion: SuspicionState::default(),
+            delays: Delays::default(),
         };
         let subject = self.by_session.entry(session).or_insert_with(new);
         subject.touch = self.touches;
         subject.seen_at = subject.seen_at.max(seen_at);
         subject.timeout_ms = timeout_ms;
         subject.server = server;
+        subject.delays = Delays::default();
         subject
     }
 

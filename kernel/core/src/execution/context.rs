@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use folkmoot_proto::client::{ReadOutcome, ReadRefusal, ServerFrame};
+use folkmoot_proto::ended::EndedSession;
 use folkmoot_proto::peer::{ExecutionMessage, FrontendMessage, LeaderMessage, ReadContext};
 use folkmoot_proto::reply::{Refusal, Reply};
 use folkmoot_proto::zookeeper::{AclEntry, Found};
@@ -345,6 +346,11 @@ pub(super) fn read_bytes(outcome: &ReadOutcome) -> usize {
             Found::Stat(_) | Found::Count(_) => 0,
         },
         ReadOutcome::Sessions(sessions) => size_of_val(&**sessions),
+        ReadOutcome::EndedSessions(sessions) => {
+            let bytes =
+                |of: &EndedSession| size_of_val(of) + of.explanation.len() + of_names(&of.paths);
+            sessions.iter().map(bytes).sum()
+        }
         ReadOutcome::Access(json) => json.len(),
         ReadOutcome::Exists(_) | ReadOutcome::Recording { .. } => 0,
     }

@@ -100,7 +100,7 @@ impl Execution {
         next.reported = self.reported;
         next.first_term = self.first_term;
         next.cx.continue_after(&self.cx);
-        next.frontend.continue_after(&self.frontend);
+        next.frontend.continue_after(&mut self.frontend);
         let leader = self.leader.as_ref();
         next.leader = leader.and_then(|leader| leader.restarted(next.cx.tick()));
         *self = next;

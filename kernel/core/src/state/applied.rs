@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use folkmoot_proto::batch::{Completion, Origin};
 use folkmoot_proto::client::ChangeKind;
+use folkmoot_proto::ended::EndedSession;
 use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::zookeeper::{AclEntry, Attributes};
 use folkmoot_proto::{
@@ -83,6 +84,8 @@ pub enum Notice {
         /// False if the client closed it.
         expired: bool,
     },
+    /// A session as it was before the transaction that ends it, or that begins its end.
+    SessionDescribed(Box<EndedSession>),
     /// The access document was replaced.
     AccessChanged,
     /// A request that is no write was logged, and can begin.

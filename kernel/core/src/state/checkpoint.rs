@@ -13,7 +13,8 @@ use super::view::View;
 /// The latest feature level that this version supports. The level of a state stands for what its
 /// records can contain, and is equal on all servers.
 pub const FEATURE_LEVEL: u32 = 2;
-/// The level that adds revocations, the processes of sessions, and the event about changed nodes.
+/// The level that adds revocations, the processes of sessions, the causes of their expiries, and the
+/// event about changed nodes.
 pub(crate) const LEVEL_OF_REVOCATIONS: u32 = 2;
 /// The level that adds long paths, the limits for ZooKeeper's clients, and sessions that end in
 /// steps.

@@ -114,7 +114,8 @@ impl State {
 
     fn apply_txn(&mut self, stamp: Stamp, mut txn: Txn) -> Result<AppliedTxn, ApplyError> {
         let mut changes = Vec::with_capacity(txn.effects.len());
-        let mut notices = Vec::new();
+        let ended = super::ended::ended_by(self, stamp, &txn);
+        let mut notices = Vec::from_iter(ended.map(Notice::SessionDescribed));
         for (done, effect) in txn.effects.iter_mut().enumerate() {
             super::progress::report(done);
             let acls = match effect {

@@ -10,6 +10,7 @@ mod apply;
 mod checkpoint;
 mod committed;
 mod description;
+mod ended;
 mod entry;
 mod first_release;
 pub mod kernel_nodes;

@@ -191,11 +191,15 @@ impl TransactionBuilder {
         Ok(())
     }
 
-    /// Adds the description of the request. It does not count against the limits, so that it never
-    /// changes a result: the envelope of a frame has room for it.
+    /// Adds the description of the request.
     pub(crate) fn describe(&mut self, intent: &Intent) {
         let intent = Box::new(intent.clone());
-        let effect = Effect::Intent { intent };
+        self.annotate(Effect::Intent { intent });
+    }
+
+    /// Adds a last effect that changes nothing. It does not count against the limits, so that it
+    /// never changes a result: the envelope of a frame has room for it.
+    pub(super) fn annotate(&mut self, effect: Effect) {
         self.bytes += effect_bytes(&effect);
         self.effects.push(effect);
     }
@@ -421,6 +425,7 @@ fn effect_bytes(effect: &Effect) -> usize {
             intent.operation.len() + intent.name.len() + targets.sum::<usize>()
         }
         Effect::Announce { announcement } => compact_bytes(announcement),
+        Effect::ExplainExpiry { cause } => compact_bytes(cause),
         _ => 0,
     };
     ENVELOPE_BYTES + variable

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use folkmoot_proto::effect::{Effect, MountEvent, SessionEnd, WaitEndCause};
+use folkmoot_proto::ended::EndCause;
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{MountId, SessionId};
 
@@ -12,12 +13,26 @@ use super::revocations;
 use super::tree::delete_unchecked;
 use super::{TransactionBuilder, below_mounts};
 use crate::mutation::{self, Mutation};
-use crate::state::{LEVEL_OF_LARGE_WRITES, Session, View};
+use crate::state::{LEVEL_OF_LARGE_WRITES, LEVEL_OF_REVOCATIONS, Session, View};
 
 /// The nodes that one step of a session's end deletes, which takes a few milliseconds.
 const STEP_NODES: usize = 2048;
 /// The bytes of paths after which a step ends, so that its batch has room for requests.
 const STEP_PATH_BYTES: usize = 96 * 1024;
+
+/// Ends an open session whose deadline has passed, and logs the cause.
+pub(crate) fn expire_session(
+    draft: &mut TransactionBuilder,
+    session: SessionId,
+    cause: EndCause,
+) -> Result<(), Refusal> {
+    end_session(draft, session, true)?;
+    if draft.len() > 0 && draft.view().feature_level() >= LEVEL_OF_REVOCATIONS {
+        let cause = Box::new(cause);
+        draft.annotate(Effect::ExplainExpiry { cause });
+    }
+    Ok(())
+}
 
 /// Ends an open session without a request of its own. See [`advance_end`].
 pub(crate) fn end_session(

@@ -75,6 +75,11 @@ fn add_frames_of_sessions(lines: &mut Lines) {
         SessionQuery::After,
         SessionQuery::One,
         SessionQuery::WithPaths,
+        SessionQuery::Ended,
+        |_| SessionQuery::EndedBefore {
+            zxid: Zxid(8),
+            limit: 9,
+        },
     ];
     lines.extend(queries.map(|query| {
         ClientFrame::Read(Read {
@@ -99,6 +104,18 @@ fn add_frames_of_sessions(lines: &mut Lines) {
         zxid: Zxid(7),
         result: Ok(ReadOutcome::Sessions(vec![info])),
     }]);
+    lines.extend(samples::end_causes().into_iter().map(|cause| {
+        let mut ended = folkmoot_proto::ended::EndedSession::default();
+        (ended.id, ended.server, ended.timeout_ms) = (SESSION, ServerId(1), 2);
+        (ended.opened, ended.ended, ended.zxid) = (Some(WallTime(3)), WallTime(4), Zxid(5));
+        (ended.ephemerals, ended.waits, ended.paths) = (6, 7, vec![path()]);
+        (ended.cause, ended.explanation) = (cause, text());
+        ServerFrame::ReadReply {
+            id: ReadId(6),
+            zxid: Zxid(7),
+            result: Ok(ReadOutcome::EndedSessions(vec![ended])),
+        }
+    }));
     let attempt = AttachAttempt { run: 1, stream: 2 };
     let credential = samples::credential();
     let open = folkmoot_proto::peer::OpenSessionFor {

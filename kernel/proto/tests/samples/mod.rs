@@ -233,3 +233,29 @@ pub(crate) fn announcement() -> folkmoot_proto::intent::Announcement {
         intent: Intent::new("call", "acquire", "/a/b"),
     }
 }
+
+pub(crate) fn end_causes() -> Vec<folkmoot_proto::ended::EndCause> {
+    use folkmoot_proto::ended::{EndCause, LastConnection};
+    let connections = [
+        LastConnection::Unknown,
+        LastConnection::Open,
+        LastConnection::Lost,
+        LastConnection::Closed,
+    ];
+    let silent = connections.map(|connection| EndCause::Silent {
+        silent_ms: 300,
+        connection,
+        delayed_by_outage: true,
+        delayed_by_detector: Some("g".to_owned()),
+    });
+    let (grant, reason) = ("/a".to_owned(), "x".to_owned());
+    let others = [
+        EndCause::Closed,
+        EndCause::Replaced,
+        EndCause::Operator { now: true },
+        EndCause::Revoked { grant },
+        EndCause::CutOff { reason },
+        EndCause::Expired,
+    ];
+    silent.into_iter().chain(others).collect()
+}

@@ -285,8 +285,12 @@ impl Checks {
 
     fn learn_txn(&mut self, zxid: Zxid, term: Term, mut txn: Txn) -> Checked {
         // These change nothing.
-        txn.effects
-            .retain(|effect| !matches!(effect, Effect::Intent { .. } | Effect::Announce { .. }));
+        txn.effects.retain(|effect| {
+            !matches!(
+                effect,
+                Effect::Intent { .. } | Effect::Announce { .. } | Effect::ExplainExpiry { .. }
+            )
+        });
         if let Some(audit) = &mut self.audit {
             audit.logged(&self.oracle, zxid, &txn);
         }

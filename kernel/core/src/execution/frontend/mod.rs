@@ -6,6 +6,7 @@
 //! - `forward`: requests on their way to the leader. `heartbeats` and `loads`: the same for these.
 //! - `reads` and `listings`: reads of applied state. `recordings`: reads that only the leader can
 //!   answer. `zookeeper`: reads of ZooKeeper's clients.
+//! - `sessions` and `ended`: the open sessions of the cluster, and those that have ended.
 //! - `announcements`: requests that are logged before they begin.
 //! - `publish`: replies, completions and events of applied transactions. `watching` and `maps`:
 //!   watches of nodes and of partition maps.
@@ -14,6 +15,7 @@ mod activity;
 mod admission;
 mod announcements;
 mod attach;
+mod ended;
 mod forward;
 mod heartbeats;
 mod listings;
@@ -38,6 +40,7 @@ use folkmoot_proto::{LogIndex, ServerId, SessionId, Tick, Zxid};
 use self::activity::Activity;
 use self::admission::Unnamed;
 use self::announcements::Announcements;
+use self::ended::Ended;
 use self::heartbeats::Heartbeats;
 use self::listings::Listings;
 use self::maps::MapWatches;
@@ -73,6 +76,7 @@ pub(super) struct Frontend {
     watches: Watches,
     maps: MapWatches,
     activity: Activity,
+    ended: Ended,
     pub(super) subscriptions: Subscriptions,
     /// The next run of the periodic work.
     next_round: Tick,
@@ -97,6 +101,7 @@ impl Frontend {
                 .with_room_for_watchers(watch_bytes_max.saturating_mul(2)),
             maps: MapWatches::default(),
             activity: Activity::new(state),
+            ended: Ended::default(),
             subscriptions: Subscriptions::default(),
             next_round: now,
             next_report: None,
@@ -115,7 +120,8 @@ impl Frontend {
     }
 
     /// Replaces `former`, which has closed its streams.
-    pub(super) fn continue_after(&mut self, former: &Self) {
+    pub(super) fn continue_after(&mut self, former: &mut Self) {
+        self.ended = core::mem::take(&mut former.ended);
         self.known_leader = former.known_leader;
         self.subscriptions = former.subscriptions.clone();
         self.announcements = former.announcements.clone();

@@ -109,6 +109,7 @@ impl Frontend {
                 server,
             } if server == me => attached.push((session, epoch)),
             Notice::SessionOpened { .. } => {}
+            Notice::SessionDescribed(ref session) => self.ended.add((**session).clone()),
             Notice::Announced { id } if id == announcements::own(cx, id.number) => {
                 match self.recordings.announced(id.number) {
                     Some(read) => self.send_to_leader(cx, read),

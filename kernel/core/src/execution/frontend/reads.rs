@@ -325,11 +325,12 @@ impl Frontend {
             }
             Query::Sessions(query) => {
                 let reader = (sight != Sight::All).then(|| Reader::of(state, session));
-                Ok(ReadOutcome::Sessions(sessions::list(
+                Ok(sessions::answer(
                     state,
+                    &self.ended,
                     reader.as_ref(),
                     *query,
-                )))
+                ))
             }
             Query::Access(query) => Ok(ReadOutcome::Access(rights::answer(
                 cx,

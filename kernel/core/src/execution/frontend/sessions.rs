@@ -1,10 +1,12 @@
-//! The open sessions of the cluster, for operators.
+//! The sessions of the cluster, for operators.
 
 use core::ops::ControlFlow;
 
 use folkmoot_proto::SessionId;
+use folkmoot_proto::client::ReadOutcome;
 use folkmoot_proto::session::{LISTED_PATHS_MAX, PAGE_SESSIONS_MAX, SessionInfo, SessionQuery};
 
+use super::ended::Ended;
 use crate::access::{self, Reader};
 use crate::state::{Key, Session, Value, View};
 use crate::transaction::revocations;
@@ -13,28 +15,42 @@ use crate::transaction::revocations;
 const LISTED_BYTES_MAX: usize = 1024 * 1024;
 
 /// Returns the sessions that a query asks for. `reader` is given if it may not see all of them.
-pub(super) fn list<V: View>(
+pub(super) fn answer<V: View>(
     view: &V,
+    ended: &Ended,
     reader: Option<&Reader<'_, V>>,
     query: SessionQuery,
-) -> Vec<SessionInfo> {
-    let is_shown = |id| reader.is_none_or(|reader| reader.has_identity_of(id));
-    let (id, with_paths) = match query {
-        SessionQuery::After(id) => return page(view, id, is_shown),
-        SessionQuery::One(id) => (id, false),
-        SessionQuery::WithPaths(id) => (id, true),
-    };
-    let Some(mut info) = view.session(id).map(|session| describe(view, session)) else {
-        return Vec::new();
-    };
+) -> ReadOutcome {
+    let open = |id, with_paths| Vec::from_iter(one(view, reader, id, with_paths));
+    match query {
+        SessionQuery::After(id) => {
+            let is_shown = |id| reader.is_none_or(|reader| reader.has_identity_of(id));
+            ReadOutcome::Sessions(page(view, id, is_shown))
+        }
+        SessionQuery::One(id) => ReadOutcome::Sessions(open(id, false)),
+        SessionQuery::WithPaths(id) => ReadOutcome::Sessions(open(id, true)),
+        SessionQuery::EndedBefore { zxid, limit } => {
+            ReadOutcome::EndedSessions(ended.page(reader, zxid, limit))
+        }
+        SessionQuery::Ended(id) => {
+            ReadOutcome::EndedSessions(Vec::from_iter(ended.one(reader, id)))
+        }
+    }
+}
+
+fn one<V: View>(
+    view: &V,
+    reader: Option<&Reader<'_, V>>,
+    id: SessionId,
+    with_paths: bool,
+) -> Option<SessionInfo> {
+    let mut info = describe(view, view.session(id)?);
     info.paths = with_paths.then(|| view.first_ephemerals(id, LISTED_PATHS_MAX, LISTED_BYTES_MAX));
     match reader {
-        Some(reader) if !is_shown(id) => reader
-            .knows(id)
-            .then(|| foreign(reader, info))
-            .into_iter()
-            .collect(),
-        _ => vec![info],
+        Some(reader) if !reader.has_identity_of(id) => {
+            reader.knows(id).then(|| foreign(reader, info))
+        }
+        _ => Some(info),
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use folkmoot_proto::ended::{EndCause, shortened};
+use folkmoot_proto::session::Revocation;
 use folkmoot_proto::{ServerId, SessionId, Tick};
 
 use super::Leader;
@@ -11,7 +13,7 @@ use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
 use crate::state::View;
 use crate::transaction::revocations;
-use crate::transaction::sessions::end_session;
+use crate::transaction::sessions::expire_session;
 use crate::turn::Turn;
 
 /// Maximum number of sessions on which one step decides. Heartbeats are handled between steps.
@@ -138,9 +140,10 @@ impl Leader {
     }
 
     pub(super) fn expire(&mut self, cx: &mut Context, session: SessionId, timeout_ms: u32) {
+        let cause = self.cause_of_expiry(cx, session, timeout_ms);
         let ended = self
             .turn(cx)
-            .transact(|draft| end_session(draft, session, true));
+            .transact(|draft| expire_session(draft, session, cause));
         if ended.is_some() {
             self.detection.expired(session, self.executor.active());
         } else {
@@ -148,6 +151,31 @@ impl Leader {
             // try again.
             self.deadlines
                 .arm(session, self.executor.active(), timeout_ms);
+        }
+    }
+
+    fn cause_of_expiry(&self, cx: &Context, session: SessionId, timeout_ms: u32) -> EndCause {
+        let demands = revocations::of_session(cx.overlay(), session);
+        if demands.expiring {
+            return EndCause::Operator { now: false };
+        }
+        if let Some(denial) = access::cut(cx.overlay(), session) {
+            let reason = shortened(&denial.to_string());
+            return EndCause::CutOff { reason };
+        }
+        let silence = self.detection.silence(session, self.executor.active());
+        let EndCause::Silent { silent_ms, .. } = silence else {
+            return silence;
+        };
+        // A client that was overdue before the leader refused its heartbeats has failed by itself.
+        let overdue_for_ms = silent_ms.saturating_sub(u64::from(timeout_ms) / 2);
+        let now = self.executor.next_log_time(cx);
+        let is_cause = |grant: &&Revocation| grant.due.plus_millis(overdue_for_ms) <= now;
+        match demands.grants.iter().find(is_cause) {
+            Some(grant) => EndCause::Revoked {
+                grant: shortened(&grant.path),
+            },
+            None => silence,
         }
     }
 

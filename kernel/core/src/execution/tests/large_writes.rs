@@ -303,6 +303,8 @@ fn r32_a_large_session_ends_in_steps_and_its_client_gets_the_reply_afterwards() 
     assert_eq!((left(&cluster), state.first_ending()), (0, None));
     assert!(state.node("/late").is_none());
     assert_same_state(&cluster);
+    let ended = cluster.ended(&other, super::ended::ALL);
+    assert_matches!(&ended[..], [one] if one.cause.name() == "closed" && one.ephemerals > 400);
 }
 
 #[test]

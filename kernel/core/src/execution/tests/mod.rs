@@ -16,6 +16,7 @@ mod policies;
 
 mod batching;
 mod bounds;
+mod ended;
 mod groups;
 mod imports;
 mod large_writes;

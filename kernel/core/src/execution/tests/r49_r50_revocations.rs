@@ -14,7 +14,7 @@ use super::clients::{Client, create, create_ephemeral, created, invoke, invoke_w
 use super::cluster::{Cluster, assert_same_state, server};
 use crate::state::View;
 
-fn kernel(operation: &str, arguments: &Value) -> Operation {
+pub(super) fn kernel(operation: &str, arguments: &Value) -> Operation {
     invoke_with(KERNEL, operation, arguments.to_string().into_bytes())
 }
 
@@ -36,7 +36,7 @@ impl Cluster {
         assert_eq!(self.call(holder, create_ephemeral("/grant")), created());
     }
 
-    fn revoke(&mut self, operator: &mut Client, path: &str) -> String {
+    pub(super) fn revoke(&mut self, operator: &mut Client, path: &str) -> String {
         let arguments = json!({"path": path, "token": self.token(path)});
         code(self.call_again(operator, kernel("revoke", &arguments)))
     }
@@ -46,7 +46,7 @@ impl Cluster {
     }
 
     /// Lets seconds pass, in each of which the clients send a heartbeat with that number.
-    fn beat(&mut self, clients: &[&Client], seconds: core::ops::Range<u64>) {
+    pub(super) fn beat(&mut self, clients: &[&Client], seconds: core::ops::Range<u64>) {
         for second in seconds {
             for client in clients {
                 self.heartbeat(client, second);
@@ -81,7 +81,7 @@ impl Cluster {
 }
 
 /// Returns a cluster, the holder of `/grant`, and an operator.
-fn with_holder() -> (Cluster, Client, Client) {
+pub(super) fn with_holder() -> (Cluster, Client, Client) {
     let mut cluster = Cluster::new(3);
     cluster.raise_feature_level();
     let (mut holder, operator) = (cluster.open(server(2)), cluster.open(server(3)));

@@ -10,6 +10,7 @@ use crate::state::View;
 /// connections to server 2.
 fn disconnected() -> (Cluster, Vec<Client>) {
     let mut cluster = Cluster::new(3);
+    cluster.raise_feature_level();
     cluster.open_for(server(1), 300_000);
     cluster.pass_ms(100);
     let clients: Vec<_> = (0..40).map(|_| cluster.open(server(2))).collect();
@@ -46,6 +47,10 @@ pub(super) fn r53_sessions_wait_for_a_server_that_is_cut_off() {
     cluster.resume(&clients[0], server(2));
     cluster.pass_ms(3_000);
     assert_eq!(left(&cluster), 1);
+    let reader = cluster.open(server(1));
+    let explanation = cluster.cause(&reader, clients[1].session).explain();
+    let end = "did not connect again. An outage of the cluster delayed the expiry.";
+    assert!(explanation.ends_with(end), "{explanation}");
 }
 
 #[test]

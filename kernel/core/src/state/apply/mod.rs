@@ -194,7 +194,7 @@ fn apply_strictly<S: Store>(
             credential,
         } => sessions::identify(store, *session, credential),
         Effect::SetAccess { access } => set_access(store, access),
-        Effect::Intent { .. } | Effect::Announce { .. } => Ok(()),
+        Effect::Intent { .. } | Effect::Announce { .. } | Effect::ExplainExpiry { .. } => Ok(()),
         Effect::BeginSessionEnd { session, end } => sessions::begin_end(store, *session, *end),
     }
 }

@@ -237,3 +237,18 @@ fn r43_a_detector_can_be_replaced_while_it_is_asked() {
     assert!(!watched.lives(&client), "no detector objects");
     assert!(watched.pass_unanswered(1_000).is_empty());
 }
+
+#[test]
+fn an_ended_session_names_the_detector_that_delayed_its_expiry() {
+    use folkmoot_proto::ended::EndCause;
+    let mut watched = Watched::new();
+    watched.cluster.raise_feature_level();
+    let (held, returned) = (watched.open(1_000), watched.open(1_000));
+    watched.pass(1_500, hold_all);
+    watched.cluster.heartbeat(&returned, 1);
+    watched.pass(1_500, no_verdicts);
+    for (client, expected) in [(held, Some("")), (returned, None)] {
+        let cause = watched.cluster.cause(&watched.admin, client.session);
+        assert_matches!(&cause, EndCause::Silent { delayed_by_detector, .. } if delayed_by_detector.as_deref() == expected);
+    }
+}

@@ -417,6 +417,11 @@ impl Names<'_> {
                     SessionQuery::After(SessionId::ZERO),
                     SessionQuery::One(session),
                     SessionQuery::WithPaths(session),
+                    SessionQuery::Ended(session),
+                    SessionQuery::EndedBefore {
+                        zxid: Zxid(u64::MAX),
+                        limit: 9,
+                    },
                 ];
                 (Query::Sessions(Box::new(pick(self.dice, &queries))), None)
             }

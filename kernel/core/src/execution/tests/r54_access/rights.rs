@@ -182,6 +182,39 @@ fn r54_a_team_learns_who_holds_its_lock_and_of_no_other_session() {
 }
 
 #[test]
+fn r54_a_team_learns_only_that_the_holder_of_its_lock_has_expired() {
+    use folkmoot_proto::ended::EndCause;
+
+    use super::super::clients::create_ephemeral;
+    use super::super::ended::ALL;
+    let (mut cluster, mut root) = teams(1);
+    let [mut shop, mut idle, pay] = ["shop/web", "shop/idle", "pay/api"]
+        .map(|identity| cluster.open_with(server(1), Credential::named(identity)));
+    cluster.call_ok(&mut shop, invoke("/t/pay/lock", "acquire"));
+    cluster.call_ok(&mut shop, create_ephemeral("/t/shop/secret"));
+    cluster.call_ok(&mut idle, create_ephemeral("/t/shop/idle"));
+    cluster.call_ok(&mut idle, Operation::CloseSession);
+    cluster.apply(&mut root, &TEAMS.replace("write", "read"));
+    cluster.beat(&[&shop, &pay, &root], 0..12);
+
+    let cause = cluster.cause(&root, shop.session);
+    assert_matches!(&cause, EndCause::CutOff { reason } if reason.contains("/t/shop/secret"));
+    assert_eq!(cluster.ended(&root, ALL).len(), 2);
+    let again = cluster.open_with(server(1), Credential::named("shop/web"));
+    assert_eq!(cluster.cause(&again, shop.session), cause);
+    assert_eq!(cluster.ended(&again, ALL).len(), 1);
+
+    assert_eq!(cluster.ended(&pay, ALL), []);
+    assert_eq!(cluster.ended(&pay, SessionQuery::Ended(idle.session)), []);
+    let seen = cluster.ended(&pay, SessionQuery::Ended(shop.session));
+    assert_eq!(
+        (&seen[0].cause, seen[0].ephemerals),
+        (&EndCause::Expired, 1)
+    );
+    assert!(!format!("{seen:?}").contains("secret"), "{seen:?}");
+}
+
+#[test]
 fn r54_a_write_is_checked_against_a_document_that_is_not_applied_yet() {
     let (mut cluster, mut root) = teams(1);
     let mut shop = cluster.open_with(server(1), Credential::named("shop/web"));
