@@ -43,6 +43,9 @@
 //! [audit]                      # optional: a line of JSON for each transaction
 //! directory = "audit"
 //!
+//! [monitor]                    # optional: metrics and probes
+//! listen = "0.0.0.0:7301"
+//!
 //! [memory]                     # optional: limits below those of the host
 //! state_bytes_max = "2GiB"
 //! buffer_bytes_max = "256MiB"
@@ -55,6 +58,7 @@
 
 mod audit;
 mod http;
+mod monitor;
 mod sasl;
 mod tls;
 mod zookeeper;
@@ -72,6 +76,7 @@ use folkmoot_proto::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 
 pub use self::audit::Audit;
 pub use self::http::{Http, HttpTls};
+pub use self::monitor::Monitor;
 pub use self::sasl::ZooKeeperSasl;
 pub use self::tls::{ClientAuthority, Tls};
 pub use self::zookeeper::{ZooKeeper, ZooKeeperTls};
@@ -115,6 +120,9 @@ pub struct ServerConfig {
     /// The listener for ZooKeeper's clients. The default is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zookeeper: Option<ZooKeeper>,
+    /// The listener for metrics and probes. The default is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub monitor: Option<Monitor>,
     /// The regular backups. The default is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups: Option<Backups>,

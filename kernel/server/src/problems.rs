@@ -36,8 +36,21 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    /// Returns the name for programs.
-    const fn code(self) -> &'static str {
+    pub(crate) const ALL: [Self; 10] = [
+        Self::LogOutput,
+        Self::BackupStore,
+        Self::NameServer,
+        Self::OpenFiles,
+        Self::Plugin,
+        Self::Memory,
+        Self::Buffers,
+        Self::Certificate,
+        Self::CopiedData,
+        Self::Audit,
+    ];
+
+    /// Returns the name for programs. A new kind also belongs in [`ProblemKind::ALL`].
+    pub(crate) const fn code(self) -> &'static str {
         match self {
             Self::LogOutput => "log-output",
             Self::BackupStore => "backup-store",

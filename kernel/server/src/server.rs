@@ -18,6 +18,7 @@ use crate::error::{RunError, StartError};
 use crate::fatal::Fatal;
 use crate::listeners::quic::Entrance;
 use crate::listeners::zookeeper;
+use crate::metrics::Metrics;
 use crate::problems::Problems;
 use crate::threads::{self, Parts, Sockets, Threads};
 use crate::tls::Identity;
@@ -42,6 +43,8 @@ pub struct ServerOptions {
     pub compiler: Option<Compiler>,
     /// The failures in the server's status. The process can add its own, such as those of its log.
     pub problems: Problems,
+    /// The metrics to update. Without them, the server measures nothing.
+    pub metrics: Option<Metrics>,
 }
 
 /// The conditions for a checkpoint. One is taken as soon as any of them is reached.

@@ -27,6 +27,7 @@ use crate::host::{self, HostThread, clock};
 use crate::listeners::buffers::Buffers;
 use crate::listeners::zookeeper::{self, ZooKeeperThread};
 use crate::listeners::{Ids, Listeners, quic};
+use crate::metrics::{Metrics, Observer, Sources};
 use crate::network::ensemble::EnsembleView;
 use crate::network::{Links, NetworkThread, Replica};
 use crate::problems::Problems;
@@ -62,6 +63,7 @@ pub(crate) struct Services {
     pub(crate) buffers: Buffers,
     pub(crate) last_backup: LastBackup,
     pub(crate) problems: Problems,
+    pub(crate) metrics: Option<Metrics>,
     pub(crate) fatal: Fatal,
 }
 
@@ -116,6 +118,13 @@ pub(crate) fn start(
     let (mut execution, services) = create_execution(&parts, loaded.state, run, queue);
     let (host, state_limit) = HostThread::new(&parts.config.memory, &services);
     services.view.set_state_limit(state_limit.bytes());
+    if let Some(metrics) = &services.metrics {
+        metrics.loaded(Sources::new(
+            &services,
+            &parts.data.log,
+            state_limit.clone(),
+        ));
+    }
     let mut threads: Vec<Thread> = vec![("host", Box::new(|| host.run()))];
 
     let (listeners, client_ids) = listen(&parts, sockets.zookeeper, &services, &mut threads)?;
@@ -163,6 +172,7 @@ pub(crate) fn start(
         log_pace: data.log.pace(),
         services: services.clone(),
         applied: None,
+        observer: (services.metrics.clone()).map(|of| Observer::new(of, services.server, run)),
     };
     threads.push(("execution", Box::new(|| executing.run())));
     let checkpointing = CheckpointThread {
@@ -178,7 +188,7 @@ pub(crate) fn start(
         services: services.clone(),
     };
     threads.push(("checkpoint", Box::new(|| checkpointing.run())));
-    let logging = move || log::run(data.log, &log_commands, &log_results, &services.fatal);
+    let logging = move || log::run(data.log, &log_commands, &log_results, &services);
     threads.push(("log", Box::new(logging)));
     for (name, body) in threads {
         handles.push(spawn(name, &fatal, body)?);
@@ -240,6 +250,7 @@ fn create_execution(
         buffers,
         last_backup: LastBackup::default(),
         problems,
+        metrics: parts.options.metrics.clone(),
         fatal: parts.fatal.clone(),
     };
     (execution, services)
@@ -329,6 +340,7 @@ pub(crate) mod tests {
                 buffers: Buffers::new(usize::MAX, Problems::default()),
                 last_backup: LastBackup::default(),
                 problems: Problems::default(),
+                metrics: None,
                 fatal: Fatal::default(),
             };
             (services, inbox)

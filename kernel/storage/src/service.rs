@@ -139,6 +139,8 @@ pub struct LogPace {
     began: AtomicU64,
     /// The duration of the last write in microseconds.
     last: AtomicU64,
+    /// See [`LogPace::take_time`], in microseconds.
+    untaken: AtomicU64,
 }
 
 impl LogPace {
@@ -147,6 +149,7 @@ impl LogPace {
             start: Instant::now(),
             began: AtomicU64::new(0),
             last: AtomicU64::new(0),
+            untaken: AtomicU64::new(0),
         }
     }
 
@@ -162,6 +165,12 @@ impl LogPace {
         last.max(pending) / 1000
     }
 
+    /// Takes the duration of the writes that have ended since the last call, if there are any.
+    pub fn take_time(&self) -> Option<Duration> {
+        let micros = self.untaken.swap(0, Ordering::Relaxed);
+        (micros > 0).then(|| Duration::from_micros(micros))
+    }
+
     fn elapsed(&self) -> u64 {
         u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
@@ -170,7 +179,9 @@ impl LogPace {
         let began = self.elapsed();
         self.began.store(began + 1, Ordering::Relaxed);
         let done = write();
-        self.last.store(self.elapsed() - began, Ordering::Relaxed);
+        let micros = self.elapsed() - began;
+        self.last.store(micros, Ordering::Relaxed);
+        self.untaken.fetch_add(micros, Ordering::Relaxed);
         self.began.store(0, Ordering::Relaxed);
         done
     }

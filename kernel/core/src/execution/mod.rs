@@ -35,7 +35,7 @@ use crate::consensus::ConsensusEvent;
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
 use crate::policy::{PolicyAnswer, PolicyCallId};
-use crate::state::{ApplyError, LEVEL_OF_ACCESS, State, View};
+use crate::state::{ApplyError, LEVEL_OF_ACCESS, Notice, State, View};
 use crate::transaction::components;
 
 pub use action::{
@@ -64,6 +64,8 @@ pub struct Execution {
     is_outdated: bool,
     /// The term of the first leader that this run has known.
     first_term: Option<Term>,
+    /// See [`Execution::take_expiries`].
+    expiries: u64,
 }
 
 impl Execution {
@@ -75,6 +77,7 @@ impl Execution {
             awaits_state: false,
             is_outdated: false,
             first_term: None,
+            expiries: 0,
             frontend: Frontend::new(&state, now.tick, config.watch_bytes_max),
             cx: Context::new(config, state, now),
             leader: None,
@@ -135,6 +138,12 @@ impl Execution {
     /// Takes the numbers of the announcements that were committed since the last call.
     pub fn take_announced(&mut self) -> Vec<u64> {
         core::mem::take(&mut self.frontend.announcements.applied)
+    }
+
+    /// Takes the number of sessions that have expired since the last call. Only the leader that has
+    /// ended a session counts it, so the entries that a server applies again after a restart do not count.
+    pub fn take_expiries(&mut self) -> u64 {
+        core::mem::take(&mut self.expiries)
     }
 
     /// Handles a message from another server. The messages of a peer's stream must arrive in order.
@@ -426,6 +435,12 @@ impl Execution {
         self.hashes.applied(cx, entry.index);
         if let Some(leader) = &mut self.leader {
             leader.applied(cx, entry, &txns);
+            if entry.term == leader.term() {
+                let notices = txns.iter().flat_map(|txn| &txn.notices);
+                let expired =
+                    |of: &&Notice| matches!(of, Notice::SessionClosed { expired: true, .. });
+                self.expiries += notices.filter(expired).count() as u64;
+            }
         }
         self.frontend.applied(cx, txns);
         if let Some(leader) = &mut self.leader {

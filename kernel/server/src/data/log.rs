@@ -6,7 +6,7 @@ use folkmoot_storage::{LogCommand, LogDone, LogService};
 use tokio::sync::mpsc;
 
 use crate::RunError;
-use crate::fatal::Fatal;
+use crate::threads::Services;
 
 /// The queue of the log thread. Cheap to clone. Commands are dropped after the thread has ended,
 /// because the server then stops.
@@ -32,8 +32,9 @@ pub(crate) fn run(
     service: LogService,
     inbox: &Receiver<LogCommand>,
     inputs: &mpsc::UnboundedSender<ConsensusInput>,
-    fatal: &Fatal,
+    services: &Services,
 ) {
+    let pace = service.pace();
     let stopped = service.run(inbox, |done| {
         let input = match done {
             LogDone::Durable(id) => ConsensusInput::Durable(id),
@@ -42,9 +43,14 @@ pub(crate) fn run(
         };
         // This fails only while the server stops.
         let _ = inputs.send(input);
+        if let Some(metrics) = &services.metrics
+            && let Some(time) = pace.take_time()
+        {
+            metrics.figures().log_syncs.observe(time);
+        }
     });
     if let Err(error) = stopped {
-        fatal.report(RunError::Disk {
+        services.fatal.report(RunError::Disk {
             reason: error.to_string(),
         });
     }

@@ -29,6 +29,7 @@ use crate::execution::plugins::Plugins;
 use crate::execution::state_access::StateRequest;
 use crate::host::clock;
 use crate::listeners::{Listeners, quic};
+use crate::metrics::Observer;
 use crate::snapshots::checkpoint::CheckpointQueue;
 use crate::threads::{Services, lock};
 
@@ -199,6 +200,7 @@ pub(crate) struct ExecutionThread {
     pub(crate) services: Services,
     /// The last applied entry, if the network thread has not received it yet.
     pub(crate) applied: Option<LogIndex>,
+    pub(crate) observer: Option<Observer>,
 }
 
 impl ExecutionThread {
@@ -209,13 +211,18 @@ impl ExecutionThread {
         let mut progress = Progress::Idle;
         let (mut reviewed, mut reported) = (Instant::now(), Instant::now());
         let view = self.services.view.clone();
-        let observer = view.clone();
-        folkmoot_core::state::progress::observe(move || observer.begin_turn(clock::now().tick));
+        let turning = view.clone();
+        folkmoot_core::state::progress::observe(move || turning.begin_turn(clock::now().tick));
         while let Some(items) = self.receive(progress) {
-            view.begin_turn(clock::now().tick);
+            let began = clock::now().tick;
+            view.begin_turn(began);
             for item in items {
                 match item {
-                    ToExecution::Input(input, permit) => inbox.push_back((input, permit)),
+                    ToExecution::Input(input, permit) => {
+                        if !self.observer.as_mut().is_some_and(|of| of.takes(&input)) {
+                            inbox.push_back((input, permit));
+                        }
+                    }
                     ToExecution::State(request) => request.serve(&mut self.execution),
                     ToExecution::Announce(request) => {
                         announcements.begin(&mut self.execution, *request)
@@ -234,9 +241,12 @@ impl ExecutionThread {
             // The permit of an input is dropped here.
             let inputs = std::iter::from_fn(|| inbox.pop_front().map(|(input, _)| input));
             let runtime = &mut self.plugins.runtime;
-            let actions;
+            let mut actions;
             (actions, progress) =
                 execution_turn(&mut self.execution, runtime, clock::now(), inputs);
+            if let Some(observer) = &mut self.observer {
+                observer.end_turn(&mut self.execution, began, &mut actions);
+            }
             let output = self.sort(actions);
             view.end_turn(&self.execution);
             let Some(mut output) = output else {
@@ -261,9 +271,10 @@ impl ExecutionThread {
         let wait = match progress {
             Progress::More => None,
             Progress::Idle => {
-                let idle = match self.applied {
-                    Some(_) => REPORT_DELAY,
-                    None => IDLE,
+                let is_observing = self.observer.as_ref().is_some_and(Observer::is_busy);
+                let idle = match self.applied.is_some() || is_observing {
+                    true => REPORT_DELAY,
+                    false => IDLE,
                 };
                 Some(self.execution.poll_timeout().map_or(idle, |due| {
                     let micros = due.0.saturating_sub(clock::now().tick.0);

@@ -61,6 +61,10 @@ impl Memory {
     }
 }
 
+pub(super) fn resident_bytes() -> Option<u64> {
+    Some(field(&read_to_string("/proc/self/status").ok()?, "VmRSS:")? * 1024)
+}
+
 /// The files of a version of cgroups.
 struct Version {
     limits: &'static [&'static str],

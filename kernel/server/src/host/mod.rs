@@ -11,6 +11,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use self::memory::Memory;
 use crate::config;
+use crate::metrics::Process;
 use crate::problems::ProblemKind;
 use crate::threads::Services;
 
@@ -144,6 +145,14 @@ impl HostThread {
             Err(error) if folkmoot_storage::lacks_files(&error) => limit,
             Err(_) => return,
         };
+        if let Some(metrics) = &self.services.metrics {
+            let process = Process {
+                resident_bytes: memory::resident_bytes(),
+                open_files: open,
+                files_max: limit,
+            };
+            metrics.figures().process = Some(process);
+        }
         if open + (limit / 8).min(16) < limit {
             self.services.problems.end(ProblemKind::OpenFiles, "");
             return;

@@ -52,6 +52,14 @@ impl Buffers {
         self.0.bytes_max
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn connections(&self) -> usize {
+        lock(&self.0.accounts).len()
+    }
+
     /// Returns the bytes of events at which watches fall behind, so that their clients need not be
     /// evicted.
     pub(crate) fn watch_bytes_max(&self) -> usize {
@@ -60,7 +68,7 @@ impl Buffers {
 
     /// Returns whether the buffers may keep watches from sending.
     pub(crate) fn are_crowded(&self) -> bool {
-        self.0.bytes.load(Ordering::Relaxed) >= self.watch_bytes_max()
+        self.bytes() >= self.watch_bytes_max()
     }
 
     /// Opens the account of a connection.

@@ -5,6 +5,7 @@
 
 pub(crate) mod ensemble;
 mod handover;
+mod metrics;
 mod operator;
 pub(crate) mod reports;
 mod stall;
@@ -194,6 +195,7 @@ impl NetworkThread {
             role: None,
         };
         self.servers_changed(&mut state);
+        let mut metrics = self.services.metrics.clone().map(metrics::Publisher::new);
         let mut stopping: Option<Instant> = None;
         loop {
             let due = state.held_until.unwrap_or_else(|| self.due());
@@ -214,6 +216,9 @@ impl NetworkThread {
             }
             self.take_all(&mut state, event);
             self.turn(&mut state);
+            if let Some(metrics) = &mut metrics {
+                metrics.end_turn(&self.consensus, &self.own);
+            }
             // Without waiting events, the writers of the streams run next anyway.
             if !(self.events.is_empty()
                 && self.links.outputs.is_empty()

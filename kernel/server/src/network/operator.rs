@@ -142,7 +142,7 @@ fn listed(record: &ServerRecord) -> ListedServer {
     }
 }
 
-fn role(status: &ConsensusStatus) -> ConsensusRole {
+pub(super) fn role(status: &ConsensusStatus) -> ConsensusRole {
     match status.role {
         _ if !status.may_vote => ConsensusRole::Recovering,
         Role::Leader => ConsensusRole::Leader,

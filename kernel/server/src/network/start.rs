@@ -158,6 +158,7 @@ fn open_endpoints(
         used: identity.modified.clone(),
         expiry: identity.expiry(),
         problems: parts.options.problems.clone(),
+        metrics: parts.options.metrics.clone(),
         peers: transport::endpoint(peers, &keys, identity.peer_server()?, Protocol::Peer)?,
         clients: transport::endpoint(clients, &keys, identity.client_server()?, Protocol::Client)?,
         dial_config: Arc::new(Mutex::new(transport::dialler(identity.peer_client()?)?)),

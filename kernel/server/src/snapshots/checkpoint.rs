@@ -161,9 +161,14 @@ impl CheckpointThread {
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
             if self.is_due(last, covered) {
+                let began = Instant::now();
                 covered = self.checkpoint(covered)?;
                 last = Instant::now();
+                if let Some(metrics) = &self.services.metrics {
+                    metrics.figures().checkpoints.observe(last - began);
+                }
             }
+            self.measure_disk();
             if self.space.needs_reserve() && self.reserve.is_whole() {
                 tracing::error!("the disk is full: using the reserved space for the log");
                 self.release_reserve().map_err(disk)?;
@@ -175,6 +180,17 @@ impl CheckpointThread {
                 asked = Instant::now();
                 self.restore_reserve();
             }
+        }
+    }
+
+    /// This thread waits for the disk anyway, and a scrape must not.
+    fn measure_disk(&self) {
+        let [_, log] = &*self.services.directories;
+        if let Some(metrics) = &self.services.metrics
+            && let Ok(disk) = rustix::fs::statvfs(log)
+        {
+            let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+            metrics.figures().disk = Some((bytes(disk.f_bavail), bytes(disk.f_blocks)));
         }
     }
 

@@ -9,6 +9,7 @@ use folkmoot_proto::handshake::{Protocol, Version};
 
 use crate::StartError;
 use crate::config::Tls;
+use crate::metrics::Metrics;
 use crate::problems::{ProblemKind, Problems};
 use crate::threads::lock;
 use crate::tls::{self, Identity, Modified};
@@ -35,6 +36,7 @@ pub(crate) struct Certificates {
     pub(crate) used: Modified,
     pub(crate) expiry: Expiry,
     pub(crate) problems: Problems,
+    pub(crate) metrics: Option<Metrics>,
     pub(crate) peers: quinn::Endpoint,
     pub(crate) clients: quinn::Endpoint,
     pub(crate) dial_config: DialConfig,
@@ -49,6 +51,9 @@ impl Certificates {
         let problems = &certificates.problems;
         loop {
             days_left = warn_of(problems, &expiry, days_left);
+            if let Some(metrics) = &certificates.metrics {
+                metrics.figures().certificate_expires = expiry.as_ref().map(|(_, at)| *at);
+            }
             tokio::time::sleep(LOOK_EVERY).await;
             let (files, known) = (certificates.clone(), used.clone());
             // The files can be on a disk that does not answer.

@@ -225,6 +225,7 @@ fn configure(
         },
         http: None,
         zookeeper: None,
+        monitor: None,
         backups: None,
         audit: None,
         memory: folkmoot_server::config::Memory::default(),

@@ -1,0 +1,159 @@
+//! Observes the inputs and actions of execution, on its thread. The state machine is the same with
+//! and without an observer.
+
+use std::collections::VecDeque;
+
+use folkmoot_core::consensus::ConsensusEvent;
+use folkmoot_core::driver::ExecutionInput;
+use folkmoot_core::execution::{Execution, ExecutionAction};
+use folkmoot_core::state::View as _;
+use folkmoot_proto::client::{NotAdmitted, ServerFrame, WatchEnd};
+use folkmoot_proto::{ServerId, Tick, Zxid};
+
+use super::figures::{Figures, between};
+use super::owners::Owners;
+use super::plugins::Plugins;
+use super::staleness::Staleness;
+use super::{Metrics, NAMES_MAX};
+use crate::host::clock;
+
+/// The time between two updates of the figures of plugins, in milliseconds.
+const PLUGINS_EVERY_MS: u64 = 1000;
+
+#[derive(Debug)]
+pub(crate) struct Observer {
+    metrics: Metrics,
+    names_max: usize,
+    staleness: Staleness,
+    /// Only while this server leads.
+    owners: Option<Owners>,
+    plugins: Plugins,
+    plugins_due: Tick,
+    /// The last zxid and the time of each batch that is proposed and not applied.
+    proposed: VecDeque<(Zxid, Tick)>,
+}
+
+impl Observer {
+    /// `run` is that of execution.
+    pub(crate) fn new(metrics: Metrics, server: ServerId, run: u64) -> Self {
+        Self {
+            names_max: if metrics.0.shows_names { NAMES_MAX } else { 0 },
+            metrics,
+            staleness: Staleness::new(server, run),
+            owners: None,
+            plugins: Plugins::default(),
+            plugins_due: Tick::ZERO,
+            proposed: VecDeque::new(),
+        }
+    }
+
+    /// Returns whether the observer needs further turns soon.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.owners.as_ref().is_some_and(Owners::is_counting)
+    }
+
+    /// Looks at an input. Returns true if it is only for the observer.
+    pub(crate) fn takes(&mut self, input: &ExecutionInput) -> bool {
+        let ExecutionInput::Consensus(event) = input else {
+            return false;
+        };
+        match *event {
+            ConsensusEvent::ReadReady { context, index } => {
+                return self.staleness.answered(context, Some(index));
+            }
+            ConsensusEvent::ReadLost { context } => return self.staleness.answered(context, None),
+            ConsensusEvent::Elected { .. } => {
+                self.owners = Some(Owners::default());
+                self.plugins.elected();
+            }
+            ConsensusEvent::Deposed { .. } => {
+                self.owners = None;
+                self.proposed.clear();
+                self.metrics.figures().ownerless.clear();
+            }
+            ConsensusEvent::ProposeRefused { .. } => self.proposed.clear(),
+            _ => {}
+        }
+        false
+    }
+
+    /// Records a turn, and adds the request for a barrier to its actions if one is due.
+    pub(crate) fn end_turn(
+        &mut self,
+        execution: &mut Execution,
+        began: Tick,
+        actions: &mut Vec<ExecutionAction>,
+    ) {
+        let (now, expiries) = (clock::now().tick, execution.take_expiries());
+        let state = execution.state();
+        if now >= self.plugins_due {
+            self.plugins_due = now.plus_millis(PLUGINS_EVERY_MS);
+            self.update_plugins(execution);
+        }
+        let owners = self.owners.as_mut();
+        let ownerless = owners.and_then(|owners| owners.step(state, now, self.names_max));
+        let barrier = self.staleness.ask(now);
+        actions.extend(barrier.map(|context| ExecutionAction::ReadBarrier { context }));
+
+        let mut figures = self.metrics.figures();
+        figures.execution_turned = Some(now);
+        figures.turns.observe(between(began, now));
+        figures.current_at = self.staleness.current_at(state.position().index);
+        figures.counters = Some(state.counters());
+        figures.expiries += expiries;
+        if let Some(ownerless) = ownerless {
+            figures.ownerless = ownerless;
+        }
+        while let Some(&(zxid, proposed)) = self.proposed.front()
+            && zxid <= state.zxid()
+        {
+            figures.commits.observe(between(proposed, now));
+            self.proposed.pop_front();
+        }
+        for action in actions {
+            match action {
+                ExecutionAction::ToStream { frame, .. } => count(&mut figures, frame),
+                ExecutionAction::HashAlarm { .. } => figures.mismatches += 1,
+                ExecutionAction::Propose { batch } => {
+                    self.proposed.push_back((batch.last_zxid, now));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn update_plugins(&mut self, execution: &Execution) {
+        let (state, usages) = (execution.state(), execution.status().plugins);
+        let named = &mut self.plugins.uses.named;
+        named.retain(|path, _| state.mount_at(path).is_some());
+        let path_of = |mount| Some(state.mount(mount)?.path.as_str());
+        let usages = usages.as_deref().unwrap_or_default();
+        self.plugins.update(usages, path_of, self.names_max);
+        let uses = self.plugins.uses.clone();
+        self.metrics.figures().plugins = uses;
+    }
+}
+
+fn count(figures: &mut Figures, frame: &ServerFrame) {
+    match frame {
+        ServerFrame::Reply { reply, .. } => {
+            figures.writes += 1;
+            if let Err(refusal) = reply {
+                figures.refusals.count(refusal.code());
+            }
+        }
+        ServerFrame::ReadReply { .. } => figures.reads += 1,
+        ServerFrame::NotAdmitted { reason, .. } => figures.not_admitted.count(match reason {
+            NotAdmitted::Overloaded => "overloaded",
+            NotAdmitted::NoLeader => "no-leader",
+            NotAdmitted::SessionFull => "session-full",
+        }),
+        ServerFrame::WatchEnded { reason, .. } => figures.ended_watches.count(match reason {
+            WatchEnd::Compacted { .. } => "compacted",
+            WatchEnd::TooSlow { .. } if *reason != WatchEnd::ACCESS_DENIED => "too-slow",
+            WatchEnd::TooMany => "too-many",
+            _ => "other",
+        }),
+        _ => {}
+    }
+}

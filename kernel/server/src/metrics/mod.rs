@@ -1,0 +1,116 @@
+//! Metrics and probes. The threads of a server write their figures to shared memory, and a scrape
+//! only reads them. It therefore succeeds while the data loads, and while any of these threads hangs.
+//!
+//! - `figures`: the shared memory. `sample`: one reading of it.
+//! - `execution` observes the execution thread, with `staleness`, `owners` and `plugins`.
+//! - `series`: the names and meanings. `family`: their encoding. `probes`: the checks.
+
+mod execution;
+mod family;
+mod figures;
+mod owners;
+#[cfg(test)]
+mod page;
+mod plugins;
+mod probes;
+mod sample;
+mod series;
+mod staleness;
+
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::{Duration, SystemTime};
+
+use folkmoot_proto::bootstrap::Bootstrap;
+
+pub(crate) use self::execution::Observer;
+pub(crate) use self::figures::{Figures, Peer, Process, Replication};
+pub use self::probes::Check;
+use self::sample::Sample;
+pub(crate) use self::sample::Sources;
+use crate::threads::lock;
+use crate::{Problems, ServerConfig};
+
+/// The mounts, and the groups, that have series of their own. The others share one.
+const NAMES_MAX: usize = 100;
+
+/// The metrics and probes of a server. Create them before the server starts, and pass them in its
+/// [`ServerOptions`](crate::ServerOptions). Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Metrics(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    /// The labels of all series.
+    labels: [(&'static str, String); 2],
+    shows_names: bool,
+    backup_interval: Option<Duration>,
+    started: SystemTime,
+    problems: Problems,
+    figures: Mutex<Figures>,
+    /// Set once the data is loaded.
+    sources: OnceLock<Sources>,
+}
+
+impl Metrics {
+    /// The media type of [`Metrics::text`].
+    pub const CONTENT_TYPE: &str = prometheus_client::encoding::prometheus_text::CONTENT_TYPE;
+
+    /// Creates the metrics of a server. Reads its bootstrap file, for the id of the cluster.
+    #[must_use]
+    pub fn new(config: &ServerConfig, problems: Problems) -> Self {
+        // The start of the server reports an unusable file.
+        let bytes = config.read_bootstrap().unwrap_or_default();
+        let cluster = Bootstrap::from_bytes(&bytes).map(|bootstrap| bootstrap.cluster.to_string());
+        let minutes = (config.backups.as_ref()).map(|backups| backups.every_minutes.get());
+        Self(Arc::new(Shared {
+            labels: [
+                ("cluster_id", cluster.unwrap_or_default()),
+                ("server_id", config.id.to_string()),
+            ],
+            shows_names: config.monitor.as_ref().is_some_and(|monitor| monitor.names),
+            backup_interval: minutes.map(|minutes| Duration::from_mins(minutes.into())),
+            started: SystemTime::now(),
+            problems,
+            figures: Mutex::default(),
+            sources: OnceLock::new(),
+        }))
+    }
+
+    /// Returns all series, in the text format of Prometheus.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let sections = series::sections(&Sample::of(&self.0)).into_iter();
+        let families = sections.flat_map(|(_, families)| families);
+        family::encode(families.collect(), &self.0.labels)
+    }
+
+    /// Returns the checks that fail only if a restart helps.
+    #[must_use]
+    pub fn liveness(&self) -> Vec<Check> {
+        probes::liveness(&Sample::of(&self.0))
+    }
+
+    /// Returns the checks that succeed if clients should use this server.
+    #[must_use]
+    pub fn readiness(&self) -> Vec<Check> {
+        probes::readiness(&Sample::of(&self.0))
+    }
+
+    /// Counts a response of the HTTP API.
+    pub fn count_http(&self, status: u16) {
+        let class = usize::from(status / 100).wrapping_sub(1);
+        if let Some(count) = self.figures().http.get_mut(class) {
+            *count += 1;
+        }
+    }
+
+    /// Locks the figures. The caller must not wait for anything meanwhile.
+    pub(crate) fn figures(&self) -> MutexGuard<'_, Figures> {
+        lock(&self.0.figures)
+    }
+
+    /// Records that the data is loaded.
+    pub(crate) fn loaded(&self, sources: Sources) {
+        self.0.sources.get_or_init(|| sources);
+    }
+}

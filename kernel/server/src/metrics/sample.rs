@@ -1,0 +1,110 @@
+//! One reading of all figures.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use folkmoot_core::execution::ExecutionStatus;
+use folkmoot_proto::Tick;
+use folkmoot_proto::health::Problem;
+use folkmoot_storage::{LogGrowth, LogPace, LogService, LogSpace};
+
+use super::Shared;
+use super::figures::{Figures, between};
+use crate::backups::archive::LastBackup;
+use crate::execution::ExecutionView;
+use crate::fatal::Fatal;
+use crate::host::{StateLimit, clock};
+use crate::listeners::buffers::Buffers;
+use crate::threads::{Services, lock};
+
+/// The figures that the threads share with each other anyway.
+#[derive(Debug)]
+pub(crate) struct Sources {
+    loaded_at: Tick,
+    view: Arc<ExecutionView>,
+    buffers: Buffers,
+    last_backup: LastBackup,
+    fatal: Fatal,
+    state_limit: StateLimit,
+    pace: Arc<LogPace>,
+    growth: Arc<LogGrowth>,
+    space: Arc<LogSpace>,
+}
+
+impl Sources {
+    pub(crate) fn new(services: &Services, log: &LogService, state_limit: StateLimit) -> Self {
+        Self {
+            loaded_at: clock::now().tick,
+            view: services.view.clone(),
+            buffers: services.buffers.clone(),
+            last_backup: services.last_backup.clone(),
+            fatal: services.fatal.clone(),
+            state_limit,
+            pace: log.pace(),
+            growth: log.growth(),
+            space: log.space(),
+        }
+    }
+
+    fn read(&self) -> Running {
+        Running {
+            status: self.view.status(),
+            state_bytes_max: self.state_limit.bytes(),
+            connections: self.buffers.connections(),
+            buffer_bytes: self.buffers.bytes(),
+            buffer_bytes_max: self.buffers.bytes_max(),
+            last_sync: Duration::from_millis(self.pace.millis()),
+            replay_bytes: self.growth.bytes(),
+            is_disk_full: !self.space.has_room(),
+            backup_age: self.last_backup.age_ms().map(Duration::from_millis),
+        }
+    }
+}
+
+/// The values of the [`Sources`].
+#[derive(Debug)]
+pub(super) struct Running {
+    pub(super) status: ExecutionStatus,
+    pub(super) state_bytes_max: u64,
+    pub(super) connections: usize,
+    pub(super) buffer_bytes: usize,
+    pub(super) buffer_bytes_max: usize,
+    pub(super) last_sync: Duration,
+    pub(super) replay_bytes: u64,
+    pub(super) is_disk_full: bool,
+    pub(super) backup_age: Option<Duration>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Sample {
+    pub(super) now: Tick,
+    pub(super) figures: Figures,
+    pub(super) problems: Vec<Problem>,
+    pub(super) started: Option<SystemTime>,
+    pub(super) backup_interval: Option<Duration>,
+    /// `None` while the data loads, like `running`.
+    pub(super) loaded_at: Option<Tick>,
+    pub(super) running: Option<Running>,
+    pub(super) is_stopping: bool,
+}
+
+impl Sample {
+    pub(super) fn of(shared: &Shared) -> Self {
+        let (figures, sources) = (lock(&shared.figures).clone(), shared.sources.get());
+        Self {
+            now: clock::now().tick,
+            figures,
+            problems: shared.problems.list(),
+            started: Some(shared.started),
+            backup_interval: shared.backup_interval,
+            loaded_at: sources.map(|sources| sources.loaded_at),
+            running: sources.map(Sources::read),
+            is_stopping: sources.is_some_and(|sources| sources.fatal.stops_within(Duration::ZERO)),
+        }
+    }
+
+    /// Returns `None` until the state has been current once.
+    pub(super) fn staleness(&self) -> Option<Duration> {
+        Some(between(self.figures.current_at?, self.now))
+    }
+}
