@@ -5,12 +5,13 @@ pub(crate) use folkmoot_admin::{Code, Failure};
 use folkmoot_io::escape;
 
 use crate::args::Format;
-use crate::ui::{json, note};
+use crate::ui::{json, log, note};
 
 /// Prints the error to stderr.
 pub(crate) fn report(failure: &Failure, format: Format) {
     match format {
         _ if failure.message.is_empty() => {}
+        _ if log::is_json() => log::failure_as_json(failure),
         Format::Text => {
             note(format!("folkmoot: {}", failure.message));
             failure.details.iter().for_each(note);

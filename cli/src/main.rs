@@ -44,10 +44,11 @@ fn main() -> ExitCode {
         // This must run before there are other threads: they inherit the signal mask.
         supervise::block_signals();
     }
-    log_to_stderr(&cli);
+    let logging = log_to_stderr(&cli);
     let format = cli.global.output;
     let command = cli.command.run(&cli.global);
-    let exit = run_with_background_runtime(command).unwrap_or_else(|failure| {
+    let result = logging.and_then(|()| run_with_background_runtime(command));
+    let exit = result.unwrap_or_else(|failure| {
         failure::report(&failure, format);
         failure.exit
     });
@@ -82,7 +83,7 @@ fn run_with_background_runtime(
     result
 }
 
-fn log_to_stderr(cli: &Cli) {
+fn log_to_stderr(cli: &Cli) -> Result<(), Failure> {
     let serves = matches!(
         cli.command,
         Command::Server { .. } | Command::Join(_) | Command::Rebuild { .. } | Command::Dev(_)
@@ -98,5 +99,5 @@ fn log_to_stderr(cli: &Cli) {
         1 => "warn,folkmoot=info,folkmoot_client=debug,folkmoot_server=debug",
         _ => "debug,quinn=info,quinn_proto=info",
     };
-    log::start(level, serves);
+    log::start(level, serves)
 }

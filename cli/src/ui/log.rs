@@ -4,21 +4,25 @@
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::HashMap;
 use std::io::{self, Write};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{LazyLock, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use folkmoot_io::escape;
 use folkmoot_server::{ProblemKind, Problems};
+use serde_json::{Map, Value};
 use tracing::callsite::Identifier;
 use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 
+use crate::failure::Failure;
+use crate::ui::{log_json, to_value};
+
 /// The lines that wait for a slow reader.
 const LINES_MAX: usize = 1024;
-/// A queued line is cut at this length, so that the queue needs at most 16 MiB.
+/// A queued line of text is cut at this length, so that the queue needs at most 16 MiB.
 const LINE_BYTES_MAX: usize = 16 << 10;
 /// The time after which a write counts as blocked. The end of the process waits as long.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -31,6 +35,7 @@ const PLUGIN_TARGET: &str = "folkmoot::plugin";
 /// The failures of this process's server, among them those of the log.
 pub(crate) static PROBLEMS: LazyLock<Problems> = LazyLock::new(Problems::default);
 static QUEUE: OnceLock<SyncSender<Queued>> = OnceLock::new();
+static IS_JSON: AtomicBool = AtomicBool::new(false);
 /// The lines that were lost since the last one that was written.
 static LOST: AtomicU64 = AtomicU64::new(0);
 /// Rises before and after each write, so it is odd during one.
@@ -42,17 +47,38 @@ enum Queued {
     Mark(#[expect(dead_code, reason = "its end is the signal")] SyncSender<()>),
 }
 
-/// Sets up the log with a default filter. If the process `serves`, no later output can block it.
-pub(crate) fn start(filter: &str, serves: bool) {
+/// Sets up the log with a default filter. If the process `serves`, no later output can block it,
+/// and all of it can be JSON.
+pub(crate) fn start(filter: &str, serves: bool) -> Result<(), Failure> {
     if serves {
+        IS_JSON.store(wants_json()?, Ordering::Relaxed);
         start_writer();
     }
     let filter = EnvFilter::try_from_env("FOLKMOOT_LOG").unwrap_or_else(|_| EnvFilter::new(filter));
-    tracing_subscriber::fmt()
+    let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(Events::default())
-        .with_ansi(false)
-        .init();
+        .with_ansi(false);
+    match is_json() {
+        true => log.json().flatten_event(true).init(),
+        false => log.init(),
+    }
+    Ok(())
+}
+
+fn wants_json() -> Result<bool, Failure> {
+    let format = std::env::var_os("FOLKMOOT_LOG_FORMAT").unwrap_or_default();
+    match &*format.to_string_lossy() {
+        "" | "text" => Ok(false),
+        "json" => Ok(true),
+        other => Err(Failure::configuration(format!(
+            "FOLKMOOT_LOG_FORMAT is {other:?}: set it to text or json"
+        ))),
+    }
+}
+
+pub(crate) fn is_json() -> bool {
+    IS_JSON.load(Ordering::Relaxed)
 }
 
 fn start_writer() {
@@ -65,23 +91,44 @@ fn start_writer() {
     // The default hook writes to stderr itself.
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();
-        line(&format!("thread '{}' {panic}", thread.name().unwrap_or("")));
+        let error = |text: &str| line(Level::ERROR, text);
+        error(&format!("thread '{}' {panic}", thread.name().unwrap_or("")));
         let backtrace = Backtrace::capture();
         if backtrace.status() == BacktraceStatus::Captured {
-            backtrace.to_string().lines().for_each(line);
+            backtrace.to_string().lines().for_each(error);
         }
     }));
 }
 
-/// Prints `text` as one line, whatever it contains.
-pub(crate) fn line(text: &str) {
-    let text = escape::line(text);
+/// Prints `text` as one line, whatever it contains, and whatever the filter is. Only JSON shows the
+/// level.
+pub(crate) fn line(level: Level, text: &str) {
+    print(formatted(level, text));
+}
+
+/// Prints the error that ends the process, as a line of a log in JSON.
+pub(crate) fn failure_as_json(failure: &Failure) {
+    if let Value::Object(fields) = to_value(failure) {
+        print(log_json::line(Level::ERROR, "", fields));
+    }
+}
+
+fn formatted(level: Level, text: &str) -> String {
+    match is_json() {
+        true => log_json::line(level, text, Map::new()),
+        false => escape::line(text).to_string(),
+    }
+}
+
+fn print(mut text: String) {
     let Some(queue) = QUEUE.get() else {
         // The command continues even if stderr is closed.
         let _ = write(&text);
         return;
     };
-    let text = text[..text.floor_char_boundary(LINE_BYTES_MAX)].to_owned();
+    if !is_json() {
+        text = text[..text.floor_char_boundary(LINE_BYTES_MAX)].to_owned();
+    }
     if queue.try_send(Queued::Line(text)).is_err() {
         lose("its reader does not keep up");
     }
@@ -99,7 +146,8 @@ fn write_queued(queued: &Receiver<Queued>) {
             Ok(()) => {
                 PROBLEMS.end(ProblemKind::LogOutput, "");
                 if let lost @ 1.. = LOST.swap(0, Ordering::Relaxed) {
-                    let _ = write(&format!("{lost} lines of this log were lost"));
+                    let text = format!("{lost} lines of this log were lost");
+                    let _ = write(&formatted(Level::WARN, &text));
                 }
             }
             Err(error) => lose(error),
@@ -224,10 +272,11 @@ impl Drop for Event {
     fn drop(&mut self) {
         if let Some(end) = &self.end {
             let text = String::from_utf8_lossy(&self.text);
-            line(&format!(
-                "{}{end}",
-                text.strip_suffix('\n').unwrap_or(&text)
-            ));
+            let text = text.strip_suffix('\n').unwrap_or(&text);
+            match is_json() {
+                true => print(log_json::event(text, end)),
+                false => line(Level::INFO, &format!("{text}{end}")),
+            }
         }
     }
 }

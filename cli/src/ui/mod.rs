@@ -4,6 +4,7 @@
 //! caller's division into lines produces line breaks.
 
 pub(crate) mod log;
+mod log_json;
 pub(crate) mod progress;
 
 use std::io::{IsTerminal as _, Write};
@@ -162,7 +163,7 @@ fn for_terminal(data: &[u8]) -> String {
 
 /// Prints a note of one line to stderr.
 pub(crate) fn note(text: impl std::fmt::Display) {
-    crate::ui::log::line(&text.to_string());
+    log::line(tracing::Level::INFO, &text.to_string());
 }
 
 #[cfg(test)]
