@@ -5,9 +5,11 @@
 
 mod api;
 mod listeners;
+mod monitor;
 mod serve;
 
 pub use listeners::{Http, Listeners};
+pub use monitor::Monitor;
 
 /// Locks a mutex even after a panic, which only ends the request that caused it.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {

@@ -4,11 +4,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use folkmoot_server::{Entrance, HttpCertificates, ServerConfig, StartError, config};
+use folkmoot_server::{Entrance, HttpCertificates, Metrics, ServerConfig, StartError, config};
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::watch;
 
 use crate::api::{self, Callers};
+use crate::monitor;
 use crate::serve::{Listener, Thread};
 
 /// The number of connections of a listener, unless the limit of open files is low.
@@ -77,9 +78,9 @@ impl Listeners {
     /// # Errors
     ///
     /// The thread cannot start.
-    pub fn serve(self, entrance: Entrance) -> Result<Http, StartError> {
+    pub fn serve(self, entrance: Entrance, metrics: Option<Metrics>) -> Result<Http, StartError> {
         let callers = Arc::new(Callers::new(entrance, self.section));
-        let router = api::router(&callers);
+        let router = monitor::counted(api::router(&callers), metrics);
         // The log and the other listeners need files too.
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let connections_max = (files / 4).min(CONNECTIONS_MAX) as usize;

@@ -23,6 +23,7 @@ const SEGMENT_BYTES: &str = "8388608";
 pub struct Cluster {
     folder: TempDir,
     servers: Vec<Server>,
+    has_monitors: bool,
 }
 
 #[derive(Debug)]
@@ -137,6 +138,7 @@ impl Cluster {
         });
         Self {
             servers: servers.collect(),
+            has_monitors: false,
             folder,
         }
     }
@@ -172,6 +174,32 @@ impl Cluster {
     #[must_use]
     pub fn url(&self, id: u64) -> String {
         format!("http://{}", self.endpoint(id))
+    }
+
+    /// Makes all servers, also those that join later, serve metrics with names from their next start
+    /// on. Returns the addresses.
+    pub fn serve_monitor(&mut self) -> Vec<String> {
+        self.has_monitors = true;
+        let ids = self.servers.iter().map(|server| server.id);
+        ids.map(|id| self.add_monitor(id)).collect()
+    }
+
+    fn add_monitor(&self, id: u64) -> String {
+        let address = self.monitor(id);
+        let listen = address.as_str();
+        let table = toml::toml! { names = true listen = listen };
+        self.configure(id, |config| {
+            drop(config.insert("monitor".to_owned(), table.into()))
+        });
+        address
+    }
+
+    /// The address of a server's monitor: that for its peers, on TCP.
+    #[must_use]
+    pub fn monitor(&self, id: u64) -> String {
+        let server = self.servers.iter().find(|server| server.id == id);
+        let address = server.expect("a server of this cluster").address;
+        std::net::SocketAddr::new(address.host, address.peer).to_string()
     }
 
     /// Starts all servers, and waits until there is a leader and all servers are reachable.
@@ -304,6 +332,9 @@ impl Cluster {
             address,
             process: None,
         });
+        if self.has_monitors {
+            self.add_monitor(id);
+        }
         id
     }
 
@@ -322,6 +353,9 @@ impl Cluster {
             }
         });
         self.server_mut(id).address = to;
+        if self.has_monitors {
+            self.add_monitor(id);
+        }
         self.start_server(id);
     }
 

@@ -13,6 +13,7 @@
 
 mod cli;
 mod cluster;
+pub mod monitor;
 mod process;
 pub mod projects;
 pub mod zookeeper;

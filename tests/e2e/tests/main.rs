@@ -21,6 +21,7 @@ mod jobs;
 mod loads;
 mod lost_data;
 mod memory_errors;
+mod monitor;
 mod new_servers;
 mod partitions;
 mod projects;

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use folkmoot_proto::ServerId;
 use folkmoot_proto::limits::SEGMENT_BYTES_MIN;
 use folkmoot_proto::reply::STANDARD_MOUNTS;
 use folkmoot_server::ServerConfig;
-use folkmoot_server::config::{Audit, Http, ZooKeeper};
+use folkmoot_server::config::{Audit, Http, Monitor, ZooKeeper};
 
 use crate::commands::plugin::{self, standard, stem};
 use crate::commands::server;
@@ -36,6 +36,9 @@ const CONTEXT_MARK: &str = "# Written by `folkmoot dev`, which writes it again a
 /// The time limit for the election and for each request during the setup.
 const READY_WITHIN: Duration = Duration::from_secs(20);
 
+const CLIENT_PORT: u16 = 7201;
+const MONITOR_PORT: u16 = 7301;
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct Dev {
     /// Data directory, which also contains the certificates. It is created at the first start.
@@ -50,7 +53,7 @@ pub(crate) struct Dev {
     #[arg(long)]
     standard: bool,
     /// Port for clients on 127.0.0.1. Later starts use the port of the first one.
-    #[arg(long, default_value_t = 7201)]
+    #[arg(long, default_value_t = CLIENT_PORT)]
     client_port: u16,
     /// Port for other servers on 127.0.0.1. Later starts use the port of the first one.
     #[arg(long, default_value_t = 7101)]
@@ -59,6 +62,10 @@ pub(crate) struct Dev {
     /// the client port, on TCP]
     #[arg(long, value_name = "IP:PORT", num_args = 0..=1, require_equals = true)]
     http: Option<Option<SocketAddr>>,
+    /// Also serve metrics and probes, as --http does. [default: 127.0.0.1:7301; a free port if the
+    /// client port is not 7201]
+    #[arg(long, value_name = "IP:PORT", num_args = 0..=1, require_equals = true)]
+    monitor: Option<Option<SocketAddr>>,
     /// Also serve ZooKeeper's clients. They see the nodes below /zk.
     #[arg(
         long,
@@ -111,13 +118,14 @@ pub(crate) async fn serve(
         })?;
         config.http = Some(http);
     }
+    config.monitor = monitor(arguments, &config);
     if arguments.audit && config.audit.is_none() {
         config.audit = Some(Audit::at(directory.join("audit").display().to_string()));
     }
     let audit = config.audit.as_ref().map(|audit| audit.directory.clone());
     // No other server can have belonged to this cluster, so its first start waits for none.
     let first_server = vec![config.id];
-    let (server, http) = server::start(config, first_server).await?;
+    let (server, http, _monitor) = server::start(config, first_server).await?;
     let urls = http.as_ref().map(|http| http.urls().to_vec());
     let address = server.client_address();
     let context = write_context(&directory)?;
@@ -162,6 +170,22 @@ pub(crate) async fn serve(
     drop(stop);
     let ended = serving.await.map_err(server::ended);
     worked.and(ended)
+}
+
+/// Returns the monitor that the options and `server.toml` ask for.
+fn monitor(arguments: &Dev, config: &ServerConfig) -> Option<Monitor> {
+    let is_wanted = arguments.monitor.is_some() || arguments.http.is_some();
+    let listen = match arguments.monitor.flatten() {
+        Some(address) => address,
+        None if !is_wanted || config.monitor.is_some() => return config.monitor.clone(),
+        None if config.client.listen.port() == CLIENT_PORT => {
+            (Ipv4Addr::LOCALHOST, MONITOR_PORT).into()
+        }
+        // The cluster with the usual ports may run beside this one.
+        None => (Ipv4Addr::LOCALHOST, 0).into(),
+    };
+    let names = listen.ip().is_loopback();
+    Some(Monitor { listen, names })
 }
 
 /// Returns whether `folkmoot dev` is running: whether the user's context file is one that it has

@@ -11,10 +11,12 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 
-use folkmoot_http::{Http, Listeners};
+use folkmoot_http::{Http, Listeners, Monitor};
 use folkmoot_proto::ServerId;
 use folkmoot_server::tls::CertificateError;
-use folkmoot_server::{Compiler, RunError, Server, ServerConfig, ServerOptions, StartError};
+use folkmoot_server::{
+    Compiler, Metrics, RunError, Server, ServerConfig, ServerOptions, StartError,
+};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::connect::interrupt;
@@ -36,7 +38,7 @@ pub(crate) async fn run(config: &Path, never_started: Vec<u64>) -> Result<(), Fa
     };
     // The handlers come first: process 1 of a container receives no signal without one. The data
     // directory survives an end at any moment of the start.
-    let (server, http) = tokio::select! {
+    let (server, http, _monitor) = tokio::select! {
         biased;
         () = &mut interrupted => return Ok(()),
         server = starting => server?,
@@ -99,8 +101,18 @@ fn notify(state: &str) {
 pub(crate) async fn start(
     config: ServerConfig,
     never_started: Vec<ServerId>,
-) -> Result<(Server, Option<Http>), Failure> {
+) -> Result<(Server, Option<Http>, Option<Monitor>), Failure> {
     tokio::spawn(log::watch_writes());
+    let monitor = config.monitor.as_ref().map(|monitor| monitor.listen);
+    let metrics = monitor.map(|_| Metrics::new(&config, log::PROBLEMS.clone()));
+    let monitor = monitor.zip(metrics.clone());
+    let monitor = monitor.map(|(address, metrics)| Monitor::start(address, metrics));
+    let monitor = monitor.transpose().map_err(not_started)?;
+    if let Some(address) = monitor.as_ref().map(Monitor::address) {
+        note(format!(
+            "the monitor serves http://{address}/metrics, /livez and /readyz"
+        ));
+    }
     // Components are compiled in a child process of low priority, which runs this same program.
     let program = PathBuf::from(OWN_PROGRAM);
     let arguments = vec!["compile-component".into()];
@@ -108,13 +120,14 @@ pub(crate) async fn start(
         compiler: Some(Compiler::Child { program, arguments }),
         never_started,
         problems: log::PROBLEMS.clone(),
+        metrics: metrics.clone(),
         ..ServerOptions::default()
     };
     let start = move || {
         let listeners = Listeners::bind(&config)?;
         let server = Server::start(config, options)?;
-        let http = listeners.map(|listeners| listeners.serve(server.entrance()));
-        Ok((server, http.transpose()?))
+        let http = listeners.map(|listeners| listeners.serve(server.entrance(), metrics));
+        Ok((server, http.transpose()?, monitor))
     };
     let started = tokio::task::spawn_blocking(start).await;
     started
