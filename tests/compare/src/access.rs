@@ -1,23 +1,20 @@
-//! The cost of rights, quotas and the audit log: the same writes on two new clusters in turn.
+//! The cost of rights, quotas and the audit log.
 
 use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
-use folkmoot_bench::Folkmoot;
+use anyhow::Result;
 use folkmoot_e2e::{Cluster, wait_until};
 
-use crate::clients::use_context;
-use crate::load::WRITES;
-use crate::report::{CPU, Figure, P99, RATE};
-use crate::servers::{Own, SERVERS, directory};
+use crate::overhead;
+use crate::report::Figure;
+use crate::servers::{SERVERS, directory};
 
 /// The number of other teams in the document, each with a role and a quota.
 const TEAMS: usize = 200;
 const IDENTITY: &str = "compare/writer";
 
-/// Measures both clusters in each round. Round 0 creates the nodes, and is not counted.
 pub(crate) async fn cost(disk: &Path, rounds: u32, duration: Duration) -> Result<Vec<Figure>> {
     let plain = Cluster::init_in(directory(disk)?, SERVERS, &[]).start_all();
     let guarded = Cluster::init_in(directory(disk)?, SERVERS, &["--audit"]).start_all();
@@ -36,46 +33,13 @@ pub(crate) async fn cost(disk: &Path, rounds: u32, duration: Duration) -> Result
     let apply = || cli.run(&["auth", "apply", &file.to_string_lossy()]);
     let applied = || (apply().code == Some(0)).then_some(());
     wait_until("the document", applied, || apply().to_string());
-    let contexts = [
-        plain.folder().join("context.toml"),
-        folder.with_file_name("writer").join("context.toml"),
+    let context = folder.with_file_name("writer").join("context.toml");
+    let names = [
+        "writes at 8 × 32 with rights, quotas and audit, % of those without",
+        "processor time of the servers for one of them, %",
+        "their p99, %",
     ];
-    let mut clusters = [Own::of(plain), Own::of(guarded)];
-    let mut figures = Vec::new();
-    for round in 0..=rounds {
-        let mut measured = [Vec::new(), Vec::new()];
-        // The order changes, so that a drift of the machine favours neither.
-        for side in [round % 2, (round + 1) % 2].map(|side| side as usize) {
-            let former = use_context(contexts[side].clone());
-            let result = WRITES.measure::<Folkmoot>(&mut clusters[side], duration, false);
-            let result = result.await;
-            use_context(former);
-            measured[side] = result?;
-        }
-        let both = |name| {
-            let of = |side: &Vec<Figure>| Some(side.iter().find(|(of, _)| *of == name)?.1);
-            (of(&measured[0]).zip(of(&measured[1]))).context("nothing was written")
-        };
-        let (rate, cpu, p99) = (both(RATE)?, both(CPU)?, both(P99)?);
-        eprintln!(
-            "round {round}, access: {:.0} plain, {:.0} guarded",
-            rate.0, rate.1
-        );
-        if round > 0 {
-            figures.extend(
-                [
-                    (
-                        "writes at 8 × 32 with rights, quotas and audit, % of those without",
-                        rate,
-                    ),
-                    ("processor time of the servers for one of them, %", cpu),
-                    ("their p99, %", p99),
-                ]
-                .map(|(name, (plain, guarded))| (name, 100.0 * guarded / plain)),
-            );
-        }
-    }
-    Ok(figures)
+    overhead::measure(plain, (guarded, context), names, rounds, duration).await
 }
 
 /// Returns a document in which the writer has limits that it never reaches.

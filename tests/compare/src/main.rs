@@ -13,8 +13,10 @@ mod clients;
 mod etcd;
 mod load;
 mod maintenance;
+mod monitor;
 mod neighbours;
 mod other;
+mod overhead;
 mod report;
 mod servers;
 mod situation;
@@ -113,12 +115,12 @@ impl Arguments {
 
     /// Returns how often a situation is measured.
     fn repeats_of(&self, situation: Situation) -> u32 {
-        use Situation::{Access, Backup, Failover, Neighbours, Nodes, Replacement, Watch};
+        use Situation::{Access, Backup, Failover, Monitor, Neighbours, Nodes, Replacement, Watch};
         match situation {
             _ if !self.selects(&situation) => 0,
             Nodes | Backup | Replacement if self.nodes == 0 => 0,
             // The other systems have no such figures.
-            Access | Backup | Replacement | Neighbours if self.updates_page() => 0,
+            Access | Monitor | Backup | Replacement | Neighbours if self.updates_page() => 0,
             Watch | Failover | Neighbours => self.repeats,
             // They take long, or fill the servers.
             _ => 1,
@@ -300,6 +302,9 @@ impl Task {
             Self::Load(load) => load.measure::<C>(cluster, duration, arguments.leader).await,
             Self::Situation(Situation::Access) if cluster.system() == System::Folkmoot => {
                 access::cost(disk, arguments.repeats, duration).await
+            }
+            Self::Situation(Situation::Monitor) if cluster.system() == System::Folkmoot => {
+                monitor::cost(disk, arguments.repeats, duration).await
             }
             Self::Situation(situation) => {
                 situation::observe::<C>(situation, cluster, disk, (arguments.nodes, duration)).await

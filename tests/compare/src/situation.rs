@@ -28,6 +28,7 @@ pub(crate) enum Situation {
     Replacement,
     Neighbours,
     Access,
+    Monitor,
 }
 
 /// The number of clients that watch one node.
@@ -71,8 +72,8 @@ pub(crate) async fn observe<C: Dial>(
         (Situation::Replacement, System::Folkmoot) => maintenance::replacement(disk, nodes),
         (Situation::Neighbours, System::Folkmoot) => neighbours::measure(disk, duration).await,
         (Situation::Backup | Situation::Replacement | Situation::Neighbours, _) => Ok(Vec::new()),
-        // It has rounds of its own.
-        (Situation::Access, _) => Ok(Vec::new()),
+        // They have rounds of their own.
+        (Situation::Access | Situation::Monitor, _) => Ok(Vec::new()),
     }
 }
 
