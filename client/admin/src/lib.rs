@@ -12,6 +12,7 @@ pub mod certificates;
 pub mod errors;
 pub mod files;
 pub mod init;
+pub mod inspect;
 mod invitation;
 pub mod join;
 pub mod nodes;

@@ -7,13 +7,14 @@ use std::time::Duration;
 use folkmoot_admin::Admin;
 use folkmoot_admin::access::{Report, Secret, files, first_document, in_use, items_of_role};
 use folkmoot_admin::certificates::root_config;
+use folkmoot_admin::inspect::sessions::of_read;
 use folkmoot_client::Session;
 use folkmoot_client::access::{AccessControl, Decision, Proof};
 use folkmoot_proto::access::{Access, ROOT, Right, Rights, Target};
 
 use crate::args::{Format, Global};
 use crate::commands::cluster::certificate::endpoints;
-use crate::commands::session::{of_read, shortened, time};
+use crate::commands::session::{shortened, time};
 use crate::connect::{self, Interrupts};
 use crate::failure::{Failure, REFUSED};
 use crate::ui::{Output, note};

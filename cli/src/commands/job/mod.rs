@@ -4,6 +4,7 @@
 pub(crate) mod args;
 pub(crate) mod revoke;
 
+use folkmoot_admin::inspect::mounts::Place;
 use folkmoot_client::{
     CallError, GrantError, GrantGuard, Guard, NoResponse, Refusal, Session, Zxid,
 };
@@ -11,7 +12,6 @@ use folkmoot_sdk::fair_queue::QueueName;
 use serde::{Deserialize, Serialize};
 
 use crate::args::{Global, for_plugin};
-use crate::commands::mount::show::Place;
 use crate::commands::node::call::Call;
 use crate::commands::plugin::standard;
 use crate::connect::{Interrupts, retry_transient, with_session};

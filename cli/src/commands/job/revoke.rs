@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use folkmoot_admin::inspect::mounts::Place;
+use folkmoot_admin::inspect::sessions::{describe, host, upgrade_needed};
+use folkmoot_admin::inspect::unless_missing;
 use folkmoot_client::{
     CallError, ChangeKind, ClientProcess, Guard, Multi, Refusal, Session, SessionId, SessionInfo,
     WatchOptions, WriteError, Zxid,
@@ -9,8 +12,6 @@ use folkmoot_client::{
 use serde::Serialize;
 
 use crate::args::duration;
-use crate::commands::mount::show::{Place, describe, unless_missing};
-use crate::commands::session::host;
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
@@ -59,7 +60,7 @@ pub(crate) async fn run(session: &Session, arguments: &Revoke, out: Output) -> R
         );
         return Err(Code::NotHeld.because(text));
     }
-    let holders = describe(session, grants.iter().map(|(_, holder)| *holder)).await?;
+    let holders = describe(session, grants.iter().map(|(_, holder)| *holder).collect()).await?;
     let (mut lines, mut revoked) = (Vec::new(), Vec::new());
     for (grant, holder) in &grants {
         let info = holders.get(holder);
@@ -184,9 +185,4 @@ pub(crate) fn of_kernel(error: CallError) -> Failure {
         CallError::Refused(Refusal::UnknownMount { .. }) => upgrade_needed(),
         error => error.into(),
     }
-}
-
-pub(crate) fn upgrade_needed() -> Failure {
-    let text = "a server has an earlier release, which lacks this: upgrade all servers";
-    Code::UpgradeNeeded.because(text)
 }

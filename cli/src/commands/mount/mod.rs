@@ -1,6 +1,6 @@
 //! `folkmoot mount`.
 
-pub(crate) mod show;
+mod show;
 mod upgrade;
 
 use clap::Subcommand;

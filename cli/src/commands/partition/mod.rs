@@ -9,11 +9,11 @@ mod terminal;
 
 use std::time::Duration;
 
+use folkmoot_admin::inspect::maps::{Routed, key};
 use folkmoot_client::{
-    Digest, Explanation, Group, Layout, MapConfig, PartitionChange, PartitionId, PartitionKey,
-    PartitionMap, PartitionView, PolicyConfig, Route, Session, Zxid,
+    Digest, Explanation, Group, Layout, MapConfig, PartitionChange, PartitionId, PartitionMap,
+    PartitionView, PolicyConfig, Session, Zxid,
 };
-use serde::Serialize;
 use serde_json::Value;
 
 use crate::args::Global;
@@ -322,13 +322,6 @@ fn explanation(group: &str, explained: &Explanation) -> Vec<String> {
     lines
 }
 
-fn key(key: &PartitionKey) -> String {
-    match key {
-        PartitionKey::Range { first, last } => format!("hashes {first:016x} to {last:016x}"),
-        PartitionKey::Name(name) => format!("named {name}"),
-    }
-}
-
 fn owner(partition: &PartitionView) -> String {
     let why = partition.why.name();
     match &partition.owner {
@@ -347,18 +340,8 @@ async fn route(
     out: Output,
 ) -> Result<(), Failure> {
     let router = Group::new(session, group).router().await?;
-    if router.layout() == Zxid::ZERO {
-        let text = format!("{group} has no partition map");
-        return Err(Code::UnknownMap.because(text));
-    }
-    let mut routes = Vec::new();
-    for key in keys {
-        let Some(route) = router.route(key) else {
-            let text = format!("{group} has no partition for {key:?}");
-            return Err(Code::UnknownPartition.because(text));
-        };
-        routes.push(Routed { routed: key, route });
-    }
+    let routes = keys.iter().map(|key| Routed::find(&router, group, key));
+    let routes = routes.collect::<Result<Vec<_>, _>>()?;
     let headings = ["KEY", "PARTITION", "OWNER", "ADDRESS", "FOLLOWERS"];
     out.list(headings, &routes, |Routed { routed, route }| {
         let owner = route.owner.as_ref();
@@ -371,14 +354,6 @@ async fn route(
             followers.collect::<Vec<_>>().join(" "),
         ]
     })
-}
-
-/// A key and its route.
-#[derive(Serialize)]
-struct Routed<'a> {
-    routed: &'a str,
-    #[serde(flatten)]
-    route: Route,
 }
 
 #[cfg(test)]

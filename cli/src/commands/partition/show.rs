@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use folkmoot_admin::files;
+use folkmoot_admin::inspect::maps::{policy_name, summary};
 use folkmoot_client::{
-    Group, MapError, MapMember, MapView, MemberInfo, MemberState, PartitionMap, PartitionView,
-    PluginInfo, ReadError, ReadRefusal, Session,
+    Group, MapError, MapMember, MapView, MemberInfo, MemberState, PartitionMap, ReadError,
+    ReadRefusal, Session,
 };
 use folkmoot_proto::group::GROUPS;
 use serde::Serialize;
@@ -15,7 +16,6 @@ use super::args::Map;
 use super::picture::Picture;
 use super::{svg, terminal};
 use crate::args::Format;
-use crate::commands::plugin::with_digest;
 use crate::failure::Failure;
 use crate::renamed::with_former_key;
 use crate::ui::Output;
@@ -43,19 +43,6 @@ pub(crate) async fn maps(session: &Session) -> Result<Vec<MapView>, Failure> {
     Ok(maps)
 }
 
-#[derive(Serialize)]
-struct Summary {
-    group: String,
-    partitions: usize,
-    replicas: u32,
-    live_members: usize,
-    unowned: usize,
-    moving: usize,
-    policy: String,
-    frozen: bool,
-    breaker: Option<String>,
-}
-
 pub(super) async fn list(session: &Session, out: Output) -> Result<(), Failure> {
     let (maps, plugins) = (maps(session).await?.into_iter(), session.plugins().await?);
     let summaries: Vec<_> = maps.map(|view| summary(view, &plugins)).collect();
@@ -79,31 +66,6 @@ pub(super) async fn list(session: &Session, out: Output) -> Result<(), Failure> 
             map.policy.clone(),
         ]
     })
-}
-
-fn summary(view: MapView, plugins: &[PluginInfo]) -> Summary {
-    let live = view.members.iter().filter_map(|member| member.incarnation);
-    let count = |is: fn(&&PartitionView) -> bool| view.partitions.iter().filter(is).count();
-    Summary {
-        partitions: view.partitions.len(),
-        replicas: view.config.replicas,
-        live_members: live.count(),
-        unowned: count(|partition| partition.live_owner().is_none()),
-        moving: count(|partition| partition.movement.is_some()),
-        policy: policy_name(&view, plugins),
-        frozen: view.frozen,
-        breaker: view.breaker,
-        group: view.group,
-    }
-}
-
-/// Returns the name of the map's policy.
-fn policy_name(view: &MapView, plugins: &[PluginInfo]) -> String {
-    let Some(choice) = &view.config.policy else {
-        return "no policy".to_owned();
-    };
-    let plugin = with_digest(plugins, choice.digest);
-    plugin.map_or_else(|| choice.digest.to_string(), |plugin| plugin.name.clone())
 }
 
 /// Shows a map, and with `--watch` shows it again after each change.

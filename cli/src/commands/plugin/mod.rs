@@ -10,9 +10,12 @@ mod top;
 
 use std::path::Path;
 
+use folkmoot_admin::inspect::plugins::Listed;
+pub(crate) use folkmoot_admin::inspect::plugins::{
+    describes_itself_as, label, names_of, with_digest,
+};
 use folkmoot_client::{Digest, PluginInfo, PolicyConfig, Session, Zxid};
 use serde::Serialize;
-use serde_json::Value;
 use wasmparser::{Parser, Payload};
 use wit_component::ComponentEncoder;
 
@@ -38,14 +41,6 @@ enum Done<'a> {
     Recorded { file: &'a Path, calls: u64 },
     Tested { scenarios: usize },
     Interfaces { wit: &'a str },
-}
-
-#[derive(Serialize)]
-struct Listed<'a> {
-    #[serde(flatten)]
-    plugin: &'a PluginInfo,
-    world: String,
-    mounts: Vec<&'a str>,
 }
 
 pub(crate) async fn run(global: &Global, command: Plugin, out: Output) -> Result<(), Failure> {
@@ -94,15 +89,7 @@ async fn list(session: &Session, out: Output) -> Result<(), Failure> {
     if plugins.is_empty() && out.format == Format::Text {
         note("no plugin is installed yet: see `folkmoot plugin install --help`");
     }
-    let mounted_at = |plugin: &PluginInfo| -> Vec<&str> {
-        let mounted = mounts.iter().filter(|mount| mount.digest == plugin.digest);
-        mounted.map(|mount| mount.path.as_str()).collect()
-    };
-    let listed = plugins.iter().map(|plugin| Listed {
-        plugin,
-        world: plugin.world(),
-        mounts: mounted_at(plugin),
-    });
+    let listed = plugins.iter().map(|plugin| Listed::of(plugin, &mounts));
     let headings = ["NAME", "WORLD", "VERSION", "BYTES", "MOUNTED AT", "DIGEST"];
     out.list(headings, &listed.collect::<Vec<_>>(), |listed| {
         let plugin = listed.plugin;
@@ -226,32 +213,6 @@ pub(crate) async fn mount_at(
         Ok(session.mount(path, digest, config).await?)
     };
     standard::without_rivals(session, path, mount).await
-}
-
-pub(crate) fn with_digest(plugins: &[PluginInfo], digest: Digest) -> Option<&PluginInfo> {
-    names_of(plugins, digest).into_iter().next()
-}
-
-/// Returns the entries for all names of a component. The name in its description comes first,
-/// because any team can add others.
-pub(crate) fn names_of(plugins: &[PluginInfo], digest: Digest) -> Vec<&PluginInfo> {
-    let entries = plugins.iter().filter(|plugin| plugin.digest == digest);
-    let mut entries: Vec<_> = entries.collect();
-    entries.sort_by_key(|plugin| !describes_itself_as(plugin, &plugin.name));
-    entries
-}
-
-fn describes_itself_as(plugin: &PluginInfo, name: &str) -> bool {
-    let description = serde_json::from_str::<Value>(&plugin.description).unwrap_or_default();
-    description.get("name").and_then(Value::as_str) == Some(name)
-}
-
-/// Returns the name of a plugin with its version, as [`find`] accepts it.
-pub(crate) fn label(plugin: &PluginInfo) -> String {
-    match plugin.version() {
-        Some(version) => format!("{}@{version}", plugin.name),
-        None => plugin.name.clone(),
-    }
 }
 
 /// Finds a plugin as [`find`] does. A standard plugin is installed first, if the cluster has none of

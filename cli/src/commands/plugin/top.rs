@@ -3,17 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
-use folkmoot_admin::status::ConsensusRole;
-use folkmoot_client::{
-    CalledPlugin, ClientConfig, MountInfo, PluginInfo, PluginUsage, ServerId, Session, Term,
-    cluster_status,
-};
-use serde::Serialize;
-use tokio::time::Instant;
+use folkmoot_admin::inspect::plugins::{Names, Sample, sample, totals};
+use folkmoot_client::{CalledPlugin, ClientConfig, PluginUsage, Session, cluster_status};
 
-use super::with_digest;
 use crate::args::Format;
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::ui::Output;
 
 /// The time between two refreshes.
@@ -24,14 +18,6 @@ pub(crate) struct Top {
     /// Print the totals since the election of the leader, and exit.
     #[arg(long)]
     once: bool,
-}
-
-/// The leader's figures at one time. They start from zero with each leader.
-struct Sample {
-    leader: ServerId,
-    term: Term,
-    at: Instant,
-    plugins: Vec<PluginUsage>,
 }
 
 /// The period that a table covers.
@@ -49,13 +35,13 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let mut before: Option<Sample> = None;
     loop {
-        let now = sample(config).await?;
+        let now = sample(cluster_status(config.clone()).await?)?;
         let names = Names {
             mounts: session.mounts().await?,
             plugins: session.plugins().await?,
         };
         if out.format == Format::Json {
-            out.print("", &document(&now, &names))?;
+            out.print("", &totals(&now, &names))?;
         } else {
             if before.is_some() {
                 out.clear()?;
@@ -69,30 +55,6 @@ pub(crate) async fn run(
         before = Some(now);
         tokio::time::sleep(REFRESH_EVERY).await;
     }
-}
-
-async fn sample(config: &ClientConfig) -> Result<Sample, Failure> {
-    let endpoints = cluster_status(config.clone()).await?;
-    let answered = endpoints.into_iter().flat_map(|asked| asked.status);
-    let leaders = answered.filter(|status| status.consensus_role() == ConsensusRole::Leader);
-    // A deposed leader may not have noticed it yet.
-    let Some(leader) = leaders.max_by_key(|status| status.term) else {
-        let text = "the leader cannot be reached: only it has the figures of plugins";
-        return Err(Code::NoLeader.because(text));
-    };
-    let Some(plugins) = leader.plugins else {
-        let text = format!(
-            "server {} leads, and its release does not report the use of plugins: upgrade it",
-            leader.server
-        );
-        return Err(Code::OldRelease.because(text));
-    };
-    Ok(Sample {
-        leader: leader.server,
-        term: leader.term,
-        at: Instant::now(),
-        plugins,
-    })
 }
 
 /// Prints the use since `before`, or since the election.
@@ -173,61 +135,4 @@ fn row(usage: &PluginUsage, (mount, plugin): (String, String), period: Period) -
         },
         if usage.throttled { "throttled" } else { "" }.to_owned(),
     ]
-}
-
-#[derive(Serialize)]
-struct Totals {
-    leader: ServerId,
-    term: Term,
-    plugins: Vec<Total>,
-}
-
-#[derive(Serialize)]
-struct Total {
-    /// `None` for a policy.
-    mount: Option<String>,
-    plugin: String,
-    #[serde(flatten)]
-    usage: PluginUsage,
-}
-
-fn document(sample: &Sample, names: &Names) -> Totals {
-    let plugins = sample.plugins.iter().filter_map(|&usage| {
-        let (mount, plugin) = names.of(usage.plugin)?;
-        let mount = matches!(usage.plugin, CalledPlugin::Mount(_)).then_some(mount);
-        Some(Total {
-            mount,
-            plugin,
-            usage,
-        })
-    });
-    Totals {
-        leader: sample.leader,
-        term: sample.term,
-        plugins: plugins.collect(),
-    }
-}
-
-struct Names {
-    mounts: Vec<MountInfo>,
-    plugins: Vec<PluginInfo>,
-}
-
-impl Names {
-    /// Returns the path of the mount, or the kind of the policy, and the name of the plugin. Returns
-    /// `None` if the mount was removed in the meantime.
-    fn of(&self, called: CalledPlugin) -> Option<(String, String)> {
-        let plugin = |digest| with_digest(&self.plugins, digest);
-        let name = |digest| plugin(digest).map_or_else(String::new, |found| found.name.clone());
-        match called {
-            CalledPlugin::Mount(id) => {
-                let mount = self.mounts.iter().find(|mount| mount.id == id)?;
-                Some((mount.path.clone(), name(mount.digest)))
-            }
-            CalledPlugin::Policy(digest) => {
-                let world = plugin(digest).map_or_else(String::new, PluginInfo::world);
-                Some((format!("({world})"), name(digest)))
-            }
-        }
-    }
 }

@@ -5,11 +5,12 @@ mod ended;
 use std::time::Duration;
 
 use clap::Subcommand;
-use folkmoot_client::{ReadError, ReadRefusal, Session, SessionId, SessionInfo, WallTime};
+use folkmoot_admin::inspect::sessions::{host, of_read, state_of};
+use folkmoot_client::{Session, SessionId, SessionInfo, WallTime};
 use tokio::time::Instant;
 
 use crate::args::{Global, duration};
-use crate::commands::job::revoke::{of_kernel, upgrade_needed};
+use crate::commands::job::revoke::of_kernel;
 use crate::connect::{Interrupts, with_session};
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
@@ -145,30 +146,6 @@ fn facts(info: &SessionInfo) -> [(&'static str, String); 11] {
         ("waits", info.waits.to_string()),
         ("state", state_of(info, None).unwrap_or_default().to_owned()),
     ]
-}
-
-pub(crate) fn of_read(error: ReadError) -> Failure {
-    match error {
-        ReadError::Refused(ReadRefusal::NoNode { .. }) => upgrade_needed(),
-        error => error.into(),
-    }
-}
-
-/// Returns the host of a session's process, or else the address from which it connected.
-pub(crate) fn host(info: &SessionInfo) -> Option<String> {
-    let process = &info.process;
-    process.host.clone().or_else(|| process.address.clone())
-}
-
-/// Returns what an operator has demanded of a session, for one of its grants or for any.
-pub(crate) fn state_of(info: &SessionInfo, grant: Option<&String>) -> Option<&'static str> {
-    let revoked = &info.revoked;
-    let is_revoked = grant.map_or(!revoked.is_empty(), |grant| revoked.contains(grant));
-    match info.expiring {
-        _ if info.cut.is_some() => Some("cut off"),
-        true => Some("expiring"),
-        false => is_revoked.then_some("revoked"),
-    }
 }
 
 /// Formats a time in UTC, to the second.

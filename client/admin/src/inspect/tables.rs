@@ -1,0 +1,209 @@
+//! The nodes of a mount as tables.
+//!
+//! Each directory below the mount is a table, and each of its nodes a row. The description of the
+//! plugin can give a table a title, and divide the names of its nodes into columns.
+
+use std::collections::BTreeMap;
+
+use folkmoot_client::{ClientProcess, Session, SessionId, SessionInfo, WallTime, Zxid};
+use folkmoot_sdk::fair_queue::QueueName;
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use super::mounts::{Place, Row};
+use super::plugins::{label, with_digest};
+use super::sessions::{describe, host, state_of};
+use crate::Failure;
+
+/// The part of a plugin's description that arranges its tables.
+#[derive(Default, serde::Deserialize)]
+struct Described {
+    views: Vec<View>,
+}
+
+#[derive(serde::Deserialize)]
+struct View {
+    title: String,
+    /// The directory, a slash, and the pattern of the names.
+    nodes: String,
+}
+
+/// Divides the name of a node into the columns of a pattern such as `{name}#{permits}-{number}`.
+/// Returns `None` if it does not match.
+fn columns(pattern: &str, node: &str) -> Option<Map<String, Value>> {
+    let mut parts = pattern.split('{');
+    let mut rest = node.strip_prefix(parts.next()?)?;
+    let mut columns = Map::new();
+    for part in parts {
+        let (column, separator) = part.split_once('}')?;
+        // A name with slashes begins with `#`, which is no separator there.
+        let from = usize::from(rest.starts_with('#'));
+        let end = match separator {
+            "" => rest.len(),
+            _ => from + rest.get(from..)?.find(separator)?,
+        };
+        let (text, after) = rest.split_at(end);
+        rest = after.strip_prefix(separator)?;
+        let name = QueueName::of_path(text).filter(|name| name.as_str() == text);
+        let value = match (column, text.parse::<u64>()) {
+            ("number", _) => continue,
+            ("name", _) | (_, Err(_)) => name.map_or(text.into(), |name| name.original().into()),
+            (_, Ok(number)) => number.into(),
+        };
+        columns.insert(column.to_owned(), value);
+    }
+    Some(columns)
+}
+
+/// Returns the columns of a row that its name and its value give.
+fn fields(row: &Row, pattern: Option<&str>, is_queue: bool) -> Map<String, Value> {
+    let mut fields = match serde_json::from_slice(&row.data) {
+        Ok(Value::Object(mut entry)) if is_queue => match entry.remove("request") {
+            Some(Value::Object(request)) => request,
+            request => Map::from_iter(request.map(|value| ("request".to_owned(), value))),
+        },
+        Ok(Value::Object(fields)) => fields,
+        Ok(value) => Map::from_iter([("value".to_owned(), value)]),
+        Err(_) if row.data.is_empty() => Map::new(),
+        Err(_) => Map::from_iter([(
+            "value".to_owned(),
+            String::from_utf8_lossy(&row.data).into(),
+        )]),
+    };
+    if row.stat.num_children > 0 {
+        fields.insert("children".to_owned(), row.stat.num_children.into());
+    }
+    let patterns = pattern.into_iter().chain(["{name}#{number}", "{name}"]);
+    let matches = patterns.filter_map(|pattern| columns(pattern, &row.node));
+    fields.extend(matches.take(1).flatten());
+    fields
+}
+
+#[derive(Serialize)]
+pub struct ShownMount {
+    pub mount: String,
+    pub name: Option<String>,
+    pub plugin: String,
+    pub tables: Vec<ShownTable>,
+}
+
+#[derive(Serialize)]
+pub struct ShownTable {
+    pub title: String,
+    pub directory: String,
+    pub total: u64,
+    pub rows: Vec<ShownRow>,
+}
+
+#[derive(Serialize)]
+pub struct ShownRow {
+    pub path: String,
+    pub name: Option<Value>,
+    pub token: Zxid,
+    pub ctime_ms: WallTime,
+    pub session: Option<SessionId>,
+    pub identity: Option<String>,
+    pub process: Option<ClientProcess>,
+    pub revoked: bool,
+    pub fields: Map<String, Value>,
+    #[serde(skip)]
+    pub host: Option<String>,
+    #[serde(skip)]
+    pub state: Option<&'static str>,
+}
+
+impl ShownMount {
+    /// Reads up to `limit` rows of each table, and describes their sessions.
+    pub async fn read(session: &Session, place: &Place, limit: u32) -> Result<Self, Failure> {
+        let plugins = session.plugins().await?;
+        let plugin = with_digest(&plugins, place.mount.digest);
+        let description = plugin.map_or("", |plugin| &plugin.description);
+        let described: Described = serde_json::from_str(description).unwrap_or_default();
+        let tables = place.tables(session, limit).await?;
+        let mut shown = ShownMount {
+            mount: place.mount.path.clone(),
+            name: place.name.clone(),
+            plugin: plugin.map(label).unwrap_or_default(),
+            tables: Vec::new(),
+        };
+        for table in &tables {
+            let view = described.views.iter().find_map(|view| {
+                let (directory, pattern) = view.nodes.split_once('/')?;
+                (directory == table.directory).then_some((view.title.clone(), Some(pattern)))
+            });
+            let (title, pattern) = view.unwrap_or_else(|| (table.title(), None));
+            let rows = table.rows.iter();
+            let rows = rows.map(|row| ShownRow::new(row, pattern, table.is_queue()));
+            let mut rows: Vec<_> = rows.collect();
+            let ids = rows.iter().filter_map(|row| row.session).collect();
+            let sessions = describe(session, ids).await?;
+            rows.iter_mut().for_each(|row| row.describe(&sessions));
+            shown.tables.push(ShownTable {
+                title,
+                directory: table.directory.clone(),
+                total: table.total,
+                rows,
+            });
+        }
+        Ok(shown)
+    }
+}
+
+impl ShownRow {
+    fn new(row: &Row, pattern: Option<&str>, is_queue: bool) -> Self {
+        let mut fields = fields(row, pattern, is_queue);
+        // The name of a persistent node can contain its session, as with a delivered item.
+        let names_session = pattern.is_some_and(|pattern| pattern.contains("{session}"));
+        let named = names_session.then(|| fields.remove("session")?.as_u64());
+        let named = named.flatten().filter(|id| *id > 0).map(SessionId);
+        Self {
+            path: row.path.clone(),
+            name: fields.get("name").cloned(),
+            token: row.stat.czxid,
+            ctime_ms: row.stat.ctime,
+            session: row.stat.ephemeral_owner.or(named),
+            identity: None,
+            process: None,
+            revoked: false,
+            fields,
+            host: None,
+            state: None,
+        }
+    }
+
+    /// Adds the facts about the row's session, if that is still open.
+    fn describe(&mut self, sessions: &BTreeMap<SessionId, SessionInfo>) {
+        if let Some(info) = self.session.and_then(|id| sessions.get(&id)) {
+            (self.process, self.host) = (Some(info.process.clone()), host(info));
+            self.identity.clone_from(&info.identity);
+            self.state = state_of(info, Some(&self.path));
+            self.revoked = self.state.is_some();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_pattern_divides_the_name_of_a_node() {
+        let split = |node| columns("{name}#{permits}-{number}", node).map(Value::Object);
+        assert_eq!(
+            split("7-up#2-0005"),
+            Some(json!({"name": "7-up", "permits": 2}))
+        );
+        assert_eq!(
+            split("12#2-0005"),
+            Some(json!({"name": "12", "permits": 2}))
+        );
+        assert_eq!(
+            split("#db~ü#1-0005"),
+            Some(json!({"name": "db/ü", "permits": 1}))
+        );
+        assert_eq!(split("other"), None);
+        assert_eq!(columns("{broken", "a"), None);
+    }
+}
