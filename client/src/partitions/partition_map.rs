@@ -4,7 +4,7 @@ mod view;
 
 use std::time::Duration;
 
-use folkmoot_client_core::SharedCopy;
+use folkmoot_client_core::{FullMap, SharedCopy};
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::partition::{
     Layout, MapConfig, MapDetail, MapOperation, PartitionChange, PartitionId, PolicyConfig,
@@ -284,9 +284,14 @@ impl MapChanges {
     ///
     /// The group has no map.
     pub fn view(&self) -> Result<MapView, MapError> {
+        self.read(MapView::of)
+    }
+
+    /// Reads the copy in place, for `folkmoot-admin`. `None` means that the group has no map.
+    #[doc(hidden)]
+    pub fn read<T>(&self, read: impl FnOnce(&FullMap) -> Option<T>) -> Result<T, MapError> {
         let copy = self.copy.read();
-        let view = copy.full().and_then(MapView::of);
-        view.ok_or_else(|| MapError::NoMap {
+        copy.full().and_then(read).ok_or_else(|| MapError::NoMap {
             group: self.group.clone(),
         })
     }

@@ -108,6 +108,14 @@ impl Router {
         .unwrap_or_default()
     }
 
+    /// Returns the number of partitions.
+    #[must_use]
+    pub fn partition_count(&self) -> usize {
+        // The iterator of a map has an exact size.
+        let count = self.with_map(|map| map.partitions().size_hint().0);
+        count.unwrap_or_default()
+    }
+
     /// Returns the zxid of the map's layout, or zero if the group has no map.
     #[must_use]
     pub fn layout(&self) -> Zxid {

@@ -25,12 +25,21 @@ impl Session {
         let mut all: Vec<SessionInfo> = Vec::new();
         loop {
             let after = all.last().map_or(SessionId::ZERO, |last| last.id);
-            let page = self.read_sessions(SessionQuery::After(after)).await?;
+            let page = self.sessions_after(after).await?;
             if page.is_empty() {
                 return Ok(all);
             }
             all.extend(page);
         }
+    }
+
+    /// Reads one page of [`Session::sessions`]: the next ones after this id. It is empty at the end.
+    ///
+    /// # Errors
+    ///
+    /// See [`Session::sessions`].
+    pub async fn sessions_after(&self, after: SessionId) -> Result<Vec<SessionInfo>, ReadError> {
+        self.read_sessions(SessionQuery::After(after)).await
     }
 
     /// Describes a session, such as the owner of a grant. Returns `None` if it is not open.

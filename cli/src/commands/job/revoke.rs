@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use folkmoot_admin::inspect::mounts::Place;
+use folkmoot_admin::inspect::mounts::{Extent, Place};
 use folkmoot_admin::inspect::sessions::{describe, host, upgrade_needed};
 use folkmoot_admin::inspect::unless_missing;
 use folkmoot_client::{
@@ -101,7 +101,10 @@ async fn find(session: &Session, path: &str) -> Result<Vec<(Guard, SessionId)>, 
             let text = format!("{path} is a mount: add a name, as in {}/NAME", mount.path);
             return Err(Failure::configuration(text));
         }
-        Some(place) => named = place.tables(session, 10_000).await,
+        Some(place) => {
+            let read = place.tables(session, &Extent::first(10_000)).await;
+            named = read.map(|(tables, _)| tables);
+        }
         None => {}
     }
     let tables = match named {

@@ -1,6 +1,6 @@
 //! `folkmoot mount show`: prints the nodes of a mount as tables.
 
-use folkmoot_admin::inspect::mounts::{Place, nothing_mounted};
+use folkmoot_admin::inspect::mounts::{Extent, Place, nothing_mounted};
 use folkmoot_admin::inspect::tables::{ShownMount, ShownRow, ShownTable};
 use folkmoot_client::{Refusal, Session};
 use serde_json::Value;
@@ -56,7 +56,7 @@ pub(crate) async fn show(
             None => nothing_mounted(path),
         });
     };
-    let shown = ShownMount::read(session, &place, limit).await?;
+    let shown = ShownMount::read(session, &place, &Extent::first(limit)).await?;
     let plugin = shortened(&shown.plugin, 255);
     match (out.format, shown.tables.as_slice()) {
         (Format::Json, _) => out.print("", &shown),

@@ -5,8 +5,8 @@ use std::time::Duration;
 use folkmoot_admin::files;
 use folkmoot_admin::inspect::maps::{policy_name, summary};
 use folkmoot_client::{
-    Group, MapError, MapMember, MapView, MemberInfo, MemberState, PartitionMap, ReadError,
-    ReadRefusal, Session,
+    Group, MapChanges, MapError, MapMember, MapView, MemberInfo, MemberState, PartitionMap,
+    ReadError, ReadRefusal, Session,
 };
 use folkmoot_proto::group::GROUPS;
 use serde::Serialize;
@@ -27,6 +27,13 @@ const AGE_EVERY: Duration = Duration::from_secs(1);
 
 /// Returns the partition maps of all groups.
 pub(crate) async fn maps(session: &Session) -> Result<Vec<MapView>, Failure> {
+    read_maps(session, MapChanges::view).await
+}
+
+async fn read_maps<T>(
+    session: &Session,
+    read: impl Fn(&MapChanges) -> Result<T, MapError>,
+) -> Result<Vec<T>, Failure> {
     let groups = match session.children(GROUPS).await {
         Ok(children) => children.names,
         Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => Vec::new(),
@@ -34,7 +41,7 @@ pub(crate) async fn maps(session: &Session) -> Result<Vec<MapView>, Failure> {
     };
     let mut maps = Vec::new();
     for group in groups {
-        match PartitionMap::new(session, &group).view().await {
+        match read(&PartitionMap::new(session, &group).watch().await?) {
             Ok(view) => maps.push(view),
             Err(MapError::NoMap { .. }) => {}
             Err(error) => return Err(error.into()),
@@ -44,8 +51,8 @@ pub(crate) async fn maps(session: &Session) -> Result<Vec<MapView>, Failure> {
 }
 
 pub(super) async fn list(session: &Session, out: Output) -> Result<(), Failure> {
-    let (maps, plugins) = (maps(session).await?.into_iter(), session.plugins().await?);
-    let summaries: Vec<_> = maps.map(|view| summary(view, &plugins)).collect();
+    let plugins = session.plugins().await?;
+    let summaries = read_maps(session, |map| map.read(|full| summary(full, &plugins))).await?;
     let headings = [
         "GROUP",
         "PARTITIONS",
@@ -85,7 +92,7 @@ pub(super) async fn map(session: &Session, arguments: &Map, out: Output) -> Resu
         let known = members.view().members;
         let drawing = Drawing {
             members: &known,
-            policy: policy_name(&view, &plugins),
+            policy: policy_name(&view.config, &plugins),
             age: changes.age(),
             view,
         };

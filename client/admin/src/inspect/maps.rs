@@ -1,8 +1,16 @@
-//! Partition maps.
+//! Partition maps. These functions read the client's copy in place, because a [`MapView`] of a large
+//! map takes long to build. Those that return `None` have found no map.
 
-use folkmoot_client::{MapView, PartitionKey, PartitionView, PluginInfo, Route, Router, Zxid};
+use std::collections::{BTreeMap, BTreeSet};
+
+use folkmoot_client::{
+    MapConfig, MapView, PartitionId, PartitionKey, PartitionView, PluginInfo, Route, Router, Zxid,
+};
+pub use folkmoot_client_core::FullMap;
+use folkmoot_proto::partition::{MemberIndex, PartitionRecord};
 use serde::Serialize;
 
+use super::end_page;
 use super::plugins::with_digest;
 use crate::{Code, Failure};
 
@@ -19,25 +27,166 @@ pub struct Summary {
     pub breaker: Option<String>,
 }
 
-pub fn summary(view: MapView, plugins: &[PluginInfo]) -> Summary {
-    let live = view.members.iter().filter_map(|member| member.incarnation);
-    let count = |is: fn(&&PartitionView) -> bool| view.partitions.iter().filter(is).count();
-    Summary {
-        partitions: view.partitions.len(),
-        replicas: view.config.replicas,
-        live_members: live.count(),
-        unowned: count(|partition| partition.live_owner().is_none()),
-        moving: count(|partition| partition.movement.is_some()),
-        policy: policy_name(&view, plugins),
-        frozen: view.frozen,
-        breaker: view.breaker,
-        group: view.group,
+pub fn summary(full: &FullMap, plugins: &[PluginInfo]) -> Option<Summary> {
+    let map = full.map.as_ref()?;
+    let (mut unowned, mut moving) = (0, 0);
+    for record in full.partitions.values() {
+        unowned += usize::from(live_owner(full, record).is_none());
+        moving += usize::from(record.assignment.movement.is_some());
+    }
+    let members = full.members.values();
+    Some(Summary {
+        group: map.group.clone(),
+        partitions: full.partitions.len(),
+        replicas: map.config.replicas,
+        live_members: members.filter_map(|member| member.incarnation).count(),
+        unowned,
+        moving,
+        policy: policy_name(&map.config, plugins),
+        frozen: map.frozen,
+        breaker: map.breaker.clone(),
+    })
+}
+
+/// Returns the owner of a partition, if the promoted incarnation is alive (rule R33).
+pub(super) fn live_owner(full: &FullMap, record: &PartitionRecord) -> Option<MemberIndex> {
+    let owner = record.assignment.owner?;
+    lives(full, owner.member, owner.incarnation).then_some(owner.member)
+}
+
+fn lives(full: &FullMap, member: MemberIndex, incarnation: Zxid) -> bool {
+    let member = full.members.get(&member);
+    member.is_some_and(|member| member.incarnation == Some(incarnation))
+}
+
+/// Returns the member that owns a partition after its move.
+pub(super) fn next_owner(record: &PartitionRecord) -> Option<MemberIndex> {
+    record.assignment.movement.as_ref()?.target.first().copied()
+}
+
+/// The partitions of one member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Share {
+    pub owned: usize,
+    /// Its ready replicas of partitions that it does not own.
+    pub ready: usize,
+    /// The moves after which it is the new owner.
+    pub arriving: usize,
+    /// The moves after which it is no longer the owner.
+    pub leaving: usize,
+}
+
+/// Counts the partitions of each member, by its id.
+pub fn shares(full: &FullMap) -> BTreeMap<String, Share> {
+    let mut shares: BTreeMap<MemberIndex, Share> = BTreeMap::new();
+    for record in full.partitions.values() {
+        let owner = live_owner(full, record);
+        let successor = next_owner(record).filter(|next| Some(*next) != owner);
+        if let Some(owner) = owner {
+            let share = shares.entry(owner).or_default();
+            share.owned += 1;
+            share.leaving += usize::from(successor.is_some());
+        }
+        if let Some(successor) = successor {
+            shares.entry(successor).or_default().arriving += 1;
+        }
+        for replica in &record.assignment.replicas {
+            let follows = Some(replica.member) != owner && replica.ready;
+            if follows && lives(full, replica.member, replica.incarnation) {
+                shares.entry(replica.member).or_default().ready += 1;
+            }
+        }
+    }
+    let named = |(member, share)| Some((full.members.get(&member)?.id.clone(), share));
+    shares.into_iter().filter_map(named).collect()
+}
+
+/// A choice of partitions.
+#[derive(Default)]
+#[cfg_attr(test, derive(serde::Deserialize), serde(default))]
+pub struct Filter {
+    /// The member that owns them, has a replica, or gets one.
+    pub member: Option<String>,
+    pub moving: bool,
+    pub unowned: bool,
+    pub first: Option<PartitionId>,
+    pub last: Option<PartitionId>,
+}
+
+impl Filter {
+    /// Returns the partitions that pass, ordered by id.
+    pub(super) fn apply<'a>(
+        &'a self,
+        full: &'a FullMap,
+    ) -> impl Iterator<Item = (&'a PartitionId, &'a PartitionRecord)> {
+        let named = |id: &String| full.members.values().find(|member| member.id == *id);
+        let member = self.member.as_ref().map(named);
+        let from_first = full.partitions.range(self.first.unwrap_or_default()..);
+        let span = from_first.take_while(|(id, _)| self.last.is_none_or(|last| **id <= last));
+        span.filter(move |(_, record)| {
+            (!self.moving || record.assignment.movement.is_some())
+                && (!self.unowned || live_owner(full, record).is_none())
+                && member.is_none_or(|known| known.is_some_and(|known| has(record, known.member)))
+        })
     }
 }
 
+fn has(record: &PartitionRecord, member: MemberIndex) -> bool {
+    let assignment = &record.assignment;
+    let (mut replicas, mut movement) = (assignment.replicas.iter(), assignment.movement.iter());
+    assignment.owner.is_some_and(|owner| owner.member == member)
+        || replicas.any(|replica| replica.member == member)
+        || movement.any(|movement| movement.target.contains(&member))
+}
+
+/// Returns the ids of the members that have a partition, get it, or must get it.
+pub(super) fn named_members(partition: &PartitionView) -> impl Iterator<Item = &String> {
+    let owner = partition.owner.iter().map(|owner| &owner.member);
+    let replicas = partition.replicas.iter().map(|replica| &replica.member);
+    let target = partition.movement.iter().flat_map(|it| &it.target);
+    owner.chain(replicas).chain(target).chain(&partition.pin)
+}
+
+/// A page of a map's partitions, and the members that they name.
+#[derive(Serialize)]
+pub struct Page {
+    #[serde(flatten)]
+    pub view: MapView,
+    pub policy_name: String,
+    /// The partitions that pass the filter, on all pages.
+    pub total: usize,
+    pub next: Option<PartitionId>,
+}
+
+pub fn page(
+    full: &FullMap,
+    plugins: &[PluginInfo],
+    filter: &Filter,
+    after: Option<PartitionId>,
+    limit: u32,
+) -> Option<Page> {
+    let (mut chosen, mut total) = (Vec::new(), 0);
+    for (id, record) in filter.apply(full) {
+        total += 1;
+        if Some(*id) > after && chosen.len() <= limit as usize {
+            chosen.push((id, record));
+        }
+    }
+    let next = end_page(&mut chosen, limit, |(id, _)| **id);
+    let mut view = MapView::of_some(full, chosen.into_iter())?;
+    let named: BTreeSet<_> = view.partitions.iter().flat_map(named_members).collect();
+    view.members.retain(|member| named.contains(&member.id));
+    Some(Page {
+        policy_name: policy_name(&view.config, plugins),
+        view,
+        total,
+        next,
+    })
+}
+
 /// Returns the name of the map's policy.
-pub fn policy_name(view: &MapView, plugins: &[PluginInfo]) -> String {
-    let Some(choice) = &view.config.policy else {
+pub fn policy_name(config: &MapConfig, plugins: &[PluginInfo]) -> String {
+    let Some(choice) = &config.policy else {
         return "no policy".to_owned();
     };
     let plugin = with_digest(plugins, choice.digest);
@@ -71,5 +220,118 @@ impl<'a> Routed<'a> {
             return Err(Code::UnknownPartition.because(text));
         };
         Ok(Self { routed: key, route })
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use folkmoot_client::{LogTime, MovePhase, MoveReason};
+    use folkmoot_proto::partition::{Assignment, MapRecord, Move, Owner, Replica, RoutedMember};
+
+    use super::*;
+
+    /// Returns a map of the members `w0`, `w1` and `w2`, of which the last one has gone. Each
+    /// partition has an owner, and perhaps a member to which it moves.
+    pub(in crate::inspect) fn map_of(partitions: &[(u32, Option<u32>)]) -> FullMap {
+        let incarnation = Zxid(1);
+        let member = |number: u32| RoutedMember {
+            member: MemberIndex(number),
+            id: format!("w{number}"),
+            incarnation: (number < 2).then_some(incarnation),
+            address: String::new(),
+            zone: String::new(),
+        };
+        let replica = |number, ready| Replica {
+            member: MemberIndex(number),
+            incarnation,
+            ready,
+        };
+        let record = |&(owner, to): &(u32, Option<u32>)| PartitionRecord {
+            key: PartitionKey::Name("p".to_owned()),
+            spec: Default::default(),
+            assignment: Assignment {
+                owner: Some(Owner {
+                    member: MemberIndex(owner),
+                    incarnation,
+                    token: Zxid(7),
+                }),
+                replicas: [Some(replica(owner, true)), to.map(|to| replica(to, false))]
+                    .into_iter()
+                    .flatten()
+                    .collect(),
+                movement: to.map(|to| Move {
+                    id: Zxid(9),
+                    phase: MovePhase::Preparing,
+                    target: vec![MemberIndex(to)],
+                    reason: MoveReason::Balance,
+                    deadline: LogTime(0),
+                }),
+                ..Assignment::default()
+            },
+            created: Zxid(1),
+            changed: Zxid(1),
+        };
+        let map = MapRecord {
+            group: "g".to_owned(),
+            config: MapConfig::default(),
+            layout: Zxid(1),
+            members: Vec::new(),
+            next_partition: PartitionId(0),
+            partitions: 0,
+            frozen: false,
+            breaker: None,
+            approved: false,
+            changed: Zxid(1),
+        };
+        let ids = (0..).map(PartitionId);
+        FullMap {
+            map: Some(map),
+            members: (0..3).map(|id| (MemberIndex(id), member(id))).collect(),
+            partitions: ids.zip(partitions.iter().map(record)).collect(),
+            ..FullMap::default()
+        }
+    }
+
+    #[test]
+    fn a_member_that_has_gone_owns_nothing() {
+        let full = map_of(&[(0, None), (0, Some(1)), (2, Some(1)), (2, None)]);
+        let summary = summary(&full, &[]).unwrap();
+        assert_eq!((summary.unowned, summary.moving), (2, 2));
+        let shares = shares(&full);
+        let counts = |id: &str| (shares[id].owned, shares[id].arriving, shares[id].leaving);
+        assert_eq!([counts("w0"), counts("w1")], [(2, 0, 1), (0, 2, 0)]);
+        assert!(!shares.contains_key("w2"));
+    }
+
+    #[test]
+    fn pages_continue_within_a_filter() {
+        let full = map_of(&[(0, None), (1, None), (0, Some(1)), (2, None), (1, None)]);
+        let read = |filter: serde_json::Value, after: Option<u32>| {
+            let filter = serde_json::from_value(filter).unwrap();
+            let page = page(&full, &[], &filter, after.map(PartitionId), 2).unwrap();
+            let ids = page.view.partitions.iter().map(|view| view.partition.0);
+            (
+                ids.collect::<Vec<_>>(),
+                page.total,
+                page.next.map(|id| id.0),
+            )
+        };
+        use serde_json::json;
+        assert_eq!(
+            read(json!({"member": "w1"}), None),
+            (vec![1, 2], 3, Some(2))
+        );
+        assert_eq!(read(json!({"member": "w1"}), Some(2)), (vec![4], 3, None));
+        assert_eq!(read(json!({"member": "other"}), None), (vec![], 0, None));
+        assert_eq!(read(json!({"moving": true}), None), (vec![2], 1, None));
+        assert_eq!(read(json!({"unowned": true}), None), (vec![3], 1, None));
+        assert_eq!(
+            read(json!({"first": 1, "last": 2}), None),
+            (vec![1, 2], 2, None)
+        );
+        assert_eq!(
+            read(json!({"first": 3, "last": 1}), None),
+            (vec![], 0, None)
+        );
     }
 }

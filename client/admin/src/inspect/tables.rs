@@ -10,7 +10,7 @@ use folkmoot_sdk::fair_queue::QueueName;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::mounts::{Place, Row};
+use super::mounts::{Extent, Place, Row};
 use super::plugins::{label, with_digest};
 use super::sessions::{describe, host, state_of};
 use crate::Failure;
@@ -85,6 +85,9 @@ pub struct ShownMount {
     pub name: Option<String>,
     pub plugin: String,
     pub tables: Vec<ShownTable>,
+    /// The child of the mount after which further tables and values begin.
+    #[serde(skip)]
+    pub next: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -93,6 +96,9 @@ pub struct ShownTable {
     pub directory: String,
     pub total: u64,
     pub rows: Vec<ShownRow>,
+    /// The node after which further rows begin.
+    #[serde(skip)]
+    pub next: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -113,18 +119,19 @@ pub struct ShownRow {
 }
 
 impl ShownMount {
-    /// Reads up to `limit` rows of each table, and describes their sessions.
-    pub async fn read(session: &Session, place: &Place, limit: u32) -> Result<Self, Failure> {
+    /// Reads the tables, and describes their sessions.
+    pub async fn read(session: &Session, place: &Place, extent: &Extent) -> Result<Self, Failure> {
         let plugins = session.plugins().await?;
         let plugin = with_digest(&plugins, place.mount.digest);
         let description = plugin.map_or("", |plugin| &plugin.description);
         let described: Described = serde_json::from_str(description).unwrap_or_default();
-        let tables = place.tables(session, limit).await?;
+        let (tables, next) = place.tables(session, extent).await?;
         let mut shown = ShownMount {
             mount: place.mount.path.clone(),
             name: place.name.clone(),
             plugin: plugin.map(label).unwrap_or_default(),
             tables: Vec::new(),
+            next,
         };
         for table in &tables {
             let view = described.views.iter().find_map(|view| {
@@ -142,6 +149,7 @@ impl ShownMount {
                 title,
                 directory: table.directory.clone(),
                 total: table.total,
+                next: table.next.clone(),
                 rows,
             });
         }

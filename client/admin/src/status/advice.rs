@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{Answer, ClusterStatus, Endpoint, Listed, Reported, Server, ServerRole};
 
 /// Milliseconds without an answer after which a server counts as failed.
-const SILENT_MS: u64 = 2000;
+pub(super) const SILENT_MS: u64 = 2000;
 /// Milliseconds for which a failure is mentioned after its cause has ended.
 const RECENT_MS: u64 = 24 * 3_600_000;
 
@@ -85,7 +85,7 @@ impl ClusterStatus {
         })
     }
 
-    fn healths(&self) -> impl Iterator<Item = (&Server, &ServerHealth)> {
+    pub(super) fn healths(&self) -> impl Iterator<Item = (&Server, &ServerHealth)> {
         let servers = self.servers();
         servers.filter_map(|server| Some((server, server.health.as_ref()?)))
     }
@@ -124,15 +124,19 @@ impl Server {
             .servers
             .iter()
             .filter_map(|listed| self.handicap(listed));
-        let survives = match self.failures_survived {
+        lines.chain(self.survival()).collect()
+    }
+
+    /// Describes the failures that the cluster survives.
+    pub(super) fn survival(&self) -> Option<String> {
+        Some(match self.failures_survived {
             // Nobody expects more of a single server, such as that of `folkmoot dev`.
-            _ if self.voters.len() == 1 => return lines.collect(),
+            _ if self.voters.len() == 1 => return None,
             None => "the cluster is about to lose its majority".to_owned(),
             Some(0) => "the next failure of a server stops the cluster".to_owned(),
             Some(1) => "the cluster survives the failure of one more server".to_owned(),
             Some(more) => format!("the cluster survives the failure of {more} more servers"),
-        };
-        lines.chain([survives]).collect()
+        })
     }
 
     /// Describes a server that is neither a working voter nor an observer.

@@ -1,6 +1,8 @@
 //! The status of a cluster's servers.
 
 mod advice;
+mod checks;
+mod stop;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,6 +15,8 @@ pub use folkmoot_proto::servers::{ConsensusRole, Reported, ServerRole};
 use serde::{Deserialize, Serialize};
 
 pub use self::advice::{Advice, Topic};
+pub use self::checks::Check;
+pub use self::stop::{Standing, Stop};
 use crate::{Admin, Code, Failure};
 
 /// The time in which the servers have to catch up before an upgrade continues.
@@ -149,6 +153,18 @@ impl ClusterStatus {
             .filter(|server| server.role == ConsensusRole::Leader);
         // A deposed leader may not have noticed it yet.
         leaders.max_by_key(|leader| leader.term)
+    }
+
+    /// Returns the answer of one server.
+    fn answer_of(&self, server: ServerId) -> Option<&Server> {
+        self.servers().find(|answer| answer.server == server)
+    }
+
+    /// Returns all servers as the leader lists them, or else the server with the longest log.
+    fn listed(&self) -> &[Listed] {
+        let longest = || self.servers().max_by_key(|server| server.last_index);
+        let lister = self.leader().or_else(longest);
+        lister.map_or(&[], |server| &server.servers)
     }
 
     /// Returns the leader, or the reason for which the cluster cannot serve.

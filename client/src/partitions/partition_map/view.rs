@@ -141,6 +141,15 @@ pub struct Candidate {
 impl MapView {
     /// Returns `None` if the group has no map.
     pub(super) fn of(full: &FullMap) -> Option<Self> {
+        Self::of_some(full, full.partitions.iter())
+    }
+
+    /// Creates a view with only these partitions, for `folkmoot-admin`.
+    #[doc(hidden)]
+    pub fn of_some<'a>(
+        full: &FullMap,
+        partitions: impl Iterator<Item = (&'a PartitionId, &'a PartitionRecord)>,
+    ) -> Option<Self> {
         let MapRecord {
             group,
             config,
@@ -150,7 +159,6 @@ impl MapView {
         } = full.map.clone()?;
         let mut members: Vec<_> = full.members.values().map(MapMember::of).collect();
         members.sort_by(|one, other| one.id.cmp(&other.id));
-        let partitions = full.partitions.iter();
         Some(Self {
             group,
             zxid: full.through,

@@ -1,0 +1,143 @@
+//! The reasons for a partition's location and for its move, in sentences.
+
+use std::collections::BTreeSet;
+
+use folkmoot_client::{
+    Explanation, MapChanges, MapError, MapView, MemberInfo, MovePhase, MoveReason, PartitionId,
+    PartitionView, Session,
+};
+use serde::Serialize;
+
+use super::groups;
+use super::maps::{key, named_members};
+use crate::Failure;
+
+/// The number of members that are examined, beside those that the partition names.
+const CANDIDATES_MAX: u32 = 100;
+
+#[derive(Serialize)]
+pub struct Explained {
+    #[serde(flatten)]
+    pub explanation: Explanation,
+    pub members_total: u64,
+    pub keys: String,
+    pub why_here: Vec<String>,
+    pub why_moving: Vec<String>,
+}
+
+pub async fn explain(
+    session: &Session,
+    map: &MapChanges,
+    id: PartitionId,
+) -> Result<Explained, Failure> {
+    let view = map.read(|full| MapView::of_some(full, full.partitions.range(id..=id)))?;
+    let group = &view.group;
+    let missing = || MapError::NoPartition {
+        group: group.clone(),
+        partition: id,
+    };
+    let partition = view.partition(id).ok_or_else(missing)?;
+    let mut ids: BTreeSet<String> = named_members(partition).cloned().collect();
+    let (first, _) = groups::member_ids(session, group, None, CANDIDATES_MAX).await?;
+    ids.extend(first);
+    let members = groups::members(session, group, Vec::from_iter(ids)).await?;
+    let size = groups::size(session, group).await?;
+    Ok(Explained {
+        explanation: view.explain(id, &members).ok_or_else(missing)?,
+        members_total: size.map_or(0, |size| size.members_total),
+        keys: key(&partition.key),
+        why_here: why_here(&view, partition, &members),
+        why_moving: why_moving(&view, partition),
+    })
+}
+
+fn because(reason: MoveReason) -> &'static str {
+    match reason {
+        MoveReason::Recovery => "it had no owner",
+        MoveReason::Rejoin => "its owner returned after a restart",
+        MoveReason::Drain => "its owner was drained",
+        MoveReason::Balance => "that was planned for balance, or to replace a replica",
+        MoveReason::Request => "an operator requested it",
+        MoveReason::Split => "the partition was created by a split",
+    }
+}
+
+fn why_here(map: &MapView, partition: &PartitionView, members: &[MemberInfo]) -> Vec<String> {
+    let mut lines = vec![match &partition.owner {
+        None => "It has no owner yet.".to_owned(),
+        Some(owner) if owner.lives => {
+            let (member, token, why) = (&owner.member, owner.token, because(partition.why));
+            format!("{member} got it with token {token}, because {why}.")
+        }
+        Some(owner) => {
+            let last = members.iter().find(|member| member.id == owner.member);
+            format!("It has no owner: {}", absence(map, &owner.member, last))
+        }
+    }];
+    if let Some(pin) = &partition.pin {
+        lines.push(format!("It is pinned to {pin}."));
+    }
+    if !partition.allowed.is_empty() {
+        let allowed = partition.allowed.join(", ");
+        lines.push(format!("Only these members can have it: {allowed}."));
+    }
+    if partition.frozen {
+        lines.push("It is frozen, so the policy cannot move it.".to_owned());
+    }
+    if map.frozen {
+        lines.push("The map is frozen, so only partitions without an owner move.".to_owned());
+    } else if let Some(breaker) = &map.breaker {
+        lines.push(format!("The policy is stopped: {breaker}."));
+    } else if map.config.policy.is_none() {
+        lines.push("The map has no policy, so nothing moves for balance.".to_owned());
+    }
+    lines
+}
+
+/// Describes the end of a partition's last owner.
+fn absence(map: &MapView, id: &str, member: Option<&MemberInfo>) -> String {
+    match member.map(|member| &member.record) {
+        None => format!("{id} was removed."),
+        Some(record) if record.incarnation.is_some() => format!("{id} has restarted."),
+        Some(record) if record.why == "left" => format!("{id} has left."),
+        Some(record) => {
+            let delay = record
+                .restart_delay_ms
+                .unwrap_or(map.config.offline_delay_ms);
+            let (why, seconds) = (&record.why, delay as f64 / 1000.0);
+            format!("{id} has gone ({why}). Its partitions wait up to {seconds} s for its return.")
+        }
+    }
+}
+
+fn why_moving(map: &MapView, partition: &PartitionView) -> Vec<String> {
+    let Some(movement) = &partition.movement else {
+        return Vec::new();
+    };
+    let is_ready = |id: &&str| {
+        let mut replicas = partition.replicas.iter();
+        replicas.any(|replica| replica.member == *id && replica.ready && replica.lives)
+    };
+    let target = movement.target.iter().map(String::as_str);
+    let preparing: Vec<_> = target.filter(|id| !is_ready(id)).collect();
+    let owner = partition
+        .owner
+        .as_ref()
+        .map_or("the owner", |it| &it.member);
+    let seconds = |millis: u64| millis as f64 / 1000.0;
+    let waits = match movement.phase {
+        MovePhase::Preparing if preparing.is_empty() => "The new replicas are ready.".to_owned(),
+        MovePhase::Preparing => format!(
+            "The move waits up to {} s for a ready replica on {}.",
+            seconds(map.config.prepare_timeout_ms),
+            preparing.join(" and ")
+        ),
+        MovePhase::Revoking => format!(
+            "The move waits until {owner} releases it. After {} s and the end of its lease, the \
+             cluster takes it by force.",
+            seconds(map.config.revoke_timeout_ms)
+        ),
+    };
+    let (to, why) = (movement.target.join(", "), because(movement.reason));
+    vec![format!("It moves to {to}, because {why}."), waits]
+}

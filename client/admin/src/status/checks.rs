@@ -1,0 +1,158 @@
+//! A status as named checks, which pass or fail.
+
+use std::collections::BTreeSet;
+
+use folkmoot_client::LogIndex;
+use serde::Serialize;
+
+use super::{ClusterStatus, Server};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Check {
+    pub name: &'static str,
+    pub ok: bool,
+    pub detail: String,
+}
+
+impl Check {
+    fn new(name: &'static str, ok: bool, detail: String) -> Self {
+        Self { name, ok, detail }
+    }
+
+    /// Creates a check that passes if it has no findings.
+    fn of(name: &'static str, passed: &str, findings: impl Iterator<Item = String>) -> Self {
+        match findings.collect::<Vec<_>>().as_slice() {
+            [] => Self::new(name, true, passed.to_owned()),
+            findings => Self::new(name, false, findings.join("; ")),
+        }
+    }
+}
+
+impl ClusterStatus {
+    /// Returns the checks for which the facts are available. `expected` is an entry that was
+    /// committed before.
+    pub fn checks(&self, expected: LogIndex) -> Vec<Check> {
+        let mut checks = vec![self.has_leader(), self.all_reachable()];
+        if let Some(leader) = self.leader() {
+            let survives = leader.failures_survived > Some(0);
+            let survival = leader.survival();
+            checks.extend(survival.map(|text| Check::new("redundancy", survives, text)));
+            let behind = self.behind(expected).map(|own| {
+                let entries = expected.0 - own.applied_index.0;
+                format!("server {} is {entries} entries behind", own.server)
+            });
+            let passed = "the reachable servers have applied the log";
+            checks.push(Check::of("caught-up", passed, behind));
+        }
+        let full = self.servers().filter(|own| own.disk_full);
+        let full = full.map(|own| format!("the disk of server {} is full", own.server));
+        checks.push(Check::of("disks", "no disk is full", full));
+        checks.extend(self.has_room());
+        checks.extend([self.no_problems(), self.same_state(), self.same_version()]);
+        checks
+    }
+
+    fn has_leader(&self) -> Check {
+        let detail = match self.serving() {
+            Ok(leader) => format!("server {} leads in term {}", leader.server, leader.term),
+            Err(failure) => failure
+                .and_all(self.best_survivor().map(|it| format!("({it})")))
+                .to_string(),
+        };
+        Check::new("leader", self.leader().is_some(), detail)
+    }
+
+    fn all_reachable(&self) -> Check {
+        let servers = self.listed().iter().map(|listed| listed.server);
+        let missing = servers.filter(|server| self.answer_of(*server).is_none());
+        let missing = missing.map(|server| format!("server {server} cannot be reached"));
+        Check::of("reachable", "all servers answer", missing)
+    }
+
+    /// Fails once the state takes nine tenths of the room on the smallest server.
+    fn has_room(&self) -> Option<Check> {
+        let (_, health) = self.healths().min_by_key(|(_, own)| own.state_bytes_max)?;
+        let (size, room) = (health.state_bytes, health.state_bytes_max);
+        let detail = format!("the state takes {} MiB of {} MiB", size >> 20, room >> 20);
+        Some(Check::new("room", size < room / 10 * 9, detail))
+    }
+
+    fn no_problems(&self) -> Check {
+        let problems = self.healths().flat_map(|(own, health)| {
+            let present = health.problems.iter().filter(|problem| problem.is_present);
+            present.map(|problem| format!("server {}: {}", own.server, problem.message))
+        });
+        Check::of("problems", "no server reports a present problem", problems)
+    }
+
+    /// Compares the servers that happen to be at the same entry (rule R27).
+    fn same_state(&self) -> Check {
+        let differs = |own: &Server| {
+            let other = self.servers().find(|other| {
+                other.server > own.server
+                    && other.applied_index == own.applied_index
+                    && other.state_hash != own.state_hash
+            })?;
+            let (one, other, zxid) = (own.server, other.server, own.applied_zxid);
+            Some(format!("servers {one} and {other} differ at zxid {zxid}"))
+        };
+        let passed = "servers at the same zxid have the same state";
+        Check::of("same-state", passed, self.servers().filter_map(differs))
+    }
+
+    fn same_version(&self) -> Check {
+        let versions: BTreeSet<_> = self.servers().map(|own| own.version.as_str()).collect();
+        let versions = Vec::from_iter(versions);
+        let detail = format!("the reachable servers run {}", versions.join(" and "));
+        Check::new("same-version", versions.len() < 2, detail)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_client::{Problem, ServerHealth};
+
+    use super::*;
+    use crate::status::stop::tests::cluster;
+
+    fn health(state_bytes: u64, has_problem: bool) -> Option<ServerHealth> {
+        let (mut health, mut problem) = (ServerHealth::default(), Problem::default());
+        (health.state_bytes, health.state_bytes_max) = (state_bytes, 100);
+        problem.is_present = has_problem;
+        health.problems.push(problem);
+        Some(health)
+    }
+
+    #[test]
+    fn each_fault_fails_its_own_check() {
+        type Fault = fn(&mut Server);
+        let faults: [(Fault, &[&str]); 9] = [
+            (|own| own.health = health(89, false), &[]),
+            (|own| own.role = "candidate".into(), &["leader"]),
+            (|own| own.failures_survived = Some(0), &["redundancy"]),
+            (|own| own.applied_index.0 = 9, &["caught-up"]),
+            (|own| own.disk_full = true, &["disks"]),
+            (|own| own.health = health(90, false), &["room"]),
+            (|own| own.health = health(0, true), &["problems"]),
+            (|own| own.state_hash.push('1'), &["same-state"]),
+            (|own| own.version.push('1'), &["same-version"]),
+        ];
+        let failed = |status: ClusterStatus| {
+            let checks = status.checks(LogIndex(10)).into_iter();
+            Vec::from_iter(checks.filter(|check| !check.ok).map(|check| check.name))
+        };
+        for (fault, expected) in faults {
+            let status = cluster(&["voter"; 3], |id, server| {
+                if id == 1 {
+                    fault(server);
+                }
+                true
+            });
+            assert_eq!(failed(status), expected);
+        }
+        assert_eq!(
+            failed(cluster(&["voter"; 3], |id, _| id < 3)),
+            ["reachable"]
+        );
+    }
+}

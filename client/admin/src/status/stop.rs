@@ -1,0 +1,201 @@
+//! Whether the cluster continues if one server stops now.
+
+use folkmoot_client::{LogIndex, ServerId};
+use serde::Serialize;
+
+use super::advice::SILENT_MS;
+use super::{ClusterStatus, ConsensusRole, Listed, Reported, Server, ServerRole};
+
+/// A server of the cluster, whether it answers or not.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Standing {
+    pub server: ServerId,
+    pub endpoint: String,
+    pub role: Reported<ServerRole>,
+    pub reachable: bool,
+    pub stop: Stop,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Stop {
+    pub safe: bool,
+    /// The reasons against stopping the server. Empty if it is safe.
+    pub reasons: Vec<String>,
+    /// The consequences of stopping it.
+    pub notes: Vec<String>,
+}
+
+impl ClusterStatus {
+    /// Judges each server. The voters that remain must have applied the `expected` entry, which was
+    /// committed before: only then are they known to store new entries.
+    pub fn standings(&self, expected: LogIndex) -> Vec<Standing> {
+        let standing = |listed: &Listed| Standing {
+            server: listed.server,
+            endpoint: listed.client_address.clone(),
+            role: listed.role.clone(),
+            reachable: self.answer_of(listed.server).is_some(),
+            stop: self.stop(listed, expected),
+        };
+        self.listed().iter().map(standing).collect()
+    }
+
+    /// Returns the reachable servers that have not applied an entry.
+    pub fn behind(&self, expected: LogIndex) -> impl Iterator<Item = &Server> {
+        let servers = self.servers();
+        servers.filter(move |server| server.applied_index < expected)
+    }
+
+    fn stop(&self, subject: &Listed, expected: LogIndex) -> Stop {
+        let (mut reasons, mut notes) = (Vec::new(), Vec::new());
+        match self.leader() {
+            _ if !votes(subject) => notes.push("it does not vote".to_owned()),
+            None => reasons.push("the cluster has no leader, and may need it to elect one".into()),
+            Some(leader) => {
+                let others = leader.servers.iter();
+                let others = others.filter(|other| other.server != subject.server && votes(other));
+                let (mut working, mut obstacles) = (Vec::new(), Vec::new());
+                for &Listed { server, .. } in others {
+                    match self.obstacle(leader, server, expected) {
+                        Some(text) => obstacles.push(format!("server {server} {text}")),
+                        None => working.push(server),
+                    }
+                }
+                match spare_voters(&leader.servers, &working) {
+                    None => {
+                        let text = match obstacles.is_empty() {
+                            true => "the cluster has too few voters, and needs each of them",
+                            false => "the voters that remain and work would be no majority",
+                        };
+                        reasons = [vec![text.to_owned()], obstacles].concat();
+                    }
+                    Some(0) => notes.push("without it, the cluster survives no failure".into()),
+                    Some(_) => {}
+                }
+                if reasons.is_empty() && leader.server == subject.server {
+                    notes.push("it leads, and hands over first if it gets SIGTERM".to_owned());
+                }
+            }
+        }
+        Stop {
+            safe: reasons.is_empty(),
+            reasons,
+            notes,
+        }
+    }
+
+    /// Returns the reason why the cluster cannot rely on a voter, as the end of a sentence.
+    fn obstacle(&self, leader: &Server, voter: ServerId, expected: LogIndex) -> Option<String> {
+        let mut peers = leader.peers.iter().map(|peer| &peer.status);
+        let peer = peers.find(|peer| peer.server == voter);
+        let is_silent =
+            peer.is_some_and(|peer| peer.last_contact_ms.is_none_or(|ms| ms > SILENT_MS));
+        Some(match self.answer_of(voter) {
+            None => "cannot be reached".to_owned(),
+            Some(_) if is_silent => "does not answer the leader".to_owned(),
+            Some(own) if own.disk_full => "has a full disk".to_owned(),
+            Some(own) if own.role == ConsensusRole::Recovering => "does not vote yet".to_owned(),
+            Some(own) if own.applied_index < expected => {
+                format!("is {} entries behind", expected.0 - own.applied_index.0)
+            }
+            Some(_) => return None,
+        })
+    }
+}
+
+/// A role of a later release counts as that of a voter.
+fn counts_as(listed: &Listed, is: fn(ServerRole) -> bool) -> bool {
+    match listed.role {
+        Reported::Known(role) => is(role),
+        Reported::Other(_) => true,
+    }
+}
+
+fn votes(listed: &Listed) -> bool {
+    counts_as(listed, |role| role.is_voter() || role.was_voter())
+}
+
+/// Returns how many of the working servers the majorities of both the new and the former voters can
+/// spare. Returns `None` if one of them is missing.
+fn spare_voters(servers: &[Listed], working: &[ServerId]) -> Option<usize> {
+    let spare = |is: fn(ServerRole) -> bool| {
+        let voters = || servers.iter().filter(|listed| counts_as(listed, is));
+        let up = voters().filter(|voter| working.contains(&voter.server));
+        up.count().checked_sub(voters().count() / 2 + 1)
+    };
+    Some(spare(ServerRole::is_voter)?.min(spare(ServerRole::was_voter)?))
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use crate::status::tests::leader_of;
+    use crate::status::{Answer, Endpoint};
+
+    /// Returns the status of servers with these roles, of which the first one leads. `change` can
+    /// alter an answer, and returns whether there is one.
+    pub(in crate::status) fn cluster(
+        roles: &[&str],
+        change: impl Fn(u64, &mut Server) -> bool,
+    ) -> ClusterStatus {
+        let mut status = ClusterStatus::default();
+        for id in 1..=roles.len() as u64 {
+            let mut server = leader_of(roles);
+            if id > 1 {
+                (server.server, server.role) = (ServerId(id), "follower".into());
+            }
+            if change(id, &mut server) {
+                let (endpoint, answer) = (String::new(), Answer::Server(server.into()));
+                status.endpoints.push(Endpoint { endpoint, answer });
+            }
+        }
+        status
+    }
+
+    fn safe(status: &ClusterStatus) -> Vec<u64> {
+        let standings = status.standings(LogIndex(10)).into_iter();
+        let safe = standings.filter(|standing| standing.stop.safe);
+        safe.map(|standing| standing.server.0).collect()
+    }
+
+    #[test]
+    fn a_server_can_stop_if_both_majorities_remain() {
+        for (roles, down, expected) in [
+            (&["voter", "observer"][..], 0, &[2][..]),
+            (&["voter"; 3], 0, &[1, 2, 3]),
+            (&["voter"; 3], 3, &[3]),
+            (&["voter"; 5], 5, &[1, 2, 3, 4, 5]),
+            (&["voter", "voter", "voter", "learner"], 1, &[4]),
+            (&["voter", "voter", "leaving", "joining"], 3, &[3, 4]),
+            (&["voter", "voter", "leaving", "joining"], 4, &[3, 4]),
+        ] {
+            let status = cluster(roles, |id, _| id != down);
+            assert_eq!(safe(&status), expected, "{roles:?} without {down}");
+        }
+    }
+
+    #[test]
+    fn a_voter_that_answers_but_does_not_work_is_no_spare() {
+        type Fault = fn(&mut Server);
+        let faults: [(u64, Fault, &str); 4] = [
+            (2, |own| own.disk_full = true, "has a full disk"),
+            (2, |own| own.role = "recovering".into(), "does not vote yet"),
+            (2, |own| own.applied_index.0 = 7, "is 3 entries behind"),
+            (
+                1,
+                |leader| leader.peers[0].status.last_contact_ms = Some(SILENT_MS + 1),
+                "does not answer the leader",
+            ),
+        ];
+        for (at, fault, reason) in faults {
+            let status = cluster(&["voter"; 3], |id, server| {
+                if id == at {
+                    fault(server);
+                }
+                true
+            });
+            assert_eq!(safe(&status), [2], "{reason}");
+            let reasons = &status.standings(LogIndex(10))[2].stop.reasons;
+            assert_eq!(reasons[1], format!("server 2 {reason}"));
+        }
+    }
+}
