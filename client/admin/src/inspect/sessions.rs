@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_client::{
-    ClientProcess, MountInfo, ReadError, ReadRefusal, Session, SessionId, SessionInfo, WallTime,
-    Zxid,
+    ClientProcess, EndedSession, MountInfo, ReadError, ReadRefusal, Session, SessionId,
+    SessionInfo, WallTime, Zxid,
 };
 use folkmoot_proto::group::member_of_live_path;
 use folkmoot_sdk::fair_queue::QueueName;
@@ -17,6 +17,8 @@ use crate::{Code, Failure};
 
 /// The number of sessions that one page examines.
 const EXAMINED_MAX: usize = 20_000;
+/// The number of ended sessions that are read at a time for a filter.
+const ENDED_PAGE: usize = 256;
 
 /// A choice of sessions.
 pub struct Filter {
@@ -75,6 +77,36 @@ pub async fn list(
         let next = end_page(&mut sessions, limit, |info| info.id);
         if next.is_some() || examined >= EXAMINED_MAX {
             break next.or(Some(after));
+        }
+    };
+    Ok(Sessions { sessions, next })
+}
+
+/// Lists the sessions that ended before a zxid, latest first. This can examine all that the server
+/// remembers.
+pub async fn list_ended(
+    session: &Session,
+    filter: &Filter,
+    only_expired: bool,
+    mut before: Option<Zxid>,
+    limit: u32,
+) -> Result<Sessions<EndedSession, Zxid>, Failure> {
+    let (mut sessions, mut wanted) = (Vec::new(), limit as usize + 1);
+    let next = loop {
+        let page = session.ended_sessions(before, wanted).await;
+        let mut page = page.map_err(of_read)?;
+        let Some(last) = page.last() else {
+            break None;
+        };
+        // The filter has rejected some, or these are the last ones.
+        (before, wanted) = (Some(last.zxid), ENDED_PAGE);
+        page.retain(|ended| {
+            (!only_expired || ended.cause.is_expiry())
+                && filter.passes(ended.id, ended.identity.as_ref(), &ended.process)
+        });
+        sessions.append(&mut page);
+        if let Some(next) = end_page(&mut sessions, limit, |ended| ended.zxid) {
+            break Some(next);
         }
     };
     Ok(Sessions { sessions, next })

@@ -18,6 +18,7 @@ const PARTS: &[&str] = &[
     include_str!("../../openapi/base.json"),
     include_str!("../../openapi/nodes.json"),
     include_str!("../../openapi/sessions.json"),
+    include_str!("../../openapi/inspect.json"),
 ];
 
 pub(super) fn routes() -> Router {

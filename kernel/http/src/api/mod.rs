@@ -7,6 +7,7 @@ mod error;
 mod fields;
 mod guard;
 mod input;
+mod inspect;
 mod reads;
 mod replies;
 mod sessions;
@@ -30,6 +31,7 @@ fn routes() -> Router {
         .merge(sessions::routes())
         .merge(watch::routes())
         .merge(writes::routes())
+        .merge(inspect::routes())
 }
 
 /// Returns all that the listeners of `[http]` serve.

@@ -1,6 +1,7 @@
 //! The HTTP API of real servers.
 
 mod calls;
+mod inspect;
 mod listener;
 mod nodes;
 mod sessions;

@@ -1,0 +1,152 @@
+//! Partition maps.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use axum::response::sse::{Event, Sse};
+use axum::response::{IntoResponse as _, Response};
+use folkmoot_admin::inspect::explain::{self, Explained};
+use folkmoot_admin::inspect::maps::{self, Filter, Page, Routed};
+use folkmoot_admin::inspect::overview::{self, Overview};
+use folkmoot_client::{MapChanges, PartitionId};
+use futures_util::{StreamExt as _, stream};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::time::{sleep, timeout};
+
+use super::{Count, Limit, copies};
+use crate::api::caller::Caller;
+use crate::api::error::ApiError;
+use crate::api::input::{Json, Path, Query};
+
+/// The shortest time between two events of a map that changes continuously.
+const EVENT_EVERY: Duration = Duration::from_millis(100);
+/// The longest silence of a stream, so that proxies keep it open.
+const COMMENT_EVERY: Duration = Duration::from_secs(10);
+
+/// The parameters of a page and of an overview.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Partitions {
+    limit: Limit,
+    after: Option<PartitionId>,
+    cells: Count<2048, 2048>,
+    member: Option<String>,
+    moving: bool,
+    unowned: bool,
+    first: Option<PartitionId>,
+    last: Option<PartitionId>,
+}
+
+impl Partitions {
+    fn filter(&self) -> Filter {
+        Filter {
+            member: self.member.clone(),
+            moving: self.moving,
+            unowned: self.unowned,
+            first: self.first,
+            last: self.last,
+        }
+    }
+}
+
+#[derive(Serialize)]
+pub(super) struct Aged<T> {
+    age_ms: u64,
+    #[serde(flatten)]
+    document: T,
+}
+
+fn aged<T>(map: &MapChanges, document: T) -> Json<Aged<T>> {
+    let age_ms = u64::try_from(map.age().as_millis()).unwrap_or(u64::MAX);
+    Json(Aged { age_ms, document })
+}
+
+pub(super) async fn page(
+    caller: Caller,
+    Path(group): Path<String>,
+    Query(query): Query<Partitions>,
+) -> Result<Json<Aged<Page>>, ApiError> {
+    let map = copies::map(&caller, &group).await?;
+    let plugins = caller.session().await?.plugins().await?;
+    let page = copies::scan(map.clone(), move |full| {
+        maps::page(full, &plugins, &query.filter(), query.after, query.limit.0)
+    });
+    let page = page.await?;
+    Ok(aged(&map, page))
+}
+
+pub(super) async fn overview(
+    caller: Caller,
+    Path(group): Path<String>,
+    Query(query): Query<Partitions>,
+) -> Result<Json<Aged<Overview>>, ApiError> {
+    let map = copies::map(&caller, &group).await?;
+    let plugins = caller.session().await?.plugins().await?;
+    let overview = copies::scan(map.clone(), move |full| {
+        overview::overview(full, &plugins, &query.filter(), query.cells.0 as usize)
+    });
+    let overview = overview.await?;
+    Ok(aged(&map, overview))
+}
+
+pub(super) async fn events(
+    caller: Caller,
+    Path(group): Path<String>,
+) -> Result<Response, ApiError> {
+    let map = copies::watch(&caller, &group).await?;
+    let first = stream::iter([changed(&map)]);
+    let later = stream::unfold(Some(map), |map| async move {
+        let mut map = map?;
+        sleep(EVENT_EVERY).await;
+        Some(match timeout(COMMENT_EVERY, map.changed()).await {
+            Ok(Ok(())) => (changed(&map), Some(map)),
+            Ok(Err(error)) => {
+                let data = json!({ "error": ApiError::from(error) }).to_string();
+                (Event::default().event("error").data(data), None)
+            }
+            Err(_) => (Event::default().comment(""), Some(map)),
+        })
+    });
+    let events = Sse::new(first.chain(later).map(Ok::<_, Infallible>));
+    // Without this header, nginx holds events back.
+    Ok(([("x-accel-buffering", "no")], events).into_response())
+}
+
+fn changed(map: &MapChanges) -> Event {
+    let position = map.read(|full| Some((full.through, full.layout)));
+    let (zxid, layout) = position.unwrap_or_default();
+    let data = json!({ "zxid": zxid, "layout": layout }).to_string();
+    let event = Event::default().event("changed");
+    event.id(zxid.to_string()).data(data)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct OneKey {
+    key: String,
+}
+
+pub(super) async fn route(
+    caller: Caller,
+    Path(group): Path<String>,
+    Query(OneKey { key }): Query<OneKey>,
+) -> Result<Response, ApiError> {
+    let router = copies::router(&caller, &group).await?;
+    Ok(Json(Routed::find(&router, &group, &key)?).into_response())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct OnePartition {
+    partition: PartitionId,
+}
+
+pub(super) async fn explain(
+    caller: Caller,
+    Path(group): Path<String>,
+    Query(OnePartition { partition }): Query<OnePartition>,
+) -> Result<Json<Explained>, ApiError> {
+    let (map, session) = (copies::map(&caller, &group).await?, caller.session().await?);
+    Ok(Json(explain::explain(&session, &map, partition).await?))
+}
