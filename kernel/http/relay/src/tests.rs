@@ -1,13 +1,14 @@
 //! The relay against scripted frames. The simulator runs it against the kernel.
 
 use folkmoot_proto::client::{
-    AttachRefused, NodeKind, NotAdmitted, Operation, ReadOutcome, ReadRefusal, Request, Stat,
-    TreeOperation,
+    AttachRefused, Guard, NodeKind, NotAdmitted, Operation, ReadOutcome, ReadRefusal, Request,
+    Stat, TreeOperation,
 };
 use folkmoot_proto::codec::Compact as _;
+use folkmoot_proto::limits::{MAP_NAMED_MAX, SESSION_MEMBERSHIPS_MAX};
 use folkmoot_proto::partition::{
     Assignment, FullBody, MapDetail, MapUpdate, MemberIndex, Move, MovePhase, MoveReason, Owner,
-    PartitionId, PartitionKey, PartitionRecord, PartitionSpec, RoutedMember,
+    PartitionId, PartitionKey, PartitionLoad, PartitionRecord, PartitionSpec, RoutedMember,
 };
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::session::SessionInfo;
@@ -332,6 +333,47 @@ fn a_result_stays_until_it_is_acknowledged() {
     assert_eq!(bench.ask(acknowledge()).responses(), done);
     let responses = bench.ask(wait(1)).confirm(2, 0).responses();
     assert_eq!(responses, [Err(Failure::UnknownWait)]);
+}
+
+#[test]
+fn the_lists_in_a_request_are_limited() {
+    fn repeat<T: Clone>(item: &T, count: usize) -> Vec<T> {
+        vec![item.clone(); count]
+    }
+    let (path, token) = ("/a".to_owned(), TOKEN);
+    let grant = Guard { path, token };
+    let (partition, load) = (PartitionId(0), 1);
+    let load = PartitionLoad {
+        partition,
+        token,
+        load,
+    };
+    for excess in [0, 1] {
+        let waits = repeat(&RequestId(1), writes::WAITS_MAX + excess);
+        let asks = [
+            Ask::Write {
+                number: RequestId(1),
+                write: Write::Acknowledge(waits),
+            },
+            Ask::Heartbeat(Interests {
+                members: repeat(&member(), SESSION_MEMBERSHIPS_MAX + excess),
+                grants: Vec::new(),
+            }),
+            Ask::Heartbeat(Interests {
+                members: Vec::new(),
+                grants: repeat(&grant, GRANTS_MAX + excess),
+            }),
+            Ask::Loads {
+                group: member().group,
+                loads: repeat(&load, MAP_NAMED_MAX + excess),
+            },
+        ];
+        for ask in asks {
+            let responses = Bench::default().ask(ask).responses();
+            let is_invalid = matches!(responses[..], [Err(Failure::Invalid(_))]);
+            assert_eq!(is_invalid, excess == 1, "{responses:?}");
+        }
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use folkmoot_proto::client::{ClientFrame, Operation, Request, request_bytes};
 use folkmoot_proto::codec::Compact as _;
-use folkmoot_proto::limits::REQUEST_BYTES_MAX;
+use folkmoot_proto::limits::{REQUEST_BYTES_MAX, TXN_EFFECTS_MAX};
 use folkmoot_proto::reply::Reply;
 use folkmoot_proto::{Digest, RequestId, Ticket, Zxid, frame};
 
@@ -13,6 +13,8 @@ use crate::{Failure, Response, Write};
 
 /// The memory of a cached reply, in addition to its encoding.
 const REPLY_BYTES: usize = 128;
+/// Waits in an acknowledgement. No cluster permits a session more.
+pub(crate) const WAITS_MAX: usize = TXN_EFFECTS_MAX / 8;
 
 /// A client's write.
 #[derive(Debug)]
@@ -29,6 +31,11 @@ impl Numbered {
                 let encoded = [frame::to_bytes(operation), frame::to_bytes(guards)];
                 let encoded = encoded.iter().flatten().map(|part| Digest::of(part).0);
                 (request_bytes(operation, guards), Vec::from_iter(encoded))
+            }
+            Write::Acknowledge(waits) if waits.len() > WAITS_MAX => {
+                return Err(Failure::Invalid(format!(
+                    "a request can acknowledge at most {WAITS_MAX} waits: send several"
+                )));
             }
             Write::Acknowledge(waits) => {
                 let encoded = Vec::from_iter(waits.iter().flat_map(|wait| wait.0.to_le_bytes()));
