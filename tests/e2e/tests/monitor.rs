@@ -154,6 +154,7 @@ fn a_follower_becomes_stale_while_it_hangs_or_is_cut_off() {
     }
     let leader = cluster.leader();
     let (hanging, cut_off) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    of(leader).wait_for("folkmoot_feature_level", &[], |level| level > 1.0);
     let last_index = of(leader).value("folkmoot_last_index", &[]).unwrap();
     let term = of(leader).value("folkmoot_term", &[]).unwrap();
 
