@@ -4,6 +4,7 @@
 
 mod conventions;
 mod documents;
+mod monitoring;
 
 use std::fs;
 

@@ -1,0 +1,171 @@
+# Alerts for Folkmoot. A `critical` one should wake somebody, and a `warning` can wait for the day.
+# No rule counts refusals: they are ordinary answers, as for a lock that is held.
+groups:
+  - name: folkmoot
+    rules:
+      # 1 for a server that answers scrapes, and 0 for one that has stopped to. `up` lacks the ids,
+      # so this rule keeps them from its previous result, for as long as the target is configured.
+      - record: folkmoot:up
+        expr: |
+          group by (job, instance, cluster_id, server_id) (folkmoot_live)
+          or on (job, instance) (0 * folkmoot:up and on (job, instance) up)
+
+      - alert: FolkmootUnavailable
+        expr: |
+          group by (cluster_id) (folkmoot:up) unless on (cluster_id) folkmoot_staleness_seconds < 5
+          or absent(folkmoot:up)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No server of cluster {{ $labels.cluster_id }} serves current data.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootunavailable
+
+      - alert: FolkmootNoRedundancy
+        expr: |
+          max by (cluster_id) (folkmoot_failures_survived) == 0
+          and on (cluster_id) folkmoot_servers{role="voter"} > 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Cluster {{ $labels.cluster_id }} stops if one more server fails.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootnoredundancy
+
+      - alert: FolkmootStateDiffers
+        expr: sum by (cluster_id) (increase(folkmoot_state_mismatches_total[1h])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The servers of cluster {{ $labels.cluster_id }} had different states.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootstatediffers
+
+      # A server that catches up has a low zxid too, so only current ones count.
+      - alert: FolkmootZxidWentBack
+        expr: |
+          max by (cluster_id) (folkmoot_applied_zxid and folkmoot_staleness_seconds < 5)
+          < max by (cluster_id) (max_over_time(folkmoot_applied_zxid[1d] offset 2m))
+        labels: {severity: critical}
+        annotations:
+          summary: Cluster {{ $labels.cluster_id }} has lost writes, and repeats fencing tokens.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootzxidwentback
+
+      # Each checkpoint makes room for a moment.
+      - alert: FolkmootDiskFull
+        expr: max_over_time(folkmoot_disk_full[1m]) == 1 or folkmoot_disk_free_bytes < 1024 * 1024
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} has a full disk.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootdiskfull
+
+      - alert: FolkmootMemoryFull
+        expr: max by (cluster_id) (folkmoot_problem_present{code="memory"}) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The state of cluster {{ $labels.cluster_id }} has little or no room to grow.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootmemoryfull
+
+      - alert: FolkmootCertificateExpires
+        expr: folkmoot_certificate_expiry_timestamp_seconds - time() < 7 * 24 * 3600
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} has a certificate that expires within a week.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootcertificateexpires
+
+      # The leader also reports a server that Prometheus does not scrape.
+      - alert: FolkmootServerDown
+        expr: |
+          folkmoot:up == 0
+          or group by (cluster_id, server_id) (
+            label_replace(folkmoot_peer_silence_seconds > 5, "server_id", "$1", "peer", "(.*)")
+          ) unless on (cluster_id, server_id) folkmoot:up
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} does not answer.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootserverdown
+
+      - alert: FolkmootServerStale
+        expr: folkmoot_staleness_seconds >= 5 and on (cluster_id) folkmoot_staleness_seconds < 5
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} runs, but is behind the others.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootserverstale
+
+      - alert: FolkmootProblem
+        expr: |
+          folkmoot_problem_present{code!="memory"} == 1
+          or increase(folkmoot_problems_total{code="buffers"}[10m]) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} reports the problem {{ $labels.code }}.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootproblem
+
+      # One slow write of an idle server leaves the window before the alert fires.
+      - alert: FolkmootSlowDisk
+        expr: histogram_quantile(0.99, rate(folkmoot_log_sync_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} writes its log slowly.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootslowdisk
+
+      - alert: FolkmootSlowCommits
+        expr: histogram_quantile(0.99, sum by (cluster_id, le) (rate(folkmoot_commit_seconds_bucket[3m]))) > 0.25
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Cluster {{ $labels.cluster_id }} commits slowly.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootslowcommits
+
+      # A rolling restart of five servers can change the leader five times.
+      - alert: FolkmootFrequentElections
+        expr: max by (cluster_id) (increase(folkmoot_leader_changes_total[10m])) > 6
+        labels: {severity: warning}
+        annotations:
+          summary: Cluster {{ $labels.cluster_id }} keeps changing its leader.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootfrequentelections
+
+      - alert: FolkmootSessionsExpire
+        expr: |
+          sum by (cluster_id) (increase(folkmoot_session_expiries_total[5m])) >= 3
+          > max by (cluster_id) (folkmoot_sessions) / 10
+        labels: {severity: warning}
+        annotations:
+          summary: Many sessions of cluster {{ $labels.cluster_id }} have expired.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootsessionsexpire
+
+      - alert: FolkmootDiskFillsUp
+        expr: folkmoot_disk_free_bytes / folkmoot_disk_size_bytes < 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} has less than a tenth of its disk left.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootdiskfillsup
+
+      # The age is infinite until the first backup is complete.
+      - alert: FolkmootBackupOld
+        expr: min by (cluster_id) (folkmoot_backup_age_seconds / folkmoot_backup_interval_seconds) > 2
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: Cluster {{ $labels.cluster_id }} has no recent backup.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootbackupold
+
+      - alert: FolkmootMountThrottled
+        expr: max by (cluster_id, mount) (max_over_time(folkmoot_throttled_mounts[1m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Cluster {{ $labels.cluster_id }} refuses calls of {{ or $labels.mount "a mount" }}.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootmountthrottled
+
+      - alert: FolkmootPartitionsOwnerless
+        expr: max by (cluster_id, group) (folkmoot_ownerless_partitions) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Partitions of {{ or $labels.group "a group" }} in cluster {{ $labels.cluster_id }} have no owner.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootpartitionsownerless
