@@ -24,7 +24,7 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
   sim --seed N           Run the simulator with one seed, and print its trace hash
   sim run --seeds 0..50  Run the simulator with other arguments, such as these
   chaos [--runs N]       Run servers and clients on separate hosts under faults of processes, disks and
-                         the network, and check the clients' histories
+                         the network, and check the clients' histories; with --alerts, the alerts of a Prometheus
   upgrade [--old FILE]   Upgrade three servers from the last release to the working tree, under load
   compat [SUITES]        Install the test suites of ZooKeeper's clients, and run them against the
                          gateway: kazoo, zk-shell, tooz, tools

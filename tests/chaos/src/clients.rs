@@ -28,8 +28,24 @@ pub(crate) const COUNTER: &str = "/counter";
 pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Shorter than some faults, so that the outcome of some requests stays unknown.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
-/// The pause between two requests of a task, and before it retries a failed one.
+/// The pause between two requests under full load, and before a task retries a failed one.
 pub(crate) const PAUSE: Duration = Duration::from_millis(10);
+
+/// The work of each client.
+#[derive(Clone, Copy)]
+pub(crate) struct Load {
+    /// The pause between two requests of a task.
+    pub(crate) pause: Duration,
+    /// Whether it also uses the counter and the locks.
+    pub(crate) with_recipes: bool,
+}
+
+impl Load {
+    pub(crate) const FULL: Self = Self {
+        pause: PAUSE,
+        with_recipes: true,
+    };
+}
 
 /// All clients of a run.
 pub(crate) struct Clients {
@@ -97,7 +113,13 @@ pub(crate) fn nodes() -> Vec<String> {
 
 impl Clients {
     /// Starts a client on each host. All nodes already exist as of `created`.
-    pub(crate) fn start(config: &ClientConfig, hosts: &[Host], created: Zxid, seed: u64) -> Self {
+    pub(crate) fn start(
+        config: &ClientConfig,
+        hosts: &[Host],
+        created: Zxid,
+        seed: u64,
+        load: Load,
+    ) -> Self {
         let mut config = config.clone().session_timeout(SESSION_TIMEOUT);
         config.request_timeout = Some(REQUEST_TIMEOUT);
         let shared = Arc::new(Shared {
@@ -111,6 +133,7 @@ impl Clients {
                 shared: Arc::clone(&shared),
                 number,
                 created,
+                load,
             };
             let (host, config) = (*host, config.clone());
             let dice = Dice::new(seed, &format!("client {number}"));
@@ -224,6 +247,7 @@ struct Worker {
     number: usize,
     /// The zxid after which the watches begin.
     created: Zxid,
+    load: Load,
 }
 
 impl Worker {
@@ -306,13 +330,13 @@ impl Worker {
                     self.replied();
                 }
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(self.load.pause).await;
         }
     }
 
     async fn count(&self, session: &Session) {
         let counter = Counter::new(session, COUNTER);
-        while self.continues(session, Phase::OnlyWatch) {
+        while self.load.with_recipes && self.continues(session, Phase::OnlyWatch) {
             let sent = self.shared.record().now();
             match counter.add(1).await {
                 Ok(sum) => {
@@ -325,12 +349,12 @@ impl Worker {
                 // The addition had no effect.
                 Err(_) => {}
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(self.load.pause).await;
         }
     }
 
     async fn use_locks(&self, session: &Session, dice: &mut Dice) {
-        while self.continues(session, Phase::OnlyWatch) {
+        while self.load.with_recipes && self.continues(session, Phase::OnlyWatch) {
             let number = dice.below(LOCKS);
             let name = number.to_string();
             if let Ok(guard) = Lock::new(session, "/locks", &name).acquire().await {
@@ -370,7 +394,7 @@ impl Worker {
                 // An error means that the lock was lost.
                 let _ = guard.release().await;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(self.load.pause).await;
         }
     }
 
@@ -417,7 +441,7 @@ impl Worker {
         while self.continues(session, Phase::OnlyWatch) {
             let millis = self.state().pause.swap(0, Ordering::Relaxed);
             std::thread::sleep(Duration::from_millis(millis));
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(self.load.pause).await;
         }
     }
 }

@@ -1,9 +1,9 @@
-//! The faults, one at a time, each for a few seconds.
+//! The faults, one at a time, each for a few seconds or until a condition holds.
 
 use std::collections::BTreeMap;
 use std::fs::{File, create_dir_all, remove_file};
 use std::io::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -22,10 +22,11 @@ const LARGE_VALUE: usize = 500_000;
 /// The disk on which all servers keep their backups.
 const BACKUPS: &str = "/run/backups";
 const STATE_BYTES_MAX: usize = 8 << 20;
+const LOOK_EVERY: Duration = Duration::from_millis(200);
 const PEER_PORT: u16 = 7100;
 const CLIENT_PORT: u16 = 7200;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Fault {
     KilledLeader,
     KilledFollower,
@@ -143,10 +144,46 @@ impl Servers {
         Ok(context.resolve()?)
     }
 
-    /// Causes a fault, and ends it.
-    pub(crate) fn cause(&mut self, fault: Fault, clients: &Clients, dice: &mut Dice) -> Result<()> {
-        let time = Duration::from_millis(dice.between(1500, 5000));
-        let wait = || std::thread::sleep(time);
+    /// Returns the addresses of the present servers' monitors.
+    pub(crate) fn monitors(&self) -> Vec<String> {
+        self.hosts
+            .keys()
+            .map(|id| self.cluster.monitor(*id))
+            .collect()
+    }
+
+    /// Causes a fault, and ends it. With `until`, the fault has its full strength, and lasts until
+    /// that returns true.
+    pub(crate) fn cause(
+        &mut self,
+        fault: Fault,
+        clients: &Clients,
+        dice: &mut Dice,
+        until: Option<&dyn Fn() -> bool>,
+    ) -> Result<()> {
+        let strength = |dice: &mut Dice, least, most| match until {
+            Some(_) => most,
+            None => dice.between(least, most),
+        };
+        let time = Duration::from_millis(strength(dice, 1500, 5000));
+        let goes_on = || until.is_some_and(|is_over| !is_over());
+        let prolong = || {
+            while goes_on() {
+                std::thread::sleep(LOOK_EVERY);
+            }
+        };
+        // Servers free some space by themselves.
+        let keep_full = |file: &Path| {
+            while goes_on() {
+                fill(file)?;
+                std::thread::sleep(LOOK_EVERY);
+            }
+            anyhow::Ok(remove_file(file)?)
+        };
+        let wait = || {
+            std::thread::sleep(time);
+            prolong();
+        };
         let leader = self.cluster.leader();
         let mut followers: Vec<_> = self.hosts.keys().copied().collect();
         followers.retain(|id| *id != leader);
@@ -154,7 +191,7 @@ impl Servers {
         let [follower, other] = followers[..] else {
             panic!("three servers");
         };
-        if dice.chance(250) {
+        if until.is_none() && dice.chance(250) {
             self.network.lose(u8::try_from(dice.between(1, 5))?);
         }
         match fault {
@@ -165,6 +202,7 @@ impl Servers {
                 for id in &all {
                     let _ = self.cluster.kill(*id);
                 }
+                prolong();
                 for id in all {
                     self.start_server(id);
                 }
@@ -175,9 +213,14 @@ impl Servers {
                 self.cluster.process(leader).signal(Signal::CONT);
             }
             Fault::PausedClient => {
-                let client = dice.below(self.clients.len() as u64);
-                clients.pause(usize::try_from(client)?, time);
-                wait();
+                let client = usize::try_from(dice.below(self.clients.len() as u64))?;
+                clients.pause(client, time);
+                std::thread::sleep(time);
+                while goes_on() {
+                    clients.wait_for_progress();
+                    clients.pause(client, time);
+                    std::thread::sleep(time);
+                }
             }
             Fault::IsolatedClients => {
                 let servers: Vec<_> = self.hosts.values().copied().collect();
@@ -210,7 +253,7 @@ impl Servers {
                 wait();
             }
             Fault::PacketLoss => {
-                self.network.lose(u8::try_from(dice.between(5, 30))?);
+                self.network.lose(u8::try_from(strength(dice, 5, 30))?);
                 wait();
             }
             Fault::FullDisk => {
@@ -218,26 +261,28 @@ impl Servers {
                 let file = self.cluster.data(id).join("filler");
                 // Small writes would fit into the space that the log has reserved.
                 write_much(self.config()?, time, || fill(&file))?;
-                remove_file(file)?;
+                keep_full(&file)?;
             }
-            Fault::Replaced => self.replace(follower)?,
+            Fault::Replaced => self.replace(follower, prolong)?,
             Fault::BlockedLogs => {
                 let _blocked = [follower, other].map(|id| self.cluster.process(id).block_stderr());
                 self.kill_for(leader, || clients.wait_for_progress());
                 self.cluster.wait_for_problem(follower, "log-output", true);
+                prolong();
             }
-            Fault::FullBackupStore => self.fill_backup_store(clients)?,
+            Fault::FullBackupStore => keep_full(&self.fill_backup_store(clients)?)?,
             Fault::SilentNameServer => {
                 self.names.set_silent(true);
                 self.kill_for(leader, || clients.wait_for_progress());
                 // The command line cannot ask for the status without the names.
                 let server = self.cluster.process(follower);
                 server.note("a failed look-up", |line| line.contains("cannot resolve"));
+                prolong();
                 self.names.set_silent(false);
                 self.cluster
                     .wait_for_problem(follower, "name-server", false);
             }
-            Fault::FullMemory => fill_memory(self.config()?, time)?,
+            Fault::FullMemory => fill_memory(self.config()?, time, goes_on)?,
         }
         self.network.heal();
         Ok(())
@@ -249,7 +294,8 @@ impl Servers {
         self.start_server(id);
     }
 
-    fn fill_backup_store(&self, clients: &Clients) -> Result<()> {
+    /// Returns the file that fills it.
+    fn fill_backup_store(&self, clients: &Clients) -> Result<PathBuf> {
         let file = Path::new(BACKUPS).join("filler");
         // Merges of the archive free some space.
         for id in self.hosts.keys() {
@@ -257,7 +303,7 @@ impl Servers {
             self.cluster.wait_for_problem(*id, "backup-store", true);
         }
         clients.wait_for_progress();
-        Ok(remove_file(file)?)
+        Ok(file)
     }
 
     /// Cuts the host of a server off from all others.
@@ -270,8 +316,9 @@ impl Servers {
     }
 
     /// Kills a server, and lets a new one on the same host take its place.
-    fn replace(&mut self, id: u64) -> Result<()> {
+    fn replace(&mut self, id: u64, wait: impl Fn()) -> Result<()> {
         let _ = self.cluster.kill(id);
+        wait();
         run(&format!("umount {}", self.cluster.data(id).display()), "")?;
         let host = self.hosts[&id];
         let generation = u16::try_from(*self.hosts.keys().max().expect("servers"))?;
@@ -344,8 +391,8 @@ fn write_much(
     })
 }
 
-/// Creates nodes until the cluster refuses one, and keeps them for a time.
-fn fill_memory(config: ClientConfig, time: Duration) -> Result<()> {
+/// Creates nodes until the cluster refuses one, and keeps them for a time and while `goes_on`.
+fn fill_memory(config: ClientConfig, time: Duration, goes_on: impl Fn() -> bool) -> Result<()> {
     crate::runtime()?.block_on(async {
         let client = Client::connect(config).await?;
         let session = client.open_session().await?;
@@ -358,6 +405,9 @@ fn fill_memory(config: ClientConfig, time: Duration) -> Result<()> {
             }
         }
         tokio::time::sleep(time).await;
+        while goes_on() {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
         session.close().await?;
         client.close().await;
         Ok(())

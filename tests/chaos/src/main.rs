@@ -12,26 +12,30 @@
     reason = "failures end the run"
 )]
 
+mod alerts;
 mod clients;
 mod failover;
 mod faults;
 mod names;
 mod network;
+mod prometheus;
 mod record;
 
 use std::num::NonZero;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use folkmoot_client::{Client, ClientConfig, Counter, NodeKind, Zxid};
-use folkmoot_e2e::Cluster;
+use folkmoot_e2e::{Cluster, use_folkmoot};
 use folkmoot_sim::Dice;
 
-use clients::{COUNTER, Clients, PAUSE, REGISTERS, ROOT, nodes, value};
+use alerts::Case;
+use clients::{COUNTER, Clients, Load, PAUSE, REGISTERS, ROOT, nodes, value};
 use faults::{ALL, Servers, address};
 use names::NameServer;
 use network::{Host, Network, run};
@@ -72,6 +76,17 @@ struct Arguments {
     /// faults of each kind.
     #[arg(long, value_name = "FAULTS", num_args = 0..=1, default_missing_value = "20")]
     failover: Option<NonZero<usize>>,
+    /// Check instead that each fault raises the alerts of docs/operate/alerts.md in a real
+    /// Prometheus, and that ten quiet minutes raise none. [default: all cases]
+    #[arg(long, value_name = "CASE", num_args = 0.., value_parser = Case::parse)]
+    #[arg(conflicts_with_all = ["failover", "runs", "seconds"])]
+    alerts: Option<Vec<Case>>,
+    /// Number of clusters that --alerts runs at a time.
+    #[arg(long, default_value = "6", requires = "alerts")]
+    parallel: NonZero<usize>,
+    /// Program of the servers. [default: the one that was just built]
+    #[arg(long, value_name = "FILE")]
+    folkmoot: Option<PathBuf>,
     /// Run in the namespaces of this process.
     #[arg(long, hide = true)]
     isolated: bool,
@@ -81,6 +96,11 @@ fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
     let seed = arguments.seed.unwrap_or(now.as_secs());
+    if let Some(program) = &arguments.folkmoot {
+        let found = program.metadata();
+        found.with_context(|| format!("cannot use {} as --folkmoot", program.display()))?;
+        use_folkmoot(program);
+    }
     if arguments.isolated {
         return run_once(seed, &arguments);
     }
@@ -97,11 +117,22 @@ fn main() -> Result<()> {
             missing.trim()
         );
     }
+    // Each run has new namespaces, so that nothing remains of the previous one.
+    let again = |seed: u64| {
+        let mut command = isolated();
+        command.arg(std::env::current_exe()?);
+        command.args(["--isolated", "--seed", &seed.to_string()]);
+        if let Some(program) = &arguments.folkmoot {
+            command.arg("--folkmoot").arg(program);
+        }
+        anyhow::Ok(command)
+    };
+    if let Some(cases) = &arguments.alerts {
+        println!("seed {seed}");
+        return alerts::run_all(cases, arguments.parallel.get(), || again(seed));
+    }
     for seed in seed..seed + arguments.runs {
-        // Each run has new namespaces, so that nothing remains of the previous one.
-        let status = isolated()
-            .arg(std::env::current_exe()?)
-            .args(["--isolated", "--seed", &seed.to_string()])
+        let status = again(seed)?
             .args(["--seconds", &arguments.seconds.to_string()])
             .args(
                 arguments
@@ -129,12 +160,22 @@ fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
     let names = NameServer::start(&resolver)?;
     let addresses = SERVERS.map(|host| address(host, 0));
     let folder = tempfile::tempdir_in("/run")?;
-    let cluster = Cluster::init_at(folder, &addresses, &["--segment-bytes", "8388608"]);
+    let mut cluster = Cluster::init_at(folder, &addresses, &["--segment-bytes", "8388608"]);
+    let case = arguments.alerts.iter().flatten().next().copied();
+    if case.is_some() {
+        let _ = cluster.serve_monitor();
+    }
     let mut servers = Servers::start(cluster, (network, names), &SERVERS, &CLIENTS)?;
-    servers.cluster.cli().install_standard_plugins();
+    if case.is_none_or(|case| case.load().with_recipes) {
+        servers.cluster.cli().install_standard_plugins();
+    }
     let config = servers.config()?;
     let runtime = runtime()?;
     let created = runtime.block_on(create_nodes(&config))?;
+    if let Some(case) = case {
+        let ran = alerts::run(case, &mut servers, created, seed);
+        return ran.with_context(|| format!("the case {case} failed"));
+    }
     if let Some(times) = arguments.failover {
         println!(
             "{}",
@@ -145,7 +186,7 @@ fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
 
     let time = Duration::from_secs(arguments.seconds);
     println!("seed {seed}: {} s with faults", time.as_secs());
-    let clients = Clients::start(&config, &CLIENTS, created, seed);
+    let clients = Clients::start(&config, &CLIENTS, created, seed, Load::FULL);
     clients.wait_for_progress();
     let pauses = cause_faults(&mut servers, &clients, seed, time)?;
     clients.wait_for_progress();
@@ -201,7 +242,7 @@ fn cause_faults(
             (record.now(), record.replies())
         };
         println!("{begin} s: {}", fault.describe());
-        servers.cause(fault, clients, &mut dice)?;
+        servers.cause(fault, clients, &mut dice, None)?;
         servers.cluster.leader_of(SERVERS.len());
         servers.check_processes();
         let record = clients.record();
