@@ -3,6 +3,7 @@
 use folkmoot_proto::batch::Txn;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::ended::{ENDED_PATHS_MAX, EndCause, EndedSession, shortened};
+use folkmoot_proto::session::Revocations;
 
 use super::apply::Stamp;
 use super::key::Key;
@@ -30,7 +31,11 @@ pub(super) fn ended_by(view: &impl View, stamp: Stamp, txn: &Txn) -> Option<Box<
     ended.paths = paths.iter().map(|path| shortened(path)).collect();
     // Only two requests end another session: an operator's `expire`, and a successor's `join`.
     let is_by_other = txn.origin.as_ref().is_some_and(|by| by.session != id);
+    let demands = view.node(&Revocations::path(id));
+    let is_demanded = demands.is_some_and(|node| Revocations::parse(node.data).expiring);
     ended.cause = match (expired, is_by_other) {
+        // A client that sees the demand stops its work, and closes the session itself.
+        (false, false) if is_demanded => EndCause::Operator { now: false },
         (false, false) => EndCause::Closed,
         (false, true) => EndCause::Replaced,
         (true, true) => EndCause::Operator { now: true },

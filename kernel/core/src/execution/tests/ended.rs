@@ -105,10 +105,13 @@ fn a_revocation_is_the_cause_only_if_the_holder_was_alive() {
 
 #[test]
 fn an_operator_and_a_successor_are_causes() {
-    for now in [false, true] {
-        let (mut cluster, holder, mut operator) = with_holder();
+    for (now, complies) in [(false, false), (false, true), (true, false)] {
+        let (mut cluster, mut holder, mut operator) = with_holder();
         let expire = kernel("expire", &json!({"session": holder.session, "now": now}));
         cluster.call_ok(&mut operator, expire);
+        if complies {
+            cluster.call_ok(&mut holder, Operation::CloseSession);
+        }
         cluster.beat(&[&holder, &operator], 0..12);
         let cause = cluster.cause(&operator, holder.session);
         assert_eq!(cause, EndCause::Operator { now });
