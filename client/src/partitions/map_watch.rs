@@ -6,6 +6,7 @@ use folkmoot_proto::partition::MapDetail;
 use tokio::sync::watch;
 
 use crate::error::MapError;
+use crate::groups::group::Group;
 use crate::session::Session;
 use crate::session::driver::{Command, Key};
 
@@ -44,13 +45,21 @@ pub(crate) struct MapWatch {
     updates: watch::Receiver<MapState>,
 }
 
+impl Group {
+    /// Begins to download the map, and keeps the session's copy until the result is dropped. This is
+    /// for the HTTP API, whose requests can end before a large map has arrived.
+    #[doc(hidden)]
+    pub fn keep_map(&self, detail: MapDetail) -> Result<Box<dyn Send>, MapError> {
+        Ok(Box::new(MapWatch::new(
+            self.session(),
+            self.name(),
+            detail,
+        )?))
+    }
+}
+
 impl MapWatch {
-    /// Starts to watch a map, and returns when it has arrived.
-    pub(crate) async fn begin(
-        session: &Session,
-        group: &str,
-        detail: MapDetail,
-    ) -> Result<(Self, SharedCopy), MapError> {
+    fn new(session: &Session, group: &str, detail: MapDetail) -> Result<Self, MapError> {
         let (sender, updates) = watch::channel(MapState::default());
         let key = session.key();
         session.command(Command::WatchMap {
@@ -61,11 +70,20 @@ impl MapWatch {
             },
             updates: sender,
         })?;
-        let mut watch = Self {
+        Ok(Self {
             session: session.clone(),
             key,
             updates,
-        };
+        })
+    }
+
+    /// Starts to watch a map, and returns when it has arrived.
+    pub(crate) async fn begin(
+        session: &Session,
+        group: &str,
+        detail: MapDetail,
+    ) -> Result<(Self, SharedCopy), MapError> {
+        let mut watch = Self::new(session, group, detail)?;
         let first = watch.first();
         let copy = match session.request_timeout() {
             None => first.await?,

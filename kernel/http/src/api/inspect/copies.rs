@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use folkmoot_admin::inspect::groups::check_group_name;
 use folkmoot_admin::inspect::maps::FullMap;
-use folkmoot_client::{Group, MapChanges, MapError, PartitionMap, Router};
+use folkmoot_client::{Group, MapChanges, MapError, PartitionMap, Router, Session};
 use folkmoot_proto::limits::STREAM_MAPS_MAX;
 use folkmoot_proto::partition::MapDetail;
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
 
@@ -27,36 +28,26 @@ const LINGER: Duration = Duration::from_secs(30);
 static SCANS: Semaphore = Semaphore::const_new(1);
 
 /// Returns an up-to-date copy of a group's map. The group need not have one.
-pub(super) async fn map(caller: &Caller, group: &str) -> Result<Arc<MapChanges>, ApiError> {
-    let map = Arc::new(watch(caller, group).await?);
-    let partitions = map.read(|full| Some(full.partitions.len())).unwrap_or(0);
-    let key = (group.to_owned(), MapDetail::Full);
-    let lingering = caller.shared::<Lingering>();
-    lingering.keep(key, partitions, map.clone());
-    Ok(map)
+pub(super) async fn map(caller: &Caller, group: &str) -> Result<MapChanges, ApiError> {
+    let (session, mut visit) = Visit::begin(caller, group, MapDetail::Full).await?;
+    let map = PartitionMap::new(&session, group).watch().await;
+    visit.record(&map, |map| {
+        map.read(|full| Some(full.partitions.len())).unwrap_or(0)
+    });
+    Ok(map?)
 }
 
-/// Begins a watch that ends with its handle.
-pub(super) async fn watch(caller: &Caller, group: &str) -> Result<MapChanges, ApiError> {
-    check_group_name(group)?;
-    let session = caller.session().await?;
-    Ok(PartitionMap::new(&session, group).watch().await?)
-}
-
-pub(super) async fn router(caller: &Caller, group: &str) -> Result<Arc<Router>, ApiError> {
-    check_group_name(group)?;
-    let session = caller.session().await?;
-    let router = Arc::new(Group::new(&session, group).router().await?);
-    let key = (group.to_owned(), MapDetail::Routing);
-    let lingering = caller.shared::<Lingering>();
-    lingering.keep(key, router.partition_count(), router.clone());
-    Ok(router)
+pub(super) async fn router(caller: &Caller, group: &str) -> Result<Router, ApiError> {
+    let (session, mut visit) = Visit::begin(caller, group, MapDetail::Routing).await?;
+    let router = Group::new(&session, group).router().await;
+    visit.record(&router, Router::partition_count);
+    Ok(router?)
 }
 
 /// Reads all partitions of a map on another thread, because this one serves heartbeats too. `read`
 /// returns `None` if the group has no map.
 pub(super) async fn scan<T: Send + 'static>(
-    map: Arc<MapChanges>,
+    map: MapChanges,
     read: impl FnOnce(&FullMap) -> Option<T> + Send + 'static,
 ) -> Result<T, MapError> {
     let turn = SCANS.acquire().await;
@@ -68,6 +59,51 @@ pub(super) async fn scan<T: Send + 'static>(
         Ok(result) => result,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         Err(Err(_)) => Err(MapError::RuntimeStopped),
+    }
+}
+
+/// A request's watch, which lingers from its drop on. That includes a request that times out or loses
+/// its client: otherwise each attempt would begin a slow download anew, and none would succeed.
+struct Visit {
+    lingering: Arc<Lingering>,
+    key: (String, MapDetail),
+    /// A map that has not arrived yet counts as the largest.
+    partitions: usize,
+    watch: Option<Box<dyn Send>>,
+}
+
+impl Visit {
+    async fn begin(
+        caller: &Caller,
+        group: &str,
+        detail: MapDetail,
+    ) -> Result<(Session, Self), ApiError> {
+        check_group_name(group)?;
+        let session = caller.session().await?;
+        let visit = Self {
+            lingering: caller.shared(),
+            key: (group.to_owned(), detail),
+            partitions: usize::MAX,
+            watch: Some(Group::new(&session, group).keep_map(detail)?),
+        };
+        Ok((session, visit))
+    }
+
+    fn record<T>(&mut self, result: &Result<T, MapError>, partitions: impl FnOnce(&T) -> usize) {
+        match result {
+            Ok(map) => self.partitions = partitions(map),
+            Err(MapError::TimedOut { .. }) => {}
+            Err(_) => self.watch = None,
+        }
+    }
+}
+
+impl Drop for Visit {
+    fn drop(&mut self) {
+        if let Some(watch) = self.watch.take() {
+            self.lingering
+                .keep(self.key.clone(), self.partitions, watch);
+        }
     }
 }
 
@@ -84,7 +120,11 @@ struct Kept {
 
 impl Lingering {
     fn keep(&self, key: (String, MapDetail), partitions: usize, watch: impl Send + 'static) {
-        let task = tokio::spawn(async move {
+        // A runtime that shuts down drops its requests.
+        let Ok(runtime) = Handle::try_current() else {
+            return;
+        };
+        let task = runtime.spawn(async move {
             tokio::time::sleep(LINGER).await;
             drop(watch);
         });
@@ -126,5 +166,33 @@ mod tests {
         drop(lingering);
         tokio::task::yield_now().await;
         assert_eq!(held(), [0; LINGERING_MAX + 1]);
+    }
+
+    #[tokio::test]
+    async fn a_download_outlasts_its_request_unless_it_was_refused() {
+        let after = Duration::ZERO;
+        let (group, reason) = (String::new(), String::new());
+        for (error, lingers) in [
+            (None, true),
+            (Some(MapError::TimedOut { after }), true),
+            (Some(MapError::Refused { group, reason }), false),
+        ] {
+            let (lingering, watch) = (Arc::new(Lingering::default()), Arc::new(()));
+            for other in 0..LINGERING_MAX {
+                lingering.keep((other.to_string(), MapDetail::Full), 100_000, ());
+            }
+            let mut visit = Visit {
+                lingering: lingering.clone(),
+                key: ("slow".to_owned(), MapDetail::Full),
+                partitions: usize::MAX,
+                watch: Some(Box::new(watch.clone())),
+            };
+            if let Some(error) = error {
+                visit.record(&Err::<(), _>(error), |()| 0);
+            }
+            drop(visit);
+            tokio::task::yield_now().await;
+            assert_eq!(Arc::strong_count(&watch) > 1, lingers);
+        }
     }
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse as _, Response};
 use folkmoot_admin::inspect::explain::{self, Explained};
-use folkmoot_admin::inspect::maps::{self, Filter, Page, Routed};
+use folkmoot_admin::inspect::maps::{self, Filter, FullMap, Page, Routed};
 use folkmoot_admin::inspect::overview::{self, Overview};
-use folkmoot_client::{MapChanges, PartitionId};
+use folkmoot_client::{MapChanges, PartitionId, PluginInfo};
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -57,9 +57,17 @@ pub(super) struct Aged<T> {
     document: T,
 }
 
-fn aged<T>(map: &MapChanges, document: T) -> Json<Aged<T>> {
+/// Scans a map, and adds the age of its copy.
+async fn aged<T: Send + 'static>(
+    caller: &Caller,
+    group: &str,
+    read: impl FnOnce(&FullMap, &[PluginInfo]) -> Option<T> + Send + 'static,
+) -> Result<Json<Aged<T>>, ApiError> {
+    let map = copies::map(caller, group).await?;
+    let plugins = caller.session().await?.plugins().await?;
     let age_ms = u64::try_from(map.age().as_millis()).unwrap_or(u64::MAX);
-    Json(Aged { age_ms, document })
+    let document = copies::scan(map, move |full| read(full, &plugins)).await?;
+    Ok(Json(Aged { age_ms, document }))
 }
 
 pub(super) async fn page(
@@ -67,13 +75,10 @@ pub(super) async fn page(
     Path(group): Path<String>,
     Query(query): Query<Partitions>,
 ) -> Result<Json<Aged<Page>>, ApiError> {
-    let map = copies::map(&caller, &group).await?;
-    let plugins = caller.session().await?.plugins().await?;
-    let page = copies::scan(map.clone(), move |full| {
-        maps::page(full, &plugins, &query.filter(), query.after, query.limit.0)
+    let page = aged(&caller, &group, move |full, plugins| {
+        maps::page(full, plugins, &query.filter(), query.after, query.limit.0)
     });
-    let page = page.await?;
-    Ok(aged(&map, page))
+    page.await
 }
 
 pub(super) async fn overview(
@@ -81,20 +86,17 @@ pub(super) async fn overview(
     Path(group): Path<String>,
     Query(query): Query<Partitions>,
 ) -> Result<Json<Aged<Overview>>, ApiError> {
-    let map = copies::map(&caller, &group).await?;
-    let plugins = caller.session().await?.plugins().await?;
-    let overview = copies::scan(map.clone(), move |full| {
-        overview::overview(full, &plugins, &query.filter(), query.cells.0 as usize)
+    let overview = aged(&caller, &group, move |full, plugins| {
+        overview::overview(full, plugins, &query.filter(), query.cells.0 as usize)
     });
-    let overview = overview.await?;
-    Ok(aged(&map, overview))
+    overview.await
 }
 
 pub(super) async fn events(
     caller: Caller,
     Path(group): Path<String>,
 ) -> Result<Response, ApiError> {
-    let map = copies::watch(&caller, &group).await?;
+    let map = copies::map(&caller, &group).await?;
     let first = stream::iter([changed(&map)]);
     let later = stream::unfold(Some(map), |map| async move {
         let mut map = map?;
@@ -103,7 +105,7 @@ pub(super) async fn events(
             Ok(Ok(())) => (changed(&map), Some(map)),
             Ok(Err(error)) => {
                 let data = json!({ "error": ApiError::from(error) }).to_string();
-                (Event::default().event("error").data(data), None)
+                (Event::default().event("end").data(data), None)
             }
             Err(_) => (Event::default().comment(""), Some(map)),
         })
