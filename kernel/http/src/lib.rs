@@ -4,6 +4,7 @@
 //! limits. It runs on a thread of its own, for which no other thread waits.
 
 mod api;
+mod dashboard;
 mod listeners;
 mod monitor;
 mod serve;

@@ -1,0 +1,256 @@
+// The fields of the API's documents that the dashboard reads. `../openapi` describes them.
+
+/** `next` is the `after` of the following page. */
+export interface Paged<Cursor> {
+  next: Cursor | null;
+}
+
+export interface Whoami {
+  identity: string;
+  anonymous: boolean;
+  server: number;
+}
+
+export interface Status {
+  leader: number | null;
+  endpoints: (Report | { endpoint: string; error: string })[];
+  servers: Server[];
+  checks: { name: string; ok: boolean; detail: string }[];
+  advice: { topic: string; message: string }[];
+}
+
+export interface Server {
+  server: number;
+  endpoint: string;
+  role: string;
+  reachable: boolean;
+  stop: { safe: boolean; reasons: string[]; notes: string[] };
+}
+
+export interface Report {
+  endpoint: string;
+  cluster: string;
+  server: number;
+  role: string;
+  term: number;
+  commit_index: number;
+  applied_index: number;
+  applied_zxid: number;
+  state_hash: string;
+  sessions: number;
+  nodes: number;
+  watches: number;
+  disk_full: boolean;
+  voters: number[];
+  failures_survived: number | null;
+  last_backup_ms: number | null;
+  peers: { server: number; last_contact_ms: number | null }[];
+  version: string;
+  feature_level?: number;
+  state_bytes?: number;
+  state_bytes_max?: number;
+  problems?: { code: string; message: string; count: number; age_ms: number; present: boolean }[];
+}
+
+export interface Process {
+  host: string | null;
+  pid: number | null;
+  program: string | null;
+  address: string | null;
+}
+
+export interface Session extends Process {
+  id: number;
+  identity: string | null;
+  server: number;
+  timeout_ms: number;
+  opened: number | null;
+  ephemerals: number;
+  waits: number;
+}
+
+export interface OpenSession extends Session {
+  cut: string | null;
+  expiring: boolean;
+  revoked: string[];
+}
+
+export interface EndedSession extends Session {
+  ended: number;
+  zxid: number;
+  cause: string;
+  explanation: string;
+  paths: string[];
+}
+
+export interface SessionNode {
+  path: string;
+  mount: string;
+  name: string | null;
+  token: number;
+  ctime_ms: number;
+}
+
+export interface OpenDetail extends OpenSession {
+  open: true;
+  paths: string[];
+  grants: SessionNode[];
+  waiting: SessionNode[];
+  memberships: { group: string; member: string }[];
+}
+
+export interface Mount {
+  path: string;
+  digest: string;
+  config: string;
+  plugin: string;
+  holders: number;
+  waiting: number;
+}
+
+export interface MountTables extends Paged<string> {
+  mount: string;
+  name: string | null;
+  plugin: string;
+  tables: MountTable[];
+}
+
+export interface MountTable extends Paged<string> {
+  title: string;
+  directory: string;
+  total: number;
+  rows: MountRow[];
+}
+
+export interface MountRow {
+  path: string;
+  name: unknown;
+  token: number;
+  ctime_ms: number;
+  session: number | null;
+  identity: string | null;
+  process: Process | null;
+  revoked: boolean;
+  fields: Record<string, unknown>;
+}
+
+export interface Plugins {
+  installed: Plugin[];
+  usage: { leader: number; term: number; plugins: Usage[] } | null;
+  usage_error: string | null;
+}
+
+export interface Plugin {
+  digest: string;
+  name: string;
+  size: number;
+  description: string;
+  world: string;
+  version: string | null;
+  mounts: string[];
+  groups: string[];
+}
+
+export interface Usage {
+  mount: string | null;
+  plugin: string;
+  calls: number;
+  events: number;
+  rejections: number;
+  faults: number;
+  nanos: number;
+  throttled: boolean;
+}
+
+export interface Group {
+  group: string;
+  members_total: number;
+  members_live: number;
+  map: MapSummary | null;
+}
+
+export interface MapSummary {
+  partitions: number;
+  replicas: number;
+  unowned: number;
+  moving: number;
+  policy: string;
+  frozen: boolean;
+  breaker: string | null;
+}
+
+export interface GroupDetail extends Group, Paged<string> {
+  config: { offline_delay_ms: number; revoke_timeout_ms: number; balance_per_minute: number } | null;
+  detector: string | null;
+  members: Member[];
+}
+
+export interface Member {
+  id: string;
+  state: string;
+  since: number;
+  why: string;
+  session: number | null;
+  draining: boolean;
+  healthy: boolean;
+  zone: string;
+  spec: { address: string; meta: Record<string, string> } | null;
+  partitions: { owned: number; ready: number; arriving: number; leaving: number };
+}
+
+export interface Partition {
+  partition: number;
+  key: { name?: string };
+  owner: { member: string; token: number; lives: boolean } | null;
+  replicas: { member: string; ready: boolean; lives: boolean }[];
+  movement: { id: number; phase: string; target: string[]; reason: string } | null;
+  why: string;
+  weights: number[];
+  move_cost: number;
+  pin: string | null;
+  allowed: string[];
+  frozen: boolean;
+  label: string;
+}
+
+export interface MapPage extends Paged<number> {
+  group: string;
+  zxid: number;
+  members: { id: string; zone: string; incarnation: number | null }[];
+  partitions: Partition[];
+  total: number;
+}
+
+export interface Overview {
+  cells: { first: number; last: number; count: number; moving: number; unowned: number }[];
+}
+
+export interface Explanation {
+  partition: Partition;
+  members: { member: string; has: string | null; reasons_against: string[] }[];
+  members_total: number;
+  keys: string;
+  why_here: string[];
+  why_moving: string[];
+}
+
+export interface Stat {
+  czxid: number;
+  mzxid: number;
+  ctime_ms: number;
+  mtime_ms: number;
+  version: number;
+  ephemeral_owner: number | null;
+  num_children: number;
+  data_length: number;
+}
+
+export interface Node {
+  data?: string;
+  data_hex?: string;
+  stat: Stat;
+}
+
+export interface Children extends Paged<string> {
+  nodes: (Node & { name: string })[];
+}

@@ -1,0 +1,298 @@
+// The cluster: whether it is well, and which of its servers can stop.
+
+import { read } from '../documents.js';
+import { h } from '../dom.js';
+import { bytes, capital, count, duration, listed, number } from '../format.js';
+import {
+  ROWS,
+  actions,
+  badge,
+  empty,
+  facts,
+  faint,
+  figures,
+  findings,
+  hero,
+  link,
+  loaded,
+  loadedPage,
+  message,
+  name,
+  section,
+  table,
+} from '../parts.js';
+import { ring } from '../pictures/ring.js';
+import { page } from '../route.js';
+import { folkmoot } from '../shell.js';
+import { groupTable } from './groups.js';
+import { mountTable } from './recipes.js';
+import { endedTable } from './sessions.js';
+
+/** @import { Report, Server, Status } from '../api.js' */
+/** @import { Child } from '../dom.js' */
+/** @import { Tone } from '../parts.js' */
+/** @typedef {Server & {report?: Report, error?: string, leads: boolean, behind?: number}} Seat */
+
+/** @param {import('../route.js').Route} route */
+export function cluster({ parts: [id] }) {
+  const trail = id ? [link(page([]), 'Cluster'), `Server ${id}`] : ['Cluster'];
+  return loadedPage(read.status(), trail, (status) => (id ? server(status, id, trail) : overview(status, trail)));
+}
+
+/**
+ * Joins each server with its report.
+ * @param {Status} status
+ * @returns {Seat[]}
+ */
+function seats({ servers, endpoints, leader }) {
+  const reports = endpoints.filter((endpoint) => 'server' in endpoint);
+  const committed = reports.find((report) => report.server === leader)?.commit_index;
+  return servers.map((server) => {
+    const report = reports.find((report) => report.server === server.server);
+    const error = endpoints.filter((one) => 'error' in one).find((one) => one.endpoint === server.endpoint)?.error;
+    const behind = report && committed !== undefined ? Math.max(0, committed - report.applied_index) : undefined;
+    return { ...server, report, error, behind, leads: server.server === leader };
+  });
+}
+
+/**
+ * @param {Status} status
+ * @param {Seat[]} all
+ * @returns {{tone: Tone, title: string, lead: string}}
+ */
+function verdict(status, all) {
+  const leader = all.find((seat) => seat.leads)?.report;
+  const missing = all.filter((seat) => !seat.reachable).map((seat) => seat.server);
+  const absent = `${missing.length === 1 ? 'Server' : 'Servers'} ${listed(missing)} cannot be reached`;
+  if (!leader) {
+    const remedy = missing.length
+      ? `${absent}. Start the missing servers, and delete no data.`
+      : 'An election is in progress.';
+    return { tone: 'bad', title: 'The cluster has no leader', lead: `Writes are not possible. ${remedy}` };
+  }
+  const survived = leader.failures_survived;
+  const reserve = survived
+    ? `The cluster survives the failure of ${survived === 1 ? 'one server' : `${survived} servers`}.`
+    : leader.voters.length === 1
+      ? 'It is the only voter.'
+      : 'The next failure of a server stops the cluster.';
+  const lead = `Server ${leader.server} leads. ${reserve}`;
+  const failed = status.checks.filter((check) => !check.ok).length;
+  if (failed === 0) return { tone: 'good', title: 'The cluster is healthy', lead };
+  return { tone: 'warn', title: missing.length ? absent : `The cluster fails ${count(failed, 'check')}`, lead };
+}
+
+/** @param {Seat} seat */
+function role({ report, role, leads }) {
+  if (!report) return badge('bad', 'Unreachable');
+  const text = capital(role === 'voter' || leads ? report.role : role);
+  const isWell = leads || (report.role === 'follower' && ['voter', 'observer'].includes(role));
+  return isWell ? h(leads ? 'strong' : 'span', {}, text) : badge('warn', text);
+}
+
+/**
+ * @param {Status} status
+ * @param {Child[]} trail
+ */
+function overview(status, trail) {
+  const all = seats(status);
+  const best = (all.find((seat) => seat.leads) ?? all.find((seat) => seat.report))?.report;
+  const totals =
+    best &&
+    figures([
+      ['Sessions', link(page(['sessions']), number(best.sessions))],
+      ['Nodes', link(page(['nodes']), number(best.nodes))],
+      ['State', best.state_bytes !== undefined && bytes(best.state_bytes)],
+      ['Last zxid', String(best.applied_zxid)],
+    ]);
+  const servers = table(all, (seat) => seat.server, [
+    ['Server', (seat) => link(page(['cluster', seat.server]), `Server ${seat.server}`)],
+    ['Role', role],
+    ['Can it stop now?', ({ stop, reachable }) => reachable && (stop.safe ? badge('good', 'Yes') : badge('bad', 'No'))],
+    ['Address', (seat) => name(seat.endpoint)],
+    ['Version', (seat) => seat.report?.version],
+    ['Zxid', (seat) => seat.report && String(seat.report.applied_zxid), 'number'],
+    ['Entries behind', (seat) => seat.behind, 'number'],
+    ['Watches', (seat) => seat.report?.watches, 'number'],
+  ]);
+  const checks = status.checks.toSorted((one, other) => Number(one.ok) - Number(other.ok));
+  const advice = status.advice.filter((one) => !checks.some((check) => check.detail === one.message));
+  const passed = checks.filter((check) => check.ok).length;
+  return [
+    h('div.assembly', {}, h('div', {}, hero({ trail, ...verdict(status, all) }), totals), ring(all, best?.term)),
+    section('Servers', 'Stop one at a time.', servers),
+    h(
+      'div.beside',
+      {},
+      section(
+        'Checks',
+        `${passed} of ${checks.length} pass`,
+        findings(checks.map(({ ok, detail }) => [ok ? 'good' : 'bad', message(detail)])),
+      ),
+      h(
+        'div',
+        {},
+        advice.length > 0 &&
+          section('Advice', null, findings(advice.map((one) => [toneOf(one.topic), message(one.message)]))),
+        // Without a leader, these requests would only wait.
+        status.leader !== null && [groups(), busyMounts()],
+      ),
+    ),
+    status.leader !== null && expiries(),
+    status.leader === null &&
+      actions([
+        ['See the servers from another host.', folkmoot('cluster status')],
+        [
+          'Only if a majority has lost its data: copy the state of a stopped server.',
+          folkmoot('backup rescue', ['rescued.backup'], '--config server.toml'),
+        ],
+      ]),
+  ];
+}
+
+/**
+ * @param {string} topic
+ * @returns {Tone}
+ */
+const toneOf = (topic) => (['redundancy', 'backup', 'former-endpoint'].includes(topic) ? 'quiet' : 'warn');
+
+function busyMounts() {
+  const busy = (read.mounts({ limit: ROWS }).data?.mounts ?? []).filter((mount) => mount.holders + mount.waiting > 0);
+  return (
+    busy.length > 0 &&
+    section('Recipes in use', link(page(['recipes']), 'All recipes'), mountTable(busy.slice(0, 4), true))
+  );
+}
+
+const groups = () =>
+  section(
+    'Groups',
+    link(page(['groups']), 'All groups'),
+    loaded(read.groups({ limit: 6 }), ({ groups }) =>
+      groups.length ? groupTable(groups, true) : empty('No groups to show'),
+    ),
+  );
+
+const expiries = () =>
+  section(
+    'Sessions that expired',
+    link(page(['sessions']), 'All sessions'),
+    loaded(read.ended({ expired: true, limit: 5 }), ({ sessions }) =>
+      sessions.length
+        ? endedTable(sessions)
+        : empty('None to show', 'A session expires when its client stops sending heartbeats.'),
+    ),
+  );
+
+/**
+ * @param {Status} status
+ * @param {string} id
+ * @param {Child[]} trail
+ */
+function server(status, id, trail) {
+  const all = seats(status);
+  const seat = all.find((seat) => String(seat.server) === id);
+  if (!seat) return hero({ trail, tone: 'quiet', title: `The cluster has no server ${id}` });
+  const { report, stop } = seat;
+  const contact = all
+    .find((one) => one.leads)
+    ?.report?.peers.find((peer) => peer.server === seat.server)?.last_contact_ms;
+  /** @type {[Tone, Child][]} */
+  const reasons = [
+    ...stop.reasons.map((text) => /** @type {[Tone, Child]} */ (['bad', message(text)])),
+    ...stop.notes.map((text) => /** @type {[Tone, Child]} */ (['quiet', message(text)])),
+  ];
+  const problems = report?.problems ?? [];
+  const top = stop.safe
+    ? hero({
+        trail,
+        tone: 'good',
+        title: `You can stop server ${id} now`,
+        lead: 'The cluster continues without it, if no other server stops at the same time.',
+      })
+    : hero({ trail, tone: 'bad', title: `Do not stop server ${id} now`, lead: 'The cluster needs it.' });
+  return [
+    h(
+      'div.assembly',
+      {},
+      h('div', {}, top, reasons.length > 0 && findings(reasons)),
+      ring(all, report?.term, seat.server),
+    ),
+    problems.length > 0 &&
+      section(
+        'Problems',
+        null,
+        findings(
+          problems.map((problem) => [
+            problem.present ? 'bad' : 'quiet',
+            message(problem.message),
+            `${problem.code}, ${count(problem.count, 'time')}, last ${duration(problem.age_ms)} ago${problem.present ? '' : '. It has ended.'}`,
+          ]),
+        ),
+      ),
+    h(
+      'div.beside',
+      {},
+      section(
+        'Server',
+        ownDashboard(seat, all),
+        facts([
+          ['Role', [role(seat), ' ', faint(`· ${seat.role}`)]],
+          ['Address', name(seat.endpoint)],
+          ['Error', seat.error && message(seat.error)],
+          ['Last contact', typeof contact === 'number' && `${duration(Math.max(1, contact))} ago, with the leader`],
+          [
+            'Version',
+            report && [report.version, report.feature_level && faint(` · feature level ${report.feature_level}`)],
+          ],
+          ['Watches', report?.watches],
+          [
+            'Last backup',
+            report && (report.last_backup_ms === null ? 'None' : `${duration(report.last_backup_ms)} ago`),
+          ],
+        ]),
+      ),
+      report &&
+        section(
+          'Data',
+          null,
+          facts([
+            ['Zxid', String(report.applied_zxid)],
+            ['Entries behind', seat.behind],
+            ['State hash', name(report.state_hash)],
+            [
+              'Size',
+              report.state_bytes !== undefined && [
+                bytes(report.state_bytes),
+                faint(` of ${bytes(report.state_bytes_max ?? 0)}`),
+              ],
+            ],
+            ['Disk', report.disk_full && badge('bad', 'Full')],
+            ['Cluster', name(report.cluster)],
+          ]),
+        ),
+    ),
+    actions([
+      ['Check again, just before you stop a running server.', folkmoot('cluster upgrade-check')],
+      seat.leads && all.length > 1 && ['Transfer its leadership.', folkmoot('cluster transfer')],
+      !seat.leads &&
+        seat.reachable &&
+        seat.role === 'voter' && ['Make it the leader.', folkmoot('cluster transfer', [], `--to ${seat.server}`)],
+      !seat.reachable && [
+        'Replace it for good. Fill in the new addresses.',
+        folkmoot('cluster replace', [seat.server, 'HOST:PEER/CLIENT']),
+      ],
+    ]),
+  ];
+}
+
+/**
+ * Links to a server's own dashboard, if this one is at its server's client address. Otherwise, a
+ * proxy or the configuration decides, and the address is unknown.
+ * @param {Seat} seat
+ * @param {Seat[]} all
+ */
+function ownDashboard({ endpoint, reachable }, all) {
+  const isDirect = all.some((seat) => seat.endpoint === location.host) && endpoint !== location.host;
+  return isDirect && reachable && link(`${location.protocol}//${endpoint}/`, 'Its own dashboard');
+}

@@ -1,0 +1,170 @@
+// The documents of the API that the page shows. A page asks for them while it is drawn, and they are
+// polled for as long as it does. No request waits for a change, because a browser has only six
+// connections to a server.
+
+/** @typedef {{status: number, code: string, message: string}} Failure Status 0 stands for no answer. */
+/**
+ * @template T
+ * @typedef {object} Resource
+ * @property {T} [data] The latest document. It survives failures that can pass.
+ * @property {number} at The time at which it was requested, by `performance.now`.
+ * @property {{data: T, at: number}} [before] The document before that one.
+ * @property {Failure} [failure] The failure of the latest request.
+ */
+/** @typedef {Resource<unknown> & {due: number, drawn: number, asked?: number, request?: AbortController}} Entry */
+
+const POLL_MS = 2000;
+/** The time without an answer after which data counts as stale. */
+const LATE_MS = 4000;
+const TIMEOUT_MS = 20_000;
+/** The time for which the documents of a former page are kept, so that going back is immediate. */
+const KEEP_MS = 30_000;
+/** Several clusters can share the origin of a proxy. */
+const TOKEN = `folkmoot-token ${location.pathname}`;
+
+/** @type {Map<string, Entry>} */
+const entries = new Map();
+/** @type {Set<Entry>} Those of the present drawing. */
+let wanted = new Set();
+/** @type {Set<Entry>} Those of the drawing before. */
+let shown = new Set();
+let aheadMs = 0;
+
+export const store = {
+  paused: false,
+  /** @type {Failure | undefined} The reason for which the server demands a token. */
+  refusal: undefined,
+  onchange: () => {},
+};
+
+/** Returns the time on the server's clock, which also wrote the times in the documents. */
+export const now = () => Date.now() + aheadMs;
+
+export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
+
+/**
+ * Changes the token, and forgets all that the former one has read.
+ * @param {string | null} token
+ */
+export function setToken(token) {
+  if (token === null) sessionStorage.removeItem(TOKEN);
+  else sessionStorage.setItem(TOKEN, token);
+  forget();
+  Object.assign(store, { refusal: undefined, paused: false });
+  store.onchange();
+}
+
+function forget() {
+  for (const entry of entries.values()) entry.request?.abort();
+  entries.clear();
+}
+
+/**
+ * Returns what has arrived of a document so far.
+ * @param {string} url
+ * @returns {Resource<unknown>}
+ */
+export function use(url) {
+  const entry = entries.get(url) ?? { ...neighbour(url), due: 0, drawn: 0 };
+  entries.set(url, entry);
+  wanted.add(entry);
+  entry.drawn = performance.now();
+  return entry;
+}
+
+/**
+ * Returns the page of the same list that was shown last. It stays until the new page has arrived, so
+ * that leafing keeps the focus and the scroll position.
+ * @param {string} url
+ */
+function neighbour(url) {
+  const list = (/** @type {string} */ url) => url.replace(/&after=[^&]*/, '');
+  const [, entry] = [...entries].find(([other, entry]) => shown.has(entry) && list(other) === list(url)) ?? [];
+  return { data: entry?.data, at: entry?.at ?? 0 };
+}
+
+/**
+ * Draws a page, and then requests those of its documents that are due.
+ * @template T
+ * @param {() => T} draw
+ */
+export function tracking(draw) {
+  [shown, wanted] = [wanted, new Set()];
+  const drawn = draw();
+  const time = performance.now();
+  for (const [url, entry] of entries) {
+    if (!wanted.has(entry)) {
+      entry.request?.abort();
+      entry.failure = undefined;
+      if (time - entry.drawn > KEEP_MS) entries.delete(url);
+    } else if (!entry.request && time >= entry.due && !(store.paused && entry.due > 0)) {
+      void load(url, entry);
+    }
+  }
+  return drawn;
+}
+
+/**
+ * @param {string} url
+ * @param {Entry} entry
+ */
+async function load(url, entry) {
+  const [asked, request] = [performance.now(), new AbortController()];
+  Object.assign(entry, { asked, request });
+  const { data, failure } = await get(url, AbortSignal.any([request.signal, AbortSignal.timeout(TIMEOUT_MS)]));
+  Object.assign(entry, { asked: undefined, request: undefined });
+  if (!request.signal.aborted) {
+    entry.failure = failure;
+    // A document that is expensive for the server is requested less often.
+    entry.due = asked + Math.max(POLL_MS - 100, failure ? 0 : 2 * (performance.now() - asked));
+    if (!failure || !canPass(failure)) {
+      entry.before = entry.data === undefined || failure ? undefined : { data: entry.data, at: entry.at };
+      Object.assign(entry, { data, at: asked });
+    }
+    if (failure?.status === 401) {
+      store.refusal = failure;
+      forget();
+    }
+  }
+  store.onchange();
+}
+
+/** @param {Failure} failure */
+export const canPass = ({ status }) => status === 0 || status === 429 || status >= 500;
+
+/**
+ * @param {string} url
+ * @param {AbortSignal} signal
+ * @returns {Promise<{data?: unknown, failure?: Failure}>}
+ */
+async function get(url, signal) {
+  const token = sessionStorage.getItem(TOKEN);
+  const headers = new Headers(token === null ? {} : { authorization: `Bearer ${token}` });
+  try {
+    const response = await fetch(url, { headers, signal, cache: 'no-store' });
+    // The header has whole seconds, so a small difference says nothing.
+    const ahead = Date.parse(response.headers.get('date') ?? '') + 500 - Date.now();
+    if (Math.abs(ahead - aheadMs) > 2000) aheadMs = ahead;
+    if (response.ok) return { data: await response.json() };
+    const { error } = await response.json().catch(() => ({}));
+    if (error?.code) return { failure: { status: response.status, code: error.code, message: error.message } };
+    return { failure: { status: 0, code: 'proxy', message: `a proxy answered with status ${response.status}` } };
+  } catch {
+    return { failure: { status: 0, code: 'no-connection', message: 'this server does not answer' } };
+  }
+}
+
+/**
+ * Returns why the page is not current, and the age of its oldest such document.
+ * @returns {{failure?: Failure, ageMs?: number} | undefined}
+ */
+export function staleness() {
+  const time = performance.now();
+  const isLate = (/** @type {Entry} */ entry) => time - (entry.asked ?? time) > LATE_MS;
+  const isStale = (/** @type {Entry} */ entry) =>
+    entry.failure?.status === 0 || (entry.data !== undefined && (entry.failure !== undefined || isLate(entry)));
+  const stale = [...wanted].filter(isStale);
+  if (stale.length === 0) return undefined;
+  const ages = stale.filter((entry) => entry.data !== undefined).map((entry) => time - entry.at);
+  return { failure: stale.find((entry) => entry.failure)?.failure, ageMs: ages.length ? Math.max(...ages) : undefined };
+}
