@@ -67,7 +67,16 @@ fn main() -> ExitCode {
 fn demonstrate(demo: impl FnOnce(&mut Cluster) -> Vec<Row>) -> ExitCode {
     let began = now();
     log("starting three servers on loopback, with their own CA");
-    let rows = demo(&mut Cluster::start(3));
+    let cluster = Cluster::init(3);
+    cluster.serve_http("anonymous = 'client'");
+    let mut cluster = cluster.start_all();
+    // The demo kills the leader, so a follower's page is the better one to watch.
+    let follower = cluster.leader_of(3) % 3 + 1;
+    log(&format!(
+        "watch the dashboard at {}/",
+        cluster.url(follower)
+    ));
+    let rows = demo(&mut cluster);
     println!("\n{}", table(&rows));
     let passed = rows.iter().all(|row| row.passed);
     let (verdict, code) = match passed {
