@@ -1,5 +1,6 @@
 //! The commands for developing this project, run as `cargo xtask COMMAND`.
 
+mod dashboard;
 mod release;
 mod test;
 
@@ -21,6 +22,8 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
   test [ARGUMENTS]       Build everything and run all tests, with nextest if it is installed.
                          An argument selects the tests whose names contain it
   dev [ARGUMENTS]        Run `folkmoot dev` with the standard plugins
+  dashboard [--scale]    Lint and type-check the dashboard, and test it in chromium. With --scale, time
+                         its pages with a million nodes, 10,000 sessions and 100,000 partitions instead
   sim --seed N           Run the simulator with one seed, and print its trace hash
   sim run --seeds 0..50  Run the simulator with other arguments, such as these
   chaos [--runs N]       Run servers and clients on separate hosts under faults of processes, disks and
@@ -69,6 +72,7 @@ fn execute(arguments: &[String]) -> Result<()> {
             folkmoot.args(["dev", "--plugins"]).arg(guests);
             folkmoot
         }
+        "dashboard" => return dashboard::check(arguments),
         "sim" => {
             let mut simulator = cargo(&["run", "--package", "folkmoot-sim", "--"]);
             if let Some((option, others)) = arguments.split_first()

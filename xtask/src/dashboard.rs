@@ -1,0 +1,33 @@
+//! `cargo xtask dashboard`: the checks of the dashboard, which need Node.js and chromium.
+
+use std::process::Command;
+
+use xtask::{Result, root, run, target_directory};
+
+use crate::{HELP, build, build_for_speed};
+
+const TESTS: &str = "tests/dashboard";
+/// The variable that names a built `folkmoot`.
+const PROGRAM: &str = "FOLKMOOT_PROGRAM";
+
+pub(crate) fn check(arguments: &[String]) -> Result<()> {
+    let (mut build, profile, scripts) = match arguments {
+        [] => (build(&["folkmoot"]), "debug", &["lint", "test"][..]),
+        [only] if only == "--scale" => (build_for_speed("folkmoot"), "optimised", &["scale"][..]),
+        _ => return Err(format!("`dashboard` takes only --scale\n\n{HELP}").into()),
+    };
+    let program = match std::env::var_os(PROGRAM) {
+        Some(program) => std::path::absolute(program)?,
+        None => {
+            run(&mut build)?;
+            target_directory().join(profile).join("folkmoot")
+        }
+    };
+    let npm = |arguments: &[&str]| {
+        let mut npm = Command::new("npm");
+        npm.args(arguments).current_dir(root().join(TESTS));
+        run(npm.env(PROGRAM, &program))
+    };
+    npm(&["ci", "--prefer-offline", "--no-audit", "--no-fund"])?;
+    scripts.iter().try_for_each(|script| npm(&["run", script]))
+}
