@@ -37,7 +37,7 @@ pub(super) fn routes() -> Router {
 #[serde(deny_unknown_fields)]
 struct Call {
     operation: String,
-    /// The plugin gets these very bytes, so that no number loses digits.
+    /// Unparsed, so that no number loses digits.
     #[serde(default, deserialize_with = "present")]
     argument: Option<Box<RawValue>>,
     #[serde(default, deserialize_with = "present")]

@@ -26,9 +26,42 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
         } else {
             body
         };
-        let parsed = axum::Json::from_bytes(&body).map(|axum::Json(value)| Self(value));
+        // Otherwise, the items of an array would count as the keys in their order.
+        if !body.trim_ascii_start().starts_with(b"{") {
+            return Err(ApiError::bad_request(
+                "invalid body: send an object of JSON",
+            ));
+        }
+        let parsed = axum::Json::from_bytes(&body);
+        let parsed = parsed.or_else(|_| axum::Json::from_bytes(&without_zero_fractions(&body)));
+        let parsed = parsed.map(|axum::Json(value)| Self(value));
         parsed.map_err(|error| invalid("body", &error))
     }
+}
+
+/// Replaces the fraction of numbers such as `30000.0` by spaces. They are integers in JSON Schema,
+/// and Python sends them after a division.
+fn without_zero_fractions(json: &[u8]) -> Vec<u8> {
+    let mut result = json.to_vec();
+    let (mut in_text, mut escaped, mut point) = (false, false, None);
+    for (place, byte) in json.iter().enumerate() {
+        match byte {
+            _ if escaped => escaped = false,
+            b'\\' => escaped = true,
+            b'"' => in_text = !in_text,
+            _ if in_text => {}
+            b'.' if point.is_none() => point = Some(place),
+            b'0' => {}
+            b'1'..=b'9' | b'e' | b'E' => point = None,
+            _ => {
+                let fraction = point.take().and_then(|point| result.get_mut(point..place));
+                if let Some(zeros @ [_, _, ..]) = fraction {
+                    zeros.fill(b' ');
+                }
+            }
+        }
+    }
+    result
 }
 
 impl<T: Serialize> IntoResponse for Json<T> {

@@ -40,7 +40,7 @@ pub(crate) fn router(callers: &Arc<Callers>) -> Router {
     routes()
         .method_not_allowed_fallback(wrong_method)
         .route_layer(admit)
-        .merge(about::public_routes())
+        .merge(about::public_routes().method_not_allowed_fallback(wrong_method))
         .merge(crate::dashboard::routes())
         .fallback(no_route)
         .layer(middleware::map_response(guard::protect))

@@ -26,7 +26,7 @@ fn writes_obey_versions_and_guards_and_read_like_the_command_line() {
 
     let set = |body| http.send("PUT", "/v1/nodes/a%20b", body);
     let guards = |token| json!([{"path": "/a b", "token": token}]);
-    let written = set(json!({"data_hex": "00fF", "version": 0, "guards": guards(czxid)}));
+    let written = set(json!({"data_hex": "00fF", "version": 0.0, "guards": guards(czxid)}));
     assert_eq!(written.ok()["version"], 1);
     let old = set(json!({"data": "", "version": 0})).refused(409, "bad-version");
     assert_eq!(old["version"], 1);
@@ -37,6 +37,8 @@ fn writes_obey_versions_and_guards_and_read_like_the_command_line() {
         ("PUT", "", json!({"data": "", "version": null})),
         ("PUT", "?version=0", json!({"data": ""})),
         ("PUT", "", json!({})),
+        ("PUT", "", json!(["an array"])),
+        ("PUT", "", json!({"data": "", "version": 1.05})),
         ("PUT", "", json!({"data": "", "data_hex": ""})),
         ("PUT", "", json!({"data_hex": "+1"})),
         ("PUT", "", json!({"data_hex": "123"})),
@@ -56,7 +58,7 @@ fn writes_obey_versions_and_guards_and_read_like_the_command_line() {
         let operations = json!([
             {"op": "create", "path": "/jobs"},
             {"op": "create", "path": "/jobs/j", "sequential": true},
-            {"op": "set", "path": "/jobs", "data": "1", "version": 0},
+            {"op": "set", "path": "/jobs", "data": "\"1.0 ", "version": 0.0},
             last,
         ]);
         http.send("POST", "/v1/multi", json!({"operations": operations}))
@@ -77,6 +79,7 @@ fn writes_obey_versions_and_guards_and_read_like_the_command_line() {
         {"path": "/a b"},
     ]);
     assert_eq!(multi(check(1)).ok()["results"], results);
+    assert_eq!(http.get("/v1/nodes/jobs").ok()["data"], "\"1.0 ");
 
     let delete =
         |query: &str| http.send("DELETE", &format!("/v1/nodes/a%20b?{query}"), Value::Null);
@@ -175,7 +178,6 @@ fn a_token_reaches_only_its_subtree() {
         ("PUT", "nodes/teams/shop", json!({"data": ""})),
         ("POST", "nodes/teams/shop/a", json!({})),
         ("DELETE", "nodes/teams/shop", Value::Null),
-        ("POST", "multi", delete),
         ("POST", "call/teams/shop", json!({"operation": "read"})),
     ] {
         pay.send(method, &format!("/v1/{path}"), body)
@@ -184,6 +186,10 @@ fn a_token_reaches_only_its_subtree() {
         pay.send("PUT", "/v1/nodes/teams/pay", json!({"data": "own"}))
             .ok();
     }
+    let refused = pay
+        .send("POST", "/v1/multi", delete)
+        .refused(409, "multi-refused");
+    assert_eq!(refused["cause"], "access-denied");
     let teams = pay.get("/v1/children/teams?data=true").ok();
     assert_eq!(
         (&teams["children"], &teams["nodes"][0]["data"]),
