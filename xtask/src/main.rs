@@ -31,6 +31,7 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
   upgrade [--old FILE]   Upgrade three servers from the last release to the working tree, under load
   compat [SUITES]        Install the test suites of ZooKeeper's clients, and run them against the
                          gateway: kazoo, zk-shell, tooz, tools
+  schemathesis [OPTIONS] Install schemathesis, and test a server against its OpenAPI document
   soak [--hours H]       Run the simulator on new seeds, and print the result
   mutants                Remove each rule of the kernel once, find a check that fails, and write
                          `docs/internals/mutants.md`
@@ -92,10 +93,10 @@ fn execute(arguments: &[String]) -> Result<()> {
             run(&mut build(&["folkmoot", "upgrade"]))?;
             program("upgrade")
         }
-        "compat" => {
+        "compat" | "schemathesis" => {
             run(&mut build(&["folkmoot"]))?;
             let mut python = Command::new("python3");
-            python.arg(root().join("tests/compat/run.py"));
+            python.arg(root().join("tests").join(command).join("run.py"));
             python.env("FOLKMOOT_PROGRAM", program("folkmoot").get_program());
             python
         }
