@@ -128,7 +128,9 @@ async fn call_in(
         Err(_) => {
             let request = RequestId::ZERO.next();
             let cancel = session.request_with(Operation::CancelWait { request }, Vec::new());
-            cancel.await?;
+            let unknown =
+                |error| Code::OutcomeUnknown.because(format!("cannot cancel the call: {error}"));
+            cancel.await.map_err(unknown)?;
             call.await
         }
     };
