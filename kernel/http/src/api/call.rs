@@ -13,7 +13,9 @@ use folkmoot_admin::Code;
 use folkmoot_client::{Guard, Refusal, Session, WriteError};
 use folkmoot_proto::RequestId;
 use folkmoot_proto::client::Operation;
+use folkmoot_proto::reply::Outcome;
 use serde::Deserialize;
+use serde_json::Value;
 use serde_json::value::RawValue;
 use tokio::sync::oneshot;
 
@@ -146,9 +148,12 @@ async fn call_in(
     if reply.is_err() {
         return Ok(result(zxid, reply));
     }
-    // Grants are ephemeral nodes. Their tokens would look like a lock that the client holds.
+    // A token would look like a lock that the client holds. The deliveries of a queue have no
+    // ephemeral node, and a plugin's own grants can have any reply.
+    let has_grant = matches!(&reply, Ok(Outcome::Invoked(reply))
+        if serde_json::from_slice(reply).is_ok_and(|reply| contains_grant(&reply)));
     match session.session_info(session.id()).await {
-        Ok(Some(info)) if info.ephemerals == 0 => Ok(result(zxid, reply)),
+        Ok(Some(info)) if info.ephemerals == 0 && !has_grant => Ok(result(zxid, reply)),
         Ok(Some(_)) => Err(session_needed(
             "the call gave a grant or an ephemeral node, which has ended again because the request \
              has no session",
@@ -157,5 +162,15 @@ async fn call_in(
             let message = "the call took effect, but its session has failed: any grant is lost";
             Err(Code::OutcomeUnknown.because(message).into())
         }
+    }
+}
+
+/// Returns whether a reply has a grant in the form of the SDK, at any depth.
+fn contains_grant(value: &Value) -> bool {
+    match value {
+        Value::Object(keys) if keys.contains_key("token") && keys.contains_key("guard") => true,
+        Value::Object(keys) => keys.values().any(contains_grant),
+        Value::Array(items) => items.iter().any(contains_grant),
+        _ => false,
     }
 }

@@ -42,6 +42,13 @@ fn a_call_without_a_session_keeps_no_lock_and_no_place_in_the_queue() {
     assert_eq!(children("holders"), json!([]));
     call(&http, "locks", &acquire(30_001)).refused(400, "bad-request");
 
+    let item = r#"{"name": "mail", "items": ["a"]}"#;
+    cli.run_ok(&["call", "/queues", "put", item]);
+    let take = json!({"operation": "take", "argument": {"name": "mail"}});
+    call(&http, "queues", &take).refused(409, "session-needed");
+    let taken = cli.ask(&["call", "/queues", "take", r#"{"name": "mail"}"#]);
+    assert_eq!(taken["deliveries"][0]["item"], "a");
+
     let holder = start_script(&cli, "lock /locks/a", "echo runs; exec sleep 600");
     holder.line("the job", |line| line == "runs");
     let at_once = json!({"operation": "acquire", "argument": {"name": "a", "wait_ms": 0}});
