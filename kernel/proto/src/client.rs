@@ -99,6 +99,10 @@ pub enum ControlReply {
     Health(Box<ServerHealth>),
 }
 
+/// The `last_seen` of a client that keeps no zxids. The server serves the session once it has applied
+/// everything that was committed before the frame arrived (rule R20). Since version 3.
+pub const SEEN_ALL: Zxid = Zxid(u64::MAX);
+
 /// A frame from the client on a session's stream. The first is `Open`, `OpenFor` or `Resume`.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum ClientFrame {
@@ -114,7 +118,7 @@ pub enum ClientFrame {
         session: SessionId,
         secret: SessionSecret,
         /// The newest zxid that the client has seen. The server serves the session once it has
-        /// applied that transaction.
+        /// applied that transaction. See also [`SEEN_ALL`].
         last_seen: Zxid,
     },
     Request(Request),

@@ -77,6 +77,7 @@ pub const ALL: &[Scenario] = scenarios! {
     "R12" => plugins::a_plugin_is_notified_of_events_that_it_missed,
     "R14" => plugins::instances_are_discarded_with_the_overlay,
     "R15" => sessions::requests_of_an_older_attachment_are_dropped,
+    "R15" => sessions::a_client_without_zxids_is_attached_after_a_quorum_round,
     "R15" => sessions::only_a_committed_entry_ends_a_session,
     "R16" => sessions::a_heartbeat_waits_for_a_quorum,
     "R16" => sessions::a_session_that_the_log_ends_has_no_lease,

@@ -19,8 +19,8 @@ mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use folkmoot_proto::client::{ClientFrame, ControlReply, ControlRequest, ServerFrame};
-use folkmoot_proto::{SecretHash, SessionId, Tick, Zxid};
+use folkmoot_proto::client::{ClientFrame, ControlReply, ControlRequest, SEEN_ALL, ServerFrame};
+use folkmoot_proto::{SecretHash, SessionId, Tick};
 
 pub use beat::GRANTS_MAX;
 pub use call::{
@@ -75,7 +75,8 @@ impl Default for Limits {
 }
 
 /// The secret of a session, and its id unless it is being opened. Only a request with both finds a
-/// cached session. Any other one gets a stream of its own, and the kernel decides.
+/// cached session. Any other one gets a stream of its own, and the kernel decides. The stream of
+/// an opening serves nothing else, because it cannot wait for [`SEEN_ALL`].
 type Name = (SecretHash, Option<SessionId>);
 
 /// The outputs, and the books that all sessions share.
@@ -147,8 +148,9 @@ impl Relay {
                 let greeting = ClientFrame::Resume {
                     session: id,
                     secret,
-                    // The attachment is logged after everything that the client has seen.
-                    last_seen: Zxid::ZERO,
+                    // A server that restarts or lags applies earlier attachments of the session.
+                    // They must not answer this frame, because their last request is outdated.
+                    last_seen: SEEN_ALL,
                 };
                 ((secret.hash(), Some(id)), greeting, Task::new(now, ask)?)
             }
@@ -190,9 +192,6 @@ impl Relay {
 
     /// Handles a frame on a session's stream. Frames of closed streams are ignored.
     pub fn handle_frame(&mut self, now: Tick, stream: StreamKey, frame: ServerFrame) {
-        if let ServerFrame::Attached { session, .. } = frame {
-            self.rename(now, stream, session);
-        }
         self.with(now, stream, |session, outbox| {
             session.handle_frame(outbox, frame);
         });
@@ -201,22 +200,6 @@ impl Relay {
         {
             self.evict(now, other);
         }
-    }
-
-    /// Lets requests find a session that was opened. The server has closed any former stream of it.
-    fn rename(&mut self, now: Tick, stream: StreamKey, id: SessionId) {
-        let Some(opened) = self.sessions.get_mut(&stream) else {
-            return;
-        };
-        let (secret, None) = opened.name else {
-            return;
-        };
-        self.names.remove(&opened.name);
-        opened.name = (secret, Some(id));
-        if let Some(former) = self.names.get(&opened.name).copied() {
-            self.handle_stream_lost(now, former, "the session was opened again");
-        }
-        self.names.insert((secret, Some(id)), stream);
     }
 
     /// Handles a frame on the control stream.

@@ -12,7 +12,7 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::session::SessionInfo;
-use folkmoot_proto::{ConnEpoch, LogTime, ReadId, RequestId, SessionSecret, Ticket};
+use folkmoot_proto::{ConnEpoch, LogTime, ReadId, RequestId, SessionSecret, Ticket, Zxid};
 
 use super::*;
 
@@ -307,6 +307,25 @@ fn a_wrong_secret_neither_reads_nor_disturbs_the_cache() {
     assert_eq!(bench.responses(), [Err(Failure::WrongSecret)]);
     let responses = bench.ask(create(1, "/a")).responses();
     assert_eq!(responses, [replied(1, Outcome::Synced)]);
+}
+
+/// The opening is a late repetition, and the server applies the original one after a restart.
+#[test]
+fn r58_a_write_does_not_trust_the_stream_of_an_opening() {
+    let mut bench = Bench::default();
+    let open = Call::Open {
+        secret: KEY.secret,
+        timeout_ms: TIMEOUT_MS,
+        process: Default::default(),
+    };
+    bench.step(|relay, now| relay.submit(now, CallId(100), open));
+    let resume = ClientFrame::Resume {
+        session: KEY.id,
+        secret: KEY.secret,
+        last_seen: SEEN_ALL,
+    };
+    let resumes = [Output::Open(StreamKey(2), resume)];
+    assert_eq!(bench.attach(0).ask(create(5, "/a")).outputs, resumes);
 }
 
 #[test]

@@ -324,12 +324,16 @@ impl Leader {
 
     /// Requests a client's session on another stream.
     pub(super) fn ask_again(&mut self, client: &Client) -> StreamId {
+        self.ask_again_after(client, Zxid::ZERO)
+    }
+
+    pub(super) fn ask_again_after(&mut self, client: &Client, last_seen: Zxid) -> StreamId {
         self.streams += 1;
         let stream = StreamId(self.streams);
         let frame = ClientFrame::Resume {
             session: client.session,
             secret: client.secret,
-            last_seen: Zxid::ZERO,
+            last_seen,
         };
         self.frame(stream, frame);
         stream

@@ -2,7 +2,7 @@
 
 use folkmoot_core::state::{State, View as _};
 use folkmoot_proto::RequestId;
-use folkmoot_proto::client::{Operation, ServerFrame};
+use folkmoot_proto::client::{Operation, SEEN_ALL, ServerFrame};
 use folkmoot_proto::limits::{Limits, TXN_BYTES_MIN};
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
 use folkmoot_proto::zookeeper::{Identities, Life, NewNode, Write, WriteOperation};
@@ -63,6 +63,26 @@ pub(super) fn only_a_committed_entry_ends_a_session() -> Result<(), String> {
             "once the end is committed, the client receives {other:?}"
         )),
     }
+}
+
+/// A client that keeps no zxids gets its session only after a read barrier, whether that holds before
+/// or after the attachment is applied (rule R15).
+pub(super) fn a_client_without_zxids_is_attached_after_a_quorum_round() -> Result<(), String> {
+    for holds_barriers in [true, false] {
+        let mut leader = Leader::new()?;
+        let client = leader.open(1)?;
+        (leader.holds_barriers, leader.holds_proposals) = (holds_barriers, !holds_barriers);
+        let stream = leader.ask_again_after(&client, SEEN_ALL);
+        leader.run()?;
+        let early = leader.frames(stream);
+        leader.answer_barriers()?;
+        leader.commit()?;
+        match (early.as_slice(), leader.frames(stream).as_slice()) {
+            ([], [ServerFrame::Attached { .. }]) => {}
+            (early, late) => return Err(format!("the client receives {early:?}, then {late:?}")),
+        }
+    }
+    Ok(())
 }
 
 /// A heartbeat is acknowledged only after a quorum round, so that a deposed leader cannot extend

@@ -2,7 +2,7 @@
 //! serves the session once it has applied the attachment. Only applied state can end a session for
 //! its client.
 
-use folkmoot_proto::client::{AttachRefused, ServerFrame};
+use folkmoot_proto::client::{AttachRefused, SEEN_ALL, ServerFrame};
 use folkmoot_proto::peer::{AttachAttempt, LeaderMessage, OpenSessionFor, ReadContext};
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{ConnEpoch, LogIndex, SecretHash, SessionId, Zxid};
@@ -133,11 +133,20 @@ impl Frontend {
     }
 
     /// Requests a read barrier if the session is newer than the state of this server. Once it
-    /// holds, the applied state shows whether the session exists.
+    /// holds, the applied state shows whether the session exists. It also ends the wait for
+    /// [`SEEN_ALL`].
     fn ask_whether_open(&mut self, cx: &mut Context, id: StreamId) {
         let applied = cx.state().zxid();
-        let is_unknown = |stream: &Stream| matches!(stream.phase, Phase::Resuming { session, .. } if session.0 > applied.0);
-        if self.streams.stream(id).is_some_and(is_unknown) {
+        let needs_barrier = |stream: &Stream| match stream.phase {
+            Phase::Resuming {
+                last_seen: SEEN_ALL,
+                read_index,
+                ..
+            } => read_index.is_none(),
+            Phase::Resuming { session, .. } => session.0 > applied.0,
+            _ => false,
+        };
+        if self.streams.stream(id).is_some_and(needs_barrier) {
             self.streams.ask_by(id, cx.request_barrier());
         }
     }
@@ -225,9 +234,13 @@ impl Frontend {
             session,
             last_seen,
             epoch: Some(epoch),
+            read_index,
             ..
         } = stream.phase
-            && last_seen <= cx.state().zxid()
+            && match last_seen {
+                SEEN_ALL => read_index.is_some_and(|index| index <= cx.state().position().index),
+                _ => last_seen <= cx.state().zxid(),
+            }
         {
             self.serve(cx, id, session, epoch);
         }
@@ -247,8 +260,10 @@ impl Frontend {
             return self.adopt_epoch(cx, session, epoch);
         };
         let applied = cx.state().zxid();
-        if !self.streams.answer_later(id, epoch, applied) {
-            self.serve(cx, id, session, epoch);
+        match self.streams.answer_later(id, epoch, applied) {
+            // Its read barrier can hold already.
+            true => self.review_stream(cx, id),
+            false => self.serve(cx, id, session, epoch),
         }
     }
 
