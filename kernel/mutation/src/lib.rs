@@ -328,6 +328,23 @@ mutations! {
     ResumeAsAnother = "R54",
     /// A stream keeps a session whose attachment was logged with another credential.
     ShareAttachment = "R54",
+    /// The relay lists a member's partitions before its copy of the map has reached the position in
+    /// the acknowledgement.
+    ListBeforePosition = "R58",
+    /// The lease of an HTTP client begins when the response to its heartbeat arrives.
+    HttpLeaseFromReceipt = "R58",
+    /// The relay executes a write that is repeated at another server under the next number.
+    RenumberRepetition = "R58",
+    /// The relay refuses a number by its cache, although the session may have moved.
+    NumberFromCache = "R58",
+    /// The relay continues a session on an earlier attachment that its server applies late.
+    ResumeBehind = "R58",
+    /// The relay renews a lease although the acknowledgement does not name the session.
+    RenewUnnamed = "R58",
+    /// The relay sends heartbeats for a session without requests.
+    RelayKeepsSession = "R58",
+    /// An HTTP client extends the leases of partitions that it must release.
+    ExtendRelease = "R58",
 }
 
 #[cfg(feature = "mutants")]

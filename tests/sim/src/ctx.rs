@@ -4,24 +4,30 @@ use std::collections::BTreeMap;
 
 use folkmoot_core::execution::{ConnectionId, StreamId};
 use folkmoot_core::log::OpId;
+use folkmoot_proto::client::ServerFrame;
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::peer::PeerMessage;
 use folkmoot_proto::{ServerId, SessionSecret, Term};
+use folkmoot_relay::CallId;
 
 use crate::ambushes::{Ambushes, Opening};
 use crate::carriage::round_trip;
 use crate::dice::Dice;
 use crate::faults::Fault;
 use crate::history::History;
+use crate::http::Answer;
+use crate::http::exchanges::Exchanges;
 use crate::invariants::Checks;
+use crate::invariants::departures::Departures;
 use crate::network::{Network, Parcel, PeerStream};
 use crate::seen::{Event, Seen};
 use crate::server::gateway_thread::ToGateway;
+use crate::server::relay_thread::ToRelay;
 use crate::server::{SnapshotParcel, Thread, ToExecution};
 use crate::time::{Moment, Queue};
 use crate::trace::Trace;
 use crate::visitor::Roads;
-use crate::wires::{ClientId, Down, Up, Wires};
+use crate::wires::{ClientId, Down, Up, Wire, Wires};
 
 /// An event in the queue of a world.
 #[derive(Debug)]
@@ -90,6 +96,12 @@ pub(crate) enum Happening {
     },
     /// A ZooKeeper client takes a turn.
     VisitorTurn { visitor: usize, turn: u64 },
+    /// Something arrives at the relay of whichever process runs on a server.
+    ToRelay(ServerId, ToRelay),
+    /// A response arrives at an HTTP client.
+    ToHttpClient(usize, CallId, Box<Answer>),
+    /// An HTTP client takes a turn.
+    HttpTurn(usize),
     /// A client takes a turn.
     ClientTurn { client: ClientId, turn: u64 },
     /// A fault begins or ends.
@@ -104,6 +116,8 @@ pub(crate) struct Ctx {
     pub(crate) network: Network,
     pub(crate) wires: Wires,
     pub(crate) roads: Roads,
+    pub(crate) exchanges: Exchanges,
+    pub(crate) departures: Departures,
     /// When a ZooKeeper client last got the lock.
     pub(crate) visitor_locked_at: Moment,
     pub(crate) dice: Dice,
@@ -175,15 +189,29 @@ impl Ctx {
         let Some(wire) = self.wires.wire(connection) else {
             return;
         };
-        let (client, version) = (wire.client, self.network.version(wire.server));
+        let (ends, version) = ((wire.client, wire.server), self.version_of(wire));
+        // A large map takes its time, so that the acknowledgement of a heartbeat can overtake it.
+        if matches!((ends.0, &down), (None, Down::Frame(_, ServerFrame::Map(_))))
+            && self.dice.chance(200)
+        {
+            let until = self.now.plus_millis(self.dice.below(80));
+            self.wires.stall(connection, until);
+        }
         let down = match down {
             Down::Frame(stream, frame) => Down::Frame(stream, round_trip(&frame, version)),
             Down::Control(reply) => Down::Control(round_trip(&reply, version)),
             other => other,
         };
         if let Some(at) = self.wires.down(self.now, connection, stream) {
-            self.queue
-                .push(at, Happening::Down(client, connection, down));
+            self.queue.push(at, arrival(ends, connection, down));
+        }
+    }
+
+    /// Returns the protocol version of a connection. A relay always has the newest.
+    fn version_of(&self, wire: &Wire) -> Version {
+        match wire.client {
+            Some(_) => self.network.version(wire.server),
+            None => Version::NEWEST,
         }
     }
 
@@ -191,7 +219,7 @@ impl Ctx {
         let Some(wire) = self.wires.wire(connection) else {
             return;
         };
-        let version = self.network.version(wire.server);
+        let version = self.version_of(wire);
         let up = match up {
             Up::Frame(stream, frame) => Up::Frame(stream, round_trip(&frame, version)),
             other => other,
@@ -217,7 +245,15 @@ impl Ctx {
         );
         self.queue.push(
             self.now.plus_micros(detected[1]),
-            Happening::Down(wire.client, connection, Down::Lost),
+            arrival((wire.client, server), connection, Down::Lost),
         );
+    }
+}
+
+/// Returns the arrival of a message at the client of a connection, or else at its server's relay.
+fn arrival(ends: (Option<ClientId>, ServerId), connection: ConnectionId, down: Down) -> Happening {
+    match ends {
+        (Some(client), _) => Happening::Down(client, connection, down),
+        (None, server) => Happening::ToRelay(server, ToRelay::Down(connection, down)),
     }
 }

@@ -21,6 +21,7 @@ mod dice;
 mod disk;
 mod faults;
 mod history;
+mod http;
 mod invariants;
 mod network;
 mod oracle;
@@ -40,6 +41,7 @@ mod world;
 
 pub use dice::Dice;
 pub use history::{Act, History, Operation};
+pub use http::has_http_clients;
 pub use run::{Report, run_seed, run_seeds};
 pub use seen::{Event, Seen};
 pub use time::Moment;

@@ -11,7 +11,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use folkmoot_core::mutation::{Mutation, switch_off, switch_on};
 use folkmoot_sim::scenarios::{self, Scenario};
-use folkmoot_sim::{Layers, Options, Violation, run_seed};
+use folkmoot_sim::{Layers, Options, Violation, has_http_clients, run_seed};
+
+/// The rule of the relay. Only worlds with HTTP clients can notice its mutations.
+const RELAY: u32 = 58;
 
 /// Returns the worlds to try for a rule, in this order: their layers, and the number of seeds.
 fn plan(rule: u32) -> &'static [(Layers, u64)] {
@@ -121,15 +124,18 @@ fn by_scenario(scenarios: &[&Scenario]) -> Option<Found> {
 }
 
 fn by_world(mutation: Mutation) -> Option<Found> {
-    for (layers, seeds) in plan(rule_number(mutation)) {
-        for seed in 0..*seeds {
+    let rule = rule_number(mutation);
+    for (layers, count) in plan(rule) {
+        let seeds = (0..).filter(|seed| rule != RELAY || has_http_clients(*seed));
+        for (tried, seed) in (1..=*count).zip(seeds) {
             if let Some(Violation { invariant, .. }) = violation(mutation, *layers, seed) {
                 let worlds = match layers {
                     Layers::Consensus => "consensus alone",
                     Layers::Log => "consensus and log",
+                    Layers::Whole if rule == RELAY => "whole cluster with HTTP clients",
                     Layers::Whole => "whole cluster",
                 };
-                let (check, effort) = (invariant, format!("{} of {worlds}", seed + 1));
+                let (check, effort) = (invariant, format!("{tried} of {worlds}"));
                 return Some(Found { check, effort });
             }
         }

@@ -15,6 +15,7 @@ mod log;
 mod maps;
 mod outages;
 mod plugins;
+mod relay;
 mod revocations;
 mod servers;
 mod sessions;
@@ -130,4 +131,6 @@ pub const ALL: &[Scenario] = scenarios! {
     "R49" => revocations::a_flood_of_heartbeats_delays_no_expiry,
     "R50" => revocations::a_deleted_holder_makes_room_for_the_next,
     "R54" => access::a_stream_does_not_write_under_another_key,
+    "R58" => relay::a_relay_does_not_get_an_earlier_attachment,
+    "R58" => relay::a_relay_refuses_a_number_only_after_a_quorum_round,
 };

@@ -196,6 +196,30 @@ events! {
     /// A ZooKeeper client read a value after a `sync`.
     VisitorSynced => "linearizable reads of ZooKeeper clients",
     VisitorExpired => "expired sessions of ZooKeeper clients",
+    HttpSessionOpened => "sessions of HTTP clients",
+    HttpSessionExpired => "expired sessions of HTTP clients",
+    HttpSessionClosed => "closed sessions of HTTP clients",
+    HttpReplied => "writes of HTTP clients",
+    /// A write was committed without its reply, and a new server answered the repetition.
+    HttpRepeatedElsewhere => "HTTP writes repeated at another server",
+    /// A write arrived after its client had used later numbers.
+    HttpLateWriteRefused => "late HTTP writes refused",
+    /// A relay lost a session while a request was waiting, usually to another server.
+    HttpDetached => "HTTP requests whose session was detached",
+    /// The acknowledgement of a heartbeat did not name its session.
+    HttpNotRenewed => "HTTP heartbeats not accepted",
+    /// The response to a heartbeat arrived after that to an overlapping one.
+    HttpHeartbeatOvertaken => "HTTP heartbeats overtaken",
+    HttpLockAwaited => "locks that HTTP clients waited for",
+    HttpWaitCancelled => "waits that HTTP clients cancelled",
+    HttpCancelledTooLate => "locks that HTTP clients got after cancelling",
+    HttpLockRevoked => "revoked locks of HTTP clients",
+    HttpGuardHeld => "guarded HTTP writes",
+    HttpGuardFailed => "guarded HTTP writes refused",
+    HttpPartitionGained => "partitions that HTTP clients gained",
+    HttpPartitionReleased => "partitions that HTTP clients released",
+    /// A heartbeat extended the session, but no partition, because the relay lacked the map.
+    HttpMapBehind => "HTTP heartbeats without the map",
     DocumentChanged => "access documents applied",
     WriteDenied => "writes denied",
     ReadDenied => "reads denied",

@@ -39,7 +39,8 @@ pub(crate) enum Down {
 /// A client's connection to one process of a server.
 #[derive(Debug)]
 pub(crate) struct Wire {
-    pub(crate) client: ClientId,
+    /// None for the relay in the same process.
+    pub(crate) client: Option<ClientId>,
     pub(crate) credential: Arc<Credential>,
     pub(crate) server: ServerId,
     pub(crate) life: u64,
@@ -88,7 +89,7 @@ impl Wires {
     /// Connects a client to one process of a server.
     pub(crate) fn connect(
         &mut self,
-        (client, credential): (ClientId, Arc<Credential>),
+        (client, credential): (Option<ClientId>, Arc<Credential>),
         server: ServerId,
         life: u64,
     ) -> ConnectionId {
@@ -160,6 +161,14 @@ impl Wires {
     pub(crate) fn block(&mut self, connection: ConnectionId, what: Blocked) {
         if let Some(wire) = self.wires.get_mut(&connection) {
             wire.blocked = what;
+        }
+    }
+
+    /// Delays all further messages to the client on the open streams of its sessions until this time.
+    pub(crate) fn stall(&mut self, connection: ConnectionId, until: Moment) {
+        let wire = self.wires.get_mut(&connection);
+        for [_, down] in wire.into_iter().flat_map(|wire| wire.streams.values_mut()) {
+            down.arrival(until);
         }
     }
 

@@ -25,8 +25,11 @@ use crate::ctx::{Ctx, Happening};
 use crate::dice::Dice;
 use crate::faults::{Fault, Schedule, ServerView};
 use crate::history::History;
+use crate::http::exchanges::Exchanges;
+use crate::http::{self, HttpClient, has_http_clients};
 use crate::invariants::Checks;
 use crate::invariants::audit::Audit;
+use crate::invariants::departures::Departures;
 use crate::invariants::grants::{Claim, Resource};
 use crate::network::{Network, Parcel};
 use crate::seen::{Event, Seen};
@@ -52,6 +55,7 @@ pub(crate) struct World {
     clients: Vec<Client>,
     /// Clients of ZooKeeper.
     visitors: Vec<Visitor>,
+    http_clients: Vec<HttpClient>,
     schedule: Schedule,
     operator: Operator,
     administrator: Option<Administrator>,
@@ -90,9 +94,15 @@ impl World {
         let ids = (1..=operator.servers()).map(ServerId);
         let whole = options.layers == Layers::Whole;
         let has_documents = whole && Administrator::works_in(seed);
+        let has_http = whole && has_http_clients(seed);
+        // HTTP clients take the place of another client, so that their worlds take no longer.
+        let most = 4 - u64::from(has_http);
+        let http_clients = (0..http::CLIENTS_MAX).filter(|_| has_http);
+        let http_clients = http_clients.map(|id| HttpClient::new(seed, id, operator.servers()));
+        let http_clients = http_clients.collect();
         let (clients, visitors) = match whole {
             true => (
-                dice.between(2, 4) as usize + usize::from(has_documents),
+                dice.between(2, most) as usize + usize::from(has_documents),
                 Dice::new(seed, "visitors").below(4) as usize,
             ),
             false => (0, 0),
@@ -111,6 +121,8 @@ impl World {
                 network: Network::new(seed, operator.servers()),
                 wires: Wires::new(seed),
                 roads: Roads::new(seed),
+                exchanges: Exchanges::new(seed, heal_at),
+                departures: Departures::default(),
                 visitor_locked_at: Moment::START,
                 dice,
                 ambushes: Ambushes::new(seed),
@@ -134,6 +146,7 @@ impl World {
             settled_at: vec![Moment::START; clients.len()],
             clients,
             visitors,
+            http_clients,
             operator,
             bootstrap,
             backup: None,
@@ -168,6 +181,9 @@ impl World {
         }
         for visitor in &mut self.visitors {
             visitor.turn_in(&mut self.ctx, 20_000);
+        }
+        for client in &mut self.http_clients {
+            client.turn(&mut self.ctx);
         }
         let first = self.schedule.next_at(Moment::START);
         self.ctx.queue.push(first, Happening::Fault(Fault::Next));
@@ -297,6 +313,18 @@ impl World {
                 let reach: Vec<_> = self.servers.iter().map(Server::reachable).collect();
                 self.visitors[visitor].turn(&mut self.ctx, turn, &reach);
             }
+            Happening::ToRelay(server, input) => {
+                let Self { ctx, servers, .. } = self;
+                let text = || format!("{server}: {input:?}");
+                ctx.trace.note(ctx.now, "relay", [server.0], text);
+                servers[place(server)].give_relay(ctx, input);
+            }
+            Happening::ToHttpClient(client, id, answer) => {
+                let text = || format!("HTTP client {client}, {id:?}: {answer:?}");
+                self.ctx.trace.note(self.ctx.now, "response", [id.0], text);
+                return self.http_clients[client].receive(&mut self.ctx, id, answer);
+            }
+            Happening::HttpTurn(client) => self.http_clients[client].turn(&mut self.ctx),
             Happening::WireLost {
                 server,
                 life,
@@ -332,9 +360,13 @@ impl World {
     /// Compares the leases, grants and partitions that clients claim at this instant with each
     /// other and with the committed log.
     fn check_clients(&mut self) -> Checked {
-        let Self { ctx, clients, .. } = self;
+        let (ctx, clients, http_clients) = (&mut self.ctx, &self.clients, &self.http_clients);
         let now = ctx.now;
-        let has_lease = |id| clients.iter().any(|client| client.has_lease(now, id));
+        ctx.departures.note_term(now, ctx.checks.oracle.term);
+        let has_lease = |id| {
+            clients.iter().any(|client| client.has_lease(now, id))
+                || http_clients.iter().any(|of| of.leased(now) == Some(id))
+        };
         for _ in 0..ctx.checks.expiries(has_lease)? {
             ctx.seen.count(Event::SessionExpired);
         }
@@ -346,8 +378,9 @@ impl World {
             self.orphans.retain(|partition| orphans.contains(partition));
         }
         if std::mem::take(&mut ctx.claims_changed) {
-            let claims = || clients.iter().flat_map(|client| client.claims(now));
-            for claim in claims() {
+            let mut claims = Vec::from_iter(clients.iter().flat_map(|client| client.claims(now)));
+            claims.extend(http_clients.iter().flat_map(|client| client.claims(now)));
+            for claim in &claims {
                 if let Resource::Partition(partition) = claim.resource
                     && self.unserved.get(&partition) == Some(&claim.token)
                 {
@@ -362,7 +395,7 @@ impl World {
                 matches!(claim.resource, Resource::Partition(_))
                     || !checks.was_closed(claim.session)
             };
-            crate::invariants::grants::check(claims().filter(stands))?;
+            crate::invariants::grants::check(claims.into_iter().filter(stands))?;
         }
         Ok(())
     }
@@ -372,7 +405,8 @@ impl World {
         let Some(wire) = self.ctx.wires.wire(connection) else {
             return;
         };
-        let (server, life, client) = (wire.server, wire.life, wire.client.0);
+        let (server, life) = (wire.server, wire.life);
+        let client = wire.client.map_or(-1, |client| client.0 as i64);
         let credential = wire.credential.clone();
         self.ctx
             .trace

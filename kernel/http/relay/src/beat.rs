@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::client::{Guard, Query, ReadOutcome, ReadRefusal};
 use folkmoot_proto::group::{check_name, live_path};
 use folkmoot_proto::limits::{PATH_BYTES_MAX, SESSION_MEMBERSHIPS_MAX};
@@ -138,7 +139,7 @@ impl Beat {
         accepted: Option<Option<Zxid>>,
     ) {
         self.ack = Some(Ack {
-            is_accepted: accepted.is_some(),
+            is_accepted: accepted.is_some() || mutation::is_on(Mutation::RenewUnnamed),
             position: accepted.flatten(),
             until: now.plus_millis(u64::from(timeout_ms) / PATIENCE_DIVISOR),
         });

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_client_core::CLOCK_DRIFT_PERMILLE;
+use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::{Tick, Zxid};
 
@@ -75,6 +76,9 @@ impl Leases {
             return;
         }
         (self.sent, self.received, self.terms) = (sent, now, renewal.terms);
+        if mutation::is_on(Mutation::HttpLeaseFromReceipt) {
+            self.sent = now;
+        }
         for (member, holding) in &renewal.members {
             match holding {
                 Holding::Unknown | Holding::Refused(_) => {}
@@ -88,6 +92,12 @@ impl Leases {
                     let owned = partitions.iter().filter_map(|partition| {
                         let owned = match partition.duty {
                             Duty::Own { token } => Owned { token, until },
+                            Duty::Release { token, .. }
+                                if mutation::is_on(Mutation::ExtendRelease)
+                                    && before.contains_key(&partition.id) =>
+                            {
+                                Owned { token, until }
+                            }
                             Duty::Release { token, .. } => {
                                 *before.get(&partition.id).filter(|of| of.token == token)?
                             }

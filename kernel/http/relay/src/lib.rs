@@ -19,8 +19,9 @@ mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::client::{ClientFrame, ControlReply, ControlRequest, SEEN_ALL, ServerFrame};
-use folkmoot_proto::{SecretHash, SessionId, Tick};
+use folkmoot_proto::{SecretHash, SessionId, Tick, Zxid};
 
 pub use beat::GRANTS_MAX;
 pub use call::{
@@ -150,7 +151,10 @@ impl Relay {
                     secret,
                     // A server that restarts or lags applies earlier attachments of the session.
                     // They must not answer this frame, because their last request is outdated.
-                    last_seen: SEEN_ALL,
+                    last_seen: match mutation::is_on(Mutation::ResumeBehind) {
+                        true => Zxid::ZERO,
+                        false => SEEN_ALL,
+                    },
                 };
                 ((secret.hash(), Some(id)), greeting, Task::new(now, ask)?)
             }

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::Zxid;
 use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::partition::{
@@ -102,7 +103,8 @@ impl MapCopy {
 
     /// Returns whether the copy has every revoke that precedes an acknowledgement with this position.
     pub(crate) fn has_reached(&self, id: &str, position: Zxid) -> bool {
-        self.ids.contains(id) && self.through > Zxid::ZERO && self.through >= position
+        let has_reached = self.through >= position || mutation::is_on(Mutation::ListBeforePosition);
+        self.ids.contains(id) && self.through > Zxid::ZERO && has_reached
     }
 
     /// Lists the partitions of an incarnation.

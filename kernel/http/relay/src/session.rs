@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::client::{
     AttachRefused, ClientFrame, ControlRequest, NotAdmitted, Query, Read, ReadOutcome, ReadRefusal,
     ServerFrame,
@@ -313,6 +314,13 @@ impl Session {
         if !self.calls.is_empty() {
             self.used = now;
         }
+        if mutation::is_on(Mutation::RelayKeepsSession)
+            && let Some(attached) = &mut self.attached
+            && self.used.plus_millis(u64::from(attached.timeout_ms) / 2) <= now
+        {
+            attached.beat(outbox, &mut Beat::default());
+            self.used = now;
+        }
         self.calls.retain_mut(|call| {
             let answer = match (&self.end, &mut self.attached) {
                 (Some(end), _) => Some(ended(&call.task, end)),
@@ -339,7 +347,11 @@ impl Session {
         // An attachment without a call would only take the session from the server that has it now.
         let Some(due) = self.calls.iter().map(Pending::due).min().or_else(|| {
             let attached = self.attached.as_ref()?;
-            Some(self.used.plus_millis(attached.timeout_ms.into()))
+            let halvings = u32::from(mutation::is_on(Mutation::RelayKeepsSession));
+            Some(
+                self.used
+                    .plus_millis((attached.timeout_ms >> halvings).into()),
+            )
         }) else {
             return false;
         };
@@ -408,6 +420,9 @@ impl Attached {
                 return Some(Ok(Response::Done));
             }
             Task::Write(write) => {
+                if mutation::is_on(Mutation::RenumberRepetition) {
+                    self.writes.renumber(write);
+                }
                 if self.writes.lacks_result(write) {
                     self.check(outbox, check)?;
                 }
@@ -420,7 +435,9 @@ impl Attached {
             Progress::InFlight => {}
             Progress::Done(answer) => return Some(answer),
             Progress::OutOfOrder => {
-                self.check(outbox, check)?;
+                if !mutation::is_on(Mutation::NumberFromCache) {
+                    self.check(outbox, check)?;
+                }
                 let expected = self.writes.next();
                 return Some(Err(Failure::WrongNumber { expected }));
             }

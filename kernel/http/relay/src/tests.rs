@@ -12,7 +12,7 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::session::SessionInfo;
-use folkmoot_proto::{ConnEpoch, LogTime, ReadId, RequestId, SessionSecret, Ticket, Zxid};
+use folkmoot_proto::{ConnEpoch, LogTime, ReadId, RequestId, SessionSecret, Ticket};
 
 use super::*;
 

@@ -138,6 +138,13 @@ impl Writes {
             && !self.is_answered(numbered.number)
     }
 
+    /// Treats a repetition on a new stream as a new write, for the mutation `RenumberRepetition`.
+    pub(crate) fn renumber(&self, numbered: &mut Numbered) {
+        if self.latest.is_none() && numbered.number == self.last {
+            numbered.number = self.next();
+        }
+    }
+
     fn is_answered(&self, number: RequestId) -> bool {
         let latest = self.latest.as_ref();
         latest.is_some_and(|of| of.number == number && of.reply.is_some())

@@ -43,7 +43,7 @@ impl Links {
         &mut self,
         ctx: &mut Ctx,
         dice: &mut Dice,
-        client: (ClientId, Arc<Credential>),
+        (client, credential): (ClientId, Arc<Credential>),
         avoid: Option<ConnectionId>,
         reach: &Reach,
     ) -> Option<ConnectionId> {
@@ -67,7 +67,7 @@ impl Links {
             self.retry_at = ctx.now.plus_micros(dice.delay(60_000));
             return None;
         };
-        let connection = ctx.wires.connect(client, server, life);
+        let connection = ctx.wires.connect((Some(client), credential), server, life);
         self.up.push(Link {
             connection,
             server,

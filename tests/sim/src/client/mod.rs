@@ -18,6 +18,7 @@ use folkmoot_proto::{SessionId, SessionSecret};
 
 use self::identity::Identity;
 use self::links::Links;
+pub(crate) use self::receive::guard_of;
 use self::session::Session;
 use self::worker::Worker;
 pub(crate) use self::workload::REGISTERS;

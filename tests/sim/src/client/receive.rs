@@ -465,7 +465,7 @@ impl Session {
 }
 
 /// Returns the guard in the reply of a recipe that grants something.
-fn guard_of(recipe: Known, grant: &[u8]) -> Option<Guard> {
+pub(crate) fn guard_of(recipe: Known, grant: &[u8]) -> Option<Guard> {
     let grant: serde_json::Value = serde_json::from_slice(grant).ok()?;
     Some(Guard {
         path: format!("{}/{}", recipe.mount(), grant["guard"].as_str()?),

@@ -7,6 +7,7 @@ pub(crate) mod barriers;
 mod calls;
 mod chain;
 mod committed_log;
+pub(crate) mod departures;
 mod ephemerals;
 mod exactly_once;
 pub(crate) mod grants;
@@ -25,10 +26,11 @@ pub(crate) mod rate_limits;
 mod read_barrier;
 mod reads;
 mod real_time;
+pub(crate) mod renewals;
 pub(crate) mod servers;
 mod shadows;
 mod state_hash;
-mod truthful;
+pub(crate) mod truthful;
 mod waits;
 pub(crate) mod watch_order;
 mod watches;
@@ -408,6 +410,11 @@ impl Checks {
     /// Records a request when a client first sends it.
     pub(crate) fn asked(&mut self, session: SessionId, request: &Request) {
         self.requests.insert((session, request.id), request.clone());
+    }
+
+    /// Forgets a request whose id another one can get.
+    pub(crate) fn withdrawn(&mut self, session: SessionId, request: RequestId) {
+        self.requests.remove(&(session, request));
     }
 
     /// Checks a frame that a server sends after it has applied everything up to `applied`.

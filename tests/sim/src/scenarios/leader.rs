@@ -62,7 +62,7 @@ pub(super) struct Leader {
 /// A client with one session.
 pub(super) struct Client {
     pub(super) stream: StreamId,
-    secret: SessionSecret,
+    pub(super) secret: SessionSecret,
     pub(super) session: SessionId,
     pub(super) epoch: ConnEpoch,
     next: RequestId,

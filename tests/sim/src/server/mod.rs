@@ -9,6 +9,7 @@ mod log_thread;
 mod model_log;
 mod network_thread;
 mod plain;
+pub(crate) mod relay_thread;
 mod start;
 
 use std::collections::VecDeque;
@@ -37,6 +38,7 @@ use engine::{Engine, RealEngine};
 use folkmoot_zookeeper::Gateway;
 use gateway_thread::ToGateway;
 use model_log::ModelLog;
+use relay_thread::RelayThread;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId([7; 16]);
 
@@ -46,10 +48,11 @@ pub(crate) enum Thread {
     Execution,
     Log,
     Gateway,
+    Relay,
 }
 
 impl Thread {
-    const COUNT: usize = 4;
+    const COUNT: usize = 5;
 }
 
 /// Input of the execution thread.
@@ -116,6 +119,8 @@ struct Process {
     /// For ZooKeeper's clients.
     gateway: Gateway,
     to_gateway: VecDeque<ToGateway>,
+    /// For HTTP clients.
+    relay: RelayThread,
     syncing: bool,
     /// When to ask a full disk for space again.
     space_due: Option<Moment>,
@@ -408,6 +413,7 @@ impl Server {
             Thread::Execution => self.execution_turn(ctx),
             Thread::Log => self.log_turn(ctx),
             Thread::Gateway => self.gateway_turn(ctx),
+            Thread::Relay => self.relay_turn(ctx),
         }
     }
 
@@ -429,6 +435,9 @@ impl Server {
             Thread::Gateway,
         ] {
             self.wake(ctx, thread);
+        }
+        if self.process.as_ref().is_some_and(|of| !of.relay.is_idle()) {
+            self.wake(ctx, Thread::Relay);
         }
     }
 

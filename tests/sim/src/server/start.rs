@@ -10,6 +10,7 @@ use folkmoot_core::log::{Log, LogConfig, LogOrigin, RecoverError, SnapshotStep};
 use folkmoot_proto::{Incarnation, LogIndex, Term};
 
 use super::engine::{Engine, EngineOptions};
+use super::relay_thread::RelayThread;
 use super::{CLUSTER, Process, Server, Thread, gateway_thread};
 use crate::Layers;
 use crate::ctx::Ctx;
@@ -73,6 +74,7 @@ impl Server {
             to_log: VecDeque::new(),
             gateway: gateway_thread::new_gateway(),
             to_gateway: VecDeque::new(),
+            relay: RelayThread::new(),
             syncing: false,
             space_due: None,
             has_room: true,

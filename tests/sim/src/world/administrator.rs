@@ -12,11 +12,10 @@ use super::*;
 use crate::client::identity::{ADMINISTRATOR, name_of};
 use crate::disk::CrashKind;
 use crate::invariants::access::is_cut;
+use crate::invariants::departures::EXPIRY_MS;
 
 /// The administrator applies the last document this long before the faults end.
 const LAST_DOCUMENT_MS: u64 = 4_000;
-/// The time that an expiry may take beyond the longest hold of a detector, in a world without faults.
-const EXPIRY_MS: u64 = 1_500;
 
 #[derive(Debug)]
 pub(super) struct Administrator {
@@ -228,7 +227,7 @@ impl World {
         };
         let connection = ctx
             .wires
-            .connect((ClientId(thief), credential), server, life);
+            .connect((Some(ClientId(thief)), credential), server, life);
         let stream = ctx.wires.open_stream(connection);
         ctx.send_up(connection, Up::Frame(stream, frame));
         if dice.chance(200) {

@@ -124,6 +124,9 @@ impl World {
                 for client in &mut self.clients {
                     client.become_quiet(&mut self.ctx);
                 }
+                for client in &mut self.http_clients {
+                    client.become_quiet();
+                }
             }
             Fault::Heal => return self.heal(),
         }

@@ -1,5 +1,7 @@
 //! The progress that a cluster must make once all faults have ended.
 
+use folkmoot_proto::access::Credential;
+
 use super::*;
 
 /// The longest time that a reply takes in a world without faults, in milliseconds.
@@ -30,6 +32,13 @@ impl World {
         if let Some(unsettled) = late.find_map(|(client, _)| client.unsettled()) {
             return stuck(unsettled);
         }
+        let is_cast_out = administrator.is_some_and(|of| of.has_cast_out(&Credential::client()));
+        let mut served = self.http_clients.iter().filter(|_| !is_cast_out);
+        if let Some(late) = served.find(|of| of.settled_at.plus_millis(ANSWER_MS) < self.end) {
+            return stuck(late.describe());
+        }
+        let oracle = &self.ctx.checks.oracle;
+        self.ctx.departures.check(oracle, self.heal_at, self.end)?;
         // Half of the time without faults is longer than any delay of the map.
         if let Some(orphan) = self.orphans.first() {
             let facts = self.ctx.checks.of_partition(*orphan);

@@ -59,6 +59,9 @@ impl World {
         for client in &mut self.clients {
             client.start_over(&mut self.ctx);
         }
+        for client in &mut self.http_clients {
+            client.crash(&mut self.ctx);
+        }
         self.ctx.secrets.clear();
         for visitor in &mut self.visitors {
             visitor.disconnect(&mut self.ctx);

@@ -12,6 +12,7 @@ use folkmoot_proto::access::{Credential, Right};
 use folkmoot_proto::client::{
     AttachRefused, ClientFrame, Query, ReadOutcome, ReadRefusal, ServerFrame, WatchEnd,
 };
+use folkmoot_proto::group::member_of_live_path;
 use folkmoot_proto::session::Revocations;
 use folkmoot_proto::zookeeper::{CALL_RESULTS, CONFIG, Found};
 use folkmoot_proto::{ReadId, ServerId, SessionId, Zxid};
@@ -61,6 +62,7 @@ impl Streams {
                         path
                     }
                     Query::ZooKeeper(read) => &read.path,
+                    Query::Sessions(_) => return,
                     other => panic!("no client of the simulator sends {other:?}"),
                 };
                 stream.reads.insert(read.id, path.clone());
@@ -161,8 +163,15 @@ impl Reader<'_> {
                 })
             }
             ServerFrame::ReadReply { id, zxid, result } => {
-                let path = self.stream.reads.get(id);
-                path.is_some_and(|path| self.is_answer(path, *zxid, result))
+                match (self.stream.reads.get(id), result) {
+                    (Some(path), _) => self.is_answer(path, *zxid, result),
+                    // A relay asks about the session of the stream.
+                    (None, Ok(ReadOutcome::Sessions(listed))) => {
+                        let mut listed = listed.iter();
+                        listed.all(|of| Some(of.id) == self.stream.session)
+                    }
+                    (None, _) => result.is_err(),
+                }
             }
             ServerFrame::Events { zxid, changes, .. } => self.since(*zxid, |rules| {
                 let mut changes = changes.iter();
@@ -189,6 +198,13 @@ impl Reader<'_> {
         rules.permits(&self.stream.credential.identity, right, target)
     }
 
+    /// The node of a member follows its group.
+    fn may_read(&self, rules: Rules<'_>, path: &str) -> bool {
+        let group = member_of_live_path(path).map(|(group, _)| format!("group:{group}"));
+        let mut targets = [Some(path), group.as_deref()].into_iter().flatten();
+        targets.any(|target| self.has(rules, Right::Read, target))
+    }
+
     /// A holder follows its own node and its revocations without the right to read.
     fn may_see(&self, rules: Rules<'_>, path: &str, zxid: Zxid) -> bool {
         let is_own = |session| {
@@ -198,7 +214,7 @@ impl Reader<'_> {
             path == Revocations::path(session)
                 || (self.has(rules, Right::Call, path) && nodes.any(|of| of.owner == Some(session)))
         };
-        self.has(rules, Right::Read, path) || self.stream.session.is_some_and(is_own)
+        self.may_read(rules, path) || self.stream.session.is_some_and(is_own)
     }
 
     /// Returns whether a read has the result that the document at its zxid demands.
@@ -206,8 +222,7 @@ impl Reader<'_> {
         let (rules, credential) = (self.oracle.documents.at(zxid), &*self.stream.credential);
         let is_public =
             [CONFIG, CALL_RESULTS].contains(&path) && credential.identity.starts_with("zookeeper");
-        let may_read =
-            rules.admits(credential) && (is_public || self.has(rules, Right::Read, path));
+        let may_read = rules.admits(credential) && (is_public || self.may_read(rules, path));
         let is_on_the_way = |path: &str| rules.leads_to_grant(&credential.identity, path);
         let are_on_the_way = |names: &[String]| {
             let mut names = names.iter();

@@ -1,0 +1,231 @@
+//! HTTP clients, which keep their sessions through the relays of the servers (rule R58). They follow
+//! the documented protocol, and compete with the other clients for registers, locks and partitions.
+//!
+//! This file is the process: it repeats requests, changes its server, pauses and crashes. `session`
+//! chooses the requests and checks the responses, and `program` is the work.
+
+pub(crate) mod exchanges;
+mod program;
+mod session;
+
+use std::collections::BTreeMap;
+
+use folkmoot_proto::{ServerId, Tick};
+use folkmoot_relay::{Call, CallId, Failure, Response};
+
+use self::session::{Lane, Session};
+use crate::clock::Clock;
+use crate::ctx::{Ctx, Happening};
+use crate::dice::Dice;
+use crate::invariants::grants::Claim;
+use crate::server::relay_thread::ToRelay;
+use crate::time::Moment;
+use crate::violation::Checked;
+
+pub(crate) type Answer = Result<Response, Failure>;
+
+/// The largest number of HTTP clients in a world.
+pub(crate) const CLIENTS_MAX: usize = 3;
+
+/// Returns whether the world of a seed has HTTP clients. This is not drawn, so that the first few
+/// seeds have both kinds.
+#[must_use]
+pub fn has_http_clients(seed: u64) -> bool {
+    seed % 3 == 2
+}
+
+/// A request whose response the client still accepts.
+#[derive(Debug)]
+struct Attempt {
+    lane: Lane,
+    call: Call,
+    server: ServerId,
+    /// The client's clock before it sent the request.
+    sent: Tick,
+}
+
+/// The latest request of a lane.
+#[derive(Clone, Copy, Debug, Default)]
+struct Latest {
+    /// None once it has a response.
+    id: Option<CallId>,
+    /// The next request is not sent before then.
+    until: Tick,
+}
+
+#[derive(Debug)]
+pub(crate) struct HttpClient {
+    id: usize,
+    dice: Dice,
+    clock: Clock,
+    /// The number of servers that the client knows. Some never run.
+    servers: u64,
+    server: ServerId,
+    session: Session,
+    attempts: BTreeMap<CallId, Attempt>,
+    latest: [Latest; Lane::ALL.len()],
+    paused_until: Moment,
+    /// When the client last had a lease, and the outcomes of all its requests.
+    pub(crate) settled_at: Moment,
+}
+
+impl HttpClient {
+    pub(crate) fn new(seed: u64, id: usize, servers: u64) -> Self {
+        let mut dice = Dice::new(seed, &format!("http client {id}"));
+        Self {
+            id,
+            clock: Clock::new(&mut dice, Moment::START),
+            servers,
+            server: ServerId(dice.between(1, servers)),
+            session: Session::new(id, &mut dice),
+            dice,
+            attempts: BTreeMap::new(),
+            latest: Default::default(),
+            paused_until: Moment::START,
+            settled_at: Moment::START,
+        }
+    }
+
+    /// Meets a fault now and then, does some work, and schedules the next turn.
+    pub(crate) fn turn(&mut self, ctx: &mut Ctx) {
+        if self.paused_until <= ctx.now {
+            let tick = self.clock.tick(ctx.now);
+            if self.session.is_settled(tick) {
+                self.settled_at = ctx.now;
+            }
+            self.session.work(ctx, &mut self.dice, tick);
+            self.send_due(ctx);
+            if ctx.now < ctx.exchanges.calm_at {
+                self.draw_fault(ctx);
+            }
+        }
+        let next = ctx.now.plus_micros(self.dice.between(10_000, 90_000));
+        ctx.queue.push(next, Happening::HttpTurn(self.id));
+    }
+
+    fn draw_fault(&mut self, ctx: &mut Ctx) {
+        let end = ctx.now.plus_millis(self.dice.below(4_000));
+        let end = end.min(ctx.exchanges.calm_at);
+        // The response to a heartbeat then waits for the end of the pause.
+        let is_beating = self.latest[Lane::Lease as usize].id.is_some();
+        match self.dice.below(1_000) {
+            0..2 => self.crash(ctx),
+            2..4 => ctx.send_to_relay(self.server, ToRelay::Stall(end)),
+            4 => ctx.send_to_relay(self.server, ToRelay::Disconnect),
+            5..15 => self.server = self.any_server(),
+            15..30 if is_beating => self.paused_until = end,
+            _ => {}
+        }
+    }
+
+    fn any_server(&mut self) -> ServerId {
+        ServerId(self.dice.between(1, self.servers))
+    }
+
+    /// Begins again with a new session. Requests of the former one are still on their way.
+    pub(crate) fn crash(&mut self, ctx: &mut Ctx) {
+        ctx.departures.add(ctx.now, self.session.secret().hash());
+        self.session.replace(&mut self.dice);
+        self.attempts.clear();
+        self.latest = Default::default();
+    }
+
+    fn send_due(&mut self, ctx: &mut Ctx) {
+        let tick = self.clock.tick(ctx.now);
+        for lane in Lane::ALL {
+            let latest = self.latest[lane as usize];
+            if tick < latest.until {
+                continue;
+            }
+            if let Some(id) = self.latest[lane as usize].id.take() {
+                self.give_up(ctx, id);
+            }
+            let Some((call, patience_ms)) = self.session.request(lane, &mut self.dice, tick) else {
+                continue;
+            };
+            // A load balancer sends a request to another server than the others.
+            let server = match ctx.now < ctx.exchanges.calm_at && self.dice.chance(10) {
+                true => self.any_server(),
+                false => self.server,
+            };
+            let id = ctx.send_request(self.id, server, &call);
+            self.latest[lane as usize] = Latest {
+                id: Some(id),
+                until: tick.plus_millis(patience_ms),
+            };
+            let attempt = Attempt {
+                lane,
+                call,
+                server,
+                sent: tick,
+            };
+            self.attempts.insert(id, attempt);
+        }
+    }
+
+    /// Leaves the server of a request without a response. Half of these requests stay open.
+    fn give_up(&mut self, ctx: &mut Ctx, id: CallId) {
+        let Some(server) = self.attempts.get(&id).map(|attempt| attempt.server) else {
+            return;
+        };
+        self.leave(server);
+        if self.dice.chance(500) {
+            self.attempts.remove(&id);
+            ctx.send_to_relay(server, ToRelay::Abandon(id));
+        }
+    }
+
+    fn leave(&mut self, server: ServerId) {
+        if server == self.server {
+            self.server = self.any_server();
+        }
+    }
+
+    /// Handles a response, or keeps it until the end of a pause.
+    pub(crate) fn receive(&mut self, ctx: &mut Ctx, id: CallId, answer: Box<Answer>) -> Checked {
+        if ctx.now < self.paused_until {
+            let again = Happening::ToHttpClient(self.id, id, answer);
+            ctx.queue.push(self.paused_until, again);
+            return Ok(());
+        }
+        let Some(attempt) = self.attempts.remove(&id) else {
+            return Ok(());
+        };
+        let tick = self.clock.tick(ctx.now);
+        let latest = &mut self.latest[attempt.lane as usize];
+        if latest.id == Some(id) {
+            // The next turn repeats a request that has failed.
+            let until = tick.plus_millis(answer.is_err().into());
+            *latest = Latest { id: None, until };
+            if answer.is_err() && self.dice.chance(600) {
+                self.leave(attempt.server);
+            }
+        }
+        match self.session.answered(ctx, &attempt, tick, *answer)? {
+            true => self.crash(ctx),
+            false => self.send_due(ctx),
+        }
+        Ok(())
+    }
+
+    /// Stops starting new work, and releases the lock.
+    pub(crate) fn become_quiet(&mut self) {
+        self.session.program.is_quiet = true;
+    }
+
+    /// Returns the session on which the client relies.
+    pub(crate) fn leased(&self, now: Moment) -> Option<folkmoot_proto::SessionId> {
+        self.session.leased(self.clock.tick(now))
+    }
+
+    /// Returns the lock and the partitions that the client considers its own.
+    pub(crate) fn claims(&self, now: Moment) -> Vec<Claim<'_>> {
+        self.session.claims(self.clock.tick(now))
+    }
+
+    /// Describes the client, for reports.
+    pub(crate) fn describe(&self) -> String {
+        let (id, server, session) = (self.id, self.server, &self.session);
+        format!("HTTP client {id} at server {server}: {session:?}")
+    }
+}

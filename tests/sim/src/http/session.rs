@@ -1,0 +1,341 @@
+//! The protocol of an HTTP client: it opens a session, sends heartbeats, numbers its writes, and
+//! reads the results of its waits. Each response is compared with the committed log.
+
+use folkmoot_proto::client::{Operation, Request};
+use folkmoot_proto::reply::Reply;
+use folkmoot_proto::session::ClientProcess;
+use folkmoot_proto::{RequestId, ServerId, SessionId, SessionSecret, Tick, Zxid};
+use folkmoot_relay::{Ask, Call, Failure, Leases, Renewal, Response, SessionKey, Write};
+
+use super::program::{Program, Purpose};
+use super::{Answer, Attempt};
+use crate::ctx::Ctx;
+use crate::dice::Dice;
+use crate::invariants::grants::Claim;
+use crate::seen::Event;
+use crate::violation::{Checked, Violation, violation};
+
+/// A kind of request, of which a client repeats one at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lane {
+    /// Opening, heartbeats and closing.
+    Lease,
+    Write,
+    Wait,
+}
+
+impl Lane {
+    pub(super) const ALL: [Self; 3] = [Self::Lease, Self::Write, Self::Wait];
+}
+
+/// The write that the client repeats until it has a reply.
+#[derive(Debug)]
+struct Unanswered {
+    write: Write,
+    purpose: Purpose,
+    /// The newest zxid that any client had seen before the first attempt.
+    floor: Zxid,
+    /// The write was committed, and then the client sent it again.
+    is_repeated: bool,
+}
+
+#[derive(Debug)]
+struct Open {
+    id: SessionId,
+    leases: Leases,
+    /// The arrival of the latest response that has extended the lease.
+    renewed: Tick,
+    /// The number of the unanswered write, or of the next one.
+    number: RequestId,
+    unanswered: Option<Unanswered>,
+    /// The server that sent the last reply.
+    replied_by: Option<ServerId>,
+    /// The last transaction when the client looked for events of the map.
+    map_seen: Zxid,
+    has_map_event: bool,
+    is_closing: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Session {
+    secret: SessionSecret,
+    timeout_ms: u32,
+    open: Option<Open>,
+    pub(super) program: Program,
+}
+
+fn random_secret(dice: &mut Dice) -> SessionSecret {
+    SessionSecret(std::array::from_fn(|_| dice.bits() as u8))
+}
+
+impl Session {
+    pub(super) fn new(client: usize, dice: &mut Dice) -> Self {
+        Self {
+            secret: random_secret(dice),
+            timeout_ms: dice.between(1, 3) as u32 * 1_000,
+            open: None,
+            program: Program::new(client),
+        }
+    }
+
+    /// Forgets the session, and begins to open another one.
+    pub(super) fn replace(&mut self, dice: &mut Dice) {
+        self.secret = random_secret(dice);
+        self.open = None;
+        self.program.start_over(dice);
+    }
+
+    pub(super) fn secret(&self) -> SessionSecret {
+        self.secret
+    }
+
+    pub(super) fn leased(&self, tick: Tick) -> Option<SessionId> {
+        let open = self.open.as_ref()?;
+        open.leases.is_valid(tick).then_some(open.id)
+    }
+
+    pub(super) fn claims(&self, tick: Tick) -> Vec<Claim<'_>> {
+        let open = self.open.as_ref();
+        open.map_or_else(Vec::new, |of| self.program.claims(of.id, &of.leases, tick))
+    }
+
+    pub(super) fn is_settled(&self, tick: Tick) -> bool {
+        let is_settled = |open: &Open| open.leases.is_valid(tick) && open.unanswered.is_none();
+        self.open.as_ref().is_some_and(is_settled) && self.program.awaited().is_none()
+    }
+
+    /// Lets the program begin a write, or close the session.
+    pub(super) fn work(&mut self, ctx: &mut Ctx, dice: &mut Dice, tick: Tick) {
+        let Some(open) = self.open.as_mut().filter(|open| !open.is_closing) else {
+            return;
+        };
+        let oracle = &ctx.checks.oracle;
+        if dice.chance(300) {
+            open.has_map_event |= oracle.maps.change(open.map_seen, oracle.zxid).is_some();
+            open.map_seen = oracle.zxid;
+        }
+        let per_mille = match &open.unanswered {
+            None => 1,
+            // Only the check of a register copes with a write whose number the close can take.
+            Some(write) if matches!(write.purpose, Purpose::Register(..)) => 20,
+            Some(_) => 0,
+        };
+        if !self.program.is_quiet && dice.chance(per_mille) {
+            open.leases.close();
+            open.is_closing = true;
+            open.unanswered = None;
+            return ctx.checks.withdrawn(open.id, open.number);
+        }
+        if let Some(write) = &mut open.unanswered {
+            let life = oracle.sessions.get(&open.id);
+            write.is_repeated = life.is_some_and(|life| life.last_id == open.number);
+        } else if let Some((write, purpose)) = self.program.next(ctx, dice, &mut open.leases, tick)
+        {
+            ctx.checks.asked(open.id, &meant(open.number, &write));
+            open.unanswered = Some(Unanswered {
+                write,
+                purpose,
+                floor: ctx.checks.real_time.floor(),
+                is_repeated: false,
+            });
+        }
+    }
+
+    /// Returns the request that is due in a lane, and how long to wait for its response, in
+    /// milliseconds.
+    pub(super) fn request(
+        &mut self,
+        lane: Lane,
+        dice: &mut Dice,
+        tick: Tick,
+    ) -> Option<(Call, u64)> {
+        let (secret, timeout_ms) = (self.secret, self.timeout_ms);
+        let patience_ms = u64::from(timeout_ms) / 3;
+        let Some(open) = &mut self.open else {
+            let call = Call::Open {
+                secret,
+                timeout_ms,
+                process: ClientProcess::default(),
+            };
+            return (lane == Lane::Lease).then_some((call, patience_ms));
+        };
+        let (ask, block_ms) = match lane {
+            Lane::Lease if open.is_closing => (Ask::Close, 0),
+            _ if open.is_closing => return None,
+            Lane::Lease => {
+                let interests = self.program.interests();
+                let is_extra = std::mem::take(&mut open.has_map_event);
+                if tick < open.leases.next_at() && (!is_extra || interests.members.is_empty()) {
+                    return None;
+                }
+                (Ask::Heartbeat(interests), 0)
+            }
+            Lane::Write => {
+                let (number, write) = (open.number, open.unanswered.as_ref()?.write.clone());
+                (Ask::Write { number, write }, 0)
+            }
+            Lane::Wait => {
+                let (number, block_ms) = (self.program.awaited()?, dice.between(100, 700));
+                (Ask::Wait { number, block_ms }, block_ms)
+            }
+        };
+        let id = open.id;
+        let call = Call::Session(SessionKey { id, secret }, ask);
+        Some((call, patience_ms + block_ms))
+    }
+
+    /// Checks and handles a response that arrives at `tick`. Returns whether the session has ended.
+    pub(super) fn answered(
+        &mut self,
+        ctx: &mut Ctx,
+        attempt: &Attempt,
+        tick: Tick,
+        answer: Answer,
+    ) -> Result<bool, Violation> {
+        let sent = attempt.sent;
+        let Some(open) = &mut self.open else {
+            self.opened(ctx, sent, answer)?;
+            return Ok(false);
+        };
+        let is_current = |ask: &Ask| match ask {
+            Ask::Close => true,
+            _ if open.is_closing => false,
+            Ask::Write { number, .. } => *number == open.number,
+            Ask::Wait { number, .. } => Some(*number) == self.program.awaited(),
+            Ask::Heartbeat(_) | Ask::Loads { .. } => true,
+        };
+        let ask = match &attempt.call {
+            Call::Session(_, ask) if is_current(ask) => ask,
+            _ => return Ok(false),
+        };
+        let life = ctx.checks.oracle.sessions.get(&open.id);
+        let ended = life.and_then(|life| life.ended);
+        match (ask, answer) {
+            (_, Err(Failure::Unavailable(_))) | (Ask::Wait { .. }, Ok(Response::Waiting)) => {}
+            (_, Err(Failure::Denied(_))) if ctx.checks.oracle.documents.version() > 0 => {}
+            (_, Err(Failure::Ended)) | (Ask::Close, Ok(Response::Done)) if ended.is_some() => {
+                ctx.seen.count(match ended {
+                    Some((_, true)) => Event::HttpSessionExpired,
+                    _ => Event::HttpSessionClosed,
+                });
+                return Ok(true);
+            }
+            (Ask::Heartbeat(_), Ok(Response::Renewed(renewal))) => {
+                if open.renewed(ctx, (sent, tick), &renewal)? {
+                    self.program.renewed(ctx, &renewal)?;
+                }
+            }
+            (Ask::Write { number, .. }, Ok(Response::Replied { zxid, reply })) => {
+                let purpose = open.replied(ctx, attempt.server, zxid, &reply)?;
+                let logged = (*number, zxid, reply);
+                self.program.replied(ctx, self.secret, purpose, logged);
+            }
+            (Ask::Wait { number, .. }, Ok(Response::Replied { zxid, reply })) => {
+                ctx.checks.outcome((open.id, *number), zxid, &reply)?;
+                ctx.checks.real_time.seen(zxid);
+                self.program.wait_ended(ctx, &reply);
+            }
+            (_, answer) => return Err(unexpected(&attempt.call, &answer)),
+        }
+        Ok(false)
+    }
+
+    fn opened(&mut self, ctx: &mut Ctx, sent: Tick, answer: Answer) -> Checked {
+        match answer {
+            Ok(Response::Opened {
+                session,
+                next: number @ RequestId(1),
+                terms,
+                ..
+            }) => {
+                ctx.seen.count(Event::HttpSessionOpened);
+                self.open = Some(Open {
+                    id: session,
+                    leases: Leases::new(sent, terms),
+                    renewed: sent,
+                    number,
+                    unanswered: None,
+                    replied_by: None,
+                    map_seen: Zxid::ZERO,
+                    has_map_event: false,
+                    is_closing: false,
+                });
+            }
+            Err(Failure::Unavailable(_)) => {}
+            Err(Failure::Denied(_) | Failure::NotOpened(_))
+                if ctx.checks.oracle.documents.version() > 0 => {}
+            answer => return Err(unexpected(&"opening a session", &answer)),
+        }
+        Ok(())
+    }
+}
+
+impl Open {
+    /// Extends the leases. Returns false if the response to an overlapping heartbeat came first.
+    fn renewed(
+        &mut self,
+        ctx: &mut Ctx,
+        (sent, tick): (Tick, Tick),
+        renewal: &Renewal,
+    ) -> Result<bool, Violation> {
+        self.leases.renew(sent, tick, renewal);
+        ctx.claims_changed = true;
+        let life = ctx.checks.oracle.sessions.get(&self.id);
+        if let Some((zxid, true)) = life.and_then(|life| life.ended)
+            && self.leases.is_valid(tick)
+        {
+            let id = self.id;
+            let facts =
+                format!("zxid {zxid} has expired session {id}, but its client gets a lease");
+            return Err(Violation::new("leases", facts));
+        }
+        if sent < self.renewed {
+            ctx.seen.count(Event::HttpHeartbeatOvertaken);
+            return Ok(false);
+        }
+        self.renewed = tick;
+        Ok(true)
+    }
+
+    /// Checks the reply to the unanswered write, and frees the next number.
+    fn replied(
+        &mut self,
+        ctx: &mut Ctx,
+        server: ServerId,
+        zxid: Zxid,
+        reply: &Reply,
+    ) -> Result<Purpose, Violation> {
+        let write = self.unanswered.take().expect("a write for each number");
+        ctx.checks.replied((self.id, self.number), zxid, reply)?;
+        ctx.checks.real_time.written(write.floor, zxid)?;
+        let has_moved = self.replied_by.replace(server) != Some(server);
+        ctx.seen.count(match write.is_repeated && has_moved {
+            true => Event::HttpRepeatedElsewhere,
+            false => Event::HttpReplied,
+        });
+        self.number = self.number.next();
+        Ok(write.purpose)
+    }
+}
+
+/// Returns a write as the program meant it, to compare it with the committed log.
+fn meant(id: RequestId, write: &Write) -> Request {
+    let (operation, guards) = match write.clone() {
+        Write::Operation(operation, guards) => (operation, guards),
+        Write::Acknowledge(_) => {
+            let tickets = Vec::new();
+            (Operation::AcknowledgeCompletions { tickets }, Vec::new())
+        }
+    };
+    Request {
+        id,
+        acked_up_to: RequestId::ZERO,
+        guards,
+        operation,
+    }
+}
+
+/// A client that follows the protocol never has a wrong number, an unknown wait or a false end.
+fn unexpected(request: &dyn std::fmt::Debug, answer: &Answer) -> Violation {
+    violation!("http_protocol", "{request:?} is answered {answer:?}")
+}

@@ -1,0 +1,105 @@
+//! A relay renews a lease only with the acknowledgement of a heartbeat that it sent after the request
+//! arrived, and that names the session. Its lists of partitions reflect the position in that
+//! acknowledgement (rule R58).
+//!
+//! `leases` and `grants` check the consequences, which need a coincidence of several more faults.
+
+use std::collections::BTreeMap;
+
+use folkmoot_proto::client::ControlReply;
+use folkmoot_proto::partition::{Assignment, MovePhase};
+use folkmoot_proto::{SessionId, Zxid};
+use folkmoot_relay::{Ask, Call, CallId, Duty, Holding, Partition, Response};
+
+use super::maps;
+use crate::http::Answer;
+use crate::oracle::Oracle;
+use crate::violation::{Checked, violation};
+
+/// The heartbeats of one relay.
+#[derive(Debug, Default)]
+pub(crate) struct Renewals {
+    /// The number of the last heartbeat that the relay has sent.
+    sequence: u64,
+    requests: BTreeMap<CallId, Requested>,
+}
+
+#[derive(Debug)]
+struct Requested {
+    session: SessionId,
+    /// The last heartbeat that is too old for this request.
+    after: u64,
+    /// The positions in the acknowledgements of later ones.
+    positions: Vec<Option<Zxid>>,
+}
+
+impl Renewals {
+    pub(crate) fn requested(&mut self, id: CallId, call: &Call) {
+        if let Call::Session(key, Ask::Heartbeat(_)) = call {
+            let requested = Requested {
+                session: key.id,
+                after: self.sequence,
+                positions: Vec::new(),
+            };
+            self.requests.insert(id, requested);
+        }
+    }
+
+    pub(crate) fn sent(&mut self, sequence: u64) {
+        self.sequence = sequence;
+    }
+
+    pub(crate) fn received(&mut self, reply: &ControlReply) {
+        let ControlReply::HeartbeatAck { sequence, sessions } = reply else {
+            return;
+        };
+        for request in self.requests.values_mut().filter(|of| of.after < *sequence) {
+            let named = sessions.iter().filter(|(id, _)| *id == request.session);
+            request.positions.extend(named.map(|(_, at)| *at));
+        }
+    }
+
+    pub(crate) fn responded(&mut self, oracle: &Oracle, id: CallId, answer: &Answer) -> Checked {
+        let (Some(request), Ok(Response::Renewed(renewal))) = (self.requests.remove(&id), answer)
+        else {
+            return Ok(());
+        };
+        let position = request.positions.iter().flatten().min();
+        let is_current = |(_, holding): &(_, Holding)| match holding {
+            Holding::Listed {
+                incarnation,
+                partitions,
+                ..
+            } => position.is_some_and(|at| reflects(oracle, *at, *incarnation, partitions)),
+            _ => true,
+        };
+        if !request.positions.is_empty() && renewal.members.iter().all(is_current) {
+            return Ok(());
+        }
+        Err(violation!(
+            "renewals",
+            "the acknowledgements for {request:?} do not justify {renewal:?}"
+        ))
+    }
+}
+
+/// Returns whether a list extends nothing that was revoked by `position`, and lacks nothing that the
+/// member has owned since then.
+fn reflects(oracle: &Oracle, position: Zxid, incarnation: Zxid, listed: &[Partition]) -> bool {
+    let then = oracle.maps.at(position);
+    let is_kept = |of: &Assignment, token| {
+        let phase = of.movement.as_ref().map(|movement| movement.phase);
+        of.owner.is_some_and(|owner| owner.token == token) && phase != Some(MovePhase::Revoking)
+    };
+    let may_extend = |partition: &Partition| match partition.duty {
+        Duty::Own { token } if token <= position => {
+            then.get(&partition.id).is_some_and(|of| is_kept(of, token))
+        }
+        _ => true,
+    };
+    let mut owned = then.iter().filter(|(partition, of)| {
+        let owner = of.owner.filter(|owner| owner.incarnation == incarnation);
+        owner.is_some_and(|owner| maps::owns(oracle, **partition) == Some(owner.token))
+    });
+    listed.iter().all(may_extend) && owned.all(|(id, _)| listed.iter().any(|of| of.id == *id))
+}

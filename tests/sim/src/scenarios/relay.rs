@@ -1,0 +1,73 @@
+//! Scenarios of the relay: a server that is behind must not refuse the right number (rule R58).
+
+use folkmoot_core::execution::{ClientEvent, StreamId};
+use folkmoot_proto::client::{ClientFrame, Operation, ServerFrame};
+use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
+use folkmoot_proto::{RequestId, Tick};
+use folkmoot_relay::{Ask, Call, CallId, Output, Relay, SessionKey, StreamKey, Write};
+
+use super::leader::{Client, Leader, request};
+
+/// The stream of the relay.
+const STREAM: StreamId = StreamId(100);
+
+/// Returns a new relay that has received a write, and has asked the leader's server for the session.
+fn relay_with(
+    leader: &mut Leader,
+    client: &Client,
+    number: RequestId,
+) -> Result<(Relay, StreamKey), String> {
+    let (id, secret) = (client.session, client.secret);
+    let write = Write::Operation(Operation::Sync, Vec::new());
+    let call = Call::Session(SessionKey { id, secret }, Ask::Write { number, write });
+    let mut relay = Relay::default();
+    relay.submit(Tick::ZERO, CallId(1), call);
+    let Some(Output::Open(key, frame)) = relay.poll_output() else {
+        return Err("the relay opens no stream".to_owned());
+    };
+    leader.frame(STREAM, frame);
+    leader.run()?;
+    Ok((relay, key))
+}
+
+/// The server has not yet applied an earlier attachment of the session, and a write behind it, as
+/// after a restart. The relay must get the session with that write.
+pub(super) fn a_relay_does_not_get_an_earlier_attachment() -> Result<(), String> {
+    let mut leader = Leader::new()?;
+    let client = leader.open(1)?;
+    (leader.holds_proposals, leader.holds_barriers) = (true, true);
+    let stream = leader.ask_again(&client);
+    leader.run()?;
+    let write = LeaderMessage::Requests {
+        session: client.session,
+        epoch: client.epoch.next(),
+        requests: vec![request(RequestId(1), Operation::Sync)],
+    };
+    leader.peer(2, ExecutionMessage::ToLeader(write));
+    leader.run()?;
+    let by_client = true;
+    leader.client_event(ClientEvent::StreamClosed { stream, by_client });
+    relay_with(&mut leader, &client, RequestId(2))?;
+    leader.commit()?;
+    leader.answer_barriers()?;
+    match leader.frames(STREAM).first() {
+        Some(ServerFrame::Attached { last_id, .. }) if *last_id == RequestId(1) => Ok(()),
+        other => Err(format!("the relay receives {other:?}")),
+    }
+}
+
+/// A number that does not fit the cache can be right, if the server is cut off and the session has
+/// moved. The relay refuses it only after a quorum round.
+pub(super) fn a_relay_refuses_a_number_only_after_a_quorum_round() -> Result<(), String> {
+    let mut leader = Leader::new()?;
+    let client = leader.open(1)?;
+    let (mut relay, key) = relay_with(&mut leader, &client, RequestId(5))?;
+    for frame in leader.frames(STREAM) {
+        relay.handle_frame(Tick::ZERO, key, frame);
+    }
+    let outputs = Vec::from_iter(std::iter::from_fn(|| relay.poll_output()));
+    match outputs.last() {
+        Some(Output::Send(_, ClientFrame::Read(read))) if read.linearizable => Ok(()),
+        _ => Err(format!("the relay does not wait for a read: {outputs:?}")),
+    }
+}
