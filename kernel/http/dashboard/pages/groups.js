@@ -118,6 +118,20 @@ function verdict({ group, map, config, members_live }) {
 }
 
 /**
+ * Returns a member, also from beyond the first page.
+ * @param {GroupDetail} detail
+ * @param {string} id
+ */
+function find({ group, members, next }, id) {
+  const is = (/** @type {Member} */ member) => member.id === id;
+  // No id lies between this text and the wanted one, because `~` follows all characters of ids.
+  const after = `${id.slice(0, -1)}${String.fromCharCode(id.charCodeAt(id.length - 1) - 1)}~`;
+  return (
+    members.find(is) ?? (next === null ? undefined : read.group(group, { limit: 1, after }).data?.members.find(is))
+  );
+}
+
+/**
  * @param {GroupDetail} detail
  * @param {Child[]} trail
  * @param {URLSearchParams} query
@@ -126,7 +140,7 @@ function one(detail, trail, query) {
   const { group, map } = detail;
   const chosen = query.get('member');
   const members = read.group(group, { limit: MEMBERS, after: query.get('members') });
-  const member = [...detail.members, ...(members.data?.members ?? [])].find((member) => member.id === chosen);
+  const member = chosen ? find(detail, chosen) : undefined;
   return [
     h(
       'div.heading',

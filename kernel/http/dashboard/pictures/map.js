@@ -188,8 +188,9 @@ const onTray = (tray, ...content) =>
 /**
  * @param {string} group
  * @param {Tray} tray
+ * @param {boolean} hasCount Whether the tray has all partitions of its member.
  */
-function trayHeader(group, tray) {
+function trayHeader(group, tray, hasCount) {
   const owned = tray.slots.filter(({ kind }) => kind === 'owned' || kind === 'leaving').length;
   const state = tray.state === 'alive' ? '' : tray.state;
   const letters = Math.floor((tray.width - 2 * PADDING - 30) / 7.8) - state.length;
@@ -208,7 +209,8 @@ function trayHeader(group, tray) {
             h('tspan.state', { dx: 7 }, state),
           ),
         ),
-    h('text.total', { x: tray.width - PADDING, y: 22 }, number(tray.id === NOBODY ? tray.slots.length : owned)),
+    hasCount &&
+      h('text.total', { x: tray.width - PADDING, y: 22 }, number(tray.id === NOBODY ? tray.slots.length : owned)),
   );
 }
 
@@ -233,9 +235,10 @@ const face = (kind, tile, label) => [
 /**
  * @param {MapPage} map
  * @param {Member[]} members
- * @param {boolean} hasIdle
+ * @param {boolean} hasIdle Whether `members` are all, and no filter hides partitions.
  */
 export function mapPicture(map, members, hasIdle) {
+  const isComplete = hasIdle && map.partitions.length === map.total;
   const all = width();
   const tile = Math.max(TILE, 10 + 7 * Math.max(...map.partitions.map((partition) => labelOf(partition).length)));
   const trays = fill(map, members, hasIdle);
@@ -325,7 +328,7 @@ export function mapPicture(map, members, hasIdle) {
       h(
         'g',
         {},
-        trays.map((tray) => trayHeader(map.group, tray)),
+        trays.map((tray) => trayHeader(map.group, tray, isComplete)),
       ),
       h('g', { 'aria-hidden': 'true' }, replicas),
       // A new width would otherwise send all tiles on a journey.
