@@ -113,7 +113,7 @@ groups:
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootslowdisk
 
       - alert: FolkmootSlowCommits
-        expr: histogram_quantile(0.99, sum by (cluster_id, le) (rate(folkmoot_commit_seconds_bucket[3m]))) > 0.25
+        expr: histogram_quantile(0.99, sum by (cluster_id, le) (rate(folkmoot_commit_seconds_bucket[3m]))) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
