@@ -46,7 +46,9 @@ export function groups({ parts: [group, id], query }) {
   if (!group) return list(query);
   if (id) return partition(group, id);
   const trail = [link(page(['groups']), 'Groups'), name(group)];
-  return loadedPage(read.group(group, { limit: MEMBERS }), trail, (detail) => one(detail, trail, query));
+  return loadedPage(read.group(group, { limit: MEMBERS }), trail, (detail) =>
+    one(recounted(detail, query), trail, query),
+  );
 }
 
 /** @param {Group} group */
@@ -115,6 +117,33 @@ function verdict({ group, map, config, members_live }) {
   if (map.breaker) return { tone: 'warn', title: has('waits for your approval'), lead: policy };
   if (map.moving) return { tone: 'moving', title: has(`is moving ${count(map.moving, 'partition')}`), lead: policy };
   return { tone: 'good', title: has('is settled'), lead: ['Each partition has an owner. ', policy] };
+}
+
+/**
+ * Returns the partitions for the picture.
+ * @param {GroupDetail} detail
+ * @param {URLSearchParams} query
+ */
+function pictured({ group, next }, query) {
+  const [show, member] = [query.get('show'), query.get('member')];
+  const limit = next === null || member ? TILES : MEMBERS;
+  const filter = { member, moving: show === 'moving' || null, unowned: show === 'unowned' || null };
+  return { limit, resource: read.map(group, { ...filter, limit, after: query.get('after') }) };
+}
+
+/**
+ * Takes the counts from the picture if it has the whole map. The two documents are of different
+ * moments, and the heading must not contradict the picture.
+ * @param {GroupDetail} detail
+ * @param {URLSearchParams} query
+ * @returns {GroupDetail}
+ */
+function recounted(detail, query) {
+  const all = detail.map && pictured(detail, query).resource.data?.partitions;
+  if (!detail.map || all?.length !== detail.map.partitions) return detail;
+  const moving = all.filter(({ movement }) => movement).length;
+  const unowned = all.filter(({ owner }) => !owner?.lives).length;
+  return { ...detail, map: { ...detail.map, moving, unowned } };
 }
 
 /**
@@ -194,9 +223,7 @@ function picture(detail, map, query) {
   const { group } = detail;
   const [show, member] = [query.get('show'), query.get('member')];
   const isWhole = detail.next === null;
-  const limit = isWhole || member ? TILES : MEMBERS;
-  const filter = { member, moving: show === 'moving' || null, unowned: show === 'unowned' || null };
-  const resource = read.map(group, { ...filter, limit, after: query.get('after') });
+  const { limit, resource } = pictured(detail, query);
   const choice = (/** @type {Child} */ text, /** @type {string | null} */ value) =>
     /** @type {[Child, string, boolean]} */ ([
       text,
