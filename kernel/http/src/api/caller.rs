@@ -116,7 +116,8 @@ struct State {
     session: tokio::sync::Mutex<Option<Session>>,
     shared: Mutex<HashMap<TypeId, Arc<dyn Any + Send + Sync>>>,
     used: Mutex<Instant>,
-    rate: Rate,
+    /// For heartbeats, and for all other requests.
+    rates: [Rate; 2],
 }
 
 impl Caller {
@@ -134,7 +135,7 @@ impl Caller {
             session: Default::default(),
             shared: Mutex::default(),
             used: Mutex::new(Instant::now()),
-            rate: Rate::new(callers.section.requests_per_second_max),
+            rates: [callers.section.requests_per_second_max; 2].map(Rate::new),
         }))
     }
 
@@ -150,8 +151,13 @@ impl Caller {
         &self.0.entrance
     }
 
-    pub(super) fn rate(&self) -> &Rate {
-        &self.0.rate
+    /// Heartbeats have limits of their own, so that a caller that writes too fast keeps its locks.
+    pub(super) fn rate(&self, path: &str) -> &Rate {
+        let [heartbeats, others] = &self.0.rates;
+        match path {
+            "/v1/session/heartbeat" => heartbeats,
+            _ => others,
+        }
     }
 
     /// Returns the session that the caller's requests share. It must hold no grant: the server keeps

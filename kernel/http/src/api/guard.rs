@@ -26,7 +26,8 @@ use crate::serve::Peer;
 
 /// The size of a request's body.
 const BODY_BYTES_MAX: usize = 4 << 20;
-/// The size of all bodies that are being read or handled. A caller can use half of it.
+/// The size of all bodies that are being read or handled. A caller can use a quarter of it,
+/// and another one for heartbeats.
 pub(super) const BODIES_BYTES_MAX: usize = 64 << 20;
 /// The time in which a body must arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,7 +49,7 @@ impl Rate {
             per_second,
             busy_until: Mutex::new(Instant::now()),
             requests: Semaphore::new(REQUESTS_MAX),
-            bodies: Semaphore::new(BODIES_BYTES_MAX / 2),
+            bodies: Semaphore::new(BODIES_BYTES_MAX / 4),
         }
     }
 
@@ -86,8 +87,9 @@ pub(super) async fn admit(
     let (mut parts, body) = request.into_parts();
     check_site(&parts)?;
     let caller = authenticate(&callers, &parts)?;
-    let _request = caller.rate().admit(Instant::now())?;
-    let budgets = [&caller.rate().bodies, &callers.bodies];
+    let rate = caller.rate(parts.uri.path());
+    let _request = rate.admit(Instant::now())?;
+    let budgets = [&rate.bodies, &callers.bodies];
     let (body, _bytes) = read_body(&parts, body, budgets).await?;
     parts.extensions.insert(caller.clone());
     let response = route.run(Request::from_parts(parts, body.into())).await;

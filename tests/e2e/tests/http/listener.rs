@@ -187,5 +187,7 @@ fn a_flood_costs_only_its_own_credential() {
     let refused = wait_until("a refusal", flood, String::new);
     assert_eq!(refused.headers["retry-after"], "1");
     assert_eq!(refused.refused(429, "too-many-requests")["retryable"], true);
+    let heartbeat = http.send("POST", "/v1/session/heartbeat", Value::Null);
+    assert_eq!(heartbeat.status, 400, "it names no session: {heartbeat:?}");
     assert_eq!(other.get(WHOAMI).ok()["identity"], "pay/api");
 }
