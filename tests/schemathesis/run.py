@@ -49,7 +49,8 @@ def main():
             command = [WORK / "bin/schemathesis", "--config-file", HERE / "schemathesis.toml", "run"]
             command += [f"{url}/v1/openapi.json", "--url", url, "--max-time", str(arguments.seconds)]
             settings = {"SCHEMATHESIS_HOOKS": str(HERE / "hooks.py"), "no_proxy": "127.0.0.1"}
-            tested = subprocess.run([*command, *options], cwd=home, env=os.environ | settings)
+            environment = os.environ | settings
+            tested = subprocess.run([*command, *options], check=False, cwd=home, env=environment)
     if "panicked" in (WORK / "server.log").read_text():
         sys.exit(f"the server has panicked: see {log.name}")
     sys.exit(tested.returncode)
@@ -78,7 +79,7 @@ def server(home, log):
     with contextlib.ExitStack() as running:
         start("server --config cluster/server-1/server.toml")
         deadline = time.monotonic() + PATIENCE
-        while subprocess.run([PROGRAM, "ls"], **settings).returncode:
+        while subprocess.run([PROGRAM, "ls"], check=False, **settings).returncode:
             if time.monotonic() > deadline:
                 sys.exit(f"the server has not started: see {log.name}")
         for line in SETUP:
