@@ -1,4 +1,4 @@
-//! Adds up what plugins use. The leader's own figures begin anew at each election, and lose those
+//! Adds up what plugins use. The leader's own figures restart at each election, and lose those
 //! of a removed mount; a counter must not fall.
 
 use std::collections::BTreeMap;

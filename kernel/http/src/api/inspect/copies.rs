@@ -63,7 +63,7 @@ pub(super) async fn scan<T: Send + 'static>(
 }
 
 /// A request's watch, which lingers from its drop on. That includes a request that times out or loses
-/// its client: otherwise each attempt would begin a slow download anew, and none would succeed.
+/// its client: otherwise each attempt would begin a slow download again, and none would succeed.
 struct Visit {
     lingering: Arc<Lingering>,
     key: (String, MapDetail),
