@@ -34,6 +34,10 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of a caller's requests that wait for their responses.
 const REQUESTS_MAX: usize = 4096;
 
+/// The pause before a refusal. A client that repeats its request at once would otherwise keep a
+/// processor busy.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
+
 /// The limits of a caller.
 pub(super) struct Rate {
     per_second: NonZeroU32,
@@ -85,10 +89,10 @@ pub(super) async fn admit(
     route: Next,
 ) -> Result<Response, ApiError> {
     let (mut parts, body) = request.into_parts();
-    check_site(&parts)?;
-    let caller = authenticate(&callers, &parts)?;
+    let caller = check_site(&parts).and_then(|()| authenticate(&callers, &parts));
+    let caller = pause_if_refused(caller).await?;
     let rate = caller.rate(parts.uri.path());
-    let _request = rate.admit(Instant::now())?;
+    let _request = pause_if_refused(rate.admit(Instant::now())).await?;
     let budgets = [&rate.bodies, &callers.bodies];
     let (body, _bytes) = read_body(&parts, body, budgets).await?;
     parts.extensions.insert(caller.clone());
@@ -102,6 +106,13 @@ pub(super) async fn admit(
                 .inspect(move |_| _ = in_use.identity()),
         ),
     }))
+}
+
+async fn pause_if_refused<T>(checked: Result<T, ApiError>) -> Result<T, ApiError> {
+    if checked.is_err() {
+        tokio::time::sleep(REFUSAL_PAUSE).await;
+    }
+    checked
 }
 
 /// Keeps responses out of caches and other web sites, unless the route has decided otherwise.
