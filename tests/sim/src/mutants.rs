@@ -13,7 +13,7 @@ use folkmoot_core::mutation::{Mutation, switch_off, switch_on};
 use folkmoot_sim::scenarios::{self, Scenario};
 use folkmoot_sim::{Layers, Options, Violation, has_http_clients, run_seed};
 
-/// The rule of the relay. Only worlds with HTTP clients can notice its mutations.
+/// The number of the relay's rule. Its mutations affect only worlds that have HTTP clients.
 const RELAY: u32 = 58;
 
 /// Returns the worlds to try for a rule, in this order: their layers, and the number of seeds.

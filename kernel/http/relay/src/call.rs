@@ -163,7 +163,7 @@ pub enum Failure {
     WrongNumber {
         expected: RequestId,
     },
-    /// Another write has used this number. Only the server that received both can notice that.
+    /// A different write already has this number. A server detects this only if it received both.
     NumberReused,
     /// This request began no wait, or its result was acknowledged.
     UnknownWait,
