@@ -1,5 +1,6 @@
 //! The task that runs a session: it connects [`SessionCore`] to the network and to the handles.
 
+mod command;
 mod denials;
 mod grants;
 mod sink;
@@ -11,24 +12,23 @@ use std::time::Duration;
 
 use folkmoot_client_core::{
     Grants, LeaseView, MapEvent, MapKey, Output, OwnerEvent, OwnershipTracker, SessionCore,
-    SharedTable, WatchEvent,
+    WatchEvent,
 };
-use folkmoot_proto::client::{
-    ClientFrame, Guard, Operation, Query, ReadOutcome, ServerFrame, Watch,
-};
+use folkmoot_proto::client::{ClientFrame, Query, ReadOutcome, ServerFrame};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, WatchId, Zxid};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+pub(crate) use self::command::{Command, Holding};
 use self::denials::Denials;
 pub(crate) use self::grants::Following;
 pub(crate) use self::sink::{WatchSink, event_bytes};
 use crate::error::{ConnectError, NoResponse, ReadError, WriteError};
 use crate::partitions::map_watch::MapState;
 use crate::session::clock;
-use crate::session::pending::{Answered, FollowUp, PendingRequest};
+use crate::session::pending::{FollowUp, PendingRequest};
 use crate::transport::link::{Link, Notice};
 use crate::transport::links::Links;
 use crate::transport::stream::{FrameStream, StreamLost};
@@ -62,71 +62,6 @@ pub(crate) type PendingRead = (oneshot::Sender<ReadResult>, OwnedSemaphorePermit
 
 /// Identifies a call, a watch or a map in the commands from a handle to the task.
 pub(crate) type Key = u64;
-
-/// A command from a handle to the task.
-pub(crate) enum Command {
-    Request {
-        operation: Operation,
-        guards: Vec<Guard>,
-        pending: PendingRequest,
-    },
-    /// Cancels the wait of a call. `pending` is `None` if the caller does not need the result.
-    Cancel {
-        key: Key,
-        pending: Option<PendingRequest>,
-    },
-    /// The reply was sent to a handle that was dropped before it received it.
-    Missed(Answered),
-    Read {
-        linearizable: bool,
-        /// Whether the read waits for the requests before it.
-        ordered: bool,
-        query: Query,
-        answer: PendingRead,
-    },
-    Watch {
-        key: Key,
-        watch: Watch,
-        sink: WatchSink,
-    },
-    EndWatch {
-        key: Key,
-    },
-    WatchMap {
-        key: Key,
-        map: MapKey,
-        updates: watch::Sender<MapState>,
-    },
-    EndMap {
-        key: Key,
-    },
-    Hold {
-        key: Key,
-        holding: Holding,
-    },
-    EndHold {
-        key: Key,
-    },
-    FollowGrant {
-        key: Key,
-        guard: Guard,
-        following: Following,
-    },
-    ForgetGrant {
-        key: Key,
-    },
-    /// Makes the task check again whether there is something to send.
-    Wake,
-}
-
-/// A member whose partitions are to be tracked.
-pub(crate) struct Holding {
-    pub(crate) group: String,
-    pub(crate) member: String,
-    pub(crate) incarnation: Zxid,
-    pub(crate) table: SharedTable,
-    pub(crate) events: mpsc::UnboundedSender<OwnerEvent>,
-}
 
 /// The result of opening a session.
 #[derive(Clone, Debug)]
@@ -418,88 +353,6 @@ impl Driver {
         if let Some(opened) = self.opened.take() {
             let after = self.links.config().connect_timeout;
             let _ = opened.send(Err(ConnectError::NoLeader { after }));
-        }
-    }
-
-    fn handle_command(&mut self, command: Command) {
-        if matches!(command, Command::Request { .. } | Command::Read { .. }) {
-            self.grants.watch_new(clock::now(), &mut self.core);
-        }
-        match command {
-            Command::Request {
-                operation,
-                guards,
-                pending,
-            } => {
-                let id = self.core.submit(operation, guards);
-                if let Some(key) = pending.key {
-                    self.calls.insert(key, id);
-                }
-                self.pending.insert(id, pending);
-            }
-            Command::Cancel { key, pending } => {
-                let call = self.calls.get(&key).copied();
-                match (call, pending) {
-                    (Some(id), None) => self.core.abandon(id),
-                    (None, None) => {}
-                    (call, Some(pending)) => match call.and_then(|id| self.core.cancel(id)) {
-                        Some(cancel) => {
-                            self.pending.insert(cancel, pending);
-                        }
-                        None => {
-                            pending.answer(Ok((Zxid::ZERO, Outcome::AlreadyCompleted)));
-                        }
-                    },
-                }
-            }
-            Command::Missed(answered) => self.follow(answered.follow()),
-            Command::Read {
-                linearizable,
-                ordered,
-                query,
-                answer,
-            } => {
-                let id = match ordered {
-                    true => self.core.submit_read(linearizable, query),
-                    false => self.core.submit_read_at_once(linearizable, query),
-                };
-                self.reads.insert(id, answer);
-            }
-            Command::Watch { key, watch, sink } => {
-                let id = self.core.submit_watch(watch);
-                self.watches.insert(id, (sink, key));
-                self.watch_keys.insert(key, id);
-            }
-            Command::EndWatch { key } => {
-                if let Some(id) = self.watch_keys.remove(&key) {
-                    self.watches.remove(&id);
-                    self.core.end_watch(id);
-                }
-            }
-            Command::WatchMap { key, map, updates } => {
-                let (copy, through) = self.core.submit_map(map.clone());
-                updates.send_replace(MapState {
-                    copy: Some(copy),
-                    through,
-                    end: None,
-                });
-                self.maps.insert(key, (map, Some(updates)));
-            }
-            Command::EndMap { key } => self.end_map(key),
-            Command::Hold { key, holding } => self.hold(key, holding),
-            Command::EndHold { key } => {
-                self.owners.remove(&key);
-                self.core.end_hold(key);
-                self.end_map(key);
-            }
-            Command::FollowGrant {
-                key,
-                guard,
-                following,
-            } => self.follow_grant(key, guard, following),
-            Command::ForgetGrant { key } => self.forget_grant(key),
-            // The frames are sent at the end of this turn.
-            Command::Wake => {}
         }
     }
 

@@ -3,6 +3,7 @@
 use folkmoot_proto::Tick;
 
 use super::*;
+use crate::ReadError;
 use crate::WatchOptions;
 
 /// A session without a task: its commands stay in the queue until the test handles them.

@@ -1,5 +1,6 @@
 //! Tests of the task of a session, without a connection.
 
+use folkmoot_proto::client::{Operation, Watch};
 use std::sync::atomic::AtomicUsize;
 
 use folkmoot_client_core::WatchError;

@@ -1,0 +1,231 @@
+//! The reads and writes of nodes.
+
+use folkmoot_proto::Zxid;
+use folkmoot_proto::client::{NodeKind, Operation, Query, ReadOutcome, Stat, TreeOperation};
+use folkmoot_proto::reply::{Outcome, TreeOutcome};
+use folkmoot_proto::zookeeper::{Identity, SUPER, Write, WriteOperation, Written};
+
+use super::{Session, numbered, unexpected_reply};
+use crate::error::{ReadError, WriteError};
+use crate::session::multi::{Multi, MultiResult};
+
+/// The value and the metadata of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Node {
+    /// The value.
+    pub data: Vec<u8>,
+    /// The metadata: versions, times and number of children.
+    pub stat: Stat,
+    /// The last transaction that the server had applied when it read the node.
+    pub zxid: Zxid,
+}
+
+/// The children of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Children {
+    /// The names, sorted.
+    pub names: Vec<String>,
+    /// The metadata of the parent.
+    pub stat: Stat,
+    /// The last transaction that the server had applied when it listed the children.
+    pub zxid: Zxid,
+}
+
+/// The result of creating a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Created {
+    /// The path, including the number that was appended to a sequential node.
+    pub path: String,
+    /// The node's `czxid`, which can serve as a fencing token.
+    pub zxid: Zxid,
+}
+
+/// The result of setting a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SetResult {
+    /// The node's new version.
+    pub version: u64,
+    /// The zxid of the transaction.
+    pub zxid: Zxid,
+}
+
+impl Session {
+    /// Reads a node's value and metadata.
+    ///
+    /// # Errors
+    ///
+    /// The node does not exist, or the path is not valid.
+    pub async fn get(&self, path: &str) -> Result<Node, ReadError> {
+        match self
+            .read(Query::Get {
+                path: path.to_owned(),
+            })
+            .await?
+        {
+            (zxid, ReadOutcome::Node { data, stat }) => Ok(Node { data, stat, zxid }),
+            (_, other) => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Reads a node's metadata. Returns `None` if the node does not exist.
+    ///
+    /// # Errors
+    ///
+    /// The path is not valid.
+    pub async fn exists(&self, path: &str) -> Result<Option<Stat>, ReadError> {
+        match self
+            .read(Query::Exists {
+                path: path.to_owned(),
+            })
+            .await?
+        {
+            (_, ReadOutcome::Exists(stat)) => Ok(stat),
+            (_, other) => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Lists all children of a node as of one zxid, however many there are.
+    ///
+    /// # Errors
+    ///
+    /// The node does not exist, or the server has too many listings open at the moment, which can
+    /// be retried.
+    pub async fn children(&self, path: &str) -> Result<Children, ReadError> {
+        self.list(path, None, 0).await
+    }
+
+    /// Lists at most `limit` children whose names sort after `after`. Each page reflects its own
+    /// zxid; use [`Session::children`] for a consistent list.
+    ///
+    /// # Errors
+    ///
+    /// See [`Session::children`].
+    pub async fn children_page(
+        &self,
+        path: &str,
+        after: Option<&str>,
+        limit: u32,
+    ) -> Result<Children, ReadError> {
+        self.list(path, after, limit.max(1)).await
+    }
+
+    async fn list(
+        &self,
+        path: &str,
+        after: Option<&str>,
+        limit: u32,
+    ) -> Result<Children, ReadError> {
+        let (path, after) = (path.to_owned(), after.map(str::to_owned));
+        match self.read(Query::Children { path, after, limit }).await? {
+            (zxid, ReadOutcome::Children { names, stat, .. }) => Ok(Children { names, stat, zxid }),
+            (_, other) => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Creates a node below an existing parent. An ephemeral node is deleted with the session. A
+    /// sequential node gets a number of 20 digits appended to its name, which is higher than that
+    /// of every earlier one below the same parent.
+    ///
+    /// ```no_run
+    /// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
+    /// use folkmoot_client::NodeKind;
+    /// let kind = NodeKind::EPHEMERAL_SEQUENTIAL;
+    /// let worker = session.create("/workers/worker-", "10.0.0.7:80", kind).await?;
+    /// println!("{} with token {}", worker.path, worker.zxid);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The node already exists, the parent is missing or ephemeral, or the value exceeds the
+    /// cluster's limit.
+    pub async fn create(
+        &self,
+        path: &str,
+        data: impl Into<Vec<u8>>,
+        kind: NodeKind,
+    ) -> Result<Created, WriteError> {
+        let operation = TreeOperation::create(path, data, kind);
+        match self.request(operation.into()).await? {
+            (zxid, Outcome::Tree(TreeOutcome::Created { sequence })) => Ok(Created {
+                path: numbered(path, sequence),
+                zxid,
+            }),
+            (_, other) => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Sets a node's value. If `expected` is given, the node must have that version.
+    ///
+    /// # Errors
+    ///
+    /// The node does not exist or has another version, or the value exceeds the cluster's limit.
+    pub async fn set(
+        &self,
+        path: &str,
+        data: impl Into<Vec<u8>>,
+        expected: Option<u64>,
+    ) -> Result<SetResult, WriteError> {
+        let operation = TreeOperation::set(path, data, expected);
+        match self.request(operation.into()).await? {
+            (zxid, Outcome::Tree(TreeOutcome::Set { version })) => Ok(SetResult { version, zxid }),
+            (_, other) => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Deletes a node without children. If `expected` is given, the node must have that version.
+    ///
+    /// # Errors
+    ///
+    /// The node does not exist, has children, or has another version.
+    pub async fn delete(&self, path: &str, expected: Option<u64>) -> Result<Zxid, WriteError> {
+        let operation = TreeOperation::delete(path, expected);
+        match self.request(operation.into()).await? {
+            (zxid, Outcome::Tree(TreeOutcome::Deleted)) => Ok(zxid),
+            (_, other) => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Executes all operations of a [`Multi`] in one transaction, or none of them.
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal::MultiRefused`](crate::Refusal::MultiRefused) names the operation that was
+    /// refused, and [`Refusal::GuardFailed`](crate::Refusal::GuardFailed) the guard that does not
+    /// hold.
+    pub async fn multi(&self, multi: Multi) -> Result<MultiResult, WriteError> {
+        let Multi { operations, guards } = multi;
+        let path = |operation: &TreeOperation| operation.path().to_owned();
+        let paths = operations.iter().map(path).collect();
+        let operation = Operation::Multi(operations);
+        let guards = self.guards.of_write(guards);
+        match self.request_with(operation, guards).await? {
+            (zxid, Outcome::Multi(outcomes)) => Ok(MultiResult {
+                zxid,
+                outcomes,
+                paths,
+            }),
+            (_, other) => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Executes these operations in one transaction. Access control lists do not apply.
+    ///
+    /// # Errors
+    ///
+    /// An operation was refused, and none took effect; or no reply arrived.
+    #[doc(hidden)]
+    pub async fn write_as_zookeeper(
+        &self,
+        operations: Vec<WriteOperation>,
+    ) -> Result<Vec<Written>, WriteError> {
+        let write = Write {
+            identities: vec![Identity::new(SUPER, "")].into(),
+            operations,
+        };
+        match self.request(Operation::ZooKeeper(Box::new(write))).await? {
+            (_, Outcome::Written(results)) => Ok(results),
+            (_, other) => Err(unexpected_reply(&other).into()),
+        }
+    }
+}
