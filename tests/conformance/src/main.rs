@@ -1,0 +1,3 @@
+//! The cases that every client must pass, on real servers.
+
+fn main() {}
