@@ -25,6 +25,7 @@ mod monitor;
 mod new_servers;
 mod partitions;
 mod projects;
+mod python;
 mod recipes;
 mod recordings;
 mod rights;

@@ -1,0 +1,130 @@
+"""The blocking client of Folkmoot. `folkmoot.aio` has the same API for asyncio.
+
+    with folkmoot.connect() as session, session.lock("nightly") as grant:
+        grant.session.set("/reports/last", "today")
+
+Times are in seconds.
+"""
+
+from folkmoot import _native
+from folkmoot._blocking._base import Stream
+from folkmoot._blocking._grants import Election, Grant, GrantRequest, Lock, Semaphore
+from folkmoot._blocking._groups import Discovery, Group, Member, Router
+from folkmoot._blocking._nodes import Transaction, Watch
+from folkmoot._blocking._owner import PartitionHandler, PartitionOwner
+from folkmoot._blocking._recipes import (
+    Barrier,
+    Counter,
+    Delivery,
+    Latch,
+    Participant,
+    Queue,
+    RateLimit,
+)
+from folkmoot._blocking._session import Session, connect
+from folkmoot._values import (
+    Change,
+    Event,
+    Guard,
+    Leader,
+    MemberInfo,
+    Node,
+    OwnedPartition,
+    Partition,
+    Route,
+    RouteMember,
+    SessionState,
+    Stat,
+    Written,
+)
+from folkmoot.errors import (
+    AccessDenied,
+    BadVersion,
+    Compacted,
+    ConfigurationError,
+    FolkmootError,
+    Forked,
+    GrantLost,
+    GuardFailed,
+    Held,
+    MemberInUse,
+    MemberLeft,
+    NodeExists,
+    NoNode,
+    NoParent,
+    NotEmpty,
+    NotHeld,
+    OutcomeUnknown,
+    Refused,
+    Rejected,
+    SessionEnded,
+    TransactionRefused,
+    Unavailable,
+    WaitEnded,
+    WatchEnded,
+)
+
+__all__ = [
+    "AccessDenied",
+    "BadVersion",
+    "Barrier",
+    "Change",
+    "Compacted",
+    "ConfigurationError",
+    "Counter",
+    "Delivery",
+    "Discovery",
+    "Election",
+    "Event",
+    "FolkmootError",
+    "Forked",
+    "Grant",
+    "GrantLost",
+    "GrantRequest",
+    "Group",
+    "Guard",
+    "GuardFailed",
+    "Held",
+    "Latch",
+    "Leader",
+    "Lock",
+    "Member",
+    "MemberInUse",
+    "MemberInfo",
+    "MemberLeft",
+    "NoNode",
+    "NoParent",
+    "Node",
+    "NodeExists",
+    "NotEmpty",
+    "NotHeld",
+    "OutcomeUnknown",
+    "OwnedPartition",
+    "Participant",
+    "Partition",
+    "PartitionHandler",
+    "PartitionOwner",
+    "Queue",
+    "RateLimit",
+    "Refused",
+    "Rejected",
+    "Route",
+    "RouteMember",
+    "Router",
+    "Semaphore",
+    "Session",
+    "SessionEnded",
+    "SessionState",
+    "Stat",
+    "Stream",
+    "Transaction",
+    "TransactionRefused",
+    "Unavailable",
+    "WaitEnded",
+    "Watch",
+    "WatchEnded",
+    "Written",
+    "connect",
+]
+
+__version__ = _native.VERSION

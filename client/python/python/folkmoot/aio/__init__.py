@@ -1,0 +1,41 @@
+"""The asyncio client of Folkmoot. Results and exceptions are those of the package `folkmoot`.
+
+    async with folkmoot.aio.connect() as session, session.lock("nightly") as grant:
+        await grant.session.set("/reports/last", "today")
+
+Times are in seconds. You can cancel any wait: whatever it was granted in the meantime is released.
+"""
+
+from folkmoot.aio._base import Stream
+from folkmoot.aio._grants import Election, Grant, GrantRequest, Lock, Semaphore
+from folkmoot.aio._groups import Discovery, Group, Member, Router
+from folkmoot.aio._nodes import Transaction, Watch
+from folkmoot.aio._owner import PartitionHandler, PartitionOwner
+from folkmoot.aio._recipes import Barrier, Counter, Delivery, Latch, Participant, Queue, RateLimit
+from folkmoot.aio._session import Session, connect
+
+__all__ = [
+    "Barrier",
+    "Counter",
+    "Delivery",
+    "Discovery",
+    "Election",
+    "Grant",
+    "GrantRequest",
+    "Group",
+    "Latch",
+    "Lock",
+    "Member",
+    "Participant",
+    "PartitionHandler",
+    "PartitionOwner",
+    "Queue",
+    "RateLimit",
+    "Router",
+    "Semaphore",
+    "Session",
+    "Stream",
+    "Transaction",
+    "Watch",
+    "connect",
+]

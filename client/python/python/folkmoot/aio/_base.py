@@ -1,0 +1,115 @@
+"""Waits, context managers and streams."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from types import TracebackType
+from typing import Any, Generic, TypeVar
+
+from folkmoot import _native
+from folkmoot._connections import Connection
+from folkmoot._values import checked
+from folkmoot.errors import FolkmootError, NotHeld, OutcomeUnknown, WaitEnded
+
+from ._style import until_done
+
+_T = TypeVar("_T")
+_S = TypeVar("_S", bound="Scoped")
+_I = TypeVar("_I", bound="Stream[Any]")
+
+
+async def wait(
+    connection: Connection | None, operation: _native.Operation[_T], timeout: float | None = None
+) -> _T:
+    """Returns the result of an operation.
+
+    The result stays in Rust until the last step. So after an interrupt, a cancellation or the
+    timeout, Rust drops it, which gives back whatever it was granted.
+    """
+    waiting = connection.waiting if connection else set()
+    try:
+        waiting.add(operation)
+        if connection and connection.abandoned:
+            operation.close()
+        if not await until_done(operation, None if timeout is None else checked(timeout)):
+            raise WaitEnded(f"still waiting after {timeout} s")
+        return operation.take()
+    except NotHeld:
+        if connection and connection.abandoned:
+            raise OutcomeUnknown("the session was closed while no server answered") from None
+        raise
+    finally:
+        operation.close()
+        waiting.discard(operation)
+
+
+class Scoped:
+    """An object that ends with its `with` block."""
+
+    async def _end(self, failed: bool) -> None:
+        """Ends it, and waits for the cluster."""
+        await self._abandon()
+
+    async def _abandon(self) -> None:
+        """Ends it after an interrupt or a cancellation, which must not wait for long."""
+        raise NotImplementedError
+
+    async def __aenter__(self: _S) -> _S:
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        if error is None:
+            await self._end(False)
+            return
+        # The block's exception matters more.
+        with suppress(FolkmootError):
+            if isinstance(error, Exception):
+                await self._end(True)
+            else:
+                await self._abandon()
+
+
+class Stream(Scoped, Generic[_T]):
+    """An iterator that waits for each item. A cancelled or interrupted wait loses none."""
+
+    def __init__(
+        self, connection: Connection, native: _native.Stream[Any], convert: Callable[[Any], _T]
+    ) -> None:
+        self._connection = connection
+        self._native = native
+        self._convert = convert
+
+    def _pop(self) -> list[Any] | None:
+        return self._native.pop()
+
+    async def _next(self, timeout: float | None) -> list[_T]:
+        while (items := self._pop()) == []:
+            await wait(self._connection, self._native.ready(), timeout)
+        return [self._convert(item) for item in items or []]
+
+    async def next(self, timeout: float | None = None) -> _T:
+        """Returns the next item. Raises `WaitEnded` after `timeout` seconds without one."""
+        for item in await self._next(timeout):
+            return item
+        raise NotHeld("the stream has ended")
+
+    def close(self) -> None:
+        """Ends the stream, and with it any loop over it. Any thread can call this."""
+        self._native.close()
+
+    def __aiter__(self: _I) -> _I:
+        return self
+
+    async def __anext__(self) -> _T:
+        for item in await self._next(None):
+            return item
+        raise StopAsyncIteration
+
+    async def _abandon(self) -> None:
+        self.close()

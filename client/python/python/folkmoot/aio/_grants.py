@@ -1,0 +1,243 @@
+"""Grants, and the recipes that give them: locks, semaphores and elections."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from types import TracebackType
+from typing import TYPE_CHECKING, Generic, TypeVar
+
+from folkmoot import _native
+from folkmoot._values import Guard, Leader, to_json
+from folkmoot.errors import GrantLost, Held, NotHeld, SessionEnded, WaitEnded
+
+from ._base import Scoped, Stream
+from ._style import caller, opens
+
+if TYPE_CHECKING:
+    from ._session import Session
+
+_H = TypeVar("_H", bound=Scoped)
+
+
+def name_at(mount: str, name: str) -> str:
+    """Returns a recipe's name. `/locks/a` must be the same lock here as on the command line."""
+    name = name.removeprefix(mount.rstrip("/") + "/")
+    if name.startswith("/"):
+        raise ValueError(f"{name} is not below {mount}: pass a name, and any other path as `mount`")
+    return name
+
+
+class Grant(Scoped):
+    """A lock, permits or anything else that a recipe has granted to the session.
+
+    It lasts until it is released, its `with` block ends, or the session ends, even if no variable
+    refers to it.
+    """
+
+    def __init__(self, session: Session, native: _native.Grant) -> None:
+        self._native = native
+        self.guard = Guard(*native.guard())
+        """The guard for writes, which holds while this grant lasts."""
+        self.session = session.guarded_by(self.guard)
+        """A handle of the session whose writes take effect only while this grant lasts."""
+
+    @property
+    def token(self) -> int:
+        """The fencing token, for other systems. It is higher than those of earlier holders."""
+        return self.guard.token
+
+    def is_safe(self) -> bool:
+        """Returns whether the work can continue: the grant is not in jeopardy, lost or released.
+
+        This reads the clock, and sends nothing.
+        """
+        return self._native.is_safe()
+
+    def time_until_jeopardy(self) -> float:
+        """Returns the seconds for which the grant is safe without another heartbeat."""
+        return self._native.time_until(False)
+
+    def time_until_lost(self) -> float:
+        """Returns the seconds after which another session may have the grant."""
+        return self._native.time_until(True)
+
+    async def wait_jeopardy(self, timeout: float | None = None) -> bool:
+        """Waits until the grant is not safe. Returns false if it still is after `timeout`."""
+        return await self._wait(False, timeout)
+
+    async def wait_lost(self, timeout: float | None = None) -> bool:
+        """Waits until another session may have the grant. Returns false after `timeout`."""
+        return await self._wait(True, timeout)
+
+    async def _wait(self, lost: bool, timeout: float | None) -> bool:
+        with suppress(WaitEnded):
+            return await self.session._wait(self._native.wait(lost), timeout)
+        return self._native.time_until(lost) == 0
+
+    async def release(self) -> None:
+        """Releases the grant. A second call does nothing.
+
+        Raises `GrantLost` if it had ended before. After any other error or a cancellation, the
+        release continues in the background.
+        """
+        try:
+            releasing = self._native.release()
+        except NotHeld:
+            return
+        self.session._connection.held.discard(self)
+        try:
+            await self.session._wait(releasing)
+        except SessionEnded as error:
+            raise GrantLost(f"{self.guard.path} was lost, because {error}") from error
+
+    async def _end(self, failed: bool) -> None:
+        await self.release()
+
+    async def _abandon(self) -> None:
+        self._native.close()
+        self.session._connection.held.discard(self)
+
+    def __repr__(self) -> str:
+        return f"<Grant {self.guard.path} token={self.token}>"
+
+
+class Entered(Generic[_H]):
+    """A recipe whose `with` block holds something. Threads and tasks can share the recipe."""
+
+    def __init__(self) -> None:
+        self._blocks: list[tuple[object, _H]] = []
+
+    async def _begin(self) -> _H:
+        raise NotImplementedError
+
+    async def __aenter__(self) -> _H:
+        held = await self._begin()
+        try:
+            self._blocks.append((caller(), held))
+        except BaseException:
+            await held._abandon()
+            raise
+        return held
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        blocks = self._blocks.copy()
+        own = [block for block in blocks if block[0] is caller()]
+        # An exit stack or a fixture can end a block in another task.
+        if not own and len(blocks) != 1:
+            raise RuntimeError("the block began in another thread or task: use `acquire` for that")
+        block = (own or blocks)[-1]
+        self._blocks.remove(block)
+        await block[1].__aexit__(kind, error, traceback)
+
+
+class GrantRequest(Entered[Grant]):
+    """A request for what a plugin grants. A `with` block waits for the grant, and holds it.
+
+    If a wait is interrupted or cancelled, whatever was granted in the meantime is released.
+    """
+
+    def __init__(
+        self,
+        session: Session,
+        mount: str,
+        arguments: Mapping[str, object],
+        operation: str = "acquire",
+    ) -> None:
+        super().__init__()
+        self._session = session
+        self._mount = mount
+        self._arguments = to_json(dict(arguments))
+        self._operation = operation
+
+    def _ask(self, timeout: float | None) -> _native.Operation[_native.Grant | None]:
+        recipes = self._session._native.recipes(self._mount)
+        if self._operation == "acquire":
+            return recipes.acquire(self._arguments, timeout)
+        return recipes.hold(self._operation, self._arguments.encode(), timeout)
+
+    async def _acquire(self, timeout: float | None) -> Grant | None:
+        native = await self._session._wait(self._ask(timeout))
+        if native is None:
+            return None
+        try:
+            grant = Grant(self._session, native)
+            self._session._connection.held.add(grant)
+        except BaseException:
+            native.close()
+            raise
+        return grant
+
+    @opens
+    async def acquire(self, timeout: float | None = None) -> Grant:
+        """Waits for the grant, in the order of the requests. Raises `Held` after `timeout`."""
+        grant = await self._acquire(timeout)
+        if grant is None:
+            raise Held(f"{self._mount} has not granted {self._arguments} within {timeout} s")
+        return grant
+
+    async def try_acquire(self, timeout: float = 0) -> Grant | None:
+        """Returns the grant, or `None` if it is not available within `timeout` seconds."""
+        return await self._acquire(timeout)
+
+    async def _begin(self) -> Grant:
+        return await self.acquire()
+
+
+class Lock(GrantRequest):
+    """A lock with one holder, or with several that share it.
+
+    The threads and tasks of a session exclude each other too. The lock is not reentrant.
+    """
+
+    def __init__(self, session: Session, mount: str, name: str, shared: bool) -> None:
+        self._name = name_at(mount, name)
+        self._shared = shared
+        super().__init__(session, mount, {"name": self._name, "shared": shared})
+
+    def _ask(self, timeout: float | None) -> _native.Operation[_native.Grant | None]:
+        if self._shared:
+            return super()._ask(timeout)
+        return self._session._native.recipes(self._mount).lock(self._name, timeout)
+
+
+class Semaphore(GrantRequest):
+    """Some of a semaphore's permits. The configuration of the mount sets their total."""
+
+
+class Election:
+    """An election with one leader at a time."""
+
+    def __init__(self, session: Session, mount: str, name: str) -> None:
+        self._session = session
+        self._mount = mount
+        self._name = name_at(mount, name)
+
+    @opens
+    async def campaign(
+        self, id: str, data: str = "", *, priority: int = 0, timeout: float | None = None
+    ) -> Grant:
+        """Waits until this candidate leads, which lasts until it releases the grant.
+
+        Observers see `id` and `data`. Of the waiting candidates, the first one with the highest
+        priority leads next. Raises `Held` after `timeout` seconds.
+        """
+        arguments = {"name": self._name, "id": id, "data": data, "priority": priority}
+        return await GrantRequest(self._session, self._mount, arguments).acquire(timeout)
+
+    @opens
+    async def observe(self) -> Stream[Leader | None]:
+        """Returns a stream of the current leader and each later one. `None` means nobody leads."""
+        session = self._session
+        native = await session._wait(session._native.recipes(self._mount).leaders(self._name))
+        return Stream(session._connection, native, lambda leader: leader and Leader(*leader))
+
+    async def leader(self) -> Leader | None:
+        """Returns the current leader, or `None`."""
+        async with self.observe() as leaders:
+            return await leaders.next()

@@ -1,0 +1,174 @@
+"""Groups, their members, and routers."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from folkmoot import _native
+from folkmoot._connections import Connection
+from folkmoot._values import Guard, MemberInfo, Route, members_of, route_of, to_bytes, to_json
+from folkmoot.errors import Forked, SessionEnded
+
+from ._base import Scoped, Stream
+from ._owner import PartitionHandler, PartitionOwner
+from ._style import check_handler, opens
+
+if TYPE_CHECKING:
+    from ._session import Session
+
+
+class Member(Scoped):
+    """This process as a member of a group, until it leaves, its block ends or the session ends."""
+
+    def __init__(self, session: Session, native: _native.Member, id: str, guard: Guard) -> None:
+        self._session = session
+        self._native = native
+        self._leaves_at_end = True
+        self.id = id
+        self.guard = guard
+        """The guard for writes, which holds while this incarnation lives."""
+
+    @property
+    def incarnation(self) -> int:
+        """The zxid of the transaction in which the member joined."""
+        return self.guard.token
+
+    @opens
+    async def partitions(self, handler: PartitionHandler | None = None) -> PartitionOwner:
+        """Begins to own partitions of the group's map, and calls `handler` when they change."""
+        handler = PartitionHandler() if handler is None else handler
+        check_handler(handler)
+        native, events = await self._session._wait(self._native.partitions())
+        return PartitionOwner(self._session, native, events, handler)
+
+    async def report(self, *, healthy: bool) -> None:
+        """Reports whether the member can do its work. While it cannot, it gets no new work."""
+        await self._session._wait(self._native.report(healthy))
+
+    async def announce_restart(self, delay: float) -> None:
+        """Lets the member's partitions wait for `delay` seconds after its session has ended.
+
+        A `with` block then ends without leaving the group.
+        """
+        await self._session._wait(self._native.announce_restart(delay))
+        self._leaves_at_end = False
+
+    async def leave(self) -> None:
+        """Leaves the group, and loses all partitions. To hand them over, drain the member first."""
+        self._leaves_at_end = False
+        await self._session._wait(self._native.leave())
+
+    async def _end(self, failed: bool) -> None:
+        try:
+            if self._leaves_at_end:
+                await self.leave()
+        except SessionEnded as error:
+            # The membership has ended with the session.
+            if isinstance(error, Forked):
+                raise
+
+    async def _abandon(self) -> None:
+        if self._leaves_at_end:
+            self._native.leave()
+
+
+class Discovery(Stream[list[MemberInfo]]):
+    """A local copy of a group. A loop over it gets the members at first, and after changes."""
+
+    def __init__(
+        self, connection: Connection, copy: _native.Discovery, changes: _native.Stream[bool]
+    ) -> None:
+        super().__init__(connection, changes, lambda _: members_of(copy.members()))
+        self._copy = copy
+
+    def members(self) -> list[MemberInfo]:
+        """Returns the members, ordered by id, without asking the cluster."""
+        return members_of(self._copy.members())
+
+
+class Router(Stream[list[Route]]):
+    """A local copy of a partition map. A loop over it gets the routes at first, and after changes.
+
+    A route can be outdated, so the member that receives a request must check that it is the owner.
+    """
+
+    def __init__(
+        self, connection: Connection, copy: _native.Router, changes: _native.Stream[bool]
+    ) -> None:
+        super().__init__(connection, changes, lambda _: _routes(copy))
+        self._copy = copy
+
+    def route(self, key: bytes | str) -> Route | None:
+        """Returns the route for a key, or `None` if no partition contains it."""
+        route = json.loads(self._copy.route(to_bytes(key)))
+        return None if route is None else route_of(route)
+
+    def routes(self) -> list[Route]:
+        """Returns the routes of all partitions, ordered by id."""
+        return _routes(self._copy)
+
+    def age(self) -> float:
+        """Returns how many seconds old the copy may be: 0 while the session is active."""
+        return self._copy.age()
+
+    def close(self) -> None:
+        """Drops the copy, and ends any loop over it."""
+        super().close()
+        self._copy.close()
+
+
+def _routes(copy: _native.Router) -> list[Route]:
+    return [route_of(route) for route in json.loads(copy.routes())]
+
+
+class Group:
+    """A named set of processes. The cluster creates it when its first member joins."""
+
+    def __init__(self, session: Session, name: str) -> None:
+        self._session = session
+        self._native = session._native.group(name)
+        self.name = name
+
+    @opens
+    async def join(
+        self,
+        id: str,
+        address: str = "",
+        *,
+        zone: str = "",
+        capacity: Sequence[int] = (),
+        meta: Mapping[str, str] | None = None,
+    ) -> Member:
+        """Joins the group, and publishes the other arguments. A second call replaces those.
+
+        Raises `MemberInUse` while another session is the member with this id.
+        """
+        spec = {"address": address, "zone": zone, "capacity": [*capacity], "meta": {**(meta or {})}}
+        native, guard = await self._session._wait(self._native.join(id, to_json(spec)))
+        return Member(self._session, native, id, Guard(*guard))
+
+    async def members(self) -> list[MemberInfo]:
+        """Returns all members, ordered by id, including those that have gone."""
+        return members_of(await self._session._wait(self._native.members()))
+
+    async def drain(self, id: str) -> None:
+        """Moves a member's partitions away, and assigns no new ones, even after its restart."""
+        await self._session._wait(self._native.drain(id, True))
+
+    async def undrain(self, id: str) -> None:
+        """Lets a drained member get partitions again."""
+        await self._session._wait(self._native.drain(id, False))
+
+    @opens
+    async def discover(self) -> Discovery:
+        """Keeps a local copy of the members, which also serves while the cluster is unreachable."""
+        copy, changes = await self._session._wait(self._native.discover())
+        return Discovery(self._session._connection, copy, changes)
+
+    @opens
+    async def router(self) -> Router:
+        """Keeps a local copy of the group's partition map, to find the owners of keys."""
+        copy, changes = await self._session._wait(self._native.router())
+        return Router(self._session._connection, copy, changes)

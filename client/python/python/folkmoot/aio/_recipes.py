@@ -1,0 +1,280 @@
+"""Queues, barriers, latches, counters and rate limits."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from folkmoot import _native
+from folkmoot._values import Guard, millis
+from folkmoot.errors import FolkmootError, NotHeld, WaitEnded
+
+from ._base import Scoped
+from ._grants import Entered, name_at
+from ._nodes import Transaction
+from ._style import opens
+
+if TYPE_CHECKING:
+    from ._session import Session
+
+
+class _Named:
+    def __init__(self, session: Session, mount: str, name: str) -> None:
+        self._session = session
+        self._mount = mount
+        self._name = name_at(mount, name)
+
+    async def _call(self, operation: str, **arguments: object) -> Any:
+        return await self._session.call(self._mount, operation, {"name": self._name, **arguments})
+
+    async def _call_within(
+        self, timeout: float | None, rejection: str, operation: str, **arguments: object
+    ) -> bool:
+        """Returns false if the cluster has ended the wait, or has rejected it as too short."""
+        wait_ms = None if timeout is None else millis(timeout)
+        argument = {"name": self._name, "wait_ms": wait_ms, **arguments}
+        # This limit only matters while the cluster does not answer.
+        limit = None if timeout is None else timeout + self._session.timeout
+        try:
+            await self._session.call(self._mount, operation, argument, timeout=limit)
+        except FolkmootError as error:
+            if error.code not in (rejection, "deadline-exceeded", WaitEnded.code):
+                raise
+            return False
+        return True
+
+
+class Delivery(Scoped):
+    """An item that this worker has taken. Until it is acknowledged, it can be delivered again.
+
+    A `with` block acknowledges it at its end, and gives it back after an exception. It is also
+    given back when this object is collected, the session ends, or the mount's timeout passes.
+    """
+
+    def __init__(
+        self, session: Session, native: _native.Delivery, item: str, attempt: int, guard: Guard
+    ) -> None:
+        self._session = session
+        self._native = native
+        self._ended = False
+        self.item: Any = json.loads(item)
+        self.attempt = attempt
+        """The number of deliveries of this item, including this one."""
+        self.guard = guard
+        """The guard for writes, which holds while this delivery is the current one."""
+
+    @property
+    def token(self) -> int:
+        """The fencing token, which is higher than those of the item's earlier deliveries."""
+        return self.guard.token
+
+    async def ack(self, writes: Transaction | None = None) -> None:
+        """Removes the item from the queue. `writes` are committed with that, so exactly once.
+
+        If the delivery has ended, this raises `Rejected` with the code `not-holder`, or with
+        `writes` it raises `GuardFailed`.
+        """
+        if writes is None:
+            self._ended = True
+            await self._session._wait(self._native.ack())
+            return
+        writes._send()
+        operation = self._native.ack_with(
+            writes._steps, [*writes._session._guards, *writes._guards]
+        )
+        self._ended = True
+        writes._record(await self._session._wait(operation))
+
+    async def extend(self, timeout: float) -> None:
+        """Keeps the item for `timeout` seconds from now."""
+        await self._session._wait(self._native.extend(timeout))
+
+    async def release(self, delay: float = 0) -> None:
+        """Gives the item back, to be delivered again after `delay` seconds."""
+        operation = self._native.release(delay)
+        self._ended = True
+        await self._session._wait(operation)
+
+    async def _end(self, failed: bool) -> None:
+        if not self._ended:
+            await (self.release() if failed else self.ack())
+
+    async def _abandon(self) -> None:
+        self._native.close()
+
+
+class Queue(_Named):
+    """A work queue. Each item goes to one worker at a time, until one has acknowledged it."""
+
+    async def put(self, item: object, *, priority: int = 0, delay: float = 0) -> None:
+        """Adds anything that JSON can represent. Items with a higher priority come first."""
+        await self.put_all([item], priority=priority, delay=delay)
+
+    async def put_all(
+        self, items: Iterable[object], *, priority: int = 0, delay: float = 0
+    ) -> None:
+        """Adds 1 to 50 items in one transaction. They are not delivered for `delay` seconds."""
+        await self._call("put", items=list(items), priority=priority, delay_ms=millis(delay))
+
+    @opens
+    async def take(self, timeout: float | None = None) -> Delivery:
+        """Waits for an item. Raises `WaitEnded` after `timeout` seconds."""
+        for delivery in await self._take(1, timeout):
+            return delivery
+        raise WaitEnded(f"the queue {self._name} had no item within {timeout} s")
+
+    async def try_take(self, timeout: float = 0) -> Delivery | None:
+        """Returns an item, or `None` if there is none within `timeout` seconds."""
+        return next(iter(await self._take(1, timeout)), None)
+
+    async def take_up_to(self, count: int) -> list[Delivery]:
+        """Waits for an item, and takes as many as there are, up to `count` and at most 50."""
+        return await self._take(count, None)
+
+    async def redrive(self) -> int:
+        """Moves all dead letters back to the queue, and returns their number."""
+        total = 0
+        while moved := (await self._call("redrive"))["moved"]:
+            total += moved
+        return total
+
+    async def _take(self, count: int, timeout: float | None) -> list[Delivery]:
+        session = self._session
+        taking = session._native.recipes(self._mount).take(self._name, count, timeout)
+        taken = await session._wait(taking)
+        return [
+            Delivery(session, native, item, attempt, Guard(*guard))
+            for native, item, attempt, guard in taken
+        ]
+
+
+class Participant(Scoped):
+    """A participant that has entered a barrier. It leaves at the end of its `with` block."""
+
+    def __init__(self, session: Session, native: _native.Participant, guard: Guard) -> None:
+        self._session = session
+        self._native = native
+        self.guard = guard
+        """The guard for writes, which holds until this participant has left."""
+
+    async def leave(self, timeout: float | None = None) -> None:
+        """Leaves, and waits until all others have left. Raises `WaitEnded` after `timeout`."""
+        with suppress(NotHeld):
+            leaving = self._native.leave()
+            self._session._connection.held.discard(self)
+            await self._session._wait(leaving, timeout)
+
+    async def _end(self, failed: bool) -> None:
+        await (self._abandon() if failed else self.leave())
+
+    async def _abandon(self) -> None:
+        self._native.close()
+        self._session._connection.held.discard(self)
+
+
+class Barrier(Entered[Participant]):
+    """A double barrier: the participants begin their `with` blocks together, and end together."""
+
+    def __init__(self, session: Session, mount: str, name: str, participants: int) -> None:
+        super().__init__()
+        self._session = session
+        self._mount = mount
+        self._name = name_at(mount, name)
+        self._participants = participants
+
+    @opens
+    async def enter(self, timeout: float | None = None) -> Participant:
+        """Waits until all participants are there. Raises `WaitEnded` after `timeout` seconds."""
+        session = self._session
+        entering = session._native.recipes(self._mount).enter(self._name, self._participants)
+        native, guard = await session._wait(entering, timeout)
+        try:
+            participant = Participant(session, native, Guard(*guard))
+            session._connection.held.add(participant)
+        except BaseException:
+            native.close()
+            raise
+        return participant
+
+    async def _begin(self) -> Participant:
+        return await self.enter()
+
+
+class Latch(_Named, Scoped):
+    """A latch, at which clients wait until it has been counted down or opened.
+
+    A `with` block is one share of the work: it counts down at its end, unless it fails.
+    """
+
+    async def close(self, count: int = 1) -> int:
+        """Closes the latch for `count` count-downs, unless it is closed. Returns its count."""
+        return int((await self._call("close", count=count))["count"])
+
+    async def count_down(self) -> int:
+        """Counts down by one, and returns the count. At 0, the latch is open."""
+        return int((await self._call("count_down"))["count"])
+
+    async def open(self) -> None:
+        """Opens the latch, whatever its count is."""
+        await self._call("open")
+
+    async def wait(self, timeout: float | None = None) -> bool:
+        """Waits until the latch is open, as a new one is. Returns false after `timeout`."""
+        return await self._call_within(timeout, "closed", "wait")
+
+    async def _end(self, failed: bool) -> None:
+        if not failed:
+            await self.count_down()
+
+    async def _abandon(self) -> None:
+        pass
+
+
+class Counter:
+    """A number of 64 bits. Each addition counts exactly once, even across failovers.
+
+    A `with` block adds 1, returns the sum, and subtracts 1 at its end. Nothing subtracts it if the
+    process dies: a semaphore does that.
+    """
+
+    def __init__(self, session: Session, mount: str) -> None:
+        self._session = session
+        self._mount = mount
+
+    async def add(self, amount: int = 1) -> int:
+        """Adds to the number, and returns the sum."""
+        return int((await self._session.call(self._mount, "add", {"amount": amount}))["total"])
+
+    async def read(self) -> int:
+        """Returns the number, including all that any client had added before this call."""
+        return int((await self._session.call(self._mount, "read"))["total"])
+
+    async def reset(self) -> int:
+        """Sets the number to 0, and returns its previous value."""
+        return int((await self._session.call(self._mount, "reset"))["total"])
+
+    async def __aenter__(self) -> int:
+        return await self.add(1)
+
+    async def __aexit__(self, *exception: object) -> None:
+        await self.add(-1)
+
+
+class RateLimit(_Named):
+    """Permits at the rate that the mount's configuration sets. A `with` block waits for one."""
+
+    async def take(self, permits: int = 1) -> None:
+        """Waits for the permits, in the order of the requests."""
+        await self._call("take", permits=permits)
+
+    async def try_take(self, permits: int = 1, timeout: float = 0) -> bool:
+        """Takes the permits if they are available within `timeout`, and returns whether it did."""
+        return await self._call_within(timeout, "limited", "take", permits=permits)
+
+    async def __aenter__(self) -> None:
+        await self.take()
+
+    async def __aexit__(self, *exception: object) -> None:
+        pass

@@ -1,0 +1,310 @@
+"""Connections and sessions."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Literal, TypeVar
+
+from folkmoot import _connections, _native
+from folkmoot._values import Guard, Node, SessionState, Stat, Written, to_bytes, to_json
+from folkmoot.errors import NodeExists, NoParent, OutcomeUnknown
+
+from ._base import Scoped, Stream, wait
+from ._grants import Election, GrantRequest, Lock, Semaphore, name_at
+from ._groups import Group
+from ._nodes import Transaction, Watch
+from ._owner import PartitionOwner
+from ._recipes import Barrier, Counter, Latch, Queue, RateLimit
+from ._style import opens
+
+_T = TypeVar("_T")
+
+
+@opens
+async def connect(
+    endpoints: str | Sequence[str] | None = None,
+    *,
+    context: str | os.PathLike[str] | None = None,
+    ca: str | os.PathLike[str] | None = None,
+    certificate: str | os.PathLike[str] | None = None,
+    key: str | os.PathLike[str] | None = None,
+    token: str | None = None,
+    session_timeout: float = 10,
+    connect_timeout: float = 10,
+    request_timeout: float | None = 30,
+    learn_servers: bool = True,
+) -> Session:
+    """Connects to a cluster, and opens a session.
+
+    Missing settings are found as on the command line: in `FOLKMOOT_ENDPOINTS`, `FOLKMOOT_CA`,
+    `FOLKMOOT_CERTIFICATE`, `FOLKMOOT_KEY` and `FOLKMOOT_TOKEN`, and then in the context file that
+    `FOLKMOOT_CONTEXT` names or `folkmoot dev` has written.
+
+    Args:
+        endpoints: Servers as `HOST:PORT`, in a list or separated by commas.
+        context: A context file. If you pass one, the environment is not read.
+        ca: The PEM file of the cluster's authority.
+        certificate: The PEM file of this client's certificate.
+        key: The file of its private key, or of a bearer token.
+        token: A bearer token, in place of a certificate.
+        session_timeout: The seconds without a heartbeat after which the session can expire.
+        connect_timeout: The seconds for opening the session.
+        request_timeout: The seconds for a reply. It does not limit a wait, such as for a lock.
+        learn_servers: Whether to use other servers that the cluster reports.
+    """
+    given = {"context": context, "ca": ca, "certificate": certificate, "key": key}
+    environment = os.environ if context is None else {}
+    if endpoints is None:
+        endpoints = environment.get("FOLKMOOT_ENDPOINTS", "")
+    settings: dict[str, object] = {
+        name: value or environment.get(f"FOLKMOOT_{name.upper()}") or None
+        for name, value in given.items()
+    }
+    settings.update(
+        endpoints=endpoints if isinstance(endpoints, str) else ",".join(endpoints),
+        token=token,
+        environment=context is None,
+        learn_servers=learn_servers,
+        session_timeout=session_timeout,
+        connect_timeout=connect_timeout,
+        request_timeout=request_timeout,
+    )
+    native = await wait(None, _native.connect(settings))
+    return Session(native, _connections.register(native))
+
+
+class Session(Scoped):
+    """A session with the cluster, from `connect`. Threads and tasks can share it.
+
+    It survives lost connections and failed servers. Its writes take effect in order and at most
+    once, and its reads see them. A write that is cancelled or interrupted can still take effect.
+    It lasts until it is closed, its `with` block ends, or the interpreter exits.
+    """
+
+    def __init__(
+        self,
+        native: _native.Session,
+        connection: _connections.Connection,
+        guards: tuple[Guard, ...] = (),
+    ) -> None:
+        self._native = native
+        self._connection = connection
+        self._guards = guards
+        self.id = native.id()
+        """The id, which `folkmoot session list` shows."""
+        self.timeout = native.timeout()
+        """The session timeout that the cluster has granted, in seconds."""
+
+    async def _wait(self, operation: _native.Operation[_T], timeout: float | None = None) -> _T:
+        return await wait(self._connection, operation, timeout)
+
+    @property
+    def state(self) -> SessionState:
+        """The current state. This reads the clock, and sends nothing."""
+        state = SessionState(self._native.state())
+        return SessionState.CLOSED if self._connection.abandoned else state
+
+    @opens
+    async def states(self) -> Stream[SessionState]:
+        """Returns a stream of the current state and its changes, which ends with the session."""
+        return Stream(self._connection, await self._wait(self._native.states()), SessionState)
+
+    def guarded_by(self, guard: Guard) -> Session:
+        """Returns a handle of this session whose writes raise `GuardFailed` once a grant ends."""
+        return Session(self._native.guarded_by(*guard), self._connection, (*self._guards, guard))
+
+    def linearizable(self) -> Session:
+        """Returns a handle of this session whose reads see all acknowledged writes of others."""
+        return Session(self._native.linearizable(), self._connection, self._guards)
+
+    async def get(self, path: str) -> Node:
+        """Returns a node's value and metadata. Raises `NoNode`."""
+        data, stat, zxid = await self._wait(self._native.get(path))
+        return Node(path, data, Stat(*stat), zxid)
+
+    async def exists(self, path: str) -> Stat | None:
+        """Returns a node's metadata, or `None` if it does not exist."""
+        stat = await self._wait(self._native.exists(path))
+        return None if stat is None else Stat(*stat)
+
+    async def children(self, path: str) -> list[str]:
+        """Returns the sorted names of a node's children. Raises `NoNode`."""
+        return await self._wait(self._native.children(path))
+
+    async def create(
+        self,
+        path: str,
+        data: bytes | str = b"",
+        *,
+        ephemeral: bool = False,
+        sequential: bool = False,
+        parents: bool = False,
+    ) -> Written:
+        """Creates a node. Raises `NodeExists` or `NoParent`.
+
+        Args:
+            path: The node's path.
+            data: The value. Text is encoded as UTF-8.
+            ephemeral: Whether the node is deleted with the session.
+            sequential: Whether a rising number of 20 digits is appended to the name.
+            parents: Whether to create missing parents, which are empty and persistent.
+        """
+        request = (path, to_bytes(data), ephemeral, sequential)
+        try:
+            created, zxid = await self._wait(self._native.create(*request))
+        except NoParent:
+            if not parents:
+                raise
+            with suppress(NodeExists):
+                await self.create(path.rpartition("/")[0], parents=True)
+            created, zxid = await self._wait(self._native.create(*request))
+        return Written(created, 0, zxid)
+
+    async def set(self, path: str, data: bytes | str, *, version: int | None = None) -> Written:
+        """Sets a node's value. Raises `NoNode`, or `BadVersion` unless it has the given version."""
+        return Written(path, *await self._wait(self._native.set(path, to_bytes(data), version)))
+
+    async def delete(self, path: str, *, version: int | None = None) -> Written:
+        """Deletes a node. Raises `NoNode`, `NotEmpty` or `BadVersion`."""
+        return Written(path, None, await self._wait(self._native.delete(path, version)))
+
+    def transaction(self) -> Transaction:
+        """Begins a transaction, which also has the guards of this handle."""
+        return Transaction(self)
+
+    async def sync(self) -> int:
+        """Waits until reads see all that the cluster had accepted before. Returns that zxid."""
+        return await self._wait(self._native.sync())
+
+    @opens
+    async def watch(
+        self,
+        path: str,
+        scope: Literal["node", "children", "recursive"] = "node",
+        *,
+        snapshot: bool = False,
+        after: int | None = None,
+        data: bool = True,
+    ) -> Watch:
+        """Starts a watch, which reports every later change. The node need not exist.
+
+        Args:
+            path: The node to watch.
+            scope: Whether to watch also its children, or everything below it.
+            snapshot: Whether to read the nodes first, into `Watch.snapshot`.
+            after: A zxid after which to resume, such as the `position` of an earlier watch.
+            data: Whether changes and the snapshot include the values.
+        """
+        if snapshot and after is not None:
+            raise ValueError("a watch begins at its snapshot: pass `snapshot` or `after`, not both")
+        watching = self._native.watch(path, scope, after, data, snapshot)
+        zxid, nodes, events = await self._wait(watching)
+        read = [Node(path, data, Stat(*stat), zxid) for path, data, stat in nodes]
+        return Watch(self._connection, events, zxid, read)
+
+    async def call(
+        self, mount: str, operation: str, argument: object = None, *, timeout: float | None = None
+    ) -> Any:
+        """Calls a plugin with an argument in JSON, `{}` by default, and returns its parsed reply.
+
+        Raises `Rejected` with the plugin's code, or `WaitEnded` if the call still waits after
+        `timeout` seconds. A cancellation does not undo its effect: use `grant` to acquire anything.
+        """
+        payload = to_json({} if argument is None else argument)
+        reply = await self.call_bytes(mount, operation, payload, timeout=timeout)
+        try:
+            return json.loads(reply) if reply else None
+        except ValueError as cause:
+            error = OutcomeUnknown(f"the reply of {mount} is not JSON: use `call_bytes`")
+            error.code = "bad-reply"
+            raise error from cause
+
+    async def call_bytes(
+        self, mount: str, operation: str, payload: bytes | str, *, timeout: float | None = None
+    ) -> bytes:
+        """Does the same as `call`, for a plugin that does not use JSON."""
+        return await self._wait(self._native.call(mount, operation, to_bytes(payload), timeout))
+
+    def grant(
+        self,
+        mount: str,
+        arguments: Mapping[str, object] | None = None,
+        *,
+        operation: str = "acquire",
+    ) -> GrantRequest:
+        """Returns a request for any plugin's grant.
+
+        The operation must reply with a `token` and a `guard`, which the plugin's `release` takes.
+        For a timeout, an operation `acquire` must accept the argument `wait_ms`.
+        """
+        return GrantRequest(self, mount, arguments or {}, operation)
+
+    def lock(self, name: str, *, shared: bool = False, mount: str = "/locks") -> Lock:
+        """Returns a lock. Holders with `shared` exclude only those without it, as readers do."""
+        return Lock(self, mount, name, shared)
+
+    def semaphore(self, name: str, *, permits: int = 1, mount: str = "/semaphores") -> Semaphore:
+        """Returns a semaphore, of which each `acquire` takes `permits` at the same time."""
+        return Semaphore(self, mount, {"name": name_at(mount, name), "permits": permits})
+
+    def election(self, name: str, *, mount: str = "/elections") -> Election:
+        """Returns an election."""
+        return Election(self, mount, name)
+
+    def queue(self, name: str, *, mount: str = "/queues") -> Queue:
+        """Returns a work queue."""
+        return Queue(self, mount, name)
+
+    def barrier(self, name: str, participants: int, *, mount: str = "/barriers") -> Barrier:
+        """Returns a double barrier for this number of participants."""
+        return Barrier(self, mount, name, participants)
+
+    def latch(self, name: str, *, mount: str = "/latches") -> Latch:
+        """Returns a latch."""
+        return Latch(self, mount, name)
+
+    def counter(self, *, mount: str = "/counter") -> Counter:
+        """Returns a counter. Each mount has one."""
+        return Counter(self, mount)
+
+    def rate_limit(self, name: str, *, mount: str = "/rate-limits") -> RateLimit:
+        """Returns a rate limit, which all clients of the cluster share."""
+        return RateLimit(self, mount, name)
+
+    def group(self, name: str) -> Group:
+        """Returns a group."""
+        return Group(self, name)
+
+    async def close(self) -> None:
+        """Closes the session for all its handles, which ends its grants and ephemeral nodes.
+
+        If no server answers within the session's timeout, the session is left to expire.
+        """
+        await self._close(self.timeout)
+
+    async def _close(self, timeout: float) -> None:
+        connection = self._connection
+        try:
+            for held in connection.held.copy():
+                if isinstance(held, PartitionOwner):
+                    await held._close(timeout)
+        finally:
+            closing = self._native.close(0 if connection.abandoned else timeout)
+            _connections.OPEN.discard(connection)
+        if not await wait(None, closing):
+            connection.abandoned = True
+            for operation in connection.waiting.copy():
+                operation.close()
+        connection.held.clear()
+
+    async def _end(self, failed: bool) -> None:
+        await self.close()
+
+    async def _abandon(self) -> None:
+        await self._close(_connections.CLOSE_IN_A_HURRY)
+
+    def __repr__(self) -> str:
+        return f"<Session {self.id}>"

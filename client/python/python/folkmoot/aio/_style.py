@@ -1,0 +1,140 @@
+"""How the asyncio API waits and runs callbacks. `_blocking/_style.py` is its counterpart."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import inspect
+import itertools
+import weakref
+from collections.abc import Callable, Coroutine, Generator
+from contextlib import AbstractAsyncContextManager
+from typing import Any, ParamSpec, TypeVar
+
+from folkmoot import _native
+
+_P = ParamSpec("_P")
+_C = TypeVar("_C", bound=AbstractAsyncContextManager[Any, None])
+
+
+class _Reader:
+    """Wakes the tasks of one event loop when their operations have ended."""
+
+    def __init__(self) -> None:
+        self.completions = _native.Completions()
+        self.futures: dict[int, asyncio.Future[None]] = {}
+
+    def read(self) -> None:
+        for key in self.completions.drain():
+            if key in self.futures:
+                _wake(self.futures[key])
+
+
+def _wake(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)
+
+
+_keys = itertools.count()
+# Only the loop keeps its reader, so that closing the loop closes the reader's socket.
+_readers: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, weakref.ref[_Reader]]
+_readers = weakref.WeakKeyDictionary()
+
+
+async def until_done(operation: _native.Operation[Any], timeout: float | None) -> bool:
+    """Waits, and leaves the result in the operation. Returns false if the timeout has passed."""
+    loop = asyncio.get_running_loop()
+    reader = _readers[loop]() if loop in _readers else None
+    if reader is None:
+        reader = _Reader()
+        loop.add_reader(reader.completions.fileno(), reader.read)
+        _readers[loop] = weakref.ref(reader)
+    key, future = next(_keys), loop.create_future()
+    operation.notify(reader.completions, key)
+    reader.futures[key] = future
+    timer = None if timeout is None else loop.call_later(timeout, _wake, future)
+    try:
+        await future
+    finally:
+        del reader.futures[key]
+        if timer:
+            timer.cancel()
+    return operation.is_done()
+
+
+class Opening(Coroutine[Any, Any, _C]):
+    """A coroutine that you can either await or use in `async with`."""
+
+    def __init__(self, coroutine: Coroutine[Any, Any, _C]) -> None:
+        self._coroutine = coroutine
+
+    def __await__(self) -> Generator[Any, None, _C]:
+        return self._coroutine.__await__()
+
+    def send(self, value: Any, /) -> Any:
+        return self._coroutine.send(value)
+
+    def throw(self, *error: Any) -> Any:
+        return self._coroutine.throw(*error)
+
+    def close(self) -> None:
+        self._coroutine.close()
+
+    async def __aenter__(self) -> _C:
+        self._opened = await self._coroutine
+        await self._opened.__aenter__()
+        return self._opened
+
+    async def __aexit__(self, *exception: Any) -> None:
+        await self._opened.__aexit__(*exception)
+
+
+def opens(method: Callable[_P, Coroutine[Any, Any, _C]]) -> Callable[_P, Opening[_C]]:
+    """Marks a method that returns a context manager, so that `async with` needs no `await`."""
+
+    @functools.wraps(method)
+    def opening(*arguments: _P.args, **keywords: _P.kwargs) -> Opening[_C]:
+        return Opening(method(*arguments, **keywords))
+
+    return opening
+
+
+def caller() -> object:
+    return asyncio.current_task()
+
+
+def check_handler(handler: object) -> None:
+    for name in ("prepare", "assigned", "revoked", "lost"):
+        if not inspect.iscoroutinefunction(getattr(handler, name)):
+            raise TypeError(f"the handler's `{name}` must be `async def`")
+
+
+class Background:
+    """A coroutine that runs in a task of its own."""
+
+    def __init__(
+        self, work: Callable[[], Coroutine[Any, Any, None]], *, is_dispatcher: bool = False
+    ) -> None:
+        self._work = work
+        self._began = False
+
+    def start(self) -> None:
+        self._task = asyncio.create_task(self._run(), name="folkmoot-partitions")
+
+    async def _run(self) -> None:
+        self._began = True
+        await self._work()
+
+    def cancel(self) -> None:
+        """Cancels the coroutine if it has begun. Before that, it would skip its `finally`."""
+        if self._began:
+            self._task.cancel()
+
+    def is_caller(self) -> bool:
+        return self._task is asyncio.current_task()
+
+    async def join(self, timeout: float | None) -> bool:
+        """Returns whether the coroutine has ended within the timeout."""
+        if not self._task.done():
+            await asyncio.wait([self._task], timeout=timeout)
+        return self._task.done()

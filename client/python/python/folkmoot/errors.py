@@ -1,0 +1,218 @@
+"""The exceptions. Their codes are those of the command line and of the HTTP API."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+__all__ = [
+    "AccessDenied",
+    "BadVersion",
+    "Compacted",
+    "ConfigurationError",
+    "FolkmootError",
+    "Forked",
+    "GrantLost",
+    "GuardFailed",
+    "Held",
+    "MemberInUse",
+    "MemberLeft",
+    "NoNode",
+    "NoParent",
+    "NodeExists",
+    "NotEmpty",
+    "NotHeld",
+    "OutcomeUnknown",
+    "Refused",
+    "Rejected",
+    "SessionEnded",
+    "TransactionRefused",
+    "Unavailable",
+    "WaitEnded",
+    "WatchEnded",
+]
+
+
+class FolkmootError(Exception):
+    """The base of all errors. Programs can rely on `code`, but not on the message."""
+
+    code: str = ""
+    """A code of the manual's page on errors, such as `no-node`, or one of a plugin."""
+    outcome_unknown: bool = False
+    """Whether the request may have taken effect. If so, read the state before you repeat it."""
+    retryable: bool = False
+    """Whether the same request can succeed later, and is safe to repeat."""
+    details: dict[str, str]
+    """The facts that a plugin has added to its rejection."""
+
+    def __init__(self, message: str = "") -> None:
+        super().__init__(message)
+        self.details = {}
+
+
+class ConfigurationError(FolkmootError):
+    """An argument of `connect`, a variable or a file is invalid or missing."""
+
+    code = "configuration"
+
+
+class Unavailable(FolkmootError):
+    """No server or no leader has answered. The request had no effect."""
+
+    code = "no-answer"
+    retryable = True
+
+
+class OutcomeUnknown(FolkmootError):
+    """The request may have taken effect, but no usable reply has arrived."""
+
+    code = "outcome-unknown"
+    outcome_unknown = True
+
+
+class SessionEnded(FolkmootError):
+    """The session was closed or has expired: connect again."""
+
+    code = "session-ended"
+
+
+class Forked(SessionEnded):
+    """The object belongs to the parent process: connect again in the child."""
+
+
+class GrantLost(FolkmootError):
+    """A grant ended before its release. Its work may have overlapped with the next holder's."""
+
+    code = "grant-lost"
+
+
+class WatchEnded(FolkmootError):
+    """The watch was too slow, or one too many."""
+
+    code = "watch-ended"
+
+
+class Compacted(WatchEnded):
+    """The events are no longer available: watch again, with a snapshot."""
+
+    code = "compacted"
+
+
+class MemberLeft(FolkmootError):
+    """The member has left its group."""
+
+    code = "member-left"
+
+
+class WaitEnded(FolkmootError, TimeoutError):
+    """The call still waited at the end of its `timeout`, and was cancelled."""
+
+    code = "wait-ended"
+
+
+class Held(WaitEnded):
+    """Nothing was granted within the `timeout`."""
+
+    code = "held"
+
+
+class Refused(FolkmootError):
+    """The request was refused, and had no effect. Only common codes have subclasses."""
+
+
+class Rejected(Refused):
+    """A plugin has rejected the call, with a `code` and `details` of its own."""
+
+
+class AccessDenied(Refused):
+    """The identity lacks the right that the message names."""
+
+    code = "access-denied"
+
+
+class NoNode(Refused):
+    """The node does not exist."""
+
+    code = "no-node"
+
+
+class NodeExists(Refused):
+    """The node already exists."""
+
+    code = "node-exists"
+
+
+class NoParent(Refused):
+    """The parent of the new node does not exist."""
+
+    code = "no-parent"
+
+
+class NotEmpty(Refused):
+    """The node has children."""
+
+    code = "not-empty"
+
+
+class BadVersion(Refused):
+    """The node has another version than the expected one."""
+
+    code = "bad-version"
+
+
+class GuardFailed(Refused):
+    """The grant of a guard has ended: stop its work."""
+
+    code = "guard-failed"
+
+
+class NotHeld(Refused):
+    """The program has already released or closed this object."""
+
+    code = "not-held"
+
+
+class MemberInUse(Refused):
+    """Another session is the member with this id."""
+
+    code = "member-in-use"
+
+
+class TransactionRefused(Refused):
+    """One operation of a transaction was refused, so none took effect."""
+
+    code = "multi-refused"
+
+    @property
+    def index(self) -> int:
+        """The position of the refused operation, from 0."""
+        return int(self.details["index"])
+
+    @property
+    def reason(self) -> str:
+        """The code of its refusal, such as `bad-version`."""
+        return self.details["code"]
+
+
+_BY_NAME: dict[str, type[FolkmootError]] = {name: globals()[name] for name in __all__}
+_BY_CODE = {kind.code: kind for kind in _BY_NAME.values() if vars(kind).get("code")} | {
+    "no-server-reachable": Unavailable,
+    "no-leader": Unavailable,
+    "bad-reply": OutcomeUnknown,
+}
+
+
+def _create(
+    name: str,
+    code: str,
+    message: str,
+    outcome_unknown: bool,
+    retryable: bool,
+    details: Iterable[tuple[str, str]],
+) -> FolkmootError:
+    """Creates an exception for the native module."""
+    # A plugin can choose any code, which then need not have the usual meaning.
+    by_code = name == "Refused" or code == AccessDenied.code
+    error = (_BY_CODE.get(code, Refused) if by_code else _BY_NAME[name])(message)
+    error.code, error.outcome_unknown, error.retryable = code, outcome_unknown, retryable
+    error.details = dict(details)
+    return error

@@ -1,0 +1,181 @@
+//! Owners of partitions. Their callbacks reach Python as the items of a stream.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+
+use folkmoot_client::{
+    Grant, Member, PartitionHandler, PartitionId, PartitionKey, PartitionOwner, PrepareError,
+};
+use pyo3::prelude::*;
+use tokio::sync::{OwnedMutexGuard, oneshot};
+
+use crate::error::Result;
+use crate::local::{Local, lock};
+use crate::recipes::pair;
+use crate::stream::{Sink, Stream};
+
+/// The id of a partition, with its name or its range of hashes.
+type Partition = (u32, Option<String>, Option<(u64, u64)>);
+/// A partition, and the path and the token of its guard.
+type Owned = (Partition, (String, u64));
+/// The name of a callback, or `abort` for the running one, and its arguments.
+type Event = (
+    &'static str,
+    Partition,
+    Option<(String, u64)>,
+    Option<Callback>,
+);
+
+fn partition(id: PartitionId, key: &PartitionKey) -> Partition {
+    match key {
+        PartitionKey::Name(name) => (id.0, Some(name.clone()), None),
+        PartitionKey::Range { first, last } => (id.0, None, Some((*first, *last))),
+    }
+}
+
+fn owned(grant: &Grant) -> Owned {
+    (partition(grant.partition, &grant.key), pair(grant.guard()))
+}
+
+pub(crate) async fn begin(member: &Member) -> Result<(Owner, Stream)> {
+    let sink = Sink::default();
+    let handler = Handler {
+        sink: sink.clone(),
+        turns: Mutex::default(),
+    };
+    let owner = member.partitions(handler).await?;
+    let ending = owner.clone();
+    let events = Stream::new(sink, |_| async move { Err(ending.ended().await.into()) });
+    Ok((Owner(Local::new(owner)), events))
+}
+
+struct Handler {
+    sink: Sink,
+    /// Python cannot abort a thread. So a callback keeps the turn of its partition until it has
+    /// really returned, and the next one waits for that.
+    turns: Mutex<HashMap<u32, Arc<tokio::sync::Mutex<()>>>>,
+}
+
+impl Handler {
+    /// Returns whether Python's callback has succeeded.
+    async fn call(&self, name: &'static str, of: Partition, guard: Option<(String, u64)>) -> bool {
+        let id = of.0;
+        let turns = Arc::clone(lock(&self.turns).entry(id).or_default());
+        let _turn = turns.lock_owned().await;
+        let (sender, result) = oneshot::channel();
+        let callback = Callback(Local::new(Running {
+            result: Mutex::new(Some(sender)),
+            _turn,
+        }));
+        let event: Event = (name, of, guard, Some(callback));
+        self.sink.push(event);
+        let mut abort = Abort(Some((&self.sink, id)));
+        let succeeded = result.await.unwrap_or(false);
+        abort.0.take();
+        succeeded
+    }
+}
+
+/// Reports that the client has dropped the future of a callback.
+struct Abort<'a>(Option<(&'a Sink, u32)>);
+
+impl Drop for Abort<'_> {
+    fn drop(&mut self) {
+        if let Some((sink, id)) = self.0 {
+            let event: Event = ("abort", (id, None, None), None, None);
+            sink.push(event);
+        }
+    }
+}
+
+impl PartitionHandler for Handler {
+    async fn prepare(
+        &self,
+        id: PartitionId,
+        key: &PartitionKey,
+    ) -> std::result::Result<(), PrepareError> {
+        match self.call("prepare", partition(id, key), None).await {
+            true => Ok(()),
+            false => Err("`prepare` has raised an exception".into()),
+        }
+    }
+
+    async fn assigned(&self, grant: &Grant) {
+        let (partition, guard) = owned(grant);
+        self.call("assigned", partition, Some(guard)).await;
+    }
+
+    async fn revoked(&self, id: PartitionId) {
+        self.call("revoked", (id.0, None, None), None).await;
+    }
+
+    async fn lost(&self, id: PartitionId) {
+        self.call("lost", (id.0, None, None), None).await;
+    }
+}
+
+/// A callback that Python has to run.
+#[pyclass(frozen, module = "folkmoot._native")]
+pub(crate) struct Callback(Local<Running>);
+
+struct Running {
+    result: Mutex<Option<oneshot::Sender<bool>>>,
+    _turn: OwnedMutexGuard<()>,
+}
+
+#[pymethods]
+impl Callback {
+    fn is_aborted(&self) -> Result<bool> {
+        let is_closed = |running: &Running| {
+            let result = lock(&running.result);
+            result.as_ref().is_none_or(oneshot::Sender::is_closed)
+        };
+        Ok(self.0.read(is_closed)?.unwrap_or(true))
+    }
+
+    fn finish(&self, succeeded: bool) -> Result<()> {
+        if let Some(result) = self
+            .0
+            .read(|running| lock(&running.result).take())?
+            .flatten()
+        {
+            let _ = result.send(succeeded);
+        }
+        self.0.close()
+    }
+}
+
+/// After it was closed, it owns nothing.
+#[pyclass(frozen, module = "folkmoot._native")]
+pub(crate) struct Owner(Local<PartitionOwner>);
+
+#[pymethods]
+impl Owner {
+    fn grant(&self, id: u32) -> Result<Option<Owned>> {
+        let grant = self.0.read(|owner| owner.grant(PartitionId(id)))?;
+        Ok(grant.flatten().as_ref().map(owned))
+    }
+
+    fn owns_key(&self, key: &[u8]) -> Result<Option<Owned>> {
+        let grant = self.0.read(|owner| owner.owns_key(key))?;
+        Ok(grant.flatten().as_ref().map(owned))
+    }
+
+    fn owned(&self) -> Result<Vec<Owned>> {
+        let grants = self.0.read(PartitionOwner::owned)?;
+        Ok(grants.iter().flatten().map(owned).collect())
+    }
+
+    fn layout(&self) -> Result<u64> {
+        Ok(self.0.read(PartitionOwner::layout)?.unwrap_or_default().0)
+    }
+
+    fn report_load(&self, id: u32, load: u64) -> Result<()> {
+        let report = |owner: &PartitionOwner| owner.report_load(PartitionId(id), load);
+        self.0.read(report).map(drop)
+    }
+
+    fn close(&self) -> Result<()> {
+        self.0.close()
+    }
+}

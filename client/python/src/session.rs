@@ -1,0 +1,385 @@
+//! Connections, sessions, nodes, watches and calls.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use folkmoot_admin::Code;
+use folkmoot_client as client;
+use folkmoot_client::{
+    Call, CancelOutcome, ChangeKind, Client, ClientConfig, Context, ContextChoice, Guard, Multi,
+    MultiResult, NodeKind, SessionState, TreeOutcome, Watch, WatchOptions, Zxid,
+};
+use pyo3::exceptions::PyValueError;
+use pyo3::prelude::*;
+
+use crate::error::{Error, Result, duration};
+use crate::groups::Group;
+use crate::local::Local;
+use crate::operation::{Operation, ToPython};
+use crate::recipes::Recipes;
+use crate::stream::{Sink, Stream};
+
+/// The arguments of `folkmoot.connect`.
+#[derive(FromPyObject)]
+#[pyo3(from_item_all)]
+pub(crate) struct Settings {
+    endpoints: String,
+    context: Option<PathBuf>,
+    ca: Option<PathBuf>,
+    certificate: Option<PathBuf>,
+    key: Option<PathBuf>,
+    token: Option<String>,
+    /// Whether `FOLKMOOT_TOKEN` applies. Python reads the other variables.
+    environment: bool,
+    learn_servers: bool,
+    session_timeout: f64,
+    connect_timeout: f64,
+    request_timeout: Option<f64>,
+}
+
+impl Settings {
+    fn resolve(self) -> Result<ClientConfig> {
+        let mut choice = ContextChoice {
+            endpoints: client::split_endpoints(&self.endpoints),
+            context: self.context,
+            ca: self.ca,
+            certificate: self.certificate,
+            key: self.key,
+        };
+        let context = || Context::load(choice.context.as_deref());
+        let Some(token) = self.token else {
+            if !self.environment && choice.key.is_none() {
+                choice.key = Some(context()?.key);
+            }
+            return Ok(choice.resolve()?);
+        };
+        let ca = match choice.ca {
+            Some(ca) => ca,
+            None => context()?.ca,
+        };
+        let endpoints = match choice.endpoints.is_empty() {
+            true => context()?.endpoints,
+            false => choice.endpoints,
+        };
+        // In this way, the client follows renewals of the file.
+        let read = ClientConfig::from_files(endpoints, &ca, &ca, &ca)?;
+        Ok(ClientConfig::with_token(read.endpoints, read.ca, &token))
+    }
+}
+
+#[pyfunction]
+pub(crate) fn connect(settings: Settings) -> PyResult<Operation> {
+    let session_timeout = duration(settings.session_timeout)?;
+    let connect_timeout = duration(settings.connect_timeout)?;
+    let request_timeout = settings.request_timeout.map(duration).transpose()?;
+    let learn_servers = settings.learn_servers;
+    // Files are read here, because a slow one would delay the heartbeats of other sessions.
+    let config = ClientConfig {
+        session_timeout,
+        connect_timeout,
+        request_timeout,
+        learn_servers,
+        ..settings.resolve()?
+    };
+    Ok(Operation::start(async move {
+        let client = Client::connect(config).await?;
+        let session = client.open_session().await?;
+        Ok(Session(Local::new(Connected { client, session })))
+    })?)
+}
+
+#[pyclass(frozen, module = "folkmoot._native")]
+pub(crate) struct Session(Local<Connected>);
+
+struct Connected {
+    client: Client,
+    session: client::Session,
+}
+
+/// The fields of `folkmoot.Stat`, in their order.
+type Stat = (u64, u64, u64, u64, u64, u64, u64, Option<u64>, u64, u32);
+
+fn stat(stat: &client::Stat) -> Stat {
+    (
+        stat.czxid.0,
+        stat.mzxid.0,
+        stat.pzxid.0,
+        stat.ctime.0,
+        stat.mtime.0,
+        stat.version,
+        stat.cversion,
+        stat.ephemeral_owner.map(|session| session.0),
+        stat.num_children,
+        stat.data_length,
+    )
+}
+
+/// An operation of a transaction: its kind, path, value and expected version, and whether a new
+/// node is ephemeral and sequential.
+pub(crate) type Step = (String, String, Vec<u8>, Option<u64>, bool, bool);
+
+fn guard((path, token): (String, u64)) -> Guard {
+    let token = Zxid(token);
+    Guard { path, token }
+}
+
+pub(crate) fn multi(steps: Vec<Step>, guards: Vec<(String, u64)>) -> PyResult<Multi> {
+    let mut multi = guards
+        .into_iter()
+        .map(guard)
+        .fold(Multi::new(), Multi::guard);
+    for (kind, path, data, version, ephemeral, sequential) in steps {
+        let node = NodeKind {
+            ephemeral,
+            sequential,
+        };
+        multi = match kind.as_str() {
+            "create" => multi.create(&path, data, node),
+            "set" => multi.set(&path, data, version),
+            "delete" => multi.delete(&path, version),
+            "check" => multi.check(&path, version),
+            _ => return Err(PyValueError::new_err(format!("{kind} is no operation"))),
+        };
+    }
+    Ok(multi)
+}
+
+/// Returns the zxid, and for each operation the path that it created and the version that it set.
+pub(crate) fn committed(result: &MultiResult) -> impl ToPython + use<> {
+    let outcomes = result.outcomes.iter().enumerate();
+    let outcomes = outcomes.map(|(index, outcome)| match outcome {
+        TreeOutcome::Set { version } => (None, Some(*version)),
+        _ => (result.created(index), None),
+    });
+    (result.zxid.0, outcomes.collect::<Vec<_>>())
+}
+
+fn state_name(state: SessionState) -> &'static str {
+    match state {
+        SessionState::Active => "active",
+        SessionState::Jeopardy => "jeopardy",
+        SessionState::LeaseExpired => "lease-expired",
+        SessionState::Ended { expired: true } => "expired",
+        SessionState::Ended { expired: false } => "closed",
+    }
+}
+
+/// Waits for the reply to a call until `stop` completes. Returns `None` if the wait was cancelled.
+pub(crate) async fn reply_until(
+    mut call: Call,
+    stop: impl Future<Output = ()>,
+) -> Result<Option<Vec<u8>>> {
+    tokio::select! {
+        reply = call.reply() => return Ok(Some(reply?)),
+        () = stop => {}
+    }
+    Ok(match call.cancel().await? {
+        CancelOutcome::Completed(reply) => Some(reply),
+        CancelOutcome::Cancelled => None,
+    })
+}
+
+pub(crate) async fn sleep(time: Option<Duration>) {
+    match time {
+        Some(time) => tokio::time::sleep(time).await,
+        None => std::future::pending().await,
+    }
+}
+
+fn events(mut watch: Watch) -> Stream {
+    Stream::new(Sink::default(), |sink| async move {
+        while let Some(transaction) = watch.next().await {
+            let (changes, end) = match transaction {
+                Ok(transaction) => (transaction.changes, Ok(())),
+                // An item without changes reports the last position, from which to resume.
+                Err(error) => (Vec::new(), Err(error)),
+            };
+            let changes = changes.into_iter().map(|change| {
+                let kind = match change.kind {
+                    ChangeKind::Created => "created",
+                    ChangeKind::Set => "set",
+                    ChangeKind::Deleted => "deleted",
+                };
+                (kind, change.path, change.data, change.version)
+            });
+            let item = (watch.position().0, changes.collect::<Vec<_>>());
+            sink.send(item).await;
+            end?;
+        }
+        Ok(())
+    })
+}
+
+impl Session {
+    fn start<R: ToPython, F: Future<Output = Result<R>> + Send + 'static>(
+        &self,
+        work: impl FnOnce(client::Session) -> F,
+    ) -> Result<Operation> {
+        Operation::start(work(self.0.get()?.session.clone()))
+    }
+
+    fn derive(&self, derive: impl FnOnce(&client::Session) -> client::Session) -> Result<Self> {
+        let connected = self.0.get()?;
+        let (client, session) = (connected.client.clone(), derive(&connected.session));
+        Ok(Self(Local::new(Connected { client, session })))
+    }
+}
+
+#[pymethods]
+impl Session {
+    fn id(&self) -> Result<u64> {
+        Ok(self.0.get()?.session.id().0)
+    }
+
+    fn timeout(&self) -> Result<f64> {
+        Ok(self.0.get()?.session.timeout().as_secs_f64())
+    }
+
+    fn state(&self) -> Result<&'static str> {
+        Ok(state_name(self.0.get()?.session.state()))
+    }
+
+    fn states(&self) -> Result<Operation> {
+        self.start(|session| async move {
+            let mut changes = session.state_changes();
+            Ok(Stream::new(Sink::default(), |sink| async move {
+                while let Some(state) = changes.next().await {
+                    sink.send(state_name(state)).await;
+                }
+                Ok(())
+            }))
+        })
+    }
+
+    fn guarded_by(&self, path: String, token: u64) -> Result<Self> {
+        self.derive(|session| session.guarded_by(guard((path, token))))
+    }
+
+    fn linearizable(&self) -> Result<Self> {
+        self.derive(client::Session::linearizable)
+    }
+
+    fn recipes(&self, mount: String) -> Result<Recipes> {
+        Ok(Recipes::new(self.0.get()?.session.clone(), mount))
+    }
+
+    fn group(&self, name: &str) -> Result<Group> {
+        Ok(Group::new(&self.0.get()?.session, name))
+    }
+
+    fn get(&self, path: String) -> Result<Operation> {
+        self.start(|session| async move {
+            let node = session.get(&path).await?;
+            Ok((node.data, stat(&node.stat), node.zxid.0))
+        })
+    }
+
+    fn exists(&self, path: String) -> Result<Operation> {
+        self.start(|session| async move { Ok(session.exists(&path).await?.as_ref().map(stat)) })
+    }
+
+    fn children(&self, path: String) -> Result<Operation> {
+        self.start(|session| async move { Ok(session.children(&path).await?.names) })
+    }
+
+    fn create(
+        &self,
+        path: String,
+        data: Vec<u8>,
+        ephemeral: bool,
+        sequential: bool,
+    ) -> Result<Operation> {
+        let kind = NodeKind {
+            ephemeral,
+            sequential,
+        };
+        self.start(|session| async move {
+            let created = session.create(&path, data, kind).await?;
+            Ok((created.path, created.zxid.0))
+        })
+    }
+
+    fn set(&self, path: String, data: Vec<u8>, version: Option<u64>) -> Result<Operation> {
+        self.start(|session| async move {
+            let set = session.set(&path, data, version).await?;
+            Ok((set.version, set.zxid.0))
+        })
+    }
+
+    fn delete(&self, path: String, version: Option<u64>) -> Result<Operation> {
+        self.start(|session| async move { Ok(session.delete(&path, version).await?.0) })
+    }
+
+    fn commit(&self, steps: Vec<Step>, guards: Vec<(String, u64)>) -> PyResult<Operation> {
+        let multi = multi(steps, guards)?;
+        Ok(self.start(|session| async move { Ok(committed(&session.multi(multi).await?)) })?)
+    }
+
+    fn sync(&self) -> Result<Operation> {
+        self.start(|session| async move { Ok(session.sync().await?.0) })
+    }
+
+    fn watch(
+        &self,
+        path: &str,
+        scope: &str,
+        after: Option<u64>,
+        data: bool,
+        snapshot: bool,
+    ) -> PyResult<Operation> {
+        let mut options = match scope {
+            "node" => WatchOptions::node(path),
+            "children" => WatchOptions::children(path),
+            "recursive" => WatchOptions::recursive(path),
+            _ => {
+                let text = format!("{scope:?} is no scope: pass node, children or recursive");
+                return Err(PyValueError::new_err(text));
+            }
+        };
+        (options.from, options.data) = (after.map(Zxid), data);
+        Ok(self.start(|session| async move {
+            let (nodes, watch) = match snapshot {
+                false => (Vec::new(), session.watch(options).await?),
+                true => {
+                    let (snapshot, watch) = session.watch_and_read(options).await?;
+                    (snapshot.nodes, watch)
+                }
+            };
+            let nodes = nodes.into_iter();
+            let nodes = nodes.map(|node| (node.path, node.data, stat(&node.stat)));
+            Ok((watch.position().0, nodes.collect::<Vec<_>>(), events(watch)))
+        })?)
+    }
+
+    fn call(
+        &self,
+        mount: String,
+        operation: String,
+        payload: Vec<u8>,
+        timeout: Option<f64>,
+    ) -> PyResult<Operation> {
+        let timeout = timeout.map(duration).transpose()?;
+        Ok(self.start(|session| async move {
+            let call = session.begin_call(&mount, &operation, payload).await?;
+            reply_until(call, sleep(timeout)).await?.ok_or_else(|| {
+                let text = format!("`{operation}` at {mount} still waited, and was cancelled");
+                Error::of(Code::WaitEnded, text)
+            })
+        })?)
+    }
+
+    /// Closes the session and its connection, even if the operation is dropped. A session whose
+    /// cluster does not answer within `timeout` is left to expire, and the result is false.
+    fn close(&self, timeout: f64) -> PyResult<Operation> {
+        let (timeout, connected) = (duration(timeout)?, self.0.get()?);
+        Ok(Operation::start(async move {
+            let closing = tokio::spawn(async move {
+                let Connected { client, session } = &*connected;
+                let _ = tokio::time::timeout(timeout, session.close()).await;
+                client.close().await;
+                matches!(session.state(), SessionState::Ended { .. })
+            });
+            Ok(closing.await.unwrap_or(false))
+        })?)
+    }
+}

@@ -1,0 +1,55 @@
+"""The manual, the generated files, the stub and the server for tests."""
+
+import ast
+import re
+from pathlib import Path
+
+import generate
+import pytest
+
+import folkmoot
+from folkmoot import _native, aio
+from folkmoot.testing import Server, ServerError
+
+
+def test_the_code_of_the_manual(
+    session: folkmoot.Session, folkmoot_server: Server, capsys: pytest.CaptureFixture[str]
+) -> None:
+    page = (Path(__file__).parents[3] / "docs/use/python.md").read_text()
+    (command,) = re.findall(r"`folkmoot (partition create .*?)`", page)
+    folkmoot_server.run(*command.split())
+    code = "\n".join(re.findall(r"```python\n(.*?)```", page, re.DOTALL))
+    names: dict[str, object] = {}
+    exec(code, names)
+    names["test_only_one_job_runs"](session)
+    assert capsys.readouterr().out.splitlines() == re.findall(r"print\(.*\)  # (.*)", code)
+
+
+def test_the_blocking_api_is_generated() -> None:
+    stale = [path.name for path, text in generate.generate().items() if path.read_text() != text]
+    assert stale == [], "run generate.py"
+    assert set(aio.__all__) < set(folkmoot.__all__)
+
+
+def test_the_stub_has_the_native_methods() -> None:
+    stub = ast.parse(Path(_native.__file__).with_name("_native.pyi").read_text())
+    declared = {
+        kind.name: {method.name for method in kind.body}
+        for kind in stub.body
+        if isinstance(kind, ast.ClassDef)
+    }
+    assert declared == {
+        name: {method for method in vars(kind) if not method.startswith("_")}
+        for name, kind in vars(_native).items()
+        if isinstance(kind, type)
+    }
+
+
+def test_a_missing_program_is_explained(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setenv("FOLKMOOT_PROGRAM", str(tmp_path / "none"))
+    with pytest.raises(ServerError, match="none, which is not a program"):
+        Server()
+    monkeypatch.delenv("FOLKMOOT_PROGRAM")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(ServerError, match="not on the PATH: install it with"):
+        Server()

@@ -1,0 +1,146 @@
+"""Groups, owners of partitions and routers."""
+
+import asyncio
+import threading
+
+import pytest
+
+import folkmoot
+from folkmoot import OwnedPartition, Partition, Session, aio
+from folkmoot.testing import Server
+from support import PATIENCE, eventually, until
+
+
+class Recorder(folkmoot.PartitionHandler):
+    def __init__(self) -> None:
+        self.calls: list[str] = []
+        self.may_return = threading.Event()
+
+    def prepare(self, partition: Partition) -> None:
+        self.calls.append("prepare")
+        if self.calls == ["prepare"]:
+            raise OSError("the first attempt fails")
+
+    def assigned(self, partition: OwnedPartition) -> None:
+        self.calls.append("assigned")
+
+    def revoked(self, partition: OwnedPartition) -> None:
+        self.calls.append("revoked")
+        assert self.may_return.wait(PATIENCE)
+        self.calls.append("returns")
+
+    def lost(self, partition: OwnedPartition) -> None:
+        self.calls.append("lost")
+
+
+@pytest.fixture
+def group(folkmoot_server: Server, name: str) -> str:
+    folkmoot_server.run("partition", "create", name, "--ranges", "1")
+    return name
+
+
+def test_members(session: Session, other: Session, name: str) -> None:
+    group = other.group(name)
+    with group.discover() as discovery:
+        assert discovery.next() == []
+        with session.group(name).join("a", "a:1", zone="z", meta={"role": "db"}) as member:
+            facts = ("a", "alive", True, "a:1", "z", {"role": "db"}, member.incarnation)
+            assert discovery.next() == group.members() == [folkmoot.MemberInfo(*facts)]
+            with pytest.raises(folkmoot.MemberInUse):
+                group.join("a")
+            member.report(healthy=False)
+            until(lambda: not discovery.members()[0].is_available)
+            group.drain("a")
+            assert group.members()[0].state == "draining"
+            group.undrain("a")
+            assert group.members()[0].state == "alive"
+        assert [info.state for info in group.members() if info.state != "gone"] == []
+    with group.join("b") as member:
+        member.announce_restart(5)
+    assert group.members()[-1].state == "alive"
+
+
+def test_a_partition_moves_after_its_callback_has_returned(
+    session: Session, other: Session, folkmoot_server: Server, group: str
+) -> None:
+    first, second = Recorder(), Recorder()
+    owner = session.group(group).join("a", "a:1").partitions(first)
+    until(lambda: "assigned" in first.calls)
+    (owned,) = owner.owned()
+    assert owned == owner.owns(0) == owner.owns_key("key") and owned.hashes == (0, 2**64 - 1)
+    owner.report_load(0, 7)
+    router = other.group(group).router()
+    assert router.route("key").owner == folkmoot.RouteMember("a", "a:1", "")
+    assert (router.routes()[0].layout, router.age()) == (owner.layout(), 0)
+
+    successor = other.group(group).join("b", "b:1").partitions(second)
+    folkmoot_server.run("partition", "move", group, "0", "b")
+    until(lambda: "revoked" in first.calls)
+    assert owner.owns(0) and second.calls == ["prepare", "prepare"]
+    first.may_return.set()
+    next(routes for routes in router if routes[0].owner and routes[0].owner.id == "b")
+    until(lambda: "assigned" in second.calls)
+    assert owner.owned() == [] and successor.owns(0).token > owned.token
+    with pytest.raises(folkmoot.GuardFailed):
+        session.guarded_by(owned.guard).create(f"/{group}")
+    other.close()
+    assert second.calls[-2:] == ["assigned", "lost"] and successor.wait_ended(0)
+    assert first.calls[-3:] == ["assigned", "revoked", "returns"]
+
+
+def test_lost_waits_for_a_thread(
+    session: Session, other: Session, folkmoot_server: Server, group: str
+) -> None:
+    handler = Recorder()
+    owner = session.group(group).join("a").partitions(handler)
+    until(owner.owned)
+    other.group(group).join("b").partitions()
+    folkmoot_server.run("partition", "move", group, "0", "b")
+    until(lambda: "revoked" in handler.calls)
+    folkmoot_server.run("session", "expire", str(session.id), "--now")
+    until(lambda: not owner.owned())
+    assert not owner.wait_ended(0.05)
+    handler.may_return.set()
+    with pytest.raises(folkmoot.SessionEnded):
+        owner.wait_ended(PATIENCE)
+    assert handler.calls[-3:] == ["revoked", "returns", "lost"]
+
+
+@pytest.mark.parametrize("end", ["leave", "close"])
+def test_lost_cancels_a_task(session: Session, group: str, end: str) -> None:
+    calls = []
+
+    class Slow(aio.PartitionHandler):
+        async def assigned(self, partition: OwnedPartition) -> None:
+            try:
+                calls.append("assigned")
+                await asyncio.Event().wait()
+            finally:
+                await asyncio.sleep(0.01)
+                calls.append("cancelled")
+
+        async def lost(self, partition: OwnedPartition) -> None:
+            calls.append("lost")
+
+    async def main() -> None:
+        async with aio.connect() as session, session.group(group).join("a") as member:
+            with pytest.raises(TypeError, match="async def"):
+                await member.partitions(Recorder())
+            owner = await member.partitions(Slow())
+            await eventually(lambda: calls)
+            await (member.leave() if end == "leave" else owner.close())
+            assert await owner.wait_ended(PATIENCE) and owner.owned() == []
+
+    asyncio.run(main())
+    assert calls == ["assigned", "cancelled", "lost"]
+
+
+def test_a_callback_can_close_its_session(session: Session, group: str) -> None:
+    class Quitter(Recorder):
+        def assigned(self, partition: OwnedPartition) -> None:
+            session.close()
+            self.calls.append("closed")
+
+    handler = Quitter()
+    assert session.group(group).join("a").partitions(handler).wait_ended(PATIENCE)
+    assert handler.calls[-2:] == ["closed", "lost"]
