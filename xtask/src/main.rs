@@ -28,6 +28,8 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
   sim run --seeds 0..50  Run the simulator with other arguments, such as these
   chaos [--runs N]       Run servers and clients on separate hosts under faults of processes, disks and
                          the network, and check the clients' histories; with --alerts, the alerts of a Prometheus
+  conformance [CASE]     Run the same cases against the Rust, Python and Go clients. With --wrong, check
+                         that each case fails with a wrong client
   upgrade [--old FILE]   Upgrade three servers from the last release to the working tree, under load
   compat [SUITES]        Install the test suites of ZooKeeper's clients, and run them against the
                          gateway: kazoo, zk-shell, tooz, tools
@@ -88,6 +90,12 @@ fn execute(arguments: &[String]) -> Result<()> {
             build_guests(|name| ["lock", "counter"].contains(&name))?;
             run(&mut build(&["folkmoot", "chaos"]))?;
             program("chaos")
+        }
+        "conformance" => {
+            build_guests(is_recipe)?;
+            // The libraries include the native module of the Python client.
+            run(build(&["folkmoot", "conformance"]).arg("--lib"))?;
+            program("conformance")
         }
         "upgrade" => {
             run(&mut build(&["folkmoot", "upgrade"]))?;

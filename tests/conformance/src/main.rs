@@ -1,3 +1,63 @@
-//! The cases that every client must pass, on real servers.
+//! `cargo xtask conformance`, and the adapter of the Rust client.
 
-fn main() {}
+use std::process::ExitCode;
+
+use clap::{CommandFactory as _, Parser, Subcommand};
+use folkmoot_conformance::{CASES, Language, adapter, check, wrong};
+
+/// Run the conformance suite.
+#[derive(Debug, Parser)]
+#[command(bin_name = "cargo xtask conformance", disable_help_subcommand = true)]
+struct Arguments {
+    /// Run only the cases whose names contain this.
+    #[arg(default_value = "", hide_default_value = true)]
+    case: String,
+    /// Test only this client.
+    #[arg(long)]
+    client: Option<Language>,
+    /// Run each case with a wrong client, and check that it fails for the expected reason.
+    #[arg(long, conflicts_with = "client")]
+    wrong: bool,
+    /// Print the commands, replies and events of all cases, not only of those that fail.
+    #[arg(long, conflicts_with = "wrong")]
+    verbose: bool,
+    #[command(subcommand)]
+    role: Option<Role>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Role {
+    /// Be the adapter of the Rust client.
+    #[command(hide = true)]
+    Adapter,
+}
+
+fn main() -> ExitCode {
+    let Arguments {
+        case,
+        client,
+        wrong,
+        verbose,
+        role,
+    } = Arguments::parse();
+    if let Some(Role::Adapter) = role {
+        adapter::run();
+        return ExitCode::SUCCESS;
+    }
+    if !CASES.iter().any(|known| known.name.contains(&case)) {
+        let names: Vec<_> = CASES.iter().map(|known| known.name).collect();
+        let message = format!(
+            "no case matches `{case}`: choose from\n  {}",
+            names.join("\n  ")
+        );
+        Arguments::command()
+            .error(clap::error::ErrorKind::InvalidValue, message)
+            .exit();
+    }
+    let passed = match (wrong, client) {
+        (true, _) => wrong::check(&case),
+        (false, Some(client)) => check(&[client], &case, verbose),
+        (false, None) => check(&Language::installed(), &case, verbose),
+    };
+    ExitCode::from(u8::from(!passed))
+}

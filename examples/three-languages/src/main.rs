@@ -1,0 +1,77 @@
+//! A worker that owns partitions of the map `workers`, beside workers in Python and Go.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use folkmoot_client::{
+    Client, ClientConfig, Grant, Group, MemberSpec, NodeKind, PartitionHandler, PartitionId,
+    Session,
+};
+use tokio::signal::unix::{SignalKind, signal};
+
+struct Worker {
+    id: String,
+    session: Session,
+}
+
+impl PartitionHandler for Worker {
+    async fn assigned(&self, grant: &Grant) {
+        let (id, partition, token) = (&self.id, grant.partition, grant.token);
+        println!("{id} assigned {partition} {token}");
+        // The cluster refuses this write if the partition has another owner by then.
+        let as_owner = self.session.guarded_by(grant.guard());
+        let entry = format!("{id} {partition} {token}");
+        let kind = NodeKind::PERSISTENT_SEQUENTIAL;
+        if let Err(error) = as_owner.create("/handovers/entry-", entry, kind).await {
+            eprintln!("{id} cannot record partition {partition}: {error}");
+        }
+    }
+
+    async fn revoked(&self, partition: PartitionId) {
+        println!("{} revoked {partition}", self.id);
+    }
+
+    async fn lost(&self, partition: PartitionId) {
+        println!("{} lost {partition}", self.id);
+    }
+}
+
+async fn work(id: &str, timeout: Duration) -> Result<(), Box<dyn std::error::Error>> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let config = ClientConfig::from_environment()?.session_timeout(timeout);
+    let session = Client::connect(config).await?.open_session().await?;
+    let spec = MemberSpec::at(format!("{id}.example:9000"));
+    let me = Group::new(&session, "workers").join(id, spec).await?;
+    let worker = Worker {
+        id: id.to_owned(),
+        session: session.clone(),
+    };
+    let owner = me.partitions(worker).await?;
+    tokio::select! {
+        error = owner.ended() => return Err(error.into()),
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+    }
+    println!("{id} stopping");
+    me.leave().await?;
+    Ok(session.close().await?)
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> ExitCode {
+    let mut arguments = std::env::args().skip(1);
+    let id = arguments.next().filter(|id| !id.starts_with('-'));
+    let seconds = arguments.next().map_or(Ok(10), |seconds| seconds.parse());
+    let (Some(id), Ok(seconds), None) = (id, seconds, arguments.next()) else {
+        eprintln!("usage: three-languages ID [SESSION_TIMEOUT_SECONDS]");
+        return ExitCode::from(2);
+    };
+    match work(&id, Duration::from_secs(seconds)).await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{id}: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}

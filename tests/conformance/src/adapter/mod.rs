@@ -1,0 +1,395 @@
+//! The adapter of the Rust client.
+
+mod protocol;
+
+use std::any::Any;
+use std::cell::{OnceCell, RefCell};
+use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use folkmoot_client::{
+    Barrier, ChangeKind, Client, ClientConfig, Counter, Delivery, Election, Grant, GrantGuard,
+    Group, Guard, Latch, Lock, Member, MemberSpec, Multi, NodeKind, Participant, PartitionHandler,
+    PartitionId, PartitionOwner, Queue, RateLimit, Router, Semaphore, Session, Watch, WatchOptions,
+};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, LocalSet, spawn_local};
+
+use self::protocol::{Acquire, Command, Error, Line, Operation, Recipe};
+
+/// Runs the commands on stdin until its end.
+pub fn run() {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_all().build().expect("a runtime");
+    LocalSet::new().block_on(&runtime, async {
+        let adapter = Rc::new(Adapter::default());
+        let mut lines = BufReader::new(tokio::io::stdin()).lines();
+        while let Some(line) = lines.next_line().await.expect("stdin") {
+            let Line { id, command } = serde_json::from_str(&line).expect("a command");
+            let this = Rc::clone(&adapter);
+            let task = spawn_local(async move { reply(id, this.execute(id, command).await) });
+            adapter.commands.borrow_mut().insert(id, task);
+        }
+    });
+}
+
+fn reply(id: u64, result: Result<Value, Error>) {
+    match result {
+        Ok(reply) => emit(&json!({"id": id, "ok": reply})),
+        Err(error) => emit(&json!({"id": id, "error": error})),
+    }
+}
+
+fn emit(line: &Value) {
+    println!("{line}");
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+#[derive(Default)]
+struct Adapter {
+    session: OnceCell<Session>,
+    commands: RefCell<HashMap<u64, JoinHandle<()>>>,
+    objects: RefCell<HashMap<u64, Rc<dyn Any>>>,
+    /// The tasks that wait for the jeopardy of grants.
+    followers: RefCell<HashMap<u64, JoinHandle<()>>>,
+}
+
+impl Adapter {
+    fn session(&self) -> &Session {
+        self.session.get().expect("`open` is the first command")
+    }
+
+    fn store(&self, id: u64, object: impl Any) {
+        self.objects.borrow_mut().insert(id, Rc::new(object));
+    }
+
+    fn object<T: Any>(&self, id: u64) -> Rc<T> {
+        let object = Rc::clone(&self.objects.borrow()[&id]);
+        object.downcast().expect("an object of this kind")
+    }
+
+    /// Removes an object, for a method that consumes it.
+    fn take<T: Any>(&self, id: u64) -> T {
+        let object = self.object(id);
+        self.objects.borrow_mut().remove(&id);
+        Rc::into_inner(object).expect("no other command on this object")
+    }
+
+    async fn execute(&self, id: u64, command: Command) -> Result<Value, Error> {
+        match command {
+            Command::Open { timeout_ms } => {
+                let mut config = ClientConfig::from_environment()?;
+                config.session_timeout = Duration::from_millis(timeout_ms);
+                config.learn_servers = false;
+                let session = Client::connect(config).await?.open_session().await?;
+                return Ok(json!({"session": self.session.get_or_init(|| session).id()}));
+            }
+            Command::Close => self.session().close().await?,
+            Command::Cancel { of } => {
+                let task = self.commands.borrow_mut().remove(&of).expect("a command");
+                task.abort();
+                if task.await.is_err() {
+                    reply(of, Err(Error::new("cancelled", "the future was dropped")));
+                }
+            }
+            Command::Create {
+                path,
+                data,
+                ephemeral,
+                sequential,
+            } => {
+                let kind = NodeKind {
+                    ephemeral: ephemeral.unwrap_or_default(),
+                    sequential: sequential.unwrap_or_default(),
+                };
+                let created = self.session().create(&path, data, kind).await?;
+                return Ok(json!({"path": created.path}));
+            }
+            Command::Get { path } => {
+                let node = self.session().get(&path).await?;
+                return Ok(json!({"data": text(&node.data), "version": node.stat.version}));
+            }
+            Command::Set {
+                path,
+                data,
+                version,
+                under,
+                partition,
+            } => {
+                let session = match (under, partition) {
+                    (None, _) => self.session().clone(),
+                    (Some(of), None) => self.object::<GrantGuard>(of).session().clone(),
+                    (Some(of), Some(partition)) => {
+                        let owner = self.object::<Owner>(of);
+                        let guards = owner.guards.lock().expect("no earlier panic");
+                        self.session().guarded_by(guards[&partition].clone())
+                    }
+                };
+                return Ok(json!({"version": session.set(&path, data, version).await?.version}));
+            }
+            Command::Delete { path, version } => _ = self.session().delete(&path, version).await?,
+            Command::Children { path } => {
+                return Ok(json!({"children": self.session().children(&path).await?.names}));
+            }
+            Command::Multi { operations } => {
+                let multi = operations.into_iter().fold(Multi::new(), append);
+                self.session().multi(multi).await?;
+            }
+            Command::Watch { path, from } => {
+                let options = WatchOptions::recursive(&path).with_data();
+                let Some(from) = from else {
+                    let (snapshot, watch) = self.session().watch_and_read(options).await?;
+                    spawn_local(follow(id, watch));
+                    let nodes = snapshot.nodes.iter();
+                    let nodes = nodes.map(|node| (&node.path, text(&node.data)));
+                    return Ok(json!({"nodes": nodes.collect::<BTreeMap<_, _>>()}));
+                };
+                spawn_local(follow(id, self.session().watch(options.from(from)).await?));
+            }
+            Command::Call {
+                mount,
+                operation,
+                argument,
+            } => {
+                let call = self
+                    .session()
+                    .call(&mount, &operation, argument.to_string());
+                let reply: Value = serde_json::from_slice(&call.await?).expect("JSON");
+                return Ok(json!({"reply": reply}));
+            }
+            Command::Acquire(acquire) => {
+                let Some(guard) = self.acquire(acquire).await? else {
+                    return Ok(json!({"token": null}));
+                };
+                let token = guard.token();
+                self.store(id, guard);
+                let guard = self.object::<GrantGuard>(id);
+                let follower = spawn_local(async move {
+                    guard.jeopardy().await;
+                    emit(&json!({"event": "stop", "of": id}));
+                });
+                self.followers.borrow_mut().insert(id, follower);
+                return Ok(json!({"token": token}));
+            }
+            Command::Safe { of } => {
+                return Ok(json!({"safe": self.object::<GrantGuard>(of).is_safe()}));
+            }
+            Command::Release { of } => {
+                let follower = self.followers.borrow_mut().remove(&of).expect("a grant");
+                follower.abort();
+                let _ = follower.await;
+                self.take::<GrantGuard>(of).release().await?;
+            }
+            Command::Observe { mount, name } => {
+                let mut leaders = Election::new(self.session(), &mount, &name)
+                    .observe()
+                    .await?;
+                spawn_local(async move {
+                    while let Some(Ok(leader)) = leaders.next().await {
+                        let leader = leader.map(|leader| leader.id);
+                        emit(&json!({"event": "leader", "of": id, "leader": leader}));
+                    }
+                });
+            }
+            Command::Add { mount, amount } => {
+                let total = Counter::new(self.session(), &mount).add(amount).await?;
+                return Ok(json!({"total": total}));
+            }
+            Command::Put { mount, name, item } => {
+                Queue::new(self.session(), &mount, &name).put(&item).await?;
+            }
+            Command::Take { mount, name } => {
+                let delivery = Queue::new(self.session(), &mount, &name).take().await?;
+                let (item, attempt) = (delivery.item::<String>()?, delivery.attempt());
+                self.store(id, delivery);
+                return Ok(json!({"item": item, "attempt": attempt}));
+            }
+            Command::Ack { of } => self.take::<Delivery>(of).ack().await?,
+            Command::LatchClose { mount, name, count } => {
+                Latch::new(self.session(), &mount, &name)
+                    .close(count)
+                    .await?;
+            }
+            Command::LatchCountDown { mount, name } => {
+                let count = Latch::new(self.session(), &mount, &name)
+                    .count_down()
+                    .await?;
+                return Ok(json!({"count": count}));
+            }
+            Command::LatchWait { mount, name } => {
+                Latch::new(self.session(), &mount, &name).wait().await?;
+            }
+            Command::BarrierEnter {
+                mount,
+                name,
+                participants,
+            } => {
+                let barrier = Barrier::new(self.session(), &mount, &name);
+                self.store(id, barrier.enter(participants).await?);
+            }
+            Command::BarrierLeave { of } => self.take::<Participant>(of).leave().await?,
+            Command::RateTry {
+                mount,
+                name,
+                permits,
+            } => {
+                let limit = RateLimit::new(self.session(), &mount, &name);
+                return Ok(json!({"granted": limit.try_take(permits).await?.is_ok()}));
+            }
+            Command::Join {
+                group,
+                member,
+                address,
+            } => {
+                let group = Group::new(self.session(), &group);
+                let member = group.join(&member, MemberSpec::at(address)).await?;
+                let incarnation = member.incarnation();
+                self.store(id, member);
+                return Ok(json!({"incarnation": incarnation}));
+            }
+            Command::Leave { of } => _ = self.object::<Member>(of).leave().await?,
+            Command::Members { group } => {
+                let members = Group::new(self.session(), &group).members().await?;
+                let members = members.into_iter().map(|member| {
+                    let address = member.spec.map(|spec| spec.address);
+                    json!({"id": member.id, "state": member.record.state, "address": address})
+                });
+                return Ok(json!({"members": members.collect::<Vec<_>>()}));
+            }
+            Command::Own { of, slow } => {
+                let (proceed, may_proceed) = watch::channel(!slow.unwrap_or_default());
+                let guards = Guards::default();
+                let handler = Handler {
+                    id,
+                    may_proceed,
+                    guards: Arc::clone(&guards),
+                };
+                let owner = self.object::<Member>(of).partitions(handler).await?;
+                self.store(
+                    id,
+                    Owner {
+                        owner,
+                        proceed,
+                        guards,
+                    },
+                );
+            }
+            Command::Proceed { of } => _ = self.object::<Owner>(of).proceed.send_replace(true),
+            Command::Owns { of, partition } => {
+                let token = self.object::<Owner>(of).owner.token(PartitionId(partition));
+                return Ok(json!({"token": token}));
+            }
+            Command::Router { group } => {
+                self.store(id, Group::new(self.session(), &group).router().await?);
+            }
+            Command::Route { of, key } => {
+                let route = self.object::<Router>(of).route(key);
+                let partition = route.as_ref().map(|route| route.partition);
+                let owner = route.and_then(|route| route.owner);
+                let (owner, address) = owner.map(|owner| (owner.id, owner.address)).unzip();
+                return Ok(json!({"partition": partition, "owner": owner, "address": address}));
+            }
+        }
+        Ok(json!({}))
+    }
+
+    async fn acquire(&self, acquire: Acquire) -> Result<Option<GrantGuard>, Error> {
+        let (session, mount, name) = (self.session(), &acquire.mount, &acquire.name);
+        let lock = || match acquire.shared {
+            true => Lock::shared(session, mount, name),
+            false => Lock::new(session, mount, name),
+        };
+        let permits = acquire.permits.unwrap_or(1);
+        let semaphore = || Semaphore::new(session, mount, name).with_permits(permits);
+        Ok(
+            match (&acquire.recipe, acquire.wait_ms.map(Duration::from_millis)) {
+                (Recipe::Lock, None) => Some(lock().acquire().await?),
+                (Recipe::Lock, Some(wait)) => lock().try_acquire_for(wait).await?,
+                (Recipe::Semaphore, None) => Some(semaphore().acquire().await?),
+                (Recipe::Semaphore, Some(wait)) => semaphore().try_acquire_for(wait).await?,
+                (Recipe::Election, _) => {
+                    let election = Election::new(session, mount, name);
+                    Some(election.campaign(&acquire.candidate, "").await?)
+                }
+            },
+        )
+    }
+}
+
+fn append(multi: Multi, operation: Operation) -> Multi {
+    match operation {
+        Operation::Check { path, version } => multi.check(&path, version),
+        Operation::Create { path, data } => {
+            multi.create(&path, data.unwrap_or_default(), NodeKind::PERSISTENT)
+        }
+        Operation::Set {
+            path,
+            data,
+            version,
+        } => multi.set(&path, data.unwrap_or_default(), version),
+        Operation::Delete { path, version } => multi.delete(&path, version),
+    }
+}
+
+async fn follow(id: u64, mut watch: Watch) {
+    while let Some(next) = watch.next().await {
+        let transaction = match next {
+            Ok(transaction) => transaction,
+            Err(error) => {
+                return emit(&json!({"event": "ended", "of": id, "code": Error::from(error).code}));
+            }
+        };
+        let changes = transaction.changes.iter().map(|change| {
+            let kind = match change.kind {
+                ChangeKind::Created => "created",
+                ChangeKind::Set => "set",
+                ChangeKind::Deleted => "deleted",
+            };
+            json!({"path": change.path, "change": kind, "data": text(&change.data)})
+        });
+        let (zxid, changes) = (transaction.zxid, changes.collect::<Vec<_>>());
+        emit(&json!({"event": "transaction", "of": id, "zxid": zxid, "changes": changes}));
+    }
+}
+
+/// The guard of each partition's last assignment.
+type Guards = Arc<Mutex<HashMap<u32, Guard>>>;
+
+struct Owner {
+    owner: PartitionOwner,
+    proceed: watch::Sender<bool>,
+    guards: Guards,
+}
+
+struct Handler {
+    id: u64,
+    may_proceed: watch::Receiver<bool>,
+    guards: Guards,
+}
+
+impl PartitionHandler for Handler {
+    async fn assigned(&self, grant: &Grant) {
+        let Grant {
+            partition, token, ..
+        } = grant;
+        let mut guards = self.guards.lock().expect("no earlier panic");
+        guards.insert(partition.0, grant.guard());
+        emit(&json!({"event": "assigned", "of": self.id, "partition": partition, "token": token}));
+    }
+
+    async fn revoked(&self, partition: PartitionId) {
+        emit(&json!({"event": "revoked", "of": self.id, "partition": partition}));
+        let _ = self.may_proceed.clone().wait_for(|may| *may).await;
+    }
+
+    async fn lost(&self, partition: PartitionId) {
+        emit(&json!({"event": "lost", "of": self.id, "partition": partition}));
+    }
+}

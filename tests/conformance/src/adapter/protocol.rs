@@ -1,0 +1,146 @@
+//! The commands and errors of the protocol in the README.
+
+use folkmoot_admin::Failure;
+use folkmoot_client::{
+    CallError, ConfigError, ConnectError, GrantError, MapError, ReadError, WatchError, WriteError,
+    Zxid,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Line {
+    pub(super) id: u64,
+    #[serde(flatten)]
+    pub(super) command: Command,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(tag = "op", rename_all = "snake_case")]
+#[rustfmt::skip]
+pub(super) enum Command {
+    Open { timeout_ms: u64 },
+    Close,
+    Cancel { of: u64 },
+    Create { path: String, data: String, ephemeral: Option<bool>, sequential: Option<bool> },
+    Get { path: String },
+    Set { path: String, data: String, version: Option<u64>, under: Option<u64>, partition: Option<u32> },
+    Delete { path: String, version: Option<u64> },
+    Children { path: String },
+    Multi { operations: Vec<Operation> },
+    Watch { path: String, from: Option<Zxid> },
+    Call { mount: String, operation: String, argument: Value },
+    Acquire(Acquire),
+    Safe { of: u64 },
+    Release { of: u64 },
+    Observe { mount: String, name: String },
+    Add { mount: String, amount: i64 },
+    Put { mount: String, name: String, item: String },
+    Take { mount: String, name: String },
+    Ack { of: u64 },
+    LatchClose { mount: String, name: String, count: u64 },
+    LatchCountDown { mount: String, name: String },
+    LatchWait { mount: String, name: String },
+    BarrierEnter { mount: String, name: String, participants: u32 },
+    BarrierLeave { of: u64 },
+    RateTry { mount: String, name: String, permits: u64 },
+    Join { group: String, member: String, address: String },
+    Leave { of: u64 },
+    Members { group: String },
+    Own { of: u64, slow: Option<bool> },
+    Proceed { of: u64 },
+    Owns { of: u64, partition: u32 },
+    Router { group: String },
+    Route { of: u64, key: String },
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(tag = "op", rename_all = "snake_case")]
+#[rustfmt::skip]
+pub(super) enum Operation {
+    Check { path: String, version: Option<u64> },
+    Create { path: String, data: Option<String> },
+    Set { path: String, data: Option<String>, version: Option<u64> },
+    Delete { path: String, version: Option<u64> },
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Acquire {
+    pub(super) recipe: Recipe,
+    pub(super) mount: String,
+    pub(super) name: String,
+    pub(super) wait_ms: Option<u64>,
+    #[serde(default)]
+    pub(super) shared: bool,
+    pub(super) permits: Option<u32>,
+    #[serde(default)]
+    pub(super) candidate: String,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Recipe {
+    Lock,
+    Semaphore,
+    Election,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Error {
+    pub(super) code: String,
+    retryable: bool,
+    outcome_unknown: bool,
+    message: String,
+}
+
+impl Error {
+    pub(super) fn new(code: &str, message: impl ToString) -> Self {
+        Self {
+            code: code.to_owned(),
+            retryable: false,
+            outcome_unknown: false,
+            message: message.to_string(),
+        }
+    }
+
+    fn of(error: impl Into<Failure>, retryable: bool, outcome_unknown: bool) -> Self {
+        let Failure { code, message, .. } = error.into();
+        Self {
+            code: code.name().to_owned(),
+            retryable,
+            outcome_unknown,
+            message,
+        }
+    }
+}
+
+/// Converts errors with the codes that the command line gives them.
+macro_rules! convert {
+    ($($source:ty: $error:ident => $retryable:expr, $unknown:expr;)*) => {$(
+        impl From<$source> for Error {
+            fn from($error: $source) -> Self {
+                let (retryable, unknown) = ($retryable, $unknown);
+                Self::of($error, retryable, unknown)
+            }
+        }
+    )*};
+}
+
+convert! {
+    ConfigError: error => false, false;
+    ConnectError: error => error.is_retryable(), false;
+    ReadError: error => error.is_retryable(), false;
+    WatchError: error => error.is_retryable(), false;
+    MapError: error => error.is_retryable(), false;
+    WriteError: error => error.is_retryable(), error.outcome_is_unknown();
+    CallError: error => error.is_retryable(), error.outcome_is_unknown();
+}
+
+impl From<GrantError> for Error {
+    fn from(error: GrantError) -> Self {
+        match error {
+            GrantError::NotHeld { .. } => Self::new("grant-lost", error),
+            GrantError::Call(error) => error.into(),
+        }
+    }
+}

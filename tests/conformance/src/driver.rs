@@ -1,0 +1,202 @@
+//! A running adapter, as a case sees it.
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use folkmoot_client::SessionId;
+use folkmoot_e2e::{PATIENCE, Process, Signal};
+use serde_json::{Value, json};
+
+use crate::proxy::Proxy;
+use crate::verdict::{Fault, Verdict, same};
+
+/// The time between two checks of a condition.
+const POLL_EVERY: Duration = Duration::from_millis(10);
+
+/// The characters of a line that a transcript keeps.
+const LINE_MAX: usize = 300;
+
+/// The commands, replies and events of all adapters of a case, for its report.
+#[derive(Clone, Debug)]
+pub(crate) struct Transcript {
+    begun: Instant,
+    text: Arc<Mutex<String>>,
+}
+
+impl Transcript {
+    pub(crate) fn new() -> Self {
+        Self {
+            begun: Instant::now(),
+            text: Arc::default(),
+        }
+    }
+
+    fn add(&self, process: u32, arrow: char, line: &str) {
+        let at = self.begun.elapsed().as_secs_f64();
+        let line = format!("{at:8.3} {process} {arrow} {line:.LINE_MAX$}\n");
+        self.text.lock().expect("no earlier panic").push_str(&line);
+    }
+
+    pub(crate) fn text(&self) -> String {
+        self.text.lock().expect("no earlier panic").clone()
+    }
+}
+
+/// Calls `look` until it returns a result. The rule is broken after [`PATIENCE`].
+pub(crate) fn eventually<T>(
+    rule: &str,
+    mut look: impl FnMut() -> Verdict<Option<T>>,
+) -> Verdict<T> {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        match look()? {
+            Some(found) => return Ok(found),
+            None if Instant::now() > deadline => return Err(Fault::new(rule, "it never happened")),
+            None => std::thread::sleep(POLL_EVERY),
+        }
+    }
+}
+
+/// The id of a command, and of the object that it has created.
+pub(crate) type Id = u64;
+
+#[derive(Debug)]
+pub(crate) struct Driver {
+    process: Process,
+    pub(crate) proxy: Proxy,
+    pub(crate) session: SessionId,
+    transcript: Transcript,
+    commands: Id,
+    lines: Vec<Value>,
+    read_bytes: usize,
+}
+
+impl Driver {
+    pub(crate) fn open(
+        process: Process,
+        proxy: Proxy,
+        transcript: Transcript,
+        timeout: Duration,
+    ) -> Verdict<Self> {
+        let mut this = Self {
+            process,
+            proxy,
+            session: SessionId(0),
+            transcript,
+            commands: 0,
+            lines: Vec::new(),
+            read_bytes: 0,
+        };
+        let opened = this.ok(json!({"op": "open", "timeout_ms": timeout.as_millis()}))?;
+        this.session = SessionId(number(&opened["session"])?);
+        Ok(this)
+    }
+
+    pub(crate) fn signal(&mut self, signal: Signal) {
+        self.transcript
+            .add(self.process.id(), '!', &format!("{signal:?}"));
+        self.process.signal(signal);
+    }
+
+    /// Sends a command, and does not wait for its reply.
+    pub(crate) fn begin(&mut self, mut command: Value) -> Id {
+        self.commands += 1;
+        command["id"] = self.commands.into();
+        let line = command.to_string();
+        self.transcript.add(self.process.id(), '<', &line);
+        self.process.enter(&line);
+        self.commands
+    }
+
+    fn read(&mut self) -> Verdict<&[Value]> {
+        let new = self.process.lines_after(self.read_bytes);
+        self.read_bytes += new.len();
+        for line in new.lines() {
+            self.transcript.add(self.process.id(), '>', line);
+            let line = serde_json::from_str(line);
+            self.lines
+                .push(line.map_err(|error| Fault::new("an adapter writes JSON", error))?);
+        }
+        match self.process.has_ended() {
+            true => Err(Fault::new(
+                "an adapter keeps running",
+                self.process.stderr(),
+            )),
+            false => Ok(&self.lines),
+        }
+    }
+
+    /// Returns the line with the reply to a command, if it has arrived.
+    pub(crate) fn reply_so_far(&mut self, id: Id) -> Verdict<Option<Value>> {
+        Ok(self.read()?.iter().find(|line| line["id"] == id).cloned())
+    }
+
+    /// Waits for the line with the reply to a command.
+    pub(crate) fn reply(&mut self, id: Id) -> Verdict<Value> {
+        eventually("a command ends", || self.reply_so_far(id))
+    }
+
+    /// Waits until a command has succeeded, and returns its result.
+    pub(crate) fn finish(&mut self, id: Id) -> Verdict<Value> {
+        let reply = self.reply(id)?;
+        let result = reply.get("ok").cloned();
+        result.ok_or_else(|| Fault::new("a valid command succeeds", reply))
+    }
+
+    /// Runs a command that must succeed.
+    pub(crate) fn ok(&mut self, command: Value) -> Verdict<Value> {
+        let id = self.begin(command);
+        self.finish(id)
+    }
+
+    /// Runs a command that must create an object.
+    pub(crate) fn object(&mut self, command: Value) -> Verdict<Id> {
+        let id = self.begin(command);
+        self.finish(id).map(|_| id)
+    }
+
+    /// Runs a command that must fail with this code, for certain and for good.
+    pub(crate) fn refused(&mut self, rule: &str, command: Value, code: &str) -> Verdict {
+        let id = self.begin(command);
+        let error = &self.reply(id)?["error"];
+        let actual = json!([error["code"], error["retryable"], error["outcome_unknown"]]);
+        same(rule, actual, json!([code, false, false]))
+    }
+
+    /// Checks that a command has no reply, although a later one has had a round trip.
+    pub(crate) fn still_waits(&mut self, rule: &str, id: Id) -> Verdict {
+        self.ok(json!({"op": "get", "path": "/"}))?;
+        same(rule, self.reply_so_far(id)?, None)
+    }
+
+    /// Returns the events of this name that an object has had so far.
+    pub(crate) fn events(&mut self, of: Id, name: &str) -> Verdict<Vec<Value>> {
+        let lines = self.read()?.iter();
+        let events = lines.filter(|line| line["of"] == of && line["event"] == name);
+        Ok(events.cloned().collect())
+    }
+
+    /// Waits for the first event of this name.
+    pub(crate) fn event(&mut self, rule: &str, of: Id, name: &str) -> Verdict<Value> {
+        eventually(rule, || Ok(self.events(of, name)?.into_iter().next()))
+    }
+
+    /// Returns whether the client lets the holder of a grant work.
+    pub(crate) fn safe(&mut self, grant: Id) -> Verdict<Value> {
+        Ok(self.ok(json!({"op": "safe", "of": grant}))?["safe"].take())
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        let _ = self.read();
+        for line in self.process.stderr().lines() {
+            self.transcript.add(self.process.id(), '!', line);
+        }
+    }
+}
+
+pub(crate) fn number(value: &Value) -> Verdict<u64> {
+    let number = value.as_u64();
+    number.ok_or_else(|| Fault::new("a reply has its number", value))
+}

@@ -1,0 +1,22 @@
+//! The cases that every client must pass, on real servers. The README describes the adapters.
+
+#![allow(
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    reason = "failures panic"
+)]
+
+pub mod adapter;
+mod cases;
+mod clients;
+mod driver;
+mod proxy;
+mod runner;
+mod stage;
+mod verdict;
+pub mod wrong;
+
+pub use cases::{CASES, Case};
+pub use clients::{Language, Program};
+pub use runner::check;
+pub use stage::start_cluster;

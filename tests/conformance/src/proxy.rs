@@ -1,0 +1,340 @@
+//! A proxy between one client and all servers, for UDP and TCP. It cannot read the encrypted
+//! traffic, so it treats each direction as a whole.
+
+use std::collections::HashMap;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use folkmoot_e2e::{PATIENCE, free_ports};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout};
+
+/// The largest datagram.
+const BUFFER_BYTES: usize = 65_536;
+
+/// The treatment of one direction. A change also applies to the traffic that waits in the proxy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Traffic {
+    #[default]
+    Pass,
+    Delay(Duration),
+    /// Delays the traffic until the next change.
+    Hold,
+    /// Discards the traffic. A TCP connection that has lost bytes is closed at the next change.
+    Drop,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Rules {
+    requests: Traffic,
+    replies: Traffic,
+    /// The servers that refuse new connections and receive no datagrams.
+    refused: Vec<u64>,
+}
+
+/// What has happened to replies.
+#[derive(Clone, Debug, Default)]
+struct Events {
+    arrived: watch::Sender<()>,
+    dropped: watch::Sender<()>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Proxy {
+    runtime: Handle,
+    endpoints: Vec<String>,
+    rules: watch::Sender<Rules>,
+    events: Events,
+    /// Ends all connections when it is dropped.
+    _listeners: JoinSet<()>,
+}
+
+impl Proxy {
+    /// Listens on one port for each of the servers 1, 2 and so on.
+    pub(crate) fn start(runtime: &Handle, servers: &[SocketAddr]) -> Self {
+        let (rules, events) = (watch::Sender::default(), Events::default());
+        let (mut listeners, mut endpoints) = (JoinSet::new(), Vec::new());
+        for ((server, address), port) in (1..).zip(servers).zip(free_ports(servers.len())) {
+            let local = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+            let route = Route {
+                server,
+                address: *address,
+                rules: rules.subscribe(),
+                events: events.clone(),
+            };
+            let udp = runtime
+                .block_on(UdpSocket::bind(local))
+                .expect("a free port");
+            let tcp = runtime
+                .block_on(TcpListener::bind(local))
+                .expect("a free port");
+            listeners.spawn_on(route.clone().serve_udp(udp), runtime);
+            listeners.spawn_on(route.serve_tcp(tcp), runtime);
+            endpoints.push(local.to_string());
+        }
+        Self {
+            runtime: runtime.clone(),
+            endpoints,
+            rules,
+            events,
+            _listeners: listeners,
+        }
+    }
+
+    /// Returns the value for `FOLKMOOT_ENDPOINTS`.
+    pub(crate) fn endpoints(&self) -> String {
+        self.endpoints.join(",")
+    }
+
+    pub(crate) fn requests(&self, traffic: Traffic) {
+        self.rules.send_modify(|rules| rules.requests = traffic);
+    }
+
+    pub(crate) fn replies(&self, traffic: Traffic) {
+        self.rules.send_modify(|rules| rules.replies = traffic);
+    }
+
+    /// Drops the traffic in both directions.
+    pub(crate) fn cut(&self) {
+        self.requests(Traffic::Drop);
+        self.replies(Traffic::Drop);
+    }
+
+    /// Passes the traffic in both directions.
+    pub(crate) fn heal(&self) {
+        self.requests(Traffic::Pass);
+        self.replies(Traffic::Pass);
+    }
+
+    /// Keeps the client away from exactly these servers.
+    pub(crate) fn refuse(&self, servers: impl IntoIterator<Item = u64>) {
+        let refused = servers.into_iter().collect();
+        self.rules.send_modify(|rules| rules.refused = refused);
+    }
+
+    /// Waits until a server sends anything. Returns false after [`PATIENCE`].
+    pub(crate) fn next_reply(&self) -> bool {
+        self.next(self.events.arrived.subscribe())
+    }
+
+    /// Drops the replies that it holds, or else the next one, and then passes replies. Returns false
+    /// after [`PATIENCE`].
+    pub(crate) fn lose_replies(&self) -> bool {
+        let dropped = self.events.dropped.subscribe();
+        self.replies(Traffic::Drop);
+        let has_dropped = self.next(dropped);
+        self.replies(Traffic::Pass);
+        has_dropped
+    }
+
+    fn next(&self, mut event: watch::Receiver<()>) -> bool {
+        let next = async { timeout(PATIENCE, event.changed()).await };
+        self.runtime.block_on(next).is_ok()
+    }
+}
+
+/// The way to one server.
+#[derive(Clone, Debug)]
+struct Route {
+    server: u64,
+    address: SocketAddr,
+    rules: watch::Receiver<Rules>,
+    events: Events,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Direction {
+    Requests,
+    Replies,
+}
+
+impl Route {
+    fn is_refused(&self) -> bool {
+        self.rules.borrow().refused.contains(&self.server)
+    }
+
+    fn queue(&self, direction: Direction) -> (Entrance, Exit) {
+        let (sender, waiting) = mpsc::unbounded_channel();
+        let Events { arrived, dropped } = match direction {
+            Direction::Requests => Events::default(),
+            Direction::Replies => self.events.clone(),
+        };
+        let rules = self.rules.clone();
+        (
+            Entrance { sender, arrived },
+            Exit {
+                waiting,
+                rules,
+                direction,
+                dropped,
+            },
+        )
+    }
+
+    async fn serve_udp(self, front: UdpSocket) {
+        let front = Arc::new(front);
+        let (mut clients, mut flows) = (HashMap::new(), JoinSet::new());
+        let mut buffer = vec![0; BUFFER_BYTES];
+        loop {
+            let (length, client) = front.recv_from(&mut buffer).await.expect("a datagram");
+            if self.is_refused() {
+                continue;
+            }
+            let entrance = clients.entry(client).or_insert_with(|| {
+                let (entrance, requests) = self.queue(Direction::Requests);
+                flows.spawn(self.clone().relay_udp(Arc::clone(&front), client, requests));
+                entrance
+            });
+            entrance.push(&buffer[..length]);
+        }
+    }
+
+    /// Ignores the errors of its sockets: they report a client or server that a case has killed.
+    async fn relay_udp(self, front: Arc<UdpSocket>, client: SocketAddr, mut requests: Exit) {
+        let back = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))
+            .await
+            .expect("a socket");
+        back.connect(self.address)
+            .await
+            .expect("an address on loopback");
+        let (entrance, mut replies) = self.queue(Direction::Replies);
+        let forward = async {
+            loop {
+                if let Some(datagram) = requests.next().await {
+                    let _ = back.send(&datagram).await;
+                }
+            }
+        };
+        let receive = async {
+            let mut buffer = vec![0; BUFFER_BYTES];
+            loop {
+                if let Ok(length) = back.recv(&mut buffer).await {
+                    entrance.push(&buffer[..length]);
+                }
+            }
+        };
+        let answer = async {
+            loop {
+                if let Some(datagram) = replies.next().await {
+                    let _ = front.send_to(&datagram, client).await;
+                }
+            }
+        };
+        tokio::join!(forward, receive, answer);
+    }
+
+    async fn serve_tcp(self, listener: TcpListener) {
+        let mut connections = JoinSet::new();
+        loop {
+            if let Ok((client, _)) = listener.accept().await
+                && !self.is_refused()
+            {
+                connections.spawn(self.clone().relay_tcp(client));
+            }
+        }
+    }
+
+    async fn relay_tcp(self, client: TcpStream) -> std::io::Result<()> {
+        let server = TcpStream::connect(self.address).await?;
+        client.set_nodelay(true)?;
+        server.set_nodelay(true)?;
+        let (from_client, to_client) = client.into_split();
+        let (from_server, to_server) = server.into_split();
+        tokio::select! {
+            () = self.pipe(from_client, to_server, Direction::Requests) => Ok(()),
+            () = self.pipe(from_server, to_client, Direction::Replies) => Ok(()),
+        }
+    }
+
+    /// Returns when the connection is to be closed. The end of a stream waits like its bytes.
+    async fn pipe(&self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf, direction: Direction) {
+        let (entrance, mut exit) = self.queue(direction);
+        let read = async {
+            let mut buffer = vec![0; BUFFER_BYTES];
+            while let Ok(length @ 1..) = from.read(&mut buffer).await {
+                entrance.push(&buffer[..length]);
+            }
+            entrance.push(&[]);
+            std::future::pending().await
+        };
+        let write = async {
+            while let Some(bytes) = exit.next().await {
+                if bytes.is_empty() || to.write_all(&bytes).await.is_err() {
+                    return;
+                }
+            }
+            while exit.traffic() == Traffic::Drop {
+                exit.changed().await;
+            }
+        };
+        tokio::select! {
+            () = read => {}
+            () = write => {}
+        }
+    }
+}
+
+/// The beginning of the queue for one direction of a connection.
+struct Entrance {
+    sender: mpsc::UnboundedSender<(Instant, Vec<u8>)>,
+    arrived: watch::Sender<()>,
+}
+
+impl Entrance {
+    fn push(&self, bytes: &[u8]) {
+        // This fails only while the proxy stops.
+        let _ = self.sender.send((Instant::now(), bytes.to_vec()));
+        self.arrived.send_replace(());
+    }
+}
+
+/// The end of that queue.
+struct Exit {
+    waiting: mpsc::UnboundedReceiver<(Instant, Vec<u8>)>,
+    rules: watch::Receiver<Rules>,
+    direction: Direction,
+    dropped: watch::Sender<()>,
+}
+
+impl Exit {
+    fn traffic(&mut self) -> Traffic {
+        let rules = self.rules.borrow_and_update();
+        match self.direction {
+            Direction::Requests => rules.requests,
+            Direction::Replies => rules.replies,
+        }
+    }
+
+    async fn changed(&mut self) {
+        if self.rules.changed().await.is_err() {
+            std::future::pending().await
+        }
+    }
+
+    /// Returns the next bytes when they are due, or `None` if they are dropped.
+    async fn next(&mut self) -> Option<Vec<u8>> {
+        let Some((arrived, bytes)) = self.waiting.recv().await else {
+            return std::future::pending().await;
+        };
+        loop {
+            match self.traffic() {
+                Traffic::Pass => return Some(bytes),
+                Traffic::Drop => {
+                    self.dropped.send_replace(());
+                    return None;
+                }
+                Traffic::Hold => self.changed().await,
+                Traffic::Delay(delay) => tokio::select! {
+                    () = sleep_until(arrived + delay) => return Some(bytes),
+                    () = self.changed() => {}
+                },
+            }
+        }
+    }
+}

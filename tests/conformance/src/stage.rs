@@ -1,0 +1,246 @@
+//! The clusters, and what a case can do to them.
+
+use std::collections::HashMap;
+use std::fmt::Debug;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use folkmoot_client::{
+    Client, ContextChoice, Digest, NodeKind, ReadError, Session, SessionInfo, Zxid,
+};
+use folkmoot_e2e::{Cluster, Process, guest, wait_until};
+use serde_json::Value;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+use crate::clients::Program;
+use crate::driver::{Driver, Id, Transcript, eventually};
+use crate::proxy::Proxy;
+use crate::verdict::{Verdict, same};
+
+/// A session timeout that no case reaches.
+pub(crate) const LONG: Duration = Duration::from_secs(120);
+
+/// The events that each of three servers keeps, so few that a case can exceed them.
+pub(crate) const HISTORY_BYTES: usize = 64 * 1024;
+
+/// Starts a cluster that serves QUIC and HTTPS at the same port numbers.
+#[must_use]
+pub fn start_cluster(servers: u64) -> Cluster {
+    let cluster = Cluster::init(servers as usize);
+    for id in 1..=servers {
+        let listen = cluster.endpoint(id);
+        let http = toml::toml! { tls.listen = listen };
+        cluster.configure(id, |config| _ = config.insert("http".into(), http.into()));
+        if servers > 1 {
+            let file = cluster.server_folder(id).join("bootstrap.json");
+            let text = std::fs::read(&file).expect("the bootstrap file");
+            let mut bootstrap: Value = serde_json::from_slice(&text).expect("JSON");
+            bootstrap["limits"]["watch_history_bytes_max"] = HISTORY_BYTES.into();
+            std::fs::write(file, bootstrap.to_string()).expect("the bootstrap file");
+        }
+    }
+    cluster.start_all()
+}
+
+/// A cluster that cases share.
+pub(crate) struct World {
+    cluster: Mutex<Cluster>,
+    folder: PathBuf,
+    servers: Vec<SocketAddr>,
+    /// The client with which cases prepare and judge. It passes no proxy.
+    direct: Client,
+    installed: Mutex<HashMap<&'static str, Digest>>,
+    stages: AtomicU32,
+    runtime: Handle,
+    /// Ends the thread of the runtime when it is dropped.
+    _running: oneshot::Sender<()>,
+}
+
+impl World {
+    pub(crate) fn start(servers: u64) -> Self {
+        let cluster = start_cluster(servers);
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_all().build().expect("a runtime");
+        let (handle, (running, stopped)) = (runtime.handle().clone(), oneshot::channel());
+        std::thread::spawn(move || runtime.block_on(stopped));
+        let context = Some(cluster.folder().join("context.toml"));
+        let config = ContextChoice {
+            context,
+            ..ContextChoice::default()
+        }
+        .resolve();
+        let connect = Client::connect(config.expect("the context").session_timeout(LONG));
+        let address = |id| cluster.endpoint(id).parse().expect("an address");
+        Self {
+            folder: cluster.folder(),
+            servers: (1..=servers).map(address).collect(),
+            direct: handle.block_on(connect).expect("a connection"),
+            installed: Mutex::default(),
+            stages: AtomicU32::new(0),
+            runtime: handle,
+            _running: running,
+            cluster: Mutex::new(cluster),
+        }
+    }
+}
+
+/// One run of a case. A failure of the direct session panics, because it is no fault of the client.
+pub(crate) struct Stage<'a> {
+    world: &'a World,
+    adapter: &'a Program,
+    /// A name that no other run has: that of its node, and of its group.
+    pub(crate) name: String,
+    /// The session timeout for cases in which a lease ends.
+    pub(crate) timeout: Duration,
+    pub(crate) direct: Session,
+    pub(crate) transcript: Transcript,
+}
+
+impl<'a> Stage<'a> {
+    pub(crate) fn new(world: &'a World, adapter: &'a Program, timeout: Duration) -> Self {
+        let session = world.runtime.block_on(world.direct.open_session());
+        let this = Self {
+            world,
+            adapter,
+            name: format!("case-{}", world.stages.fetch_add(1, Ordering::Relaxed)),
+            timeout,
+            direct: session.expect("a session"),
+            transcript: Transcript::new(),
+        };
+        this.must(this.direct.create(&this.root(), "", NodeKind::PERSISTENT));
+        this
+    }
+
+    pub(crate) fn root(&self) -> String {
+        format!("/{}", self.name)
+    }
+
+    pub(crate) fn path(&self, name: &str) -> String {
+        format!("/{}/{name}", self.name)
+    }
+
+    /// Starts the client behind a proxy of its own, with a session that does not expire.
+    pub(crate) fn client(&self) -> Verdict<Driver> {
+        self.client_with(LONG)
+    }
+
+    pub(crate) fn client_with(&self, timeout: Duration) -> Verdict<Driver> {
+        self.start(timeout, Vec::new())
+    }
+
+    /// Starts a client that can reach only this server.
+    pub(crate) fn client_at(&self, server: u64) -> Verdict<Driver> {
+        let others = (1..=self.world.servers.len() as u64).filter(|id| *id != server);
+        self.start(LONG, others.collect())
+    }
+
+    fn start(&self, timeout: Duration, refused: Vec<u64>) -> Verdict<Driver> {
+        let proxy = Proxy::start(&self.world.runtime, &self.world.servers);
+        proxy.refuse(refused);
+        let mut command = self.adapter.command(&self.world.folder, &proxy.endpoints());
+        let process = Process::start_waiting(&mut command);
+        Driver::open(process, proxy, self.transcript.clone(), timeout)
+    }
+
+    pub(crate) fn cluster(&self) -> MutexGuard<'_, Cluster> {
+        self.world
+            .cluster
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Kills a server, runs `steps` under a new leader, and starts the server again.
+    pub(crate) fn without(&self, server: u64, steps: impl FnOnce() -> Verdict) -> Verdict {
+        self.cluster().kill(server);
+        self.must(self.direct.sync());
+        let verdict = steps();
+        self.cluster().start_server(server);
+        verdict
+    }
+
+    pub(crate) fn run<F: Future>(&self, future: F) -> F::Output {
+        self.world.runtime.block_on(future)
+    }
+
+    /// Runs a request of the direct session.
+    #[track_caller]
+    pub(crate) fn must<T, E: Debug>(&self, request: impl Future<Output = Result<T, E>>) -> T {
+        self.run(request).expect("a request of the direct session")
+    }
+
+    /// Reads the cluster's current state, also during a change of its leader.
+    fn read<T>(&self, read: impl AsyncFn(&Session) -> Result<T, ReadError>) -> T {
+        let session = self.direct.linearizable();
+        let attempt = || match self.run(read(&session)) {
+            Err(error) if error.is_retryable() => None,
+            result => Some(result.expect("a read of the direct session")),
+        };
+        wait_until("a read", attempt, String::new)
+    }
+
+    /// Creates a node of this run, and returns its path.
+    pub(crate) fn node(&self, name: &str, data: &str) -> String {
+        let path = self.path(name);
+        self.must(self.direct.create(&path, data, NodeKind::PERSISTENT));
+        path
+    }
+
+    pub(crate) fn value(&self, path: &str) -> String {
+        let node = self.read(async |session| session.get(path).await);
+        String::from_utf8_lossy(&node.data).into_owned()
+    }
+
+    pub(crate) fn children(&self, path: &str) -> Vec<String> {
+        self.read(async |session| session.children(path).await)
+            .names
+    }
+
+    /// Returns the zxid that has created a node, if the node exists.
+    pub(crate) fn created(&self, path: &str) -> Option<Zxid> {
+        let stat = self.read(async |session| session.exists(path).await);
+        stat.map(|stat| stat.czxid)
+    }
+
+    /// Returns the cluster's record of a client's session, unless that has ended.
+    pub(crate) fn session_of(&self, client: &Driver) -> Option<SessionInfo> {
+        self.read(async |session| session.session_info(client.session).await)
+    }
+
+    /// Waits until the cluster has a waiting call of a client, and checks that the command has no reply.
+    pub(crate) fn waits(&self, rule: &str, client: &mut Driver, command: Id) -> Verdict {
+        eventually(rule, || {
+            let waiting = self.session_of(client).filter(|session| session.waits > 0);
+            same(rule, client.reply_so_far(command)?, None)?;
+            Ok(waiting)
+        })?;
+        client.still_waits(rule, command)
+    }
+
+    /// Mounts a standard recipe for this run. Returns the path when the plugin is loaded.
+    pub(crate) fn mount(&self, plugin: &'static str, configuration: &str) -> String {
+        let digest = {
+            let installed = self.world.installed.lock();
+            let mut installed = installed.unwrap_or_else(PoisonError::into_inner);
+            *installed.entry(plugin).or_insert_with(|| {
+                let component = std::fs::read(guest(plugin)).expect("a component");
+                self.must(self.direct.install(&component, plugin))
+            })
+        };
+        let path = self.path(plugin);
+        let mount = || match self.run(self.direct.mount(&path, digest, configuration)) {
+            Err(error) if error.is_retryable() => None,
+            result => Some(result.expect("a mount")),
+        };
+        wait_until("a mount", mount, || path.clone());
+        let is_loaded = || {
+            let result = self.run(self.direct.call(&path, "no-operation", "{}"));
+            (!result.is_err_and(|error| error.is_retryable())).then_some(())
+        };
+        wait_until("a plugin that is loaded", is_loaded, || path.clone());
+        path
+    }
+}
