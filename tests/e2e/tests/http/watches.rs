@@ -231,3 +231,19 @@ fn a_watch_ends_with_its_reader_its_right_or_its_token() {
         );
     }
 }
+
+#[test]
+fn a_snapshot_has_the_stats_on_request() {
+    let cluster = cluster(1);
+    let http = Http::of(&cluster, 1);
+    let created = write(&http, "POST", "a", "one");
+    let changed = write(&http, "PUT", "a", "three");
+    let node = |query: &str| {
+        let events = Stream::open(&http, &format!("a?snapshot=true&count=0{query}")).rest();
+        events[0].data["changes"][0].clone()
+    };
+    assert_eq!(node("").get("stat"), None);
+    let stat = &node("&stat=true")["stat"];
+    let found = json!([stat["czxid"], stat["mzxid"], stat["data_length"]]);
+    assert_eq!(found, json!([created, changed, 5]));
+}

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use folkmoot_admin::Code;
 use folkmoot_admin::nodes::{At, Change, Changes};
-use folkmoot_client::{WatchEnd, WatchError};
+use folkmoot_client::{Stat, WatchEnd, WatchError};
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::ServerFrame;
 use serde::Serialize;
@@ -28,6 +28,7 @@ pub(super) enum Kind {
 
 pub(super) struct Events {
     with_data: bool,
+    with_stat: bool,
     /// The changes of a transaction whose last frame is missing.
     partial: Vec<folkmoot_client::Change>,
     has_chunk: bool,
@@ -36,9 +37,17 @@ pub(super) struct Events {
 
 #[derive(Serialize)]
 struct Chunk<'a> {
-    changes: &'a [Change<'a>],
+    changes: &'a [Existing<'a>],
     first: bool,
     last: bool,
+}
+
+#[derive(Serialize)]
+struct Existing<'a> {
+    #[serde(flatten)]
+    node: Change<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stat: Option<Stat>,
 }
 
 #[derive(Serialize)]
@@ -50,9 +59,10 @@ struct Failed<'a> {
 struct Nothing {}
 
 impl Events {
-    pub(super) fn new(with_data: bool) -> Self {
+    pub(super) fn new(with_data: bool, with_stat: bool) -> Self {
         Self {
             with_data,
+            with_stat,
             partial: Vec::new(),
             has_chunk: false,
             progressed: None,
@@ -64,7 +74,7 @@ impl Events {
         &mut self,
         frame: ServerFrame,
     ) -> Result<Option<(Kind, String)>, ApiError> {
-        let with_data = self.with_data;
+        let (with_data, with_stat) = (self.with_data, self.with_stat);
         Ok(Some(match frame {
             ServerFrame::Events {
                 zxid,
@@ -85,7 +95,10 @@ impl Events {
             ServerFrame::WatchSnapshot {
                 zxid, nodes, last, ..
             } => {
-                let changes = nodes.iter().map(|of| Change::of_snapshot(of, with_data));
+                let changes = nodes.iter().map(|of| Existing {
+                    node: Change::of_snapshot(of, with_data),
+                    stat: with_stat.then_some(of.stat),
+                });
                 let facts = Chunk {
                     changes: &changes.collect::<Vec<_>>(),
                     first: !std::mem::replace(&mut self.has_chunk, true),

@@ -64,6 +64,8 @@ struct Options {
     snapshot: bool,
     #[serde(default)]
     data: bool,
+    #[serde(default)]
+    stat: bool,
     from: Option<u64>,
     count: Option<u64>,
     duration_ms: Option<u32>,
@@ -163,7 +165,7 @@ async fn forward(
         return Err(Code::Compacted.because(message).into());
     }
     stream.queue(&ClientFrame::Watch(watch))?;
-    let mut events = Events::new(options.data);
+    let mut events = Events::new(options.data, options.stat);
     let (mut left, mut until) = (options.count, None);
     loop {
         let frame = match until {
