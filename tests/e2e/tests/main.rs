@@ -13,6 +13,7 @@ mod dev;
 mod documented_commands;
 mod examples;
 mod first_release;
+mod go;
 mod grants;
 mod groups;
 mod hosts;

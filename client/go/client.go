@@ -1,0 +1,173 @@
+// Package folkmoot is the Go client of Folkmoot, a coordination kernel. It uses the HTTP API.
+//
+// A [Client] holds the configuration, and opens sessions. A [Session] reads, writes and watches
+// nodes, and is the base of the recipes, such as [Lock], and of each [Group]. Its writes take effect
+// exactly once, also across failovers.
+//
+// A [Grant] and a [Partition] are contexts that end before their leases do. Pass them to the work
+// that relies on them, and fence that work's writes with [WithGuard].
+//
+// All handles are safe for concurrent use. The errors of all requests are of the type [*Error].
+package folkmoot
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"log/slog"
+	"maps"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// serverName is the name in the certificates that the cluster's own authority issues to servers.
+const serverName = "server.folkmoot.internal"
+
+// Config is the configuration of a [Client]. Only Endpoints is required.
+type Config struct {
+	// Endpoints are the HTTP listeners of the servers, such as "https://db-1:7201" or
+	// "http://127.0.0.1:7201". An endpoint without a scheme uses TLS.
+	Endpoints []string
+	// TLS has the trusted authorities and the client's certificate: see [ClusterTLS]. With nil, the
+	// client trusts the authorities of the system.
+	TLS *tls.Config
+	// Token is a bearer token of `folkmoot auth token`, in place of a certificate.
+	Token string
+	// SessionTimeout is the silence after which the cluster ends a session. The default is 10 s.
+	SessionTimeout time.Duration
+	// ConnectTimeout limits the opening of a session. The default is 10 s.
+	ConnectTimeout time.Duration
+	// RequestTimeout limits each request with its repetitions, but not a wait in the cluster, such as
+	// that for a lock. The default is 30 s.
+	RequestTimeout time.Duration
+	// Logger receives the failures that no call returns, such as those of heartbeats. It can be nil.
+	Logger *slog.Logger
+}
+
+// ConfigFromEnvironment reads FOLKMOOT_ENDPOINTS, a list with commas, and the optional variables
+// FOLKMOOT_CA, FOLKMOOT_CERTIFICATE, FOLKMOOT_KEY and FOLKMOOT_TOKEN. It reads no context file.
+func ConfigFromEnvironment() (Config, error) {
+	isSeparator := func(r rune) bool { return r == ',' || r == ' ' }
+	config := Config{
+		Endpoints: strings.FieldsFunc(os.Getenv("FOLKMOOT_ENDPOINTS"), isSeparator),
+		Token:     strings.TrimSpace(os.Getenv("FOLKMOOT_TOKEN")),
+	}
+	if len(config.Endpoints) == 0 {
+		return Config{}, ErrConfiguration.because(
+			"FOLKMOOT_ENDPOINTS is not set: for `folkmoot dev --http`, set it to http://127.0.0.1:7201")
+	}
+	var err error
+	config.TLS, err = ClusterTLS(
+		os.Getenv("FOLKMOOT_CA"), os.Getenv("FOLKMOOT_CERTIFICATE"), os.Getenv("FOLKMOOT_KEY"))
+	return config, err
+}
+
+// ClusterTLS reads the PEM files that `folkmoot init` and `folkmoot auth` create.
+//
+// With caFile, servers must show their own certificates; with "", ones for their host names that the
+// system trusts. certificateFile and keyFile can both be "". They are read again for each connection,
+// so that a renewed certificate is used.
+func ClusterTLS(caFile, certificateFile, keyFile string) (*tls.Config, error) {
+	config := &tls.Config{}
+	if caFile != "" {
+		authorities, err := os.ReadFile(caFile)
+		if err != nil {
+			return nil, ErrConfiguration.because("cannot read the authority: %w", err)
+		}
+		config.RootCAs, config.ServerName = x509.NewCertPool(), serverName
+		if !config.RootCAs.AppendCertsFromPEM(authorities) {
+			return nil, ErrConfiguration.because("%s contains no certificate: pass ca.pem", caFile)
+		}
+	}
+	if certificateFile == "" && keyFile == "" {
+		return config, nil
+	}
+	latest, err := tls.LoadX509KeyPair(certificateFile, keyFile)
+	if err != nil {
+		return nil, ErrConfiguration.because(
+			"cannot use the certificate %q with the key %q: %w", certificateFile, keyFile, err)
+	}
+	var mu sync.Mutex
+	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		mu.Lock()
+		defer mu.Unlock()
+		// During a renewal, the two files do not belong together.
+		if renewed, err := tls.LoadX509KeyPair(certificateFile, keyFile); err == nil {
+			latest = renewed
+		}
+		shown := latest
+		return &shown, nil
+	}
+	return config, nil
+}
+
+// Client opens sessions with one cluster.
+type Client struct {
+	config Config
+	now    func() instant
+
+	mu       sync.Mutex
+	sessions map[*Session]struct{}
+	isClosed bool
+}
+
+// New checks a configuration. It sends nothing: [Client.NewSession] connects.
+func New(config Config) (*Client, error) {
+	if len(config.Endpoints) == 0 {
+		return nil, ErrConfiguration.because(
+			"Config.Endpoints is empty: name the servers, such as http://127.0.0.1:7201")
+	}
+	config.Endpoints = slices.Clone(config.Endpoints)
+	for i, endpoint := range config.Endpoints {
+		if !strings.Contains(endpoint, "://") {
+			endpoint = "https://" + endpoint
+		}
+		parsed, err := url.Parse(endpoint)
+		if err != nil || parsed.Hostname() == "" || parsed.User != nil ||
+			strings.ContainsAny(endpoint, "?#") || (parsed.Scheme != "http" && parsed.Scheme != "https") {
+			return nil, ErrConfiguration.because(
+				"invalid endpoint %q: write https://HOST:PORT or http://HOST:PORT", config.Endpoints[i])
+		}
+		// `folkmoot dev` prints the address with /v1.
+		config.Endpoints[i] = strings.TrimSuffix(strings.TrimRight(endpoint, "/"), "/v1")
+	}
+	if strings.ContainsFunc(config.Token, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		return nil, ErrConfiguration.because("Config.Token contains a space or a line break: remove it")
+	}
+	for _, timeout := range []*time.Duration{&config.SessionTimeout, &config.ConnectTimeout, &config.RequestTimeout} {
+		if *timeout != 0 && *timeout < time.Millisecond {
+			return nil, ErrConfiguration.because("invalid timeout %v: write one such as 10*time.Second", *timeout)
+		}
+	}
+	config.SessionTimeout = cmp.Or(config.SessionTimeout, 10*time.Second)
+	config.ConnectTimeout = cmp.Or(config.ConnectTimeout, 10*time.Second)
+	config.RequestTimeout = cmp.Or(config.RequestTimeout, 30*time.Second)
+	return &Client{config: config, now: systemClock, sessions: map[*Session]struct{}{}}, nil
+}
+
+// Close closes all sessions, as [Session.Close] does.
+func (c *Client) Close() error {
+	c.mu.Lock()
+	c.isClosed = true
+	sessions := slices.Collect(maps.Keys(c.sessions))
+	c.mu.Unlock()
+	for _, session := range sessions {
+		session.end(errClosed)
+	}
+	var failures []error
+	for _, session := range sessions {
+		failures = append(failures, session.Close())
+	}
+	return errors.Join(failures...)
+}
+
+func (c *Client) warn(message string, attributes ...any) {
+	if c.config.Logger != nil {
+		c.config.Logger.Warn("folkmoot: "+message, attributes...)
+	}
+}

@@ -1,0 +1,207 @@
+package folkmoot
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"sync"
+)
+
+// Grant is something that a recipe has given to the session: a lock, permits or a leadership.
+//
+// It is a [context.Context] that ends before the lease does, with the cause [ErrJeopardy], [ErrRevoked],
+// [ErrGrantLost], [ErrReleased] or [ErrSessionEnded]. It never begins again. Stop the work then, and call
+// [Grant.Release]. Otherwise the session releases the grant only if its lease ends.
+type Grant struct {
+	*tenure
+	session *Session
+	claim   claim
+	receipt receipt
+	reply   json.RawMessage
+	release errand
+	// isLost is true once the session has noticed the end of the lease. Its mutex protects this.
+	isLost bool
+}
+
+// claim describes how to get a grant, and how to give it back.
+type claim struct {
+	mount, acquire, release string
+	argument                any
+	releaseWith             object
+	// givenUp runs when the caller has no more use for the grant, and settled when the cluster has no
+	// grant or request left. Both can be nil.
+	givenUp, settled func()
+}
+
+func call(function func()) {
+	if function != nil {
+		function()
+	}
+}
+
+// Hold waits for a grant of any recipe whose operation `acquire` replies with a token and a guard, and
+// whose operation `release` takes them. The argument is that of [Session.Call].
+//
+// The context limits only the wait. If it ends, the session cancels the request, and releases whatever was
+// granted in the meantime. The same holds for all recipes of this package.
+func (s *Session) Hold(ctx context.Context, mount string, argument any) (*Grant, error) {
+	return s.hold(ctx, claim{mount: mount, acquire: "acquire", release: "release", argument: argument})
+}
+
+func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {
+	defer func() {
+		if failure != nil {
+			call(c.givenUp)
+		}
+	}()
+	r, err := newCall(c.mount, c.acquire, c.argument)
+	if err != nil {
+		call(c.settled)
+		return nil, err
+	}
+	giveBack := func(result response) {
+		var late receipt
+		if result.decodeReply(&late) == nil && late.Guard != "" {
+			s.settle(s.ctx, c.mount, c.release, late, c.releaseWith)
+		}
+		call(c.settled)
+	}
+	asked := s.client.now()
+	result := s.write(ctx, r, giveBack)
+	if result.isAbandoned {
+		return nil, result.err
+	}
+	var granted struct {
+		receipt
+		Duration *uint64 `json:"grant_duration_ms"`
+	}
+	if err = result.decodeReply(&granted); err == nil && granted.Guard == "" {
+		err = ErrBadReply.because("the reply of %s has no guard, and so is no grant: use Call", c.mount).unknown()
+	}
+	if err != nil {
+		call(c.settled)
+		return nil, err
+	}
+	g := &Grant{session: s, claim: c, receipt: granted.receipt}
+	result.decodeReply(&g.reply)
+	if err := g.begin(ctx, asked, granted.Duration); err != nil {
+		s.spawn(func() { giveBack(result) })
+		return nil, err
+	}
+	return g, nil
+}
+
+// begin waits until the session is active. After a failover, a grant can arrive before a heartbeat's
+// response, and its context would have ended from the start.
+func (g *Grant) begin(caller context.Context, asked instant, duration *uint64) *Error {
+	s := g.session
+	ctx, cancel := s.within(caller, s.client.config.RequestTimeout)
+	defer cancel()
+	s.mu.Lock()
+	for s.failure != nil || s.client.now().until(s.until.jeopardy) <= 0 {
+		renewed := s.renewed
+		s.mu.Unlock()
+		s.beatNow.raise()
+		select {
+		case <-renewed:
+		case <-ctx.Done():
+			return s.interrupted(ctx, nil)
+		}
+		s.mu.Lock()
+	}
+	defer s.mu.Unlock()
+	g.tenure = s.holdLocked(g.receipt.guardAt(g.claim.mount), s.until)
+	s.grants = append(s.grants, g)
+	if duration != nil {
+		// Clocks can drift by 1 %.
+		end := asked.add(millis(*duration) / 100 * 99)
+		notice := max(min(s.client.now().until(end), s.timeout), 0) / 3
+		g.work.shorten(end.add(-notice), ErrJeopardy.because("the duration of the grant ends soon"))
+		g.lease.shorten(end, ErrGrantLost.because("the duration of the grant has ended"))
+	}
+	return nil
+}
+
+// Reply returns the plugin's whole reply.
+func (g *Grant) Reply() json.RawMessage { return g.reply }
+
+// Release ends the grant's context, and gives the grant back. ctx limits only the wait for the
+// confirmation: even if it has ended, the session completes the release. Further calls return the same.
+//
+// [ErrGrantLost] means that the work may have overlapped with the next holder's, except for guarded writes.
+func (g *Grant) Release(ctx context.Context) error {
+	s := g.session
+	// The grant itself is a likely argument, and is about to end.
+	if ctx == context.Context(g) || ctx == g.Lease() {
+		ctx = context.Background()
+	}
+	return g.release.run(ctx, s, g.giveUp(s.ctx, g.claim.releaseWith)).plain()
+}
+
+// giveUp ends the contexts, and returns the work of the release.
+func (g *Grant) giveUp(wanted context.Context, with object) func() *Error {
+	s := g.session
+	g.end(errReleased)
+	s.mu.Lock()
+	delete(s.tenures, g.tenure)
+	s.grants = slices.DeleteFunc(s.grants, func(other *Grant) bool { return other == g })
+	s.mu.Unlock()
+	call(g.claim.givenUp)
+	return func() *Error {
+		defer call(g.claim.settled)
+		err := s.settle(wanted, g.claim.mount, g.claim.release, g.receipt, with)
+		if cause, ok := context.Cause(g.lease).(*Error); ok && cause.Code == ErrGrantLost {
+			return cause
+		}
+		if err != nil && err.Code == ErrNotHolder {
+			return ErrGrantLost.because("%s is no longer held with token %d", g.guard.Path, g.guard.Token)
+		}
+		return err
+	}
+}
+
+var errReleased = ErrReleased.because("it was released")
+
+// releaseLost releases a grant whose lease has ended, after a moment in which its holder can react. The
+// session may live on, and would then block the others for ever.
+func (g *Grant) releaseLost() {
+	if s := g.session; sleep(s.ctx, s.timeout/10) {
+		g.release.start(s, g.giveUp(s.ctx, g.claim.releaseWith))
+	}
+}
+
+// turns is a set of named mutexes.
+type turns struct {
+	mu    sync.Mutex
+	taken map[[2]string]chan struct{}
+}
+
+// take returns a function that ends the turn, and can be called repeatedly. It returns nil if the turn is
+// taken until the context ends.
+func (t *turns) take(ctx context.Context, name [2]string) func() {
+	for {
+		t.mu.Lock()
+		ended, isTaken := t.taken[name]
+		if !isTaken {
+			break
+		}
+		t.mu.Unlock()
+		select {
+		case <-ended:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+	defer t.mu.Unlock()
+	if t.taken == nil {
+		t.taken = map[[2]string]chan struct{}{}
+	}
+	ended := make(chan struct{})
+	t.taken[name] = ended
+	return sync.OnceFunc(func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		delete(t.taken, name)
+		close(ended)
+	})
+}

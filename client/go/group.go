@@ -1,0 +1,281 @@
+package folkmoot
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// Group is a named set of processes. Each is a member until it leaves, or its session ends.
+type Group struct {
+	session *Session
+	name    string
+}
+
+// MemberSpec is what a member publishes about itself.
+type MemberSpec struct {
+	// Address is where the member serves, in a format of your choice.
+	Address string `json:"address"`
+	// Zone is the location, such as "zone/rack", for the placement of partitions.
+	Zone string `json:"zone"`
+	// Capacity limits the member's partitions, in each dimension of their weights.
+	Capacity []uint64          `json:"capacity,omitempty"`
+	Meta     map[string]string `json:"meta,omitempty"`
+}
+
+// MemberInfo is a member as the cluster records it.
+type MemberInfo struct {
+	ID string
+	// State is "alive", "suspect", "draining" or "gone", and Why the reason for its last change.
+	State, Why string
+	// Incarnation and Session are 0, and Spec is nil, if the member has gone.
+	Incarnation Zxid
+	Session     uint64
+	Spec        *MemberSpec
+	Healthy     bool
+	Draining    bool
+}
+
+// IsAvailable reports whether the member can get new work.
+func (m MemberInfo) IsAvailable() bool { return m.State == "alive" && m.Healthy }
+
+// Member is this process as a member of a group.
+type Member struct {
+	group       *Group
+	id          string
+	incarnation Zxid
+	leave       errand
+	// The session's mutex protects these.
+	owner   *Owner
+	hasLeft bool
+}
+
+// NewGroup returns a handle. The first member creates the group.
+func NewGroup(s *Session, name string) *Group { return &Group{s, name} }
+
+// checkName is the cluster's own check, because other names could change the meaning of a URL.
+func checkName(names ...string) *Error {
+	isForbidden := func(r rune) bool {
+		return !('a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' || strings.ContainsRune("-_.:", r))
+	}
+	for _, name := range names {
+		if name == "" || name == "." || name == ".." || strings.ContainsFunc(name, isForbidden) {
+			return Code("bad-member").because("invalid name %q: use letters, digits, '-', '_', '.' and ':'", name)
+		}
+	}
+	return nil
+}
+
+func (g *Group) nodePath() string             { return "/folkmoot/groups/" + g.name }
+func (g *Group) route() string                { return "/v1/groups/" + g.name }
+func (g *Group) memberRoute(id string) string { return g.route() + "/members/" + id }
+
+// Join makes the session a member. It fails with [ErrMemberInUse] while another session has the id. If
+// this session has it, Join replaces the spec, and returns the same member.
+func (g *Group) Join(ctx context.Context, id string, spec MemberSpec) (*Member, error) {
+	if err := checkName(g.name, id); err != nil {
+		return nil, err
+	}
+	s := g.session
+	var joined struct{ Zxid Zxid }
+	if err := s.write(ctx, newRequest("PUT", g.memberRoute(id), spec), nil).decode(&joined); err != nil {
+		return nil, err
+	}
+	// If the session had joined before, even in an abandoned call, the member keeps its incarnation.
+	member := &Member{group: g, id: id, incarnation: joined.Zxid}
+	live, err := s.Exists(ctx, member.Guard().Path)
+	if failure, ok := err.(*Error); ok && failure.Code != ErrAccessDenied {
+		return nil, failure.unknown()
+	}
+	if live != nil && live.EphemeralOwner == s.id {
+		member.incarnation = min(live.Czxid, joined.Zxid)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	key := membership{g.name, id}
+	if known := s.members[key]; known != nil && known.incarnation >= member.incarnation {
+		return known, nil
+	}
+	s.members[key] = member
+	return member, nil
+}
+
+// Drain moves a member's partitions away, and assigns no new ones, even after its restart.
+func (g *Group) Drain(ctx context.Context, id string) error {
+	return g.post(ctx, id, "/drain", object{"drain": true})
+}
+
+// Undrain lets a drained member get partitions again.
+func (g *Group) Undrain(ctx context.Context, id string) error {
+	return g.post(ctx, id, "/drain", object{"drain": false})
+}
+
+func (g *Group) post(ctx context.Context, id, end string, body object) error {
+	if err := checkName(g.name, id); err != nil {
+		return err
+	}
+	return g.session.write(ctx, newRequest("POST", g.memberRoute(id)+end, body), nil).err.plain()
+}
+
+// ID returns the member's id.
+func (m *Member) ID() string { return m.id }
+
+// Incarnation returns the zxid of the join, which can serve as a fencing token.
+func (m *Member) Incarnation() Zxid { return m.incarnation }
+
+// Guard returns a guard that holds while this incarnation lives.
+func (m *Member) Guard() Guard { return Guard{m.group.nodePath() + "/live/" + m.id, m.incarnation} }
+
+// ReportHealth reports whether the member can do its work. An unhealthy one gets no new work.
+func (m *Member) ReportHealth(ctx context.Context, healthy bool) error {
+	return m.group.post(ctx, m.id, "/health", object{"healthy": healthy})
+}
+
+// AnnounceRestart lets the member's partitions wait for this time after its session ends. ReportHealth
+// cancels that.
+func (m *Member) AnnounceRestart(ctx context.Context, delay time.Duration) error {
+	return m.group.post(ctx, m.id, "/health", object{"healthy": true, "restart_delay_ms": delay.Milliseconds()})
+}
+
+// Leave ends the contexts of the member's partitions, waits until their handlers have returned or their
+// leases have ended, and leaves the group. Other members then get the partitions immediately. The context
+// limits only the wait for all this.
+func (m *Member) Leave(ctx context.Context) error {
+	s := m.group.session
+	s.mu.Lock()
+	m.hasLeft = true
+	owner := m.owner
+	var held []*Partition
+	if owner != nil {
+		held = owner.stopLocked(errLeft)
+	}
+	s.mu.Unlock()
+	return m.leave.run(ctx, s, func() *Error {
+		for _, partition := range held {
+			<-partition.Lease().Done()
+		}
+		err := s.insist(s.ctx, request{method: "DELETE", path: m.group.memberRoute(m.id)}).err
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if key := (membership{m.group.name, m.id}); err == nil && s.members[key] == m {
+			delete(s.members, key)
+		}
+		return err
+	}).plain()
+}
+
+var errLeft = ErrMemberLeft.because("the member has left its group: join again")
+
+// Members returns all members as of one transaction, ordered by id. That includes those that have gone.
+func (g *Group) Members(ctx context.Context) ([]MemberInfo, error) {
+	discovery, err := g.Discover(ctx)
+	if err != nil {
+		return nil, err
+	}
+	discovery.Close()
+	return discovery.Members(), nil
+}
+
+// Discovery is a local copy of a group. While the cluster is unreachable, it keeps its last state.
+type Discovery struct {
+	replica
+	records map[string]MemberInfo
+	specs   map[string]*MemberSpec
+}
+
+// replica is the common part of local copies.
+type replica struct {
+	feed
+	session *Session
+	changed signal
+	mu      sync.RWMutex
+	zxid    Zxid
+}
+
+// Changed returns a channel that has a value if the copy has changed since the last one was received. It
+// is closed when the copy gets no more updates: then check Err.
+func (r *replica) Changed() <-chan struct{} { return r.changed }
+
+// Zxid returns the last transaction that the copy reflects.
+func (r *replica) Zxid() Zxid {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.zxid
+}
+
+// Age returns how old the copy may be: 0 while the session is active, and otherwise the time since its
+// last acknowledged heartbeat.
+func (r *replica) Age() time.Duration {
+	s := r.session
+	if s.State() == Active {
+		return 0
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.timeout*2/3 - s.client.now().until(s.until.jeopardy)
+}
+
+// Discover keeps a copy of the group until the context or the session ends, or until Close.
+func (g *Group) Discover(ctx context.Context) (*Discovery, error) {
+	if err := checkName(g.name); err != nil {
+		return nil, err
+	}
+	d := &Discovery{replica: replica{session: g.session, changed: newSignal()}}
+	task := func(ctx context.Context) *Error {
+		return g.session.mirror(ctx, g.nodePath(), "recursive", func(event Event) { d.apply(g.nodePath(), event) })
+	}
+	if err := d.start(ctx, g.session, task, func() { close(d.changed) }); err != nil {
+		return nil, err
+	}
+	return d, nil
+}
+
+func (d *Discovery) apply(root string, event Event) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	isChanged := event.IsSnapshot && d.records != nil
+	if event.IsSnapshot {
+		d.records, d.specs = map[string]MemberInfo{}, map[string]*MemberSpec{}
+	}
+	for _, change := range event.Changes {
+		if id, ok := strings.CutPrefix(change.Path, root+"/members/"); ok {
+			put(d.records, id, change)
+		} else if id, ok := strings.CutPrefix(change.Path, root+"/live/"); ok {
+			put(d.specs, id, change)
+		} else {
+			continue
+		}
+		isChanged = isChanged || !event.IsSnapshot
+	}
+	if d.zxid = event.Zxid; isChanged {
+		d.changed.raise()
+	}
+	d.begun.raise()
+}
+
+// put counts an unreadable value as deleted, because a later release can use another format.
+func put[T any](values map[string]T, id string, change Change) {
+	var value T
+	if change.Kind != Deleted && json.Unmarshal(change.Data, &value) == nil {
+		values[id] = value
+	} else {
+		delete(values, id)
+	}
+}
+
+// Members returns the copy, like [Group.Members]. It does not ask the cluster. Do not modify the specs.
+func (d *Discovery) Members() []MemberInfo {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	members := make([]MemberInfo, 0, len(d.records))
+	for _, id := range slices.Sorted(maps.Keys(d.records)) {
+		member := d.records[id]
+		member.ID, member.Spec = id, d.specs[id]
+		members = append(members, member)
+	}
+	return members
+}

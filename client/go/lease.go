@@ -1,0 +1,164 @@
+package folkmoot
+
+import (
+	"context"
+	"math"
+	"sync"
+	"time"
+)
+
+// instant is a reading of two clocks. The monotonic one stops while the machine is suspended, and the
+// wall clock can be set back. So a deadline has passed once either has reached it.
+type instant struct{ monotonic, wall time.Duration }
+
+var (
+	processStart = time.Now()
+	never        = instant{math.MaxInt64, math.MaxInt64}
+)
+
+func systemClock() instant {
+	now := time.Now()
+	return instant{now.Sub(processStart), now.Round(0).Sub(processStart.Round(0))}
+}
+
+func (i instant) add(d time.Duration) instant { return instant{i.monotonic + d, i.wall + d} }
+
+// until returns the time that is left, by the clock that leaves less.
+func (i instant) until(deadline instant) time.Duration {
+	if deadline == never {
+		return math.MaxInt64
+	}
+	return min(deadline.monotonic-i.monotonic, deadline.wall-i.wall)
+}
+
+// millis converts a duration of the API. The limit of a century keeps sums from overflowing.
+func millis(count uint64) time.Duration {
+	return time.Duration(min(count, 100*365*24*3600*1000)) * time.Millisecond
+}
+
+// terms are the durations of a lease, which count from before their request was sent (rule R58).
+type terms struct {
+	Lease    uint64 `json:"lease_ms"`
+	Jeopardy uint64 `json:"jeopardy_ms"`
+	Next     uint64 `json:"next_ms"`
+}
+
+type deadlines struct{ jeopardy, expiry instant }
+
+func (t terms) from(sent instant) deadlines {
+	return deadlines{sent.add(millis(t.Jeopardy)), sent.add(millis(t.Lease))}
+}
+
+var (
+	errJeopardy = ErrJeopardy.because("the lease was not extended in time, and ends soon")
+	errExpired  = ErrGrantLost.because("the lease has ended")
+)
+
+// countdown is a context with a deadline that heartbeats extend, and a limit that they do not. Each of
+// its methods reads the clock, because after a pause, the caller can run before any timer.
+type countdown struct {
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	now    func() instant
+
+	mu                        sync.Mutex
+	deadline, limit           instant
+	deadlineCause, limitCause error
+}
+
+func newCountdown(now func() instant, deadline instant, cause error) *countdown {
+	ctx, cancel := context.WithCancelCause(context.Background())
+	return &countdown{ctx: ctx, cancel: cancel, now: now, deadline: deadline, deadlineCause: cause, limit: never}
+}
+
+// check ends the context if its time has come, and returns the time that is left.
+func (c *countdown) check() time.Duration {
+	c.mu.Lock()
+	now := c.now()
+	left, cause := now.until(c.deadline), c.deadlineCause
+	if limited := now.until(c.limit); limited < left {
+		left, cause = limited, c.limitCause
+	}
+	c.mu.Unlock()
+	if left <= 0 {
+		c.cancel(cause)
+	}
+	return left
+}
+
+// extend has no effect once the deadline has passed, even if nobody has noticed that.
+func (c *countdown) extend(deadline instant) {
+	c.check()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.deadline = deadline
+}
+
+func (c *countdown) shorten(limit instant, cause error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if now := c.now(); now.until(limit) < now.until(c.limit) {
+		c.limit, c.limitCause = limit, cause
+	}
+}
+
+func (c *countdown) end(cause error) {
+	c.check()
+	c.cancel(cause)
+}
+
+func (c *countdown) Deadline() (time.Time, bool) { return time.Time{}, false }
+func (c *countdown) Done() <-chan struct{}       { c.check(); return c.ctx.Done() }
+func (c *countdown) Err() error                  { c.check(); return c.ctx.Err() }
+
+// Value reads the clock too, because context.Cause calls it.
+func (c *countdown) Value(key any) any { c.check(); return c.ctx.Value(key) }
+
+// tenure is the time for which a grant or a partition is held. It is the context of the holder's work.
+type tenure struct {
+	work, lease *countdown
+	guard       Guard
+}
+
+func newTenure(now func() instant, guard Guard, until deadlines) *tenure {
+	return &tenure{
+		work:  newCountdown(now, until.jeopardy, errJeopardy),
+		lease: newCountdown(now, until.expiry, errExpired),
+		guard: guard,
+	}
+}
+
+func (t *tenure) extend(until deadlines) {
+	t.work.extend(until.jeopardy)
+	t.lease.extend(until.expiry)
+}
+
+func (t *tenure) end(cause error) {
+	t.work.end(cause)
+	t.lease.end(cause)
+}
+
+// Done returns a channel that is closed when the work should begin to stop.
+func (t *tenure) Done() <-chan struct{} { return t.work.Done() }
+
+// Err returns nil while the work can continue, and then [context.Canceled]. [context.Cause] returns the
+// reason. Both read the clock, so they are right even immediately after a pause of the process. A derived
+// context does not read it, and ends a moment later.
+func (t *tenure) Err() error { return t.work.Err() }
+
+// Deadline reports no deadline, because heartbeats move it.
+func (t *tenure) Deadline() (time.Time, bool) { return t.work.Deadline() }
+
+// Value implements [context.Context]. There are no values.
+func (t *tenure) Value(key any) any { return t.work.Value(key) }
+
+// Lease returns a context that ends when the work must have stopped. Use it for the last steps after
+// Done, such as a flush. While it lasts, the cluster chooses no other holder, unless somebody deletes the
+// guard's node.
+func (t *tenure) Lease() context.Context { return t.lease }
+
+// Guard returns the guard for [WithGuard] and [Txn.If].
+func (t *tenure) Guard() Guard { return t.guard }
+
+// Token returns the fencing token, for resources outside the cluster. Later holders have higher ones.
+func (t *tenure) Token() Zxid { return t.guard.Token }

@@ -1,0 +1,119 @@
+package folkmoot
+
+import (
+	"context"
+	"errors"
+	"strings"
+)
+
+// The paths at which `folkmoot plugin install --standard` mounts the recipes.
+const (
+	Locks      = "/locks"
+	Semaphores = "/semaphores"
+	Elections  = "/elections"
+	Queues     = "/queues"
+	Barriers   = "/barriers"
+	Latches    = "/latches"
+	RateLimits = "/rate-limits"
+)
+
+// recipe is a name at a mount.
+type recipe struct {
+	session     *Session
+	mount, name string
+}
+
+func newRecipe(s *Session, mount, name string) recipe {
+	return recipe{s, strings.TrimSuffix(mount, "/"), name}
+}
+
+func (r recipe) call(ctx context.Context, operation string, argument object, reply any) error {
+	argument["name"] = r.name
+	return r.session.Call(ctx, r.mount, operation, argument, reply)
+}
+
+func (r recipe) claim(argument object) claim {
+	argument["name"] = r.name
+	return claim{mount: r.mount, acquire: "acquire", release: "release", argument: argument}
+}
+
+// errTimeUp is the result of a wait whose wait_ms has passed.
+const errTimeUp Code = "deadline-exceeded"
+
+// Lock is a named lock, which is granted in the order of the requests.
+//
+// The cluster grants an exclusive lock to a session, so goroutines that share a session take turns. Like
+// a [sync.Mutex], a Lock is not reentrant.
+type Lock struct {
+	recipe
+	isShared bool
+}
+
+// NewLock returns a handle that acquires a lock exclusively. The standard mount is [Locks]. Like all
+// constructors of recipes, this sends nothing.
+func NewLock(s *Session, mount, name string) *Lock { return &Lock{recipe: newRecipe(s, mount, name)} }
+
+// NewSharedLock returns a handle that shares a lock with others, but not with an exclusive holder.
+func NewSharedLock(s *Session, mount, name string) *Lock {
+	return &Lock{recipe: newRecipe(s, mount, name), isShared: true}
+}
+
+// Acquire waits for the lock until the context ends: see [Session.Hold].
+func (l *Lock) Acquire(ctx context.Context) (*Grant, error) { return l.acquire(ctx, true) }
+
+// TryAcquire fails with [ErrHeld] if the lock is held, or if others wait for it.
+func (l *Lock) TryAcquire(ctx context.Context) (*Grant, error) { return l.acquire(ctx, false) }
+
+func (l *Lock) acquire(caller context.Context, mayWait bool) (*Grant, error) {
+	s, argument := l.session, object{"shared": l.isShared}
+	if !mayWait {
+		argument["wait_ms"] = 0
+	}
+	c := l.claim(argument)
+	if !l.isShared {
+		// The plugin gives a session its own grant again, with the same token. So a late release of one
+		// goroutine would end the grant of the next.
+		ctx, cancel := either(caller, s.ctx)
+		defer cancel()
+		if !mayWait {
+			cancel()
+		}
+		name := [2]string{l.mount, l.name}
+		if c.givenUp = s.callerTurns.take(ctx, name); c.givenUp == nil {
+			if !mayWait && s.ended() == nil {
+				return nil, ErrHeld.because("another goroutine of this session holds or awaits the lock %s", l.name)
+			}
+			return nil, s.interrupted(ctx, nil)
+		}
+		ctx, cancelSecond := s.within(caller, s.client.config.RequestTimeout)
+		defer cancelSecond()
+		if c.settled = s.requestTurns.take(ctx, name); c.settled == nil {
+			c.givenUp()
+			return nil, s.interrupted(ctx, nil)
+		}
+	}
+	grant, err := s.hold(caller, c)
+	if !mayWait && errors.Is(err, errTimeUp) {
+		return nil, ErrHeld.because("the lock %s is in the delay after its loss", l.name)
+	}
+	return grant, err
+}
+
+// Semaphore is a named semaphore. The configuration of its mount sets the number of permits, which are
+// granted in the order of the requests.
+type Semaphore struct{ recipe }
+
+// NewSemaphore returns a handle. The standard mount is [Semaphores].
+func NewSemaphore(s *Session, mount, name string) *Semaphore {
+	return &Semaphore{newRecipe(s, mount, name)}
+}
+
+// Acquire waits until it gets all the permits at once, or the context ends: see [Session.Hold].
+func (m *Semaphore) Acquire(ctx context.Context, permits int) (*Grant, error) {
+	return m.session.hold(ctx, m.claim(object{"permits": permits}))
+}
+
+// TryAcquire fails with [ErrHeld] if too few permits are free, or if others wait.
+func (m *Semaphore) TryAcquire(ctx context.Context, permits int) (*Grant, error) {
+	return m.session.hold(ctx, m.claim(object{"permits": permits, "wait_ms": 0}))
+}

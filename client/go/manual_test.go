@@ -1,0 +1,145 @@
+package folkmoot_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	folkmoot "github.com/folkmoot/folkmoot/client/go"
+	"github.com/folkmoot/folkmoot/client/go/folkmoottest"
+)
+
+// blocks returns the code of the manual's page in one language.
+func blocks(language string) (found []string) {
+	page := folkmoot.Must(os.ReadFile("../../docs/use/go.md"))
+	for _, rest := range strings.Split(string(page), "```"+language+"\n")[1:] {
+		found = append(found, strings.Split(rest, "```")[0])
+	}
+	return found
+}
+
+func TestTheProgramOfTheManualRunsInItsOwnModule(t *testing.T) {
+	root := t.TempDir()
+	module := filepath.Join(root, "hello")
+	program := strings.ReplaceAll(blocks("go")[0], "http://127.0.0.1:7201", server(t, "lock").URL)
+	folkmoot.Is(t, errors.Join(
+		os.Symlink(folkmoot.Must(filepath.Abs("../..")), filepath.Join(root, "folkmoot")),
+		os.Mkdir(module, 0o700),
+		os.WriteFile(filepath.Join(module, "main.go"), []byte(program), 0o600),
+	), nil)
+	shell := exec.Command("sh", "-ec", blocks("sh")[0])
+	shell.Dir, shell.Env = module, append(os.Environ(), "GOPROXY=off")
+	if output, err := shell.CombinedOutput(); err != nil || !strings.Contains(string(output), "created /report-0") {
+		t.Fatalf("%v: %s", err, output)
+	}
+}
+
+func TestTheOtherExamplesOfTheManualAreInThisFile(t *testing.T) {
+	words := func(text string) string { return strings.Join(strings.Fields(text), " ") }
+	source, examples := words(string(folkmoot.Must(os.ReadFile("manual_test.go")))), blocks("go")[1:]
+	folkmoot.Equal(t, len(examples), 5)
+	for _, example := range examples {
+		if !strings.Contains(source, words(example)) {
+			t.Errorf("no test runs:\n%s", example)
+		}
+	}
+}
+
+func transact(ctx context.Context, session *folkmoot.Session) error {
+	_, err := session.Txn(ctx).Then(
+		folkmoot.OpCheck("/config", folkmoot.WithVersion(0)),
+		folkmoot.OpSet("/config", []byte("red")),
+	).Commit()
+	switch {
+	case errors.Is(err, folkmoot.ErrBadVersion):
+		fmt.Println("somebody else has changed it")
+	case errors.Is(err, folkmoot.ErrOutcomeUnknown):
+		fmt.Println("it may have taken effect")
+	case err != nil:
+		return err
+	}
+	return nil
+}
+
+func follow(ctx context.Context, session *folkmoot.Session) error {
+	watch, err := session.Watch(ctx, "/config", folkmoot.WithSnapshot(), folkmoot.WithData())
+	if err != nil {
+		return err
+	}
+	defer watch.Close()
+	for event := range watch.Events() {
+		for _, change := range event.Changes {
+			fmt.Printf("%s %s %s\n", change.Path, change.Kind, change.Data)
+		}
+	}
+	return watch.Err()
+}
+
+func serve(ctx context.Context, session *folkmoot.Session, await func(*folkmoot.Owner)) error {
+	shards := folkmoot.NewGroup(session, "shards")
+	me, err := shards.Join(ctx, "w1", folkmoot.MemberSpec{Address: "10.0.0.7:9000"})
+	if err != nil {
+		return err
+	}
+	defer me.Leave(context.Background())
+	owner, err := me.Own(ctx, folkmoot.Handler{Serve: func(partition *folkmoot.Partition) {
+		fmt.Println("serving", partition.ID)
+		<-partition.Done()
+		fmt.Println("flushing", partition.ID) // within partition.Lease()
+	}})
+	if err != nil {
+		return err
+	}
+	await(owner)
+	router, err := shards.Router(ctx)
+	if err != nil {
+		return err
+	}
+	defer router.Close()
+	if route, ok := router.Route("user:17"); ok && route.Owner != nil {
+		fmt.Println("send it to", route.Owner.Address)
+	}
+	return nil
+}
+
+func TestTheExamplesOfTheManualPrintWhatTheyShould(t *testing.T) {
+	session := server(t).Session(t)
+	file, stdout := folkmoot.Must(os.Create(filepath.Join(t.TempDir(), "printed"))), os.Stdout
+	os.Stdout = file
+	defer func() { os.Stdout = stdout; file.Close() }()
+	printed := func(text string) {
+		t.Helper()
+		folkmoot.Eventually(t, text, func() bool { return strings.Contains(string(folkmoot.Must(os.ReadFile(file.Name()))), text) })
+	}
+
+	folkmoot.Must(session.Create(ctx, "/config", []byte("blue")))
+	limited, cancel := context.WithCancel(ctx)
+	following := folkmoot.Async(func() (bool, error) { return true, follow(limited, session) })
+	printed("/config is blue\n")
+	folkmoot.Is(t, errors.Join(transact(ctx, session), transact(ctx, session)), nil)
+	printed("/config set red\n")
+	printed("somebody else has changed it\n")
+	cancel()
+	folkmoot.Is(t, errorOf(following(t)), context.Canceled)
+
+	server(t).Run(t, "partition", "create", "shards", "--ranges", "1")
+	folkmoot.Is(t, serve(ctx, session, func(owner *folkmoot.Owner) {
+		printed("serving 0\n")
+		folkmoot.Equal(t, owner.PartitionOf("user:17").ID, 0)
+	}), nil)
+	printed("send it to 10.0.0.7:9000\nflushing 0\n")
+}
+
+func TestVisits(t *testing.T) {
+	server := folkmoottest.Start(t)
+	server.Run(t, "mount", "add", "/visits", "counter")
+	total, err := folkmoot.NewCounter(server.Session(t), "/visits").Add(context.Background(), 2)
+	if err != nil || total != 2 {
+		t.Fatal(total, err)
+	}
+}

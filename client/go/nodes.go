@@ -1,0 +1,176 @@
+package folkmoot
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"time"
+)
+
+// Stat is the metadata of a node.
+type Stat struct {
+	// Czxid has created the node, Mzxid has last set its value, and Pzxid has last changed its children.
+	Czxid, Mzxid, Pzxid Zxid
+	// Created and Modified are wall times of the leader, for display.
+	Created, Modified time.Time
+	// Version counts the changes of the value, and Cversion those of the children.
+	Version, Cversion uint64
+	// EphemeralOwner is the id of the session with which the node ends, or 0.
+	EphemeralOwner uint64 `json:"ephemeral_owner"`
+	NumChildren    uint64 `json:"num_children"`
+	DataLength     uint32 `json:"data_length"`
+}
+
+// UnmarshalJSON reads the form of the HTTP API.
+func (s *Stat) UnmarshalJSON(text []byte) error {
+	type fields Stat
+	stat := struct {
+		*fields
+		Ctime *int64 `json:"ctime_ms"`
+		Mtime *int64 `json:"mtime_ms"`
+	}{fields: (*fields)(s)}
+	err := json.Unmarshal(text, &stat)
+	if stat.Ctime != nil && stat.Mtime != nil {
+		s.Created, s.Modified = time.UnixMilli(*stat.Ctime), time.UnixMilli(*stat.Mtime)
+	}
+	return err
+}
+
+// Node is the value and the metadata of a node.
+type Node struct {
+	Path string
+	Data []byte
+	Stat Stat
+	// Zxid is the last transaction that the read reflects. Pass it to [WithAfter] to watch from there.
+	Zxid Zxid
+}
+
+// Result is the result of a write of one node.
+type Result struct {
+	// Zxid is the transaction of the write.
+	Zxid Zxid
+	// Path includes the number of a sequential node.
+	Path string
+	// Version is the node's new version after a set, and otherwise 0.
+	Version uint64
+}
+
+func readQuery(function, path string, opts []Option) (url.Values, *Error) {
+	o, err := collect(function, opts, "WithStale")
+	if err != nil {
+		return nil, err
+	}
+	query := url.Values{}
+	if o.stale {
+		query.Set("stale", "true")
+	}
+	return query, checkPath(path)
+}
+
+func withQuery(path string, query url.Values) string {
+	if len(query) == 0 {
+		return path
+	}
+	return path + "?" + query.Encode()
+}
+
+// Get reads a node, or fails with [ErrNoNode]. Like all reads, it reflects every acknowledged write of
+// any session, unless it has the option [WithStale].
+func (s *Session) Get(ctx context.Context, path string, opts ...Option) (Node, error) {
+	query, err := readQuery("Get", path, opts)
+	if err != nil {
+		return Node{}, err
+	}
+	var node struct {
+		value
+		Zxid Zxid
+		Stat Stat
+	}
+	if err := s.read(ctx, withQuery("/v1/nodes"+escapePath(path), query), &node); err != nil {
+		return Node{}, err
+	}
+	return Node{Path: path, Data: node.bytes(), Stat: node.Stat, Zxid: node.Zxid}, nil
+}
+
+// Exists returns the metadata of a node, or nil if it does not exist. It has the option [WithStale].
+func (s *Session) Exists(ctx context.Context, path string, opts ...Option) (*Stat, error) {
+	node, err := s.Get(ctx, path, opts...)
+	if failure, ok := err.(*Error); ok && failure.Code == ErrNoNode {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	return &node.Stat, nil
+}
+
+// Children returns the sorted names of a node's children. It has the option [WithStale]. More than 1,000
+// take several reads: for a list as of one transaction, use [Session.Watch] with [WithSnapshot].
+func (s *Session) Children(ctx context.Context, path string, opts ...Option) ([]string, error) {
+	query, err := readQuery("Children", path, opts)
+	if err != nil {
+		return nil, err
+	}
+	names := []string{}
+	for {
+		var page struct {
+			Children []string
+			Next     *string
+		}
+		if err := s.read(ctx, withQuery("/v1/children"+escapePath(path), query), &page); err != nil {
+			return nil, err
+		}
+		if names = append(names, page.Children...); page.Next == nil {
+			return names, nil
+		}
+		query.Set("after", *page.Next)
+	}
+}
+
+// Create creates a node, whose parent must exist. It has the options [WithEphemeral], [WithSequential]
+// and [WithGuard].
+//
+// If the context of a write ends after the write was sent, the error is [ErrOutcomeUnknown]. The session
+// then completes the write in the background, before its next one.
+func (s *Session) Create(ctx context.Context, path string, data []byte, opts ...Option) (Result, error) {
+	return s.writeNode(ctx, "POST", newOp("create", path, data, opts, "WithEphemeral", "WithSequential", "WithGuard"))
+}
+
+// Set replaces the value of an existing node. It has the options [WithVersion] and [WithGuard].
+func (s *Session) Set(ctx context.Context, path string, data []byte, opts ...Option) (Result, error) {
+	return s.writeNode(ctx, "PUT", newOp("set", path, data, opts, "WithVersion", "WithGuard"))
+}
+
+// Delete deletes a node without children. It has the options [WithVersion] and [WithGuard].
+func (s *Session) Delete(ctx context.Context, path string, opts ...Option) (Result, error) {
+	return s.writeNode(ctx, "DELETE", newOp("delete", path, nil, opts, "WithVersion", "WithGuard"))
+}
+
+func (s *Session) writeNode(ctx context.Context, method string, op Op) (Result, error) {
+	if op.err != nil {
+		return Result{}, op.err
+	}
+	r := request{method: method, path: "/v1/nodes" + escapePath(op.path)}
+	if method == "DELETE" {
+		query := url.Values{}
+		if version, ok := op.fields["version"]; ok {
+			query.Set("version", fmt.Sprint(version))
+		}
+		for _, guard := range op.guards {
+			query.Add("guard", fmt.Sprintf("%s=%d", guard.Path, guard.Token))
+		}
+		r.path = withQuery(r.path, query)
+	} else {
+		r = newRequest(method, r.path, withGuards(op.fields, op.guards))
+	}
+	var result Result
+	err := s.write(ctx, r, nil).decode(&result)
+	return result, err.plain()
+}
+
+func withGuards(body object, guards []Guard) object {
+	if len(guards) > 0 {
+		body["guards"] = guards
+	}
+	return body
+}

@@ -1,0 +1,96 @@
+package folkmoot
+
+import (
+	"slices"
+	"time"
+)
+
+// Guard is a condition for a write: it takes effect only while the node at Path is the one that the
+// transaction Token has created. So a former holder of a grant cannot write, however long it was paused.
+type Guard struct {
+	Path  string `json:"path"`
+	Token Zxid   `json:"token"`
+}
+
+// Option modifies a request. Each function lists its options, and refuses others with [ErrBadArguments].
+type Option struct {
+	name  string
+	apply func(*options)
+}
+
+type options struct {
+	version               *uint64
+	guards                []Guard
+	ephemeral, sequential bool
+	stale                 bool
+	scope                 string
+	data, snapshot        bool
+	from                  *Zxid
+	priority              uint32
+	delay, timeout        time.Duration
+}
+
+// WithVersion requires that the node has this version.
+func WithVersion(version uint64) Option {
+	return Option{"WithVersion", func(o *options) { o.version = &version }}
+}
+
+// WithGuard requires that a guard holds. A request can have 16 guards.
+func WithGuard(guard Guard) Option {
+	return Option{"WithGuard", func(o *options) { o.guards = append(o.guards, guard) }}
+}
+
+// WithEphemeral creates a node that ends with the session.
+func WithEphemeral() Option { return Option{"WithEphemeral", func(o *options) { o.ephemeral = true }} }
+
+// WithSequential appends an increasing number of 20 digits to the path of a new node.
+func WithSequential() Option {
+	return Option{"WithSequential", func(o *options) { o.sequential = true }}
+}
+
+// WithStale reads one server's own state. That is quicker, but can miss writes, even the session's own.
+func WithStale() Option { return Option{"WithStale", func(o *options) { o.stale = true }} }
+
+// WithChildren watches a node and its children.
+func WithChildren() Option { return Option{"WithChildren", func(o *options) { o.scope = "children" }} }
+
+// WithRecursive watches a node and everything below it.
+func WithRecursive() Option {
+	return Option{"WithRecursive", func(o *options) { o.scope = "recursive" }}
+}
+
+// WithData includes the values in the events of a watch.
+func WithData() Option { return Option{"WithData", func(o *options) { o.data = true }} }
+
+// WithSnapshot begins a watch with an event that has all existing nodes.
+func WithSnapshot() Option { return Option{"WithSnapshot", func(o *options) { o.snapshot = true }} }
+
+// WithAfter begins a watch with the changes after an earlier transaction.
+func WithAfter(zxid Zxid) Option { return Option{"WithAfter", func(o *options) { o.from = &zxid }} }
+
+// WithPriority serves a candidate or an item before those with a lower priority. The default is 0.
+func WithPriority(priority uint32) Option {
+	return Option{"WithPriority", func(o *options) { o.priority = priority }}
+}
+
+// WithDelay keeps an item of a queue from being delivered for some time.
+func WithDelay(delay time.Duration) Option {
+	return Option{"WithDelay", func(o *options) { o.delay = max(delay, 0) }}
+}
+
+// WithAckTimeout sets the time after which a taken item is delivered again, in place of the mount's.
+func WithAckTimeout(timeout time.Duration) Option {
+	return Option{"WithAckTimeout", func(o *options) { o.timeout = max(timeout, time.Millisecond) }}
+}
+
+// collect refuses an option that does not apply, because a condition must never be ignored.
+func collect(function string, given []Option, allowed ...string) (options, *Error) {
+	var all options
+	for _, option := range given {
+		if !slices.Contains(allowed, option.name) {
+			return all, ErrBadArguments.because("%s has no option %q: use %v", function, option.name, allowed)
+		}
+		option.apply(&all)
+	}
+	return all, nil
+}

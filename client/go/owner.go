@@ -1,0 +1,450 @@
+package folkmoot
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+)
+
+const (
+	// partitionsPerRequest is the servers' limit for reports and loads.
+	partitionsPerRequest = 4096
+	loadsEvery           = 5 * time.Second
+)
+
+// Handler has the functions of a program that owns partitions. Those of one partition run one after the
+// other, and each partition has its own goroutine. Both can be nil.
+type Handler struct {
+	// Prepare brings a replica up to date, if the map requires readiness. After an error, it is called
+	// again. The context ends if the replica is no longer needed.
+	Prepare func(ctx context.Context, partition PartitionID, keys Keys) error
+	// Serve runs when the member has become the owner. When the partition's context ends, it must finish
+	// or hand over its work, within the partition's Lease, and return. The partition is released once the
+	// context has ended and Serve has returned.
+	//
+	// After [ErrJeopardy], the session can recover. Serve then runs again, with the same token.
+	Serve func(partition *Partition)
+}
+
+// Partition is a partition that this member owns.
+//
+// It is a [context.Context] that ends before the lease does, with the cause [ErrRevoked], [ErrJeopardy],
+// [ErrGrantLost], [ErrMemberLeft] or [ErrSessionEnded].
+type Partition struct {
+	*tenure
+	ID   PartitionID
+	Keys Keys
+
+	owner *Owner
+}
+
+// Owner tracks the partitions of a member.
+type Owner struct {
+	member  *Member
+	session *Session
+	handler Handler
+	// ctx ends when the member can no longer own partitions.
+	ctx       context.Context
+	cancel    context.CancelFunc
+	tasks     sync.WaitGroup
+	done      chan struct{}
+	begun     signal
+	reportNow signal
+
+	// The session's mutex protects these, and the slots.
+	failure  *Error
+	isListed bool
+	layout   Zxid
+	slots    map[PartitionID]*slot
+	index    keyIndex[*slot]
+	loads    map[*Partition]uint64
+}
+
+// holding is the part of a heartbeat's response about one member.
+type holding struct {
+	State, Reason       string
+	Incarnation, Layout Zxid
+	Partitions          []struct {
+		duty
+		Partition   PartitionID
+		First, Last hexNumber
+		Name        *string
+	}
+}
+
+type hexNumber uint64
+
+func (h *hexNumber) UnmarshalText(text []byte) error {
+	number, err := strconv.ParseUint(string(text), 16, 64)
+	*h = hexNumber(number)
+	return err
+}
+
+// duty is the member's task for one partition. It is zero if the member has none.
+type duty struct {
+	State       string
+	Token, Move Zxid
+}
+
+// slot is a partition for which the member has a duty, or whose handler still runs.
+type slot struct {
+	id   PartitionID
+	keys Keys
+	wake signal
+	// completed is the last duty that is ready to be reported.
+	duty, completed duty
+	// until is from the last heartbeat that has listed the duty.
+	until       deadlines
+	held        *Partition
+	stopPrepare context.CancelFunc
+}
+
+// Own runs the handler for the member's partitions, until it leaves or its session ends. It returns once
+// the server has sent the first list, which is empty if the group has no map yet. The context limits only
+// that wait. A member has one owner.
+func (m *Member) Own(ctx context.Context, handler Handler) (*Owner, error) {
+	s := m.group.session
+	o := &Owner{
+		member: m, session: s, handler: handler,
+		done: make(chan struct{}), begun: newSignal(), reportNow: newSignal(),
+		slots: map[PartitionID]*slot{}, loads: map[*Partition]uint64{},
+	}
+	if err := o.start(); err != nil {
+		return nil, err
+	}
+	s.beatNow.raise()
+	ctx, cancel := s.within(ctx, s.client.config.RequestTimeout)
+	defer cancel()
+	select {
+	case <-o.begun:
+	case <-o.ctx.Done():
+	case <-ctx.Done():
+	}
+	var err *Error
+	if ctx.Err() != nil {
+		err = s.interrupted(ctx, nil)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if o.isListed {
+		return o, nil
+	}
+	// No handler has run, so another call can try again.
+	m.owner = nil
+	o.stopLocked(cmp.Or(s.failure, err))
+	return nil, o.failure
+}
+
+func (o *Owner) start() *Error {
+	s, m := o.session, o.member
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case s.failure != nil:
+		return s.failure
+	case m.hasLeft:
+		return errLeft
+	case m.owner != nil:
+		return ErrBadArguments.because("the member %s has an owner already: call Own once", m.id)
+	}
+	m.owner = o
+	o.ctx, o.cancel = context.WithCancel(s.ctx)
+	o.spawnLocked(o.report)
+	o.spawnLocked(o.followMap)
+	s.spawnLocked(func() {
+		<-o.ctx.Done()
+		s.mu.Lock()
+		o.stopLocked(s.failure)
+		s.mu.Unlock()
+		o.tasks.Wait()
+		close(o.done)
+	})
+	return nil
+}
+
+func (o *Owner) spawnLocked(task func()) {
+	o.tasks.Add(1)
+	if !o.session.spawnLocked(func() { defer o.tasks.Done(); task() }) {
+		o.tasks.Done()
+	}
+}
+
+// stopLocked ends the work for ever, and returns the partitions whose leases continue until their
+// handlers return. No heartbeat extends those.
+func (o *Owner) stopLocked(reason *Error) (held []*Partition) {
+	o.failure = cmp.Or(o.failure, reason)
+	for _, slot := range o.slots {
+		if slot.held != nil {
+			slot.held.work.end(o.failure)
+			held = append(held, slot.held)
+		}
+	}
+	o.cancel()
+	return held
+}
+
+// applyLocked applies the response to a heartbeat (rule R35).
+func (o *Owner) applyLocked(list holding, until deadlines) {
+	switch {
+	case o.ctx.Err() != nil:
+		return
+	case list.State == "gone" || list.State == "listed" && list.Incarnation != o.member.incarnation:
+		for _, partition := range o.stopLocked(errLeft) {
+			partition.end(errLeft)
+		}
+		return
+	case list.State == "refused" && !o.isListed:
+		o.stopLocked(ErrMapRefused.because("cannot follow the map of %s: %s", o.member.group.name, list.Reason))
+		return
+	case list.State == "refused":
+		o.session.client.warn("the leases of partitions are not extended", "member", o.member.id, "error", list.Reason)
+		return
+	case list.State != "listed":
+		return
+	}
+	duties := make(map[PartitionID]duty, len(list.Partitions))
+	o.index = keyIndex[*slot]{}
+	for _, listed := range list.Partitions {
+		duties[listed.Partition] = listed.duty
+		known := o.slots[listed.Partition]
+		if known == nil {
+			known = &slot{id: listed.Partition, wake: newSignal()}
+			if known.keys = (Keys{IsRange: true, First: uint64(listed.First), Last: uint64(listed.Last)}); listed.Name != nil {
+				known.keys = Keys{Name: *listed.Name}
+			}
+			o.slots[known.id] = known
+			o.spawnLocked(func() { o.work(known) })
+		}
+		o.index.add(known.keys, known)
+	}
+	o.index.sort()
+	for id, slot := range o.slots {
+		slot.assign(duties[id], until)
+	}
+	o.layout, o.isListed = list.Layout, true
+	o.begun.raise()
+	o.reportNow.raise()
+}
+
+func (s *slot) assign(next duty, until deadlines) {
+	if next != s.duty && s.stopPrepare != nil {
+		s.stopPrepare()
+	}
+	if held := s.held; held != nil {
+		switch isSame := next.Token == held.Token(); {
+		case isSame && next.State == "own":
+			held.extend(until)
+		case isSame && next.State == "release":
+			held.work.end(ErrRevoked.because("partition %d moves to another member", s.id))
+		default:
+			held.end(ErrGrantLost.because("this member no longer owns partition %d", s.id))
+		}
+	}
+	if next != s.duty || next.State == "own" && s.held == nil {
+		s.wake.raise()
+	}
+	s.duty, s.until = next, until
+}
+
+// work performs the duties of one partition.
+func (o *Owner) work(slot *slot) {
+	s := o.session
+	for {
+		s.mu.Lock()
+		switch current := slot.duty; {
+		case o.ctx.Err() != nil || current == duty{}:
+			delete(o.slots, slot.id)
+			s.mu.Unlock()
+			return
+		case current.State == "own" && s.client.now().until(slot.until.jeopardy) > 0:
+			guard := Guard{fmt.Sprintf("%s/owners/%d", o.member.group.nodePath(), slot.id), current.Token}
+			slot.held = &Partition{tenure: s.holdLocked(guard, slot.until), ID: slot.id, Keys: slot.keys, owner: o}
+			s.mu.Unlock()
+			o.serve(slot)
+			continue
+		case current.State == "prepare" && slot.completed != current:
+			ctx, cancel := context.WithCancel(o.ctx)
+			slot.stopPrepare = cancel
+			s.mu.Unlock()
+			o.prepare(ctx, slot, current)
+			cancel()
+			continue
+		case current.State == "release":
+			slot.completed = current
+			o.reportNow.raise()
+		}
+		s.mu.Unlock()
+		select {
+		case <-slot.wake:
+		case <-o.ctx.Done():
+		}
+	}
+}
+
+func (o *Owner) serve(slot *slot) {
+	partition := slot.held
+	if o.handler.Serve != nil {
+		o.handler.Serve(partition)
+	}
+	<-partition.Done()
+	partition.end(errReleased)
+	o.session.mu.Lock()
+	defer o.session.mu.Unlock()
+	delete(o.session.tenures, partition.tenure)
+	delete(o.loads, partition)
+	slot.held = nil
+}
+
+func (o *Owner) prepare(ctx context.Context, slot *slot, current duty) {
+	pause := backoff{last: 50 * time.Millisecond}
+	for o.handler.Prepare != nil {
+		err := o.handler.Prepare(ctx, slot.id, slot.keys)
+		if err == nil {
+			break
+		}
+		if ctx.Err() == nil {
+			o.session.client.warn("cannot prepare a partition", "partition", slot.id, "error", err)
+		}
+		if !pause.wait(ctx, 10*time.Second) {
+			return
+		}
+	}
+	o.session.mu.Lock()
+	defer o.session.mu.Unlock()
+	if ctx.Err() == nil {
+		slot.completed = current
+		o.reportNow.raise()
+	}
+}
+
+// report sends the completed duties for as long as heartbeats list them, and the loads.
+func (o *Owner) report() {
+	s, route := o.session, o.member.group.memberRoute(o.member.id)
+	var loadsSent time.Time
+	for {
+		select {
+		case <-o.reportNow:
+		case <-time.After(loadsEvery):
+		case <-o.ctx.Done():
+			return
+		}
+		var ready, released, loads []object
+		s.mu.Lock()
+		for id, slot := range o.slots {
+			switch d := slot.duty; {
+			case d != slot.completed:
+			case d.State == "prepare":
+				ready = append(ready, object{"partition": id, "move": d.Move})
+			case d.State == "release":
+				released = append(released, object{"partition": id, "move": d.Move, "token": d.Token})
+			}
+		}
+		if len(o.loads) > 0 && time.Since(loadsSent) >= loadsEvery {
+			for partition, load := range o.loads {
+				loads = append(loads, object{"partition": partition.ID, "token": partition.Token(), "load": load})
+			}
+			loadsSent = time.Now()
+		}
+		s.mu.Unlock()
+		for key, reports := range map[string][]object{"ready": ready, "released": released} {
+			for some := range slices.Chunk(reports, partitionsPerRequest) {
+				err := s.write(o.ctx, newRequest("POST", route+"/report", object{key: some}), nil).err
+				if err != nil && o.ctx.Err() == nil {
+					s.client.warn("cannot report partitions", "member", o.member.id, "error", err)
+				}
+			}
+		}
+		// Loads are hints, so a failure is ignored.
+		for some := range slices.Chunk(loads, partitionsPerRequest) {
+			s.attempt(o.ctx, newRequest("POST", route+"/loads", object{"loads": some}), writePatience)
+		}
+	}
+}
+
+// followMap sends a heartbeat after each change of the map. Without it, moves are only slower.
+func (o *Owner) followMap() {
+	for {
+		err := o.member.group.followMap(o.ctx, func() *Error {
+			o.session.beatNow.raise()
+			return nil
+		})
+		if err == nil || !sleep(o.ctx, o.session.timeout) {
+			return
+		}
+	}
+}
+
+// Owned returns the partitions whose contexts have not ended, ordered by id.
+func (o *Owner) Owned() []*Partition {
+	o.session.mu.Lock()
+	defer o.session.mu.Unlock()
+	var owned []*Partition
+	for _, slot := range o.slots {
+		if partition := slot.serving(); partition != nil {
+			owned = append(owned, partition)
+		}
+	}
+	slices.SortFunc(owned, func(a, b *Partition) int { return cmp.Compare(a.ID, b.ID) })
+	return owned
+}
+
+// Partition returns a partition, or nil if the member does not own it or its context has ended. This does
+// not ask the cluster. The process can be paused after the check, so guard your writes.
+func (o *Owner) Partition(id PartitionID) *Partition {
+	o.session.mu.Lock()
+	defer o.session.mu.Unlock()
+	return o.slots[id].serving()
+}
+
+// PartitionOf is like Partition, for the partition that contains a key.
+func (o *Owner) PartitionOf(key string) *Partition {
+	o.session.mu.Lock()
+	defer o.session.mu.Unlock()
+	slot, _ := o.index.find(key)
+	return slot.serving()
+}
+
+func (s *slot) serving() *Partition {
+	if s == nil || s.held == nil || s.held.Err() != nil {
+		return nil
+	}
+	return s.held
+}
+
+// Layout returns the zxid of the map's layout, or 0 without a map. Reject requests that carry another
+// layout: their key may belong to another partition.
+func (o *Owner) Layout() Zxid {
+	o.session.mu.Lock()
+	defer o.session.mu.Unlock()
+	return o.layout
+}
+
+// Done returns a channel that is closed when the member can no longer own partitions, and all its
+// handlers have returned.
+func (o *Owner) Done() <-chan struct{} { return o.done }
+
+// Err returns nil while the member can own partitions, and then [ErrMemberLeft] or [ErrSessionEnded].
+func (o *Owner) Err() error {
+	o.session.mu.Lock()
+	defer o.session.mu.Unlock()
+	return cmp.Or(o.failure, o.session.failure).plain()
+}
+
+// ReportLoad sets the partition's load, in a unit of your choice, for policies such as `load-aware`. The
+// session sends the latest values every 5 s.
+func (p *Partition) ReportLoad(load uint64) {
+	o := p.owner
+	o.session.mu.Lock()
+	defer o.session.mu.Unlock()
+	if p.Err() != nil {
+		return
+	}
+	if len(o.loads) == 0 {
+		o.reportNow.raise()
+	}
+	o.loads[p] = load
+}

@@ -1,0 +1,147 @@
+package folkmoot
+
+import (
+	"context"
+	"encoding/json"
+	"time"
+)
+
+// Queue is a named work queue. Each item is delivered to one worker at a time, until one acknowledges it.
+type Queue struct{ recipe }
+
+// Delivery is an item that the session has taken. Call Ack, AckWith or Release. Otherwise the item is
+// delivered again after the mount's timeout, or when the session ends.
+type Delivery struct {
+	// Item is the item's JSON.
+	Item json.RawMessage
+	// Attempt counts the deliveries of the item, including this one.
+	Attempt int
+
+	queue   *Queue
+	receipt receipt
+}
+
+// NewQueue returns a handle. The standard mount is [Queues].
+func NewQueue(s *Session, mount, name string) *Queue { return &Queue{newRecipe(s, mount, name)} }
+
+// Put adds an item, which is anything that JSON can represent. It has the options [WithPriority] and
+// [WithDelay].
+func (q *Queue) Put(ctx context.Context, item any, opts ...Option) error {
+	return q.PutAll(ctx, []any{item}, opts...)
+}
+
+// PutAll adds up to 50 items in one transaction, with the options of Put.
+func (q *Queue) PutAll(ctx context.Context, items []any, opts ...Option) error {
+	o, err := collect("Put", opts, "WithPriority", "WithDelay")
+	if err != nil {
+		return err
+	}
+	return q.call(ctx, "put", object{"items": items, "priority": o.priority, "delay_ms": o.delay.Milliseconds()}, nil)
+}
+
+// Take waits for an item. If the context ends, the session gives back an item that was delivered in the
+// meantime. It has the option [WithAckTimeout].
+func (q *Queue) Take(ctx context.Context, opts ...Option) (*Delivery, error) {
+	return first(q.take(ctx, object{"max": 1}, opts))
+}
+
+// TryTake is like Take, but returns nil if the queue has no item now.
+func (q *Queue) TryTake(ctx context.Context, opts ...Option) (*Delivery, error) {
+	return first(q.take(ctx, object{"max": 1, "wait_ms": 0}, opts))
+}
+
+// TakeUpTo is like Take, but takes further items that are there, up to 50 in all.
+func (q *Queue) TakeUpTo(ctx context.Context, count int, opts ...Option) ([]*Delivery, error) {
+	return q.take(ctx, object{"max": min(count, 50)}, opts)
+}
+
+func first(deliveries []*Delivery, err error) (*Delivery, error) {
+	if len(deliveries) == 0 {
+		return nil, err
+	}
+	return deliveries[0], err
+}
+
+func (q *Queue) take(ctx context.Context, argument object, opts []Option) ([]*Delivery, error) {
+	o, err := collect("Take", opts, "WithAckTimeout")
+	if err != nil {
+		return nil, err
+	}
+	if argument["name"] = q.name; o.timeout > 0 {
+		argument["timeout_ms"] = o.timeout.Milliseconds()
+	}
+	r, err := newCall(q.mount, "take", argument)
+	if err != nil {
+		return nil, err
+	}
+	s := q.session
+	deliveries, err := q.deliveriesIn(s.write(ctx, r, func(result response) {
+		late, _ := q.deliveriesIn(result)
+		for _, delivery := range late {
+			s.settle(s.ctx, q.mount, "release", delivery.receipt, nil)
+		}
+	}))
+	return deliveries, err.plain()
+}
+
+func (q *Queue) deliveriesIn(result response) (deliveries []*Delivery, _ *Error) {
+	var reply struct {
+		Deliveries []struct {
+			receipt
+			Item    json.RawMessage
+			Attempt int
+		}
+	}
+	err := result.decodeReply(&reply)
+	for _, d := range reply.Deliveries {
+		deliveries = append(deliveries, &Delivery{d.Item, d.Attempt, q, d.receipt})
+	}
+	return deliveries, err
+}
+
+// Redrive moves the dead letters, which are in the queue NAME.dead, back, and returns their number.
+func (q *Queue) Redrive(ctx context.Context) (int, error) {
+	for all := 0; ; {
+		var reply struct{ Moved int }
+		if err := q.call(ctx, "redrive", object{}, &reply); err != nil || reply.Moved == 0 {
+			return all, err
+		}
+		all += reply.Moved
+	}
+}
+
+// Guard returns a guard that holds while this delivery is the item's current one.
+func (d *Delivery) Guard() Guard { return d.receipt.guardAt(d.queue.mount) }
+
+// Token returns the fencing token, which is higher than those of the item's earlier deliveries.
+func (d *Delivery) Token() Zxid { return d.receipt.Token }
+
+// Ack removes the item. [ErrNotHolder] means that the delivery has ended, and another worker may have the
+// item. The context limits only the wait for the confirmation.
+func (d *Delivery) Ack(ctx context.Context) error { return d.end(ctx, "ack", nil) }
+
+// Release gives the item back, to be delivered again after the delay. It is otherwise like Ack.
+func (d *Delivery) Release(ctx context.Context, delay time.Duration) error {
+	return d.end(ctx, "release", object{"delay_ms": max(delay, 0).Milliseconds()})
+}
+
+func (d *Delivery) end(ctx context.Context, operation string, with object) error {
+	s := d.queue.session
+	return new(errand).run(ctx, s, func() *Error {
+		return s.settle(s.ctx, d.queue.mount, operation, d.receipt, with)
+	}).plain()
+}
+
+// AckWith removes the item in one transaction with the operations. So they take effect exactly once,
+// however often the item is delivered. This needs the right `write` on the mount. After a refusal other
+// than [ErrGuardFailed], the delivery continues.
+func (d *Delivery) AckWith(ctx context.Context, ops ...Op) (TxnResult, error) {
+	guard := d.Guard()
+	return d.queue.session.Txn(ctx).If(guard).Then(ops...).Then(OpDelete(guard.Path)).Commit()
+}
+
+// Extend lets the delivery last for this time from now.
+func (d *Delivery) Extend(ctx context.Context, timeout time.Duration) error {
+	argument := object{"token": d.receipt.Token, "guard": d.receipt.Guard, "timeout_ms": timeout.Milliseconds()}
+	return d.queue.session.Call(ctx, d.queue.mount, "extend", argument, nil)
+}

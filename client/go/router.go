@@ -1,0 +1,227 @@
+package folkmoot
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sort"
+	"time"
+)
+
+// PartitionID identifies a partition within its map. Ids are never reused.
+type PartitionID uint32
+
+// Keys defines the keys of a partition: a range of their [KeyHash], or one name.
+type Keys struct {
+	IsRange bool
+	// First and Last are both within the range.
+	First, Last uint64
+	Name        string
+}
+
+// keyIndex finds the partition of a key.
+type keyIndex[T any] struct {
+	names  map[string]T
+	ranges []keyRange[T]
+}
+
+type keyRange[T any] struct {
+	first, last uint64
+	value       T
+}
+
+func (x *keyIndex[T]) add(keys Keys, value T) {
+	if keys.IsRange {
+		x.ranges = append(x.ranges, keyRange[T]{keys.First, keys.Last, value})
+		return
+	}
+	if x.names == nil {
+		x.names = map[string]T{}
+	}
+	x.names[keys.Name] = value
+}
+
+func (x *keyIndex[T]) sort() {
+	slices.SortFunc(x.ranges, func(a, b keyRange[T]) int { return cmp.Compare(a.first, b.first) })
+}
+
+func (x *keyIndex[T]) find(key string) (T, bool) {
+	hash := KeyHash([]byte(key))
+	i := sort.Search(len(x.ranges), func(i int) bool { return x.ranges[i].last >= hash })
+	if i < len(x.ranges) && x.ranges[i].first <= hash {
+		return x.ranges[i].value, true
+	}
+	value, ok := x.names[key]
+	return value, ok
+}
+
+// RouteMember is a member that has a replica of a partition.
+type RouteMember struct{ ID, Address, Zone string }
+
+// Route is a partition, and the members that have it. Do not modify Owner and Followers.
+type Route struct {
+	Partition PartitionID
+	Keys      Keys
+	// Owner is nil while the partition has none.
+	Owner *RouteMember
+	// Followers are the other members with a ready replica.
+	Followers []RouteMember
+	// Layout changes with the set of partitions. Send it with each request: see [Owner.Layout].
+	Layout Zxid
+}
+
+// Router finds the owner of a key in a local copy of the map. While the cluster is unreachable, it keeps
+// its last copy. A route can always be outdated, so the receiver must check [Owner.PartitionOf].
+type Router struct {
+	replica
+	routes []Route
+	index  keyIndex[Route]
+}
+
+// followMap calls changed after each change of the group's map, and after each new connection.
+func (g *Group) followMap(ctx context.Context, changed func() *Error) *Error {
+	return g.session.follow(ctx, stream{
+		path:   func() string { return g.route() + "/map/events" },
+		handle: func(string, []byte) *Error { return changed() },
+	})
+}
+
+// Router keeps a copy of the group's map until the context or the session ends, or until Close. The group
+// need not have a map yet.
+func (g *Group) Router(ctx context.Context) (*Router, error) {
+	if err := checkName(g.name); err != nil {
+		return nil, err
+	}
+	s := g.session
+	r := &Router{replica: replica{session: s, changed: newSignal()}}
+	task := func(ctx context.Context) (failure *Error) {
+		ctx, cancel := context.WithCancel(ctx)
+		isOutdated, ended := newSignal(), make(chan *Error, 1)
+		go func() {
+			defer cancel()
+			ended <- g.followMap(ctx, func() *Error { isOutdated.raise(); return nil })
+		}()
+		failure = r.refresh(ctx, g, isOutdated)
+		cancel()
+		return cmp.Or(<-ended, failure)
+	}
+	if err := r.start(ctx, s, task, func() { close(r.changed) }); err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+// refresh reads the map after each signal, until the context ends.
+func (r *Router) refresh(ctx context.Context, g *Group, isOutdated signal) *Error {
+	for isFirst := true; ; {
+		select {
+		case <-isOutdated:
+		case <-ctx.Done():
+			return nil
+		}
+		began := time.Now()
+		routes, zxid, err := g.readRoutes(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err != nil && !err.Retryable:
+			return err
+		case err != nil || zxid != 0 && zxid < r.Zxid():
+			// A server that lags behind must not bring back former owners.
+			isOutdated.raise()
+			sleep(ctx, retryPause)
+			continue
+		}
+		var index keyIndex[Route]
+		for _, route := range routes {
+			index.add(route.Keys, route)
+		}
+		index.sort()
+		r.mu.Lock()
+		isChanged := !isFirst && zxid != r.zxid
+		r.routes, r.index, r.zxid = routes, index, zxid
+		r.mu.Unlock()
+		if isFirst = false; isChanged {
+			r.changed.raise()
+		}
+		r.begun.raise()
+		// A large map that changes continuously must not keep the server busy.
+		sleep(ctx, min(time.Since(began), time.Second))
+	}
+}
+
+// readRoutes returns the routes of one layout, and the zxid of the oldest page; 0 without a map.
+func (g *Group) readRoutes(ctx context.Context) (routes []Route, oldest Zxid, _ *Error) {
+	for after := ""; ; {
+		var page struct {
+			Zxid, Layout Zxid
+			Next         *PartitionID
+			Members      []RouteMember
+			Partitions   []struct {
+				Partition PartitionID
+				Key       struct {
+					Range *struct{ First, Last uint64 }
+					Name  string
+				}
+				Owner *struct {
+					Member string
+					Lives  bool
+				}
+				Replicas []struct {
+					Member       string
+					Ready, Lives bool
+				}
+			}
+		}
+		if err := g.session.read(ctx, g.route()+"/map?limit=1000"+after, &page); err != nil {
+			if err.Code == ErrUnknownMap {
+				err = nil
+			}
+			return nil, 0, err
+		}
+		if len(routes) > 0 && routes[0].Layout != page.Layout {
+			routes, oldest, after = nil, 0, ""
+			continue
+		}
+		oldest = min(cmp.Or(oldest, page.Zxid), page.Zxid)
+		members := make(map[string]*RouteMember, len(page.Members))
+		for i, member := range page.Members {
+			members[member.ID] = &page.Members[i]
+		}
+		for _, p := range page.Partitions {
+			route := Route{Partition: p.Partition, Keys: Keys{Name: p.Key.Name}, Layout: page.Layout}
+			if hashes := p.Key.Range; hashes != nil {
+				route.Keys = Keys{IsRange: true, First: hashes.First, Last: hashes.Last}
+			}
+			if p.Owner != nil && p.Owner.Lives {
+				route.Owner = members[p.Owner.Member]
+			}
+			for _, replica := range p.Replicas {
+				if member := members[replica.Member]; replica.Ready && replica.Lives && member != nil && member != route.Owner {
+					route.Followers = append(route.Followers, *member)
+				}
+			}
+			routes = append(routes, route)
+		}
+		if page.Next == nil {
+			return routes, oldest, nil
+		}
+		after = fmt.Sprintf("&after=%d", *page.Next)
+	}
+}
+
+// Route returns the route of a key, or false if no partition contains it. In a map of ranges, a key
+// belongs to the range with its [KeyHash]; in a map of names, to the partition with that name.
+func (r *Router) Route(key string) (Route, bool) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.index.find(key)
+}
+
+// Routes returns the routes of all partitions, ordered by id.
+func (r *Router) Routes() []Route {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return slices.Clone(r.routes)
+}

@@ -1,0 +1,397 @@
+package folkmoot
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	mathrand "math/rand/v2"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Zxid is the number of a transaction. Fencing tokens are zxids.
+type Zxid uint64
+
+// State is the state of a session, by the client's clock.
+type State string
+
+const (
+	// Active means that the cluster acknowledges the heartbeats.
+	Active State = "active"
+	// Jeopardy means that the lease ends soon. The session can become active again.
+	Jeopardy State = "jeopardy"
+	// LeaseExpired means that the cluster may have ended the session. If not, it becomes active again.
+	LeaseExpired State = "lease-expired"
+	// Ended means that the session was closed or has expired.
+	Ended State = "ended"
+)
+
+var errClosed = ErrSessionEnded.because("the session was closed")
+
+// Session is a session with the cluster. It sends heartbeats, and moves to another server if its own
+// fails. Its ephemeral nodes, grants and memberships end with it.
+//
+// A session has one write in flight. For more throughput, use a [Txn] or more sessions.
+type Session struct {
+	client  *Client
+	id      uint64
+	header  string
+	timeout time.Duration
+	// Heartbeats have a connection of their own, so that they never wait for another request.
+	requests, heartbeats *http.Transport
+
+	ctx      context.Context
+	cancel   context.CancelFunc
+	tasks    sync.WaitGroup
+	finished chan struct{}
+	closeErr *Error
+
+	// number is the next write's. A writer takes it out of the channel until its outcome is certain.
+	number            chan uint64
+	beatNow, checkNow signal
+	// A caller has the first turn until it gives up or releases, and its requests have the second.
+	callerTurns, requestTurns turns
+
+	mu      sync.Mutex
+	failure *Error
+	link    *link
+	until   deadlines
+	// renewed is closed and replaced when the lease is extended.
+	renewed chan struct{}
+	tenures map[*tenure]struct{}
+	grants  []*Grant
+	members map[membership]*Member
+}
+
+// link is the time in which a session uses one server. All its requests go there, because a request at
+// another server would take the session away.
+type link struct {
+	server    int
+	ctx       context.Context
+	cancel    context.CancelFunc
+	hasFailed atomic.Bool
+}
+
+// NewSession opens a session. The context limits only the opening: the session lasts until
+// [Session.Close], or until it expires.
+func (c *Client) NewSession(ctx context.Context) (*Session, error) {
+	s := &Session{
+		client: c, requests: c.newTransport(), heartbeats: c.newTransport(),
+		finished: make(chan struct{}), number: make(chan uint64, 1), renewed: make(chan struct{}),
+		beatNow: newSignal(), checkNow: newSignal(),
+		tenures: map[*tenure]struct{}{}, members: map[membership]*Member{},
+	}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	c.mu.Lock()
+	if c.isClosed {
+		c.mu.Unlock()
+		return nil, ErrSessionEnded.because("the client is closed: create another one")
+	}
+	c.sessions[s] = struct{}{}
+	c.mu.Unlock()
+
+	s.tasks.Add(1)
+	go s.finish()
+	err := s.open(ctx)
+	s.tasks.Done()
+	if err != nil {
+		s.end(err)
+		<-s.finished
+		return nil, err
+	}
+	return s, nil
+}
+
+func (s *Session) open(caller context.Context) *Error {
+	config := s.client.config
+	ctx, cancel := s.within(caller, config.ConnectTimeout)
+	defer cancel()
+	// With its own secret, a repetition finds the session that a lost attempt has opened.
+	var secret [32]byte
+	if _, err := rand.Read(secret[:]); err != nil {
+		return ErrConfiguration.because("the system provides no random bytes: %w", err)
+	}
+	body := object{
+		"secret": hex.EncodeToString(secret[:]), "timeout_ms": config.SessionTimeout.Milliseconds(), "pid": os.Getpid(),
+	}
+	if host, err := os.Hostname(); err == nil {
+		body["host"] = host
+	}
+	if len(os.Args) > 0 {
+		body["program"] = filepath.Base(os.Args[0])
+	}
+	open := newRequest("POST", "/v1/sessions", body)
+
+	count := len(config.Endpoints)
+	failures := make([]*Error, count)
+	var pause backoff
+	// A random start spreads the clients over the servers.
+	for attempt, first := 0, mathrand.N(count); ; attempt++ {
+		var opened struct {
+			terms
+			Session string
+			ID      uint64
+			Timeout uint64 `json:"timeout_ms"`
+			Number  uint64 `json:"next_request"`
+		}
+		server, sent := (first+attempt)%count, s.client.now()
+		// A silent server must leave time for the others.
+		patience := min(config.ConnectTimeout/time.Duration(count), writePatience)
+		result := s.client.send(ctx, s.heartbeats, server, open, patience)
+		err := result.decode(&opened)
+		if err == nil && (opened.Session == "" || opened.Next == 0) {
+			err = ErrBadReply.because("%s is not a Folkmoot server: check the endpoint", config.Endpoints[server])
+		}
+		if err == nil {
+			s.id, s.header, s.timeout = opened.ID, opened.Session, millis(opened.Timeout)
+			s.until = opened.from(sent)
+			s.number <- opened.Number
+			s.moveTo(server)
+			if !s.spawn(func() { s.keepAlive(sent, millis(opened.Next)) }) || !s.spawn(s.watchClock) {
+				return s.ended()
+			}
+			return nil
+		}
+		if result.status != 0 && !err.Retryable && err.Code != ErrBadReply {
+			return err
+		}
+		if ctx.Err() == nil || failures[server] == nil {
+			failures[server] = err
+		}
+		isHopeless := true
+		for _, failure := range failures {
+			isHopeless = isHopeless && failure != nil && !failure.Retryable
+		}
+		if isHopeless || !pause.wait(ctx, retryPause) {
+			if ended := s.ended(); ended != nil {
+				return ended
+			}
+			return notOpened(ctx, failures)
+		}
+	}
+}
+
+func notOpened(ctx context.Context, failures []*Error) *Error {
+	code, isRetryable, causes := ErrNoServerReachable, false, []any{}
+	if ctx.Err() != nil {
+		causes = append(causes, reasonOf(ctx))
+	}
+	for _, failure := range failures {
+		if failure == nil {
+			continue
+		}
+		if failure.Code != ErrNoServerReachable {
+			code = failure.Code
+		}
+		isRetryable = isRetryable || failure.Retryable
+		if failure.wrapped != nil {
+			causes = append(causes, failure.wrapped)
+		} else {
+			causes = append(causes, Code(failure.Message))
+		}
+	}
+	err := code.because("cannot open a session: %w"+strings.Repeat("; %w", len(causes)-1), causes...)
+	err.Retryable = isRetryable
+	return err
+}
+
+// ID returns the number by which `folkmoot session list` and [Stat] name the session.
+func (s *Session) ID() uint64 { return s.id }
+
+// Timeout returns the silence after which the cluster ends the session.
+func (s *Session) Timeout() time.Duration { return s.timeout }
+
+// Done returns a channel that is closed when the session has ended. A client that is cut off cannot
+// detect that: rely on the context of a [Grant], or on [Session.State].
+func (s *Session) Done() <-chan struct{} { return s.ctx.Done() }
+
+// Err returns nil until the session has ended, and then the reason.
+func (s *Session) Err() error { return s.ended().plain() }
+
+// State reads the clock, and returns the state.
+func (s *Session) State() State {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch now := s.client.now(); {
+	case s.failure != nil:
+		return Ended
+	case now.until(s.until.expiry) <= 0:
+		return LeaseExpired
+	case now.until(s.until.jeopardy) <= 0:
+		return Jeopardy
+	}
+	return Active
+}
+
+// Close ends the session's contexts, watches and calls, and waits for its goroutines. That includes the
+// functions of a [Handler], which therefore must not call it. Then the cluster releases the grants and
+// deletes the ephemeral nodes. After an error, it does so when the session expires.
+func (s *Session) Close() error {
+	s.end(errClosed)
+	<-s.finished
+	return s.closeErr.plain()
+}
+
+func (s *Session) ended() *Error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.failure
+}
+
+func (s *Session) end(reason *Error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.failure != nil {
+		return
+	}
+	s.failure = reason
+	for held := range s.tenures {
+		held.end(reason)
+	}
+	s.cancel()
+}
+
+// finish sends the close only when nothing relies on the session any more.
+func (s *Session) finish() {
+	<-s.ctx.Done()
+	s.tasks.Wait()
+	if s.ended() == errClosed && s.header != "" {
+		s.closeErr = s.sendClose()
+	}
+	s.requests.CloseIdleConnections()
+	s.heartbeats.CloseIdleConnections()
+	s.client.mu.Lock()
+	delete(s.client.sessions, s)
+	s.client.mu.Unlock()
+	close(s.finished)
+}
+
+func (s *Session) sendClose() *Error {
+	// After its timeout, the session ends without a close.
+	limit := min(s.timeout, s.client.config.RequestTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	closing := request{method: "DELETE", path: "/v1/session", session: s.header}
+	count := len(s.client.config.Endpoints)
+	var pause backoff
+	for server := s.currentLink().server; ; server = (server + 1) % count {
+		result := s.client.send(ctx, s.heartbeats, server, closing, min(limit/time.Duration(count), writePatience))
+		if result.err == nil || !result.err.Retryable && result.status != 0 {
+			return result.err
+		}
+		if !pause.wait(ctx, retryPause) {
+			return gaveUp(ctx.Err(), true, result.err)
+		}
+	}
+}
+
+// spawn runs a task for which Close waits. It returns false if the session has ended.
+func (s *Session) spawn(task func()) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.spawnLocked(task)
+}
+
+func (s *Session) spawnLocked(task func()) bool {
+	if s.failure != nil {
+		return false
+	}
+	s.tasks.Add(1)
+	go func() {
+		defer s.tasks.Done()
+		task()
+	}()
+	return true
+}
+
+// within returns a context that also ends with the session, and after a time.
+func (s *Session) within(caller context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+	both, cancelBoth := either(caller, s.ctx)
+	ctx, cancel := context.WithTimeout(both, limit)
+	return ctx, func() { cancel(); cancelBoth() }
+}
+
+// interrupted returns the error of a call without an effect, whose context or session has ended.
+func (s *Session) interrupted(ctx context.Context, last *Error) *Error {
+	if err := s.ended(); err != nil {
+		return err
+	}
+	return gaveUp(reasonOf(ctx), false, last)
+}
+
+func (s *Session) currentLink() *link {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.link
+}
+
+// moveTo aborts the requests at the former server, which their callers then repeat.
+func (s *Session) moveTo(server int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.link != nil {
+		s.link.cancel()
+	}
+	s.link = &link{server: server % len(s.client.config.Endpoints)}
+	s.link.ctx, s.link.cancel = context.WithCancel(s.ctx)
+}
+
+// attempt sends a request of the session to its server. After a failure, it leaves the move to the
+// heartbeats: if other requests could abort those, an overload would end the session.
+func (s *Session) attempt(caller context.Context, r request, patience time.Duration) response {
+	link := s.currentLink()
+	ctx, cancel := either(link.ctx, caller)
+	defer cancel()
+	r.session = s.header
+	result := s.client.send(ctx, s.requests, link.server, r, patience)
+	if result.isServerFailure() && ctx.Err() == nil && !link.hasFailed.Swap(true) {
+		s.beatNow.raise()
+	}
+	s.noticeEnd(result)
+	return result
+}
+
+func (s *Session) noticeEnd(result response) {
+	// A plugin can reject a call with any code.
+	if result.err != nil && result.err.Code == ErrSessionEnded && !result.isReply() {
+		s.end(ErrSessionEnded.because("the session has expired, with its grants: open another one"))
+	}
+}
+
+// at returns the context for a request without the session's header. If the request goes to the
+// session's server, it ends when the heartbeats give that server up.
+func (s *Session) at(ctx context.Context, server int) (context.Context, context.CancelFunc) {
+	if link := s.currentLink(); link.server == server {
+		return either(ctx, link.ctx)
+	}
+	return context.WithCancel(ctx)
+}
+
+// read tries one server after the other, beginning with the session's.
+func (s *Session) read(caller context.Context, path string, into any) *Error {
+	ctx, cancel := s.within(caller, s.client.config.RequestTimeout)
+	defer cancel()
+	var pause backoff
+	var last *Error
+	for server := s.currentLink().server; caller.Err() == nil && s.ctx.Err() == nil; {
+		attempt, cancel := s.at(ctx, server)
+		result := s.client.send(attempt, s.requests, server, request{method: "GET", path: path}, readPatience)
+		cancel()
+		if result.err == nil || !result.err.Retryable && result.status != 0 {
+			return result.decode(into)
+		}
+		if ctx.Err() == nil {
+			last = result.err
+		}
+		if !pause.wait(ctx, retryPause) {
+			return s.interrupted(ctx, last)
+		}
+		server = (server + 1) % len(s.client.config.Endpoints)
+	}
+	return s.interrupted(caller, last)
+}

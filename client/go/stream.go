@@ -1,0 +1,162 @@
+package folkmoot
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"time"
+)
+
+// streamSilence is the time after which a stream counts as broken. Servers send something every 15 s.
+const streamSilence = 20 * time.Second
+
+// stream is a stream of server-sent events that continues at any server.
+type stream struct {
+	// path returns the request for the next connection.
+	path func() string
+	// handle receives each event but the last. After an error, the stream ends, or continues at another
+	// server if the error is retryable.
+	handle func(name string, data []byte) *Error
+}
+
+// follow returns the error that has ended the stream, or nil if the context has.
+func (s *Session) follow(ctx context.Context, events stream) *Error {
+	servers := len(s.client.config.Endpoints)
+	var pause backoff
+	var compacted *Error
+	for server, tried := s.currentLink().server, 0; ; server = (server + 1) % servers {
+		hasEvents, err := s.listen(ctx, server, events)
+		if ctx.Err() != nil {
+			return nil
+		}
+		if hasEvents {
+			pause, compacted, tried = backoff{}, nil, 0
+		}
+		if err.Code == ErrCompacted {
+			compacted = err
+		} else if !err.Retryable && err.Code != ErrNoServerReachable {
+			return err
+		}
+		// Another server can have a longer history.
+		if compacted != nil {
+			if tried++; tried == servers {
+				return compacted
+			}
+		}
+		if !pause.wait(ctx, retryPause) {
+			return nil
+		}
+	}
+}
+
+// listen reads the events of one connection until it fails.
+func (s *Session) listen(ctx context.Context, server int, events stream) (hasEvents bool, _ *Error) {
+	ctx, cancel := s.at(ctx, server)
+	defer cancel()
+	silence := time.AfterFunc(streamSilence, cancel)
+	defer silence.Stop()
+	result, body := s.client.begin(ctx, s.requests, server, request{method: "GET", path: events.path()})
+	if body == nil {
+		return false, result.err
+	}
+	defer body.Close()
+	lines := bufio.NewReader(body)
+	var name string
+	var data []byte
+	for {
+		silence.Reset(streamSilence)
+		line, err := lines.ReadBytes('\n')
+		// A slow consumer is no failure of the server.
+		silence.Stop()
+		if err != nil {
+			return hasEvents, unreachable(s.client.config.Endpoints[server], err)
+		}
+		line = bytes.TrimRight(line, "\r\n")
+		field, text, _ := bytes.Cut(line, []byte(":"))
+		switch text = bytes.TrimPrefix(text, []byte(" ")); {
+		case string(field) == "event":
+			name = string(text)
+		case string(field) == "data":
+			data = text
+		case len(line) > 0 || name == "":
+		case name == "end":
+			if failure := errorIn(data); failure != nil {
+				return hasEvents, failure
+			}
+			name = ""
+		default:
+			if failure := events.handle(name, data); failure != nil {
+				return hasEvents, failure
+			}
+			hasEvents, name, data = true, "", nil
+		}
+	}
+}
+
+// feed is the lifetime of a task that follows the cluster in the background.
+type feed struct {
+	cancel context.CancelFunc
+	begun  signal
+	done   chan struct{}
+	err    *Error
+}
+
+// start runs the task until the context or the session ends, or Close is called. It returns once the task
+// has raised begun. cleanUp runs when Err has its final value.
+func (f *feed) start(ctx context.Context, s *Session, task func(context.Context) *Error, cleanUp func()) *Error {
+	open, cancel := context.WithCancel(s.ctx)
+	f.cancel, f.begun, f.done = cancel, newSignal(), make(chan struct{})
+	isStarted := s.spawn(func() {
+		defer cleanUp()
+		defer close(f.done)
+		both, stop := either(ctx, open)
+		defer stop()
+		defer cancel()
+		if f.err = task(both); f.err == nil && (ctx.Err() != nil || s.ctx.Err() != nil) {
+			f.err = s.interrupted(ctx, nil)
+		}
+	})
+	if !isStarted {
+		cancel()
+		return s.ended()
+	}
+	select {
+	case <-f.begun:
+		return nil
+	case <-f.done:
+		if len(f.begun) > 0 {
+			return nil
+		}
+		return f.err
+	case <-time.After(s.client.config.RequestTimeout):
+		f.Close()
+		return gaveUp(context.DeadlineExceeded, false, nil)
+	}
+}
+
+// Close stops following the cluster.
+func (f *feed) Close() {
+	f.cancel()
+	<-f.done
+}
+
+// Err returns the reason why following has ended: a refusal, or the end of the session or the context. It
+// is nil until then, and after Close.
+func (f *feed) Err() error {
+	select {
+	case <-f.done:
+		return f.err.plain()
+	default:
+		return nil
+	}
+}
+
+// deliver sends a value, unless the context ends first.
+func deliver[T any](ctx context.Context, to chan<- T, value T) bool {
+	select {
+	case to <- value:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

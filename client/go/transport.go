@@ -1,0 +1,269 @@
+package folkmoot
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptrace"
+	"net/url"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+	"unicode/utf8"
+)
+
+// Servers give up on a request of a session after 5 s, and on a read after 10 s. A longer silence is a
+// failure of the server or the connection.
+const (
+	writePatience = 6 * time.Second
+	readPatience  = 15 * time.Second
+)
+
+type object = map[string]any
+
+type request struct {
+	method, path string
+	body         []byte
+	// session and number are the headers of a session. They are omitted if they are zero.
+	session string
+	number  uint64
+}
+
+type response struct {
+	// status is 0 if no whole response has arrived.
+	status int
+	header http.Header
+	body   []byte
+	// isSent is false if the request cannot have reached a server.
+	isSent bool
+	// isAbandoned is true if the caller of a write has given up before its result.
+	isAbandoned bool
+	err         *Error
+}
+
+// newTransport returns a pool for HTTP/1.1. With HTTP/2, an abandoned request would leave its dead
+// connection in use, and one slow response could delay the others.
+func (c *Client) newTransport() *http.Transport {
+	config := c.config.TLS.Clone()
+	if config == nil {
+		config = &tls.Config{}
+	}
+	config.NextProtos = []string{"http/1.1"}
+	return &http.Transport{
+		Proxy:               http.ProxyFromEnvironment,
+		TLSClientConfig:     config,
+		TLSHandshakeTimeout: writePatience,
+		MaxIdleConnsPerHost: 32,
+		// Servers close a connection after 60 s.
+		IdleConnTimeout:    45 * time.Second,
+		DisableCompression: true,
+	}
+}
+
+// begin makes one attempt. After a success, the caller must read and close the body.
+func (c *Client) begin(ctx context.Context, via *http.Transport, server int, r request) (response, io.ReadCloser) {
+	endpoint := c.config.Endpoints[server]
+	var isSent atomic.Bool
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { isSent.Store(true) }}
+	outgoing, err := http.NewRequestWithContext(
+		httptrace.WithClientTrace(ctx, trace), r.method, endpoint+r.path, bytes.NewReader(r.body))
+	if err != nil {
+		return response{err: ErrBadArguments.because("invalid request: %w", err)}, nil
+	}
+	if r.body != nil {
+		outgoing.Header.Set("Content-Type", "application/json")
+	}
+	if c.config.Token != "" {
+		outgoing.Header.Set("Authorization", "Bearer "+c.config.Token)
+	}
+	if r.session != "" {
+		outgoing.Header.Set("Folkmoot-Session", r.session)
+	}
+	if r.number != 0 {
+		outgoing.Header.Set("Folkmoot-Request", strconv.FormatUint(r.number, 10))
+	}
+	incoming, err := via.RoundTrip(outgoing)
+	if err != nil {
+		return response{isSent: isSent.Load(), err: unreachable(endpoint, err)}, nil
+	}
+	result := response{status: incoming.StatusCode, header: incoming.Header, isSent: true}
+	if result.status/100 == 2 {
+		return result, incoming.Body
+	}
+	defer incoming.Body.Close()
+	if result.body, err = io.ReadAll(io.LimitReader(incoming.Body, 1<<20)); err != nil {
+		return response{isSent: true, err: unreachable(endpoint, err)}, nil
+	}
+	if result.err = errorIn(result.body); result.err == nil {
+		result.err = ErrBadReply.because(
+			"%s has answered with status %d, but not as a Folkmoot server: check the endpoint", endpoint, result.status)
+		// A proxy can have passed the request on before it has failed.
+		result.err.OutcomeUnknown = result.status >= 500 && r.number != 0
+		result.err.Retryable = result.status >= 500 || result.status == http.StatusTooManyRequests
+	}
+	return result, nil
+}
+
+// send makes one attempt, and reads the response.
+func (c *Client) send(ctx context.Context, via *http.Transport, server int, r request, patience time.Duration) response {
+	const slowestBytesPerSecond = 256 << 10
+	ctx, cancel := context.WithTimeout(ctx, patience+time.Duration(len(r.body)/slowestBytesPerSecond)*time.Second)
+	defer cancel()
+	result, body := c.begin(ctx, via, server, r)
+	if body == nil {
+		return result
+	}
+	defer body.Close()
+	var err error
+	if result.body, err = io.ReadAll(body); err != nil {
+		return response{isSent: true, err: unreachable(c.config.Endpoints[server], err)}
+	}
+	return result
+}
+
+func unreachable(endpoint string, err error) *Error {
+	failure := ErrNoServerReachable.because("%s does not answer: %w", endpoint, err)
+	failure.Retryable = true
+	if errors.As(err, new(tls.RecordHeaderError)) {
+		failure = ErrNoServerReachable.because("%s does not use TLS: check whether it needs http://", endpoint)
+	} else if errors.As(err, new(*tls.CertificateVerificationError)) {
+		failure = ErrNoServerReachable.because("%s is not trusted: check Config.TLS: %w", endpoint, err)
+	}
+	return failure
+}
+
+func errorIn(body []byte) *Error {
+	var document struct{ Error *Error }
+	if json.Unmarshal(body, &document) != nil || document.Error == nil || document.Error.Code == "" {
+		return nil
+	}
+	return document.Error
+}
+
+// isServerFailure reports whether another server can do better.
+func (r response) isServerFailure() bool {
+	return r.err != nil && !r.isReply() && (r.status == 0 || r.status >= 500)
+}
+
+// isReply reports whether the response is the cluster's decision about a write or a wait.
+func (r response) isReply() bool {
+	return r.header.Get("Folkmoot-Next-Request") != "" || r.header.Get("Folkmoot-Wait-Ended") != ""
+}
+
+// decode returns the response's error, or else parses its body.
+func (r response) decode(into any) *Error {
+	if r.err != nil {
+		return r.err
+	}
+	if err := json.Unmarshal(r.body, into); err != nil {
+		failure := ErrBadReply.because("cannot read the response: %w", err)
+		failure.OutcomeUnknown = r.isReply()
+		return failure
+	}
+	return nil
+}
+
+func marshal(value any) ([]byte, error) {
+	var text bytes.Buffer
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false)
+	err := encoder.Encode(value)
+	return bytes.TrimSpace(text.Bytes()), err
+}
+
+// newRequest takes only bodies of this package's own types, which JSON can always represent.
+func newRequest(method, path string, body any) request {
+	encoded, err := marshal(body)
+	if err != nil {
+		panic(err)
+	}
+	return request{method: method, path: path, body: encoded}
+}
+
+// checkPath refuses what would name another node after its way through a URL or JSON. The cluster checks
+// the rest.
+func checkPath(path string) *Error {
+	if !strings.HasPrefix(path, "/") || !utf8.ValidString(path) || strings.Contains(path, "//") ||
+		strings.Contains(path, "/./") || strings.Contains(path, "/../") {
+		return ErrBadPath.because("invalid path %q: write one such as /app/config", path)
+	}
+	return nil
+}
+
+func escapePath(path string) string { return (&url.URL{Path: path}).EscapedPath() }
+
+// value is the form of bytes in JSON.
+type value struct {
+	Text *string `json:"data"`
+	Hex  hexText `json:"data_hex"`
+}
+
+type hexText []byte
+
+func (h *hexText) UnmarshalText(text []byte) (err error) {
+	*h, err = hex.DecodeString(string(text))
+	return err
+}
+
+func (v value) bytes() []byte {
+	if v.Text != nil {
+		return []byte(*v.Text)
+	}
+	return v.Hex
+}
+
+func putValue(body object, data []byte) {
+	// JSON needs six bytes for a control character, so a large value could exceed the limit of a body.
+	if utf8.Valid(data) && !bytes.ContainsFunc(data, func(r rune) bool { return r < ' ' && r != '\n' && r != '\t' }) {
+		body["data"] = string(data)
+	} else {
+		body["data_hex"] = hex.EncodeToString(data)
+	}
+}
+
+// backoff is the growing pause between attempts.
+type backoff struct{ last time.Duration }
+
+// wait pauses for at most limit. It returns false if the context has ended.
+func (b *backoff) wait(ctx context.Context, limit time.Duration) bool {
+	b.last = min(max(2*b.last, 20*time.Millisecond), limit)
+	return sleep(ctx, b.last/2+rand.N(b.last/2+1))
+}
+
+// retryPause is the longest pause between two attempts of a request.
+const retryPause = 500 * time.Millisecond
+
+// sleep returns false if the context has ended.
+func sleep(ctx context.Context, duration time.Duration) bool {
+	select {
+	case <-time.After(duration):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+// either returns a context that ends with the first of two.
+func either(first, second context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(first)
+	stop := context.AfterFunc(second, func() { cancel(context.Cause(second)) })
+	return ctx, func() { stop(); cancel(nil) }
+}
+
+// signal wakes one goroutine. Signals that it has not received yet count as one.
+type signal chan struct{}
+
+func newSignal() signal { return make(signal, 1) }
+
+func (s signal) raise() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}

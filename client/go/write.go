@@ -1,0 +1,238 @@
+package folkmoot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+)
+
+// pollPatience is the time for which one request waits for the result of a wait.
+const pollPatience = 20 * time.Second
+
+// write is a numbered write, which can outlive its caller: once it may have reached a server, it must be
+// repeated until it has a reply, because its number cannot be used for another one (rule R10).
+type write struct {
+	request
+	// wanted ends when the caller gives up. The write is then dropped if possible, and its wait cancelled.
+	wanted context.Context
+	// isOwed keeps the write from being dropped.
+	isOwed bool
+	// isWaiting is raised when the call waits in the cluster. It can be nil.
+	isWaiting signal
+
+	mu            sync.Mutex
+	mayHaveEffect bool
+	last          *Error
+}
+
+// write executes a request, and waits for its result. If the caller does not get the result because it
+// has given up, undo gets it, and the request counts as one without an effect. undo can be nil.
+func (s *Session) write(ctx context.Context, r request, undo func(response)) response {
+	abandoned := func(result response) {
+		if undo != nil {
+			undo(result)
+		}
+	}
+	if ctx.Err() != nil {
+		result := response{isAbandoned: true, err: s.interrupted(ctx, nil)}
+		abandoned(result)
+		return result
+	}
+	wanted, giveUp := context.WithCancel(context.Background())
+	defer giveUp()
+	w := &write{request: r, wanted: wanted, isWaiting: newSignal()}
+	// Without a buffer, exactly one side has the result.
+	results := make(chan response)
+	isStarted := s.spawn(func() {
+		s.execute(w, func(result response) {
+			select {
+			case results <- result:
+			case <-wanted.Done():
+				abandoned(result)
+			}
+		})
+	})
+	if !isStarted {
+		return response{err: s.ended()}
+	}
+	timeout := time.After(s.client.config.RequestTimeout)
+	var reason error
+	for reason == nil {
+		select {
+		case result := <-results:
+			return result
+		case <-w.isWaiting:
+			timeout = nil
+		case <-ctx.Done():
+			reason = reasonOf(ctx)
+		case <-timeout:
+			reason = context.DeadlineExceeded
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	giveUp()
+	return response{isAbandoned: true, err: gaveUp(reason, w.mayHaveEffect && undo == nil, w.last)}
+}
+
+// execute passes the reply to deliver, or the result of the wait if the call waits.
+func (s *Session) execute(w *write, deliver func(response)) {
+	result := s.exchange(w)
+	var waiting struct{ Wait uint64 }
+	if result.status != http.StatusAccepted || result.decode(&waiting) != nil {
+		deliver(result)
+		return
+	}
+	w.mu.Lock()
+	w.last = nil
+	w.mu.Unlock()
+	w.isWaiting.raise()
+	path := fmt.Sprintf("/v1/session/waits/%d", waiting.Wait)
+	result, hasEnded := s.poll(w.wanted, path)
+	if !hasEnded {
+		// The wait can end with a grant before the cancellation arrives, so its result is still needed.
+		s.insist(s.ctx, newRequest("POST", path+"/cancel", object{}))
+		result, _ = s.poll(s.ctx, path)
+	}
+	deliver(result)
+	s.insist(s.ctx, newRequest("POST", "/v1/session/acknowledge", object{"waits": []uint64{waiting.Wait}}))
+}
+
+// exchange numbers a write, and repeats it until its outcome is certain or the session has ended.
+func (s *Session) exchange(w *write) response {
+	unwanted := w.wanted.Done()
+	if w.isOwed {
+		unwanted = nil
+	}
+	select {
+	case w.number = <-s.number:
+	case <-unwanted:
+		return response{err: s.interrupted(w.wanted, nil)}
+	case <-s.ctx.Done():
+		return response{err: s.ended()}
+	}
+	next := w.number
+	defer func() { s.number <- next }()
+
+	var pause backoff
+	for isUncertain := false; ; pause.wait(s.ctx, retryPause) {
+		if err := s.ended(); err != nil {
+			if isUncertain {
+				err = err.unknown()
+			}
+			return response{err: err}
+		}
+		w.mu.Lock()
+		isDropped := !isUncertain && !w.isOwed && w.wanted.Err() != nil
+		w.mayHaveEffect = !isDropped
+		w.mu.Unlock()
+		if isDropped {
+			return response{err: s.interrupted(w.wanted, nil)}
+		}
+
+		result := s.attempt(s.ctx, w.request, writePatience)
+		if result.isReply() {
+			next++
+			if errors.Is(result.err.plain(), ErrGuardFailed) {
+				s.beatNow.raise()
+			}
+			return result
+		}
+		if result.err == nil {
+			result.err = ErrBadReply.because("the response lacks Folkmoot-Next-Request: check the proxy").unknown()
+		}
+		switch err := result.err; {
+		case err.Code == "wrong-number" || err.Code == "number-reused":
+			s.end(ErrSessionEnded.because("the session's writes are out of order: %s", err.Message))
+		case err.OutcomeUnknown || result.status == 0 && result.isSent:
+			isUncertain = true
+		case err.Retryable || result.status == 0 || err.Code == ErrSessionEnded:
+		case !isUncertain || err.Code == "bad-request" || err.Code == ErrTooLarge:
+			// No attempt has consumed the number: every server refuses a malformed request.
+			return result
+		}
+		w.mu.Lock()
+		w.mayHaveEffect, w.last = isUncertain, result.err
+		w.mu.Unlock()
+	}
+}
+
+// poll returns the result of a wait, or false if the context ends first.
+func (s *Session) poll(ctx context.Context, path string) (response, bool) {
+	r := request{method: "GET", path: fmt.Sprintf("%s?wait_ms=%d", path, pollPatience.Milliseconds())}
+	var pause backoff
+	for {
+		if err := s.ended(); err != nil {
+			return response{err: err.unknown()}, true
+		}
+		if ctx.Err() != nil {
+			return response{err: s.interrupted(ctx, nil)}, false
+		}
+		switch result := s.attempt(ctx, r, pollPatience+writePatience); {
+		case result.isReply():
+			return result, true
+		case result.status == http.StatusAccepted:
+			pause = backoff{}
+		case result.err != nil && result.err.Code == "unknown-wait":
+			return response{err: result.err.unknown()}, true
+		default:
+			pause.wait(ctx, retryPause)
+		}
+	}
+}
+
+// insist executes a write that frees something, and repeats it after temporary refusals. The context only
+// cancels its wait.
+func (s *Session) insist(wanted context.Context, r request) (result response) {
+	var pause backoff
+	for {
+		s.execute(&write{request: r, wanted: wanted, isOwed: true}, func(reply response) { result = reply })
+		isTemporary := result.isReply() && result.err != nil && (result.err.Retryable || result.err.Code == ErrPluginFault)
+		if !isTemporary || !pause.wait(s.ctx, retryPause) {
+			return result
+		}
+	}
+}
+
+// errand is work that continues when its callers give up.
+type errand struct {
+	once sync.Once
+	done chan struct{}
+	err  *Error
+}
+
+// start runs the work, unless an earlier call has done so.
+func (e *errand) start(s *Session, work func() *Error) {
+	e.once.Do(func() {
+		e.done = make(chan struct{})
+		if !s.spawn(func() { e.err = work(); close(e.done) }) {
+			e.err = s.ended()
+			close(e.done)
+		}
+	})
+}
+
+// wait returns the result of the work, which must have been started.
+func (e *errand) wait(ctx context.Context) *Error {
+	select {
+	case <-e.done:
+	case <-ctx.Done():
+	}
+	select {
+	case <-e.done:
+		return e.err
+	default:
+		return gaveUp(reasonOf(ctx), true, nil)
+	}
+}
+
+// run starts the work, and waits for at most the request timeout.
+func (e *errand) run(ctx context.Context, s *Session, work func() *Error) *Error {
+	e.start(s, work)
+	ctx, cancel := context.WithTimeout(ctx, s.client.config.RequestTimeout)
+	defer cancel()
+	return e.wait(ctx)
+}

@@ -1,0 +1,49 @@
+//! The Go client, whose own tests are in `client/go`.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::process::Command;
+
+use folkmoot_client::key_hash;
+use folkmoot_e2e::{PATIENCE, Process, program};
+
+const MODULE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../client/go");
+
+/// Only CI must have Go.
+#[test]
+fn the_tests_of_the_go_client_pass() {
+    if let Err(error) = Command::new("go").arg("version").output()
+        && error.kind() == ErrorKind::NotFound
+        && std::env::var_os("CI").is_none()
+    {
+        return eprintln!("the Go client is not tested: install Go 1.23 or later");
+    }
+    let mut go = Command::new("go");
+    go.args(["test", "-count=1", "-timeout=8m", "./..."]);
+    go.current_dir(MODULE).envs([
+        ("CGO_ENABLED", "0"),
+        ("GOFLAGS", "-buildvcs=false"),
+        ("GOPROXY", "off"),
+        ("GOTOOLCHAIN", "local"),
+    ]);
+    go.env("FOLKMOOT_PROGRAM", program("folkmoot"));
+    // The first run compiles Go's standard library.
+    let ran = Process::start(&mut go)
+        .end_within(10 * PATIENCE)
+        .succeeded();
+    assert!(ran.stdout.starts_with("ok "), "{}", ran.stdout);
+}
+
+/// The Go client has its own implementation of the hash, and checks the same vectors.
+#[test]
+fn the_hashes_of_keys_are_those_that_go_expects() {
+    let file = Path::new(MODULE).join("testdata/key_hashes.txt");
+    let vectors = std::fs::read_to_string(file).unwrap();
+    let vectors = Vec::from_iter(vectors.lines().filter(|line| !line.starts_with('#')));
+    assert!(vectors.len() > 30);
+    for line in vectors {
+        let length: u64 = line.split_once(' ').unwrap().0.parse().unwrap();
+        let key = Vec::from_iter((0..length).map(|i| ((i * i + 7 * i + 3) % 251) as u8));
+        assert_eq!(line, format!("{length} {:016x}", key_hash(&key)));
+    }
+}
