@@ -1,0 +1,387 @@
+// The adapter of the Go client. The README of the suite describes its protocol.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"log/slog"
+	"os"
+	"sync"
+	"time"
+
+	folkmoot "github.com/folkmoot/folkmoot/client/go"
+)
+
+type fields = map[string]any
+
+type command struct {
+	ID, Of                              uint64
+	Op, Path, Data                      string
+	Ephemeral, Sequential, Shared, Slow bool
+	Version, Under                      *uint64
+	Partition                           *folkmoot.PartitionID
+	From                                *folkmoot.Zxid
+	Operations                          []command
+	Recipe, Mount, Name, Operation      string
+	Argument                            json.RawMessage
+	Candidate, Item                     string
+	Amount                              int64
+	Permits, Count, Participants        int
+	Group, Member, Address, Key         string
+	Timeout                             time.Duration  `json:"timeout_ms"`
+	Wait                                *time.Duration `json:"wait_ms"`
+}
+
+// owning is an owner of partitions.
+type owning struct {
+	*folkmoot.Owner
+	guards  sync.Map
+	proceed func()
+}
+
+var (
+	// objects has the session under the key "session", and the others under the ids of their commands.
+	objects sync.Map
+	cancels sync.Map
+	output  sync.Mutex
+)
+
+func main() {
+	for input := json.NewDecoder(os.Stdin); ; {
+		var c command
+		if err := input.Decode(&c); err == io.EOF {
+			return
+		} else if err != nil {
+			log.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(context.Background())
+		cancels.Store(c.ID, cancel)
+		go func() {
+			if reply, err := run(ctx, c); err != nil {
+				write(fields{"id": c.ID, "error": describe(ctx, err)})
+			} else {
+				write(fields{"id": c.ID, "ok": reply})
+			}
+		}()
+	}
+}
+
+func write(line fields) {
+	output.Lock()
+	defer output.Unlock()
+	if err := json.NewEncoder(os.Stdout).Encode(line); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func (c command) event(name string, facts fields) {
+	facts["event"], facts["of"] = name, c.ID
+	write(facts)
+}
+
+func describe(ctx context.Context, err error) fields {
+	var failure *folkmoot.Error
+	if !errors.As(err, &failure) {
+		log.Fatalf("an error has no code: %v", err)
+	}
+	code := failure.Code
+	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+		code = "cancelled"
+	}
+	return fields{"code": code, "retryable": failure.Retryable, "outcome_unknown": failure.OutcomeUnknown, "message": failure.Message}
+}
+
+func stored[T any](key any) T {
+	object, _ := objects.Load(key)
+	return object.(T)
+}
+
+func (c command) options() (options []folkmoot.Option) {
+	if c.Ephemeral {
+		options = append(options, folkmoot.WithEphemeral())
+	}
+	if c.Sequential {
+		options = append(options, folkmoot.WithSequential())
+	}
+	if c.Version != nil {
+		options = append(options, folkmoot.WithVersion(*c.Version))
+	}
+	if c.Under != nil && c.Partition != nil {
+		guard, _ := stored[*owning](*c.Under).guards.Load(*c.Partition)
+		options = append(options, folkmoot.WithGuard(guard.(folkmoot.Guard)))
+	} else if c.Under != nil {
+		options = append(options, folkmoot.WithGuard(stored[*folkmoot.Grant](*c.Under).Guard()))
+	}
+	return options
+}
+
+func run(ctx context.Context, c command) (fields, error) {
+	switch c.Op {
+	case "open":
+		return open(ctx, c)
+	case "cancel":
+		cancel, _ := cancels.Load(c.Of)
+		cancel.(context.CancelFunc)()
+		return fields{}, nil
+	}
+	s := stored[*folkmoot.Session]("session")
+	keep := func(object any, err error) (fields, error) {
+		objects.Store(c.ID, object)
+		return fields{}, err
+	}
+	switch c.Op {
+	case "close":
+		return fields{}, s.Close()
+	case "create":
+		result, err := s.Create(ctx, c.Path, []byte(c.Data), c.options()...)
+		return fields{"path": result.Path}, err
+	case "get":
+		node, err := s.Get(ctx, c.Path)
+		return fields{"data": string(node.Data), "version": node.Stat.Version}, err
+	case "set":
+		result, err := s.Set(ctx, c.Path, []byte(c.Data), c.options()...)
+		return fields{"version": result.Version}, err
+	case "delete":
+		_, err := s.Delete(ctx, c.Path, c.options()...)
+		return fields{}, err
+	case "children":
+		children, err := s.Children(ctx, c.Path)
+		return fields{"children": children}, err
+	case "multi":
+		return multi(ctx, s, c)
+	case "watch":
+		return watch(ctx, s, c)
+	case "call":
+		var reply json.RawMessage
+		err := s.Call(ctx, c.Mount, c.Operation, c.Argument, &reply)
+		return fields{"reply": reply}, err
+	case "acquire":
+		return acquire(ctx, s, c)
+	case "safe":
+		return fields{"safe": stored[*folkmoot.Grant](c.Of).Err() == nil}, nil
+	case "release":
+		return fields{}, stored[*folkmoot.Grant](c.Of).Release(ctx)
+	case "observe":
+		return observe(ctx, s, c)
+	case "add":
+		total, err := folkmoot.NewCounter(s, c.Mount).Add(ctx, c.Amount)
+		return fields{"total": total}, err
+	case "put":
+		return fields{}, folkmoot.NewQueue(s, c.Mount, c.Name).Put(ctx, c.Item)
+	case "take":
+		delivery, err := folkmoot.NewQueue(s, c.Mount, c.Name).Take(ctx)
+		if err != nil {
+			return nil, err
+		}
+		objects.Store(c.ID, delivery)
+		return fields{"item": delivery.Item, "attempt": delivery.Attempt}, nil
+	case "ack":
+		return fields{}, stored[*folkmoot.Delivery](c.Of).Ack(ctx)
+	case "latch_close":
+		_, err := folkmoot.NewLatch(s, c.Mount, c.Name).Close(ctx, c.Count)
+		return fields{}, err
+	case "latch_count_down":
+		count, err := folkmoot.NewLatch(s, c.Mount, c.Name).CountDown(ctx)
+		return fields{"count": count}, err
+	case "latch_wait":
+		return fields{}, folkmoot.NewLatch(s, c.Mount, c.Name).Wait(ctx)
+	case "barrier_enter":
+		return keep(folkmoot.NewBarrier(s, c.Mount, c.Name).Enter(ctx, c.Participants))
+	case "barrier_leave":
+		return fields{}, stored[*folkmoot.Participant](c.Of).Leave(ctx)
+	case "rate_try":
+		_, err := folkmoot.NewRateLimit(s, c.Mount, c.Name).TryTake(ctx, c.Permits)
+		if errors.Is(err, folkmoot.ErrLimited) {
+			return fields{"granted": false}, nil
+		}
+		return fields{"granted": true}, err
+	case "join":
+		member, err := folkmoot.NewGroup(s, c.Group).Join(ctx, c.Member, folkmoot.MemberSpec{Address: c.Address})
+		if err != nil {
+			return nil, err
+		}
+		objects.Store(c.ID, member)
+		return fields{"incarnation": member.Incarnation()}, nil
+	case "leave":
+		return fields{}, stored[*folkmoot.Member](c.Of).Leave(ctx)
+	case "members":
+		return members(ctx, s, c)
+	case "own":
+		return keep(own(ctx, c))
+	case "proceed":
+		stored[*owning](c.Of).proceed()
+		return fields{}, nil
+	case "owns":
+		if partition := stored[*owning](c.Of).Partition(*c.Partition); partition != nil {
+			return fields{"token": partition.Token()}, nil
+		}
+		return fields{"token": nil}, nil
+	case "router":
+		return keep(folkmoot.NewGroup(s, c.Group).Router(ctx))
+	case "route":
+		reply := fields{"partition": nil, "owner": nil, "address": nil}
+		if route, ok := stored[*folkmoot.Router](c.Of).Route(c.Key); ok {
+			if reply["partition"] = route.Partition; route.Owner != nil {
+				reply["owner"], reply["address"] = route.Owner.ID, route.Owner.Address
+			}
+		}
+		return reply, nil
+	}
+	return nil, fmt.Errorf("unknown operation %q", c.Op)
+}
+
+func open(ctx context.Context, c command) (fields, error) {
+	config, err := folkmoot.ConfigFromEnvironment()
+	if err != nil {
+		return nil, err
+	}
+	config.SessionTimeout, config.Logger = c.Timeout*time.Millisecond, slog.Default()
+	client, err := folkmoot.New(config)
+	if err != nil {
+		return nil, err
+	}
+	session, err := client.NewSession(ctx)
+	if err != nil {
+		return nil, err
+	}
+	objects.Store("session", session)
+	return fields{"session": session.ID()}, nil
+}
+
+func multi(ctx context.Context, s *folkmoot.Session, c command) (fields, error) {
+	txn := s.Txn(ctx)
+	for _, op := range c.Operations {
+		switch op.Op {
+		case "check":
+			txn = txn.Then(folkmoot.OpCheck(op.Path, op.options()...))
+		case "create":
+			txn = txn.Then(folkmoot.OpCreate(op.Path, []byte(op.Data), op.options()...))
+		case "set":
+			txn = txn.Then(folkmoot.OpSet(op.Path, []byte(op.Data), op.options()...))
+		case "delete":
+			txn = txn.Then(folkmoot.OpDelete(op.Path, op.options()...))
+		}
+	}
+	_, err := txn.Commit()
+	return fields{}, err
+}
+
+func watch(ctx context.Context, s *folkmoot.Session, c command) (fields, error) {
+	start := folkmoot.WithSnapshot()
+	if c.From != nil {
+		start = folkmoot.WithAfter(*c.From)
+	}
+	w, err := s.Watch(ctx, c.Path, folkmoot.WithRecursive(), folkmoot.WithData(), start)
+	if err != nil {
+		return nil, err
+	}
+	reply := fields{}
+	if c.From == nil {
+		nodes := fields{}
+		for _, node := range (<-w.Events()).Changes {
+			nodes[node.Path] = string(node.Data)
+		}
+		reply["nodes"] = nodes
+	}
+	go func() {
+		for event := range w.Events() {
+			var changes []fields
+			for _, change := range event.Changes {
+				changes = append(changes, fields{"path": change.Path, "change": change.Kind, "data": string(change.Data)})
+			}
+			c.event("transaction", fields{"zxid": event.Zxid, "changes": changes})
+		}
+		c.event("ended", fields{"code": describe(ctx, w.Err())["code"]})
+	}()
+	return reply, nil
+}
+
+func acquire(ctx context.Context, s *folkmoot.Session, c command) (fields, error) {
+	isTry, limited := c.Wait != nil && *c.Wait == 0, ctx
+	if c.Wait != nil && !isTry {
+		var cancel context.CancelFunc
+		limited, cancel = context.WithTimeout(ctx, *c.Wait*time.Millisecond)
+		defer cancel()
+	}
+	lock, semaphore := folkmoot.NewLock(s, c.Mount, c.Name), folkmoot.NewSemaphore(s, c.Mount, c.Name)
+	if c.Shared {
+		lock = folkmoot.NewSharedLock(s, c.Mount, c.Name)
+	}
+	var grant *folkmoot.Grant
+	var err error
+	switch {
+	case c.Recipe == "lock" && isTry:
+		grant, err = lock.TryAcquire(ctx)
+	case c.Recipe == "lock":
+		grant, err = lock.Acquire(limited)
+	case c.Recipe == "semaphore" && isTry:
+		grant, err = semaphore.TryAcquire(ctx, max(c.Permits, 1))
+	case c.Recipe == "semaphore":
+		grant, err = semaphore.Acquire(limited, max(c.Permits, 1))
+	default:
+		grant, err = folkmoot.NewElection(s, c.Mount, c.Name).Campaign(ctx, c.Candidate, "")
+	}
+	if c.Wait != nil && (errors.Is(err, folkmoot.ErrHeld) || errors.Is(err, context.DeadlineExceeded)) {
+		return fields{"token": nil}, nil
+	} else if err != nil {
+		return nil, err
+	}
+	objects.Store(c.ID, grant)
+	context.AfterFunc(grant, func() { c.event("stop", fields{}) })
+	return fields{"token": grant.Token()}, nil
+}
+
+func observe(ctx context.Context, s *folkmoot.Session, c command) (fields, error) {
+	observer, err := folkmoot.NewElection(s, c.Mount, c.Name).Observe(ctx)
+	if err != nil {
+		return nil, err
+	}
+	go func() {
+		for leader := range observer.Leaders() {
+			if leader == nil {
+				c.event("leader", fields{"leader": nil})
+			} else {
+				c.event("leader", fields{"leader": leader.ID})
+			}
+		}
+	}()
+	return fields{}, nil
+}
+
+func members(ctx context.Context, s *folkmoot.Session, c command) (fields, error) {
+	all, err := folkmoot.NewGroup(s, c.Group).Members(ctx)
+	listed := make([]fields, len(all))
+	for i, member := range all {
+		if listed[i] = (fields{"id": member.ID, "state": member.State, "address": nil}); member.Spec != nil {
+			listed[i]["address"] = member.Spec.Address
+		}
+	}
+	return fields{"members": listed}, err
+}
+
+// own reports the end of a partition's context as `revoked` or `lost`, by its cause.
+func own(ctx context.Context, c command) (o *owning, err error) {
+	mayProceed := make(chan struct{})
+	if o = (&owning{proceed: sync.OnceFunc(func() { close(mayProceed) })}); !c.Slow {
+		o.proceed()
+	}
+	serve := func(partition *folkmoot.Partition) {
+		o.guards.Store(partition.ID, partition.Guard())
+		c.event("assigned", fields{"partition": partition.ID, "token": partition.Token()})
+		if <-partition.Done(); errors.Is(context.Cause(partition), folkmoot.ErrRevoked) {
+			c.event("revoked", fields{"partition": partition.ID})
+			select {
+			case <-mayProceed:
+				return
+			case <-partition.Lease().Done():
+			}
+		}
+		c.event("lost", fields{"partition": partition.ID})
+	}
+	o.Owner, err = stored[*folkmoot.Member](c.Of).Own(ctx, folkmoot.Handler{Serve: serve})
+	return o, err
+}
