@@ -36,24 +36,25 @@ class Worker(folkmoot.PartitionHandler):
 def work(id: str, timeout: float) -> None:
     with folkmoot.connect(session_timeout=timeout) as session:
         worker = Worker(session, id)
+
+        def stop(*_: object) -> None:
+            worker.say("stopping")
+            # This ends the blocks: the owner stops, the member leaves, and the session closes.
+            sys.exit(0)
+
+        signal.signal(signal.SIGINT, stop)
+        signal.signal(signal.SIGTERM, stop)
         with (
             session.group("workers").join(id, f"{id}.example:9000") as member,
             member.partitions(worker) as owner,
         ):
-            try:
-                owner.wait_ended()
-            except KeyboardInterrupt:
-                worker.say("stopping")
+            owner.wait_ended()
 
 
 if __name__ == "__main__":
     if len(sys.argv) not in (2, 3):
         sys.exit(__doc__)
-    for stop in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(stop, signal.default_int_handler)
     try:
         work(sys.argv[1], float(sys.argv[2]) if len(sys.argv) == 3 else 10)
-    except KeyboardInterrupt:
-        pass
     except folkmoot.FolkmootError as error:
         sys.exit(f"error: {error}")

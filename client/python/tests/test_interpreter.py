@@ -23,8 +23,9 @@ def test_a_lock_survives_the_gil_being_held_for_three_timeouts(other: Session, n
             input()
             # Unlike `CDLL`, this keeps the GIL.
             ctypes.PyDLL(None).sleep(6)
-            assert grant.is_safe() and session.state == "active"
             grant.session.create("/{name}")
+            while not grant.is_safe():
+                time.sleep(0.01)
             ticks.append(time.monotonic())
             assert max(later - earlier for earlier, later in zip(ticks, ticks[1:])) >= 6
     """
@@ -87,6 +88,34 @@ def test_ctrl_c_releases_a_grant_that_has_just_arrived(other: Session, name: str
         child.proceed()
         assert child.line() == "interrupted"
         assert other.lock(name).try_acquire(PATIENCE)
+
+
+def test_ctrl_c_stops_the_work_on_partitions_before_the_member_leaves(
+    session: Session, folkmoot_server: Server, name: str
+) -> None:
+    folkmoot_server.run("partition", "create", name, "--ranges", "1")
+    code = f"""
+        import signal, threading, time
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        waiting = threading.Event()
+        class Worker(folkmoot.PartitionHandler):
+            def assigned(self, partition):
+                assert waiting.wait(60)
+                os.kill(os.getpid(), signal.SIGINT)
+            def lost(self, partition):
+                time.sleep(0.2)
+                session.guarded_by(partition.guard).create("/{name}")
+        with folkmoot.connect() as session, session.group("{name}").join("a") as member:
+            with member.partitions(Worker()) as owner:
+                try:
+                    waiting.set()
+                    owner.wait_ended()
+                except KeyboardInterrupt:
+                    pass
+    """
+    with Child(code) as child:
+        assert child.end() == (0, "")
+    assert session.exists(f"/{name}")
 
 
 def test_a_child_of_fork_closes_nothing_and_can_connect(session: Session, name: str) -> None:

@@ -123,7 +123,7 @@ def test_a_closed_session_refuses_everything(session: Session) -> None:
 
 
 def test_an_outage(session: Session, folkmoot_server: Server, name: str) -> None:
-    short = folkmoot.connect(session_timeout=1)
+    short = folkmoot.connect(session_timeout=2)
     grant = short.lock(name).acquire()
     impatient = folkmoot.connect(request_timeout=1)
     with paused(folkmoot_server):

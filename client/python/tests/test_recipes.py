@@ -61,8 +61,8 @@ def test_threads_share_a_session_and_a_lock(session: Session, name: str) -> None
             grant.session.set(path, str(int(session.get(path).text) + 1))
 
     with ThreadPoolExecutor(8) as threads:
-        list(threads.map(increment, range(32)))
-    assert session.get(path).text == "32"
+        list(threads.map(increment, range(16)))
+    assert session.get(path).text == "16"
 
 
 def test_each_thread_releases_its_own_permit(

@@ -64,7 +64,15 @@ class Background:
 
     def __init__(self, work: Callable[[], None], *, is_dispatcher: bool = False) -> None:
         kind = CallbackDispatcher if is_dispatcher else threading.Thread
-        self._thread = kind(target=work, name="folkmoot-partitions", daemon=True)
+        self._thread = kind(target=self._run, args=[work], name="folkmoot-partitions", daemon=True)
+        # Before Python 3.13, Ctrl-C during `Thread.join` marks the running thread as ended.
+        self._ended = threading.Event()
+
+    def _run(self, work: Callable[[], None]) -> None:
+        try:
+            work()
+        finally:
+            self._ended.set()
 
     def start(self) -> None:
         self._thread.start()
@@ -77,5 +85,4 @@ class Background:
 
     def join(self, timeout: float | None) -> bool:
         """Returns whether the function has ended within the timeout."""
-        self._thread.join(timeout)
-        return not self._thread.is_alive()
+        return self._ended.wait(timeout)

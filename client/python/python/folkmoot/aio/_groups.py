@@ -143,7 +143,8 @@ class Group:
     ) -> Member:
         """Joins the group, and publishes the other arguments. A second call replaces those.
 
-        Raises `MemberInUse` while another session is the member with this id.
+        Raises `MemberInUse` while another session is the member with this id. Like any write, a
+        cancelled call can still take effect.
         """
         spec = {"address": address, "zone": zone, "capacity": [*capacity], "meta": {**(meta or {})}}
         native, guard = await self._session._wait(self._native.join(id, to_json(spec)))
