@@ -5,6 +5,7 @@ mod engine;
 mod tests;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use folkmoot_client_core::{Grant, LeaseView, SessionState, SharedTable};
 use folkmoot_proto::client::Guard;
@@ -243,6 +244,39 @@ impl PartitionOwner {
             return Vec::new();
         };
         self.inner.table.read().grants(now).cloned().collect()
+    }
+
+    /// Returns the time for which all these grants last if no further heartbeat is acknowledged, or
+    /// `None` if one of them has ended. Pass it to a watchdog that stops your work even if this
+    /// process hangs.
+    ///
+    /// The time can be shorter than the session's lease, because heartbeats do not extend the lease
+    /// of a revoked partition (rule R35).
+    #[must_use]
+    pub fn time_left<'a>(&self, grants: impl IntoIterator<Item = &'a Grant>) -> Option<Duration> {
+        let Tick(now) = self.safe_now()?;
+        let Tick(mut end) = self.inner.lease.borrow().expires_at;
+        let table = self.inner.table.read();
+        for grant in grants {
+            let lasts = |at| {
+                let owned = table.owned(grant.partition, Tick(at));
+                owned.is_some_and(|owned| owned.token == grant.token)
+            };
+            if !lasts(now) {
+                return None;
+            }
+            // Most grants share one lease, so that few need this search for their end.
+            let mut valid = Some(end.saturating_sub(1))
+                .filter(|at| lasts(*at))
+                .unwrap_or(now);
+            while valid + 1 < end {
+                match valid.midpoint(end) {
+                    middle if lasts(middle) => valid = middle,
+                    middle => end = middle,
+                }
+            }
+        }
+        Some(Duration::from_micros(end.saturating_sub(now)))
     }
 
     /// Reports the load of a partition: a whole number in a unit that the group chooses, such as

@@ -305,6 +305,26 @@ async fn a_partition_is_owned_until_its_revoke_has_returned_and_then_reported() 
 }
 
 #[tokio::test]
+async fn heartbeats_do_not_extend_the_time_left_of_a_revoked_partition() {
+    let mut world = World::new(&["revoked 1"], &[]).await;
+    world.change(1, owned(21));
+    world.change(2, owned(22));
+    let [first, second] = <[Grant; 2]>::try_from(world.owner.owned()).unwrap();
+    world.change(1, revoked(21));
+    let later = clock::now().plus_millis(600_000);
+    (world.core).handle_heartbeat_ack(later, later, Some(Zxid(1)));
+    let minutes = |world: &World, grants: &[&Grant]| {
+        let left = world.owner.time_left(grants.iter().copied());
+        left.map(|left| (left.as_secs() + 300) / 600 * 10)
+    };
+    assert_eq!(minutes(&world, &[&second]), Some(70));
+    assert_eq!(minutes(&world, &[&second, &first]), Some(60));
+    assert_eq!(minutes(&world, &[&first, &second]), Some(60));
+    world.change(2, owned(30));
+    assert_eq!(minutes(&world, &[&first, &second]), None, "another token");
+}
+
+#[tokio::test]
 async fn only_callbacks_of_the_same_partition_wait_for_each_other() {
     let mut world = World::new(&["assigned 1"], &[]).await;
     world.change(1, owned(21));
