@@ -11,6 +11,7 @@
 //! ```
 
 mod keeper;
+mod limit;
 mod messages;
 mod sentry;
 mod system;
@@ -18,6 +19,7 @@ mod tree;
 
 use std::ffi::OsString;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::pin::pin;
 use std::process::Child;
@@ -37,7 +39,9 @@ use messages::{Deadlines, Order, Report, Start};
 use system::{Inherited, Received, SignalRecord, SignalSet};
 use tree::Tree;
 
+pub(crate) use limit::Limit;
 pub(crate) use sentry::{is_helper, run_helper};
+pub(crate) use system::now;
 
 /// The signals that ask a process to end.
 const ENDING: [i32; 4] = [SIGTERM, SIGINT, SIGHUP, SIGQUIT];
@@ -78,6 +82,7 @@ pub(crate) async fn with_supervisor(
         cluster,
         tree,
         signals,
+        descriptors: None,
         leaves_session_open: false,
     };
     let result = body(&mut supervisor).await;
@@ -105,6 +110,9 @@ pub(crate) enum Claim<'a> {
     Grant(&'a GrantGuard),
     /// The job is stopped when the lease has expired, or when its command has exited.
     Membership,
+    /// The job must have ended before the lease of the session has, and before the limit. It is
+    /// stopped when its command has exited.
+    Partitions(&'a Limit),
 }
 
 impl Claim<'_> {
@@ -112,6 +120,7 @@ impl Claim<'_> {
         match self {
             Self::Grant(guard) => guard.is_safe(),
             Self::Membership => session.state() < SessionState::LeaseExpired,
+            Self::Partitions(_) => session.state() == SessionState::Active,
         }
     }
 
@@ -130,14 +139,28 @@ impl Claim<'_> {
                 changes.wait_for(SessionState::LeaseExpired).await;
                 "the lease of the session has expired"
             }
+            Self::Partitions(limit) => {
+                let mut changes = session.state_changes();
+                tokio::select! {
+                    biased;
+                    _ = changes.wait_for(SessionState::Jeopardy) => {
+                        "the session has ended, or was not renewed in time"
+                    }
+                    () = limit.stopped() => "the member cannot keep its partitions",
+                }
+            }
         }
     }
 
     /// Waits until the job must be killed, whatever is left of the grace period.
-    async fn lost(self) {
+    async fn lost(self, session: &Session) {
         match self {
             Self::Grant(guard) => guard.lost().await,
             Self::Membership => std::future::pending().await,
+            Self::Partitions(_) => {
+                let mut changes = session.state_changes();
+                changes.wait_for(SessionState::LeaseExpired).await;
+            }
         }
     }
 
@@ -147,7 +170,7 @@ impl Claim<'_> {
         let now = system::now();
         let at = |state| match self {
             Self::Grant(guard) => now + guard.time_until(state),
-            Self::Membership => now + session.state_changes().time_until(state),
+            _ => now + session.state_changes().time_until(state),
         };
         let expiry = at(SessionState::LeaseExpired);
         match self {
@@ -162,6 +185,7 @@ impl Claim<'_> {
                 stop: expiry,
                 kill: expiry + grace,
             },
+            Self::Partitions(limit) => limit.deadlines(expiry),
         }
     }
 }
@@ -174,6 +198,8 @@ pub(crate) struct Supervisor {
     cluster: Vec<(&'static str, OsString)>,
     tree: Tree,
     signals: Signals,
+    /// The descriptors 3 and 4 of the next job.
+    descriptors: Option<[OwnedFd; 2]>,
     leaves_session_open: bool,
 }
 
@@ -185,6 +211,11 @@ impl Supervisor {
     /// Returns the value of `--timeout`.
     pub(crate) fn timeout(&self) -> Duration {
         self.timeout
+    }
+
+    /// Gives the next job these files as its descriptors 3 and 4.
+    pub(crate) fn pass_descriptors(&mut self, files: [OwnedFd; 2]) {
+        self.descriptors = Some(files);
     }
 
     /// Lets the session expire after this process has exited, instead of closing it.
@@ -233,7 +264,8 @@ impl Supervisor {
         }
         // A process with other children would adopt their orphans too, and take them for the job.
         let adopts = self.tree.is_empty() && set_child_subreaper(Some(getpid())).is_ok();
-        let (mut channel, mut sentry) = Channel::open().map_err(cannot_supervise)?;
+        let opened = Channel::open(self.descriptors.take());
+        let (mut channel, mut sentry) = opened.map_err(cannot_supervise)?;
         channel.send(&self.start(&job, claim)).await;
         let ended = self.watch(&mut channel, claim, job.grace).await;
         // The sentry may have been paused together with this process.
@@ -264,7 +296,7 @@ impl Supervisor {
                 .collect(),
             inherited: Inherited::get(),
             grace: job.grace,
-            ends_with_command: matches!(claim, Claim::Membership),
+            ends_with_command: !matches!(claim, Claim::Grant(_)),
             deadlines: claim.deadlines(&self.session, job.grace),
         }
     }
@@ -280,10 +312,14 @@ impl Supervisor {
         let session = &self.session;
         // A new receiver has seen no renewal yet, so none is missed since the start.
         let mut lease = session.state_changes();
-        let (mut jeopardy, mut lost) = (pin!(claim.jeopardy(session)), pin!(claim.lost()));
+        let (mut jeopardy, mut lost) = (pin!(claim.jeopardy(session)), pin!(claim.lost(session)));
         let (mut is_stopping, mut is_killing) = (false, false);
         let mut failure = None;
         let renewal = || Order::Lease(claim.deadlines(session, grace));
+        let limit_changed = async || match claim {
+            Claim::Partitions(limit) => (limit, limit.changed().await),
+            _ => std::future::pending().await,
+        };
         loop {
             tokio::select! {
                 biased;
@@ -319,6 +355,10 @@ impl Supervisor {
                     channel.send(&renewal()).await;
                     channel.send(if is_stopping { &Order::Stop } else { &Order::Resume }).await;
                 }
+                (limit, end) = limit_changed() => {
+                    channel.send(&renewal()).await;
+                    limit.was_sent(end);
+                }
             }
         }
     }
@@ -336,13 +376,13 @@ pub(crate) fn no_answer() -> Failure {
     Code::NoAnswer.because(text).with_exit(NO_LOCK)
 }
 
-fn cannot_supervise(error: io::Error) -> Failure {
+pub(crate) fn cannot_supervise(error: io::Error) -> Failure {
     let text = format!("cannot supervise the command: {error}");
     Code::Command.because(text)
 }
 
 /// Writes a note on another thread: stderr can be a full pipe, and the keeper needs its orders.
-fn note_in_background(text: String) {
+pub(crate) fn note_in_background(text: String) {
     tokio::task::spawn_blocking(|| note(text));
 }
 
@@ -381,12 +421,15 @@ struct Channel {
 
 impl Channel {
     /// Starts the sentry, which starts the keeper.
-    fn open() -> io::Result<(Self, Child)> {
+    fn open(descriptors: Option<[OwnedFd; 2]>) -> io::Result<(Self, Child)> {
         let (ours, theirs) = UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         let (reports, orders) = tokio::net::UnixStream::from_std(ours)?.into_split();
         let reports = BufReader::new(reports).lines();
-        Ok((Self { reports, orders }, sentry::spawn(theirs)?))
+        Ok((
+            Self { reports, orders },
+            sentry::spawn(theirs, descriptors)?,
+        ))
     }
 
     async fn send(&mut self, message: &impl serde::Serialize) {

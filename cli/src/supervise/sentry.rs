@@ -4,7 +4,7 @@
 //! to the whole process group, because a signal itself does not show that.
 
 use std::io::{self, Read as _, Write as _};
-use std::os::fd::AsRawFd as _;
+use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, ExitCode};
@@ -27,13 +27,17 @@ const NAME: &std::ffi::CStr = c"job-keeper";
 /// The time after which the keeper assumes that the sentry is paused, and stops asking it.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
-/// Starts the sentry, with one end of the wrapper's connection to the keeper.
-pub(super) fn spawn(wrapper: UnixStream) -> io::Result<Child> {
+/// Starts the sentry, with one end of the wrapper's connection to the keeper. The job inherits
+/// `descriptors` from it.
+pub(super) fn spawn(wrapper: UnixStream, descriptors: Option<[OwnedFd; 2]>) -> io::Result<Child> {
     // This link still works after an upgrade has replaced the program's file.
     let mut command = Command::new("/proc/self/exe");
     command.arg0(&*NAME.to_string_lossy());
     command.arg(wrapper.as_raw_fd().to_string());
     system::prepare_helper(&mut command, wrapper);
+    if let Some(files) = descriptors {
+        system::pass_as_3_and_4(&mut command, files);
+    }
     command.spawn()
 }
 

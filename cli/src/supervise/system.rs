@@ -7,7 +7,7 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd as _, FromRawFd as _, RawFd};
+use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -27,7 +27,7 @@ const SET_BYTES: usize = size_of::<u64>();
 type Action = [usize; 5];
 
 /// Returns the time on the clock of leases, which continues while the machine is suspended.
-pub(super) fn now() -> Duration {
+pub(crate) fn now() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }
 
@@ -214,6 +214,22 @@ pub(super) fn prepare_helper(command: &mut Command, socket: UnixStream) {
     };
     // SAFETY: the closure only makes system calls, and neither allocates nor takes a lock.
     unsafe { command.pre_exec(prepare) };
+}
+
+/// Lets a command inherit two files as its descriptors 3 and 4. The runtime or inherited files have
+/// those numbers in this process, so that no file that the command needs is replaced.
+pub(super) fn pass_as_3_and_4(command: &mut Command, files: [OwnedFd; 2]) {
+    let pass = move || {
+        for (number, file) in (3..).zip(&files) {
+            // SAFETY: the process does not use the replaced descriptor before it executes.
+            if unsafe { libc::dup2(file.as_raw_fd(), number) } < 0 {
+                return Err(io::Error::last_os_error());
+            }
+        }
+        Ok(())
+    };
+    // SAFETY: the closure only makes system calls, and neither allocates nor takes a lock.
+    unsafe { command.pre_exec(pass) };
 }
 
 /// Takes the socket of [`prepare_helper`], and hides it from the job. Call this only once.

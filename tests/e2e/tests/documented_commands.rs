@@ -7,7 +7,7 @@
 //! - in the output of [`READS`], so do all numbers, the names of workers and the patterns of maps;
 //! - the line `...` stands for any lines.
 //!
-//! A block of TOML with a comment such as `# access/teams.toml` is written to that file.
+//! A block of TOML or shell with a comment such as `# access/teams.toml` is written to that file.
 //!
 //! The server of a document with [`HTTP`] serves HTTP, at a free port that replaces this address.
 //!
@@ -191,10 +191,10 @@ fn commands(text: &str) -> Vec<Command> {
                 text: format!("cp '{CODE}/{file}' {REPLACE_CODE}"),
                 output: Vec::new(),
             });
-        } else if block == Some("toml") {
+        } else if let Some(kind @ ("toml" | "sh")) = block {
             if let Some(file) = line
                 .strip_prefix("# ")
-                .filter(|name| name.ends_with(".toml"))
+                .filter(|name| name.ends_with(&format!(".{kind}")))
             {
                 let rest = text.lines().skip(number);
                 let content: Vec<_> = rest.take_while(|line| !line.starts_with("```")).collect();

@@ -3,7 +3,7 @@
 use folkmoot_e2e::{Cli, Cluster, Process, Signal};
 use serde_json::Value;
 
-use crate::support::{cli_without, idle_member, start_script, wait_for_member};
+use crate::support::{cli_without, idle_member, start_script, wait_for_member, words};
 
 /// Joins a member that prints its environment and sleeps.
 fn worker(cli: &Cli, id: &str, zone: &str, timeout: &str) -> Process {
@@ -46,7 +46,7 @@ fn changes_of_members_are_visible_to_all_clients() {
     sees(&watcher, "w2", "alive");
 
     // A second process with the same id is refused, and the session of the first one continues.
-    let again = cli.run(&["member", "join", "workers", "--id", "w1", "--", "true"]);
+    let again = cli.run(&words("member join workers --id w1 --wait 0 -- true"));
     again.failed(1, "member-in-use", "belongs to another session");
 
     cli.run_ok(&["member", "drain", "workers", "w2"]);

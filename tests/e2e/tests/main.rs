@@ -39,4 +39,5 @@ mod text;
 mod top;
 mod upgrades;
 mod versions;
+mod workers;
 mod zookeeper;

@@ -7,6 +7,17 @@ use clap::{Args, Subcommand};
 use crate::args::duration;
 use crate::commands::job::args::JOB_HELP;
 
+const PARTITIONS_HELP: &str = "\
+With --partitions:
+  COMMAND reads lines of the form EVENT PARTITION TOKEN KEY GUARD from descriptor 3, and writes
+  its replies to descriptor 4:
+    prepare         Catch up, and reply `ready PARTITION TOKEN`.
+    cancelled       Stop catching up.
+    assigned        Work on the partition, and pass GUARD to --guard for its writes.
+    revoked, lost   Stop that work, and then reply `released PARTITION TOKEN`.
+  `load PARTITION LOAD` reports a load. A release can take about half of --session-timeout. If it
+  takes longer, or the lease is not renewed, the job ends before another member owns the partition.";
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Member {
     /// Run a command as a member of a group.
@@ -19,7 +30,11 @@ pub(crate) enum Member {
     /// When COMMAND exits, the processes that it left get SIGTERM, and SIGKILL after the grace
     /// period. The session is closed when all have ended. When the lease of the session expires,
     /// other members may take over the work: the whole job is then stopped in the same way.
-    #[command(after_long_help = JOB_HELP)]
+    ///
+    /// After a clean stop, the member's partitions move immediately. A stop is clean after SIGTERM,
+    /// SIGINT, SIGHUP or SIGQUIT, or if COMMAND exits with 0 or 143. After any other end, they wait
+    /// for a restart with the same id, for the offline delay of their map.
+    #[command(after_long_help = format!("{PARTITIONS_HELP}\n\n{JOB_HELP}"))]
     Join(Join),
     /// List the members of a group.
     List {
@@ -89,11 +104,22 @@ pub(crate) struct Join {
     /// Metadata by which others can find the member. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = metadata)]
     pub(crate) meta: Vec<(String, String)>,
+    /// Let COMMAND own partitions: it reads events from descriptor 3, and replies on descriptor 4.
+    #[arg(long)]
+    pub(crate) partitions: bool,
+    /// With --partitions: seconds for which COMMAND can leave events unread before it is stopped.
+    #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = duration, requires = "partitions")]
+    pub(crate) read_timeout: Duration,
+    /// Seconds to wait while another session has the id, as after a crash; 0 fails immediately.
+    /// [default: three timeouts of that session]
+    #[arg(long, value_name = "SECONDS", value_parser = duration)]
+    pub(crate) wait: Option<Duration>,
     /// Seconds for which the member's partitions wait for its return after COMMAND has exited, so
-    /// that a restart moves nothing; at most 86400. [default: the offline delay of the map]
+    /// that a restart moves nothing; at most 86400. [default: 0 after a clean stop, and otherwise
+    /// the offline delay of the map]
     #[arg(long, value_name = "SECONDS", value_parser = duration)]
     pub(crate) restart_delay: Option<Duration>,
-    /// Seconds between SIGTERM and SIGKILL when COMMAND has exited or the lease has expired.
+    /// Seconds between SIGTERM and SIGKILL when COMMAND has exited or must be stopped.
     #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = duration)]
     pub(crate) grace: Duration,
     /// The command and its arguments.

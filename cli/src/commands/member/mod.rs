@@ -1,20 +1,24 @@
 //! `folkmoot member`: groups and their members.
 
 pub(crate) mod args;
+mod join;
+mod lines;
+mod pipes;
+mod worker;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use folkmoot_client::{
-    Group, GroupView, MemberInfo, MemberSpec, MemberState, NoResponse, PartitionMap, Refusal,
-    Session, StopPermit, WriteError, Zxid,
+    Group, GroupView, MemberInfo, MemberState, PartitionMap, Refusal, Session, StopPermit,
+    WriteError, Zxid,
 };
+use folkmoot_proto::group::group_path;
 use serde::Serialize;
 
 use crate::args::Global;
 use crate::connect::{Interrupts, with_session};
 use crate::failure::{Code, Failure};
-use crate::supervise::{Claim, Job, Supervisor, no_answer, session_ended, with_supervisor};
+use crate::supervise::with_supervisor;
 use crate::ui::{Changed, Output, note};
 
 #[derive(Serialize)]
@@ -40,65 +44,12 @@ pub(crate) async fn run(
     out: Output,
 ) -> Result<u8, Failure> {
     if let args::Member::Join(arguments) = command {
-        return with_supervisor(global, async |supervisor| join(supervisor, arguments).await).await;
+        let body = async |supervisor: &mut _| join::run(supervisor, arguments).await;
+        return with_supervisor(global, body).await;
     }
     let body = async |session: &_| operate(session, command, out).await;
     with_session(global, Interrupts::End, body).await?;
     Ok(0)
-}
-
-/// Joins the group, runs the command, and returns its exit code.
-async fn join(supervisor: &mut Supervisor, arguments: args::Join) -> Result<u8, Failure> {
-    let spec = MemberSpec {
-        address: arguments.address,
-        zone: arguments.zone,
-        capacity: arguments.capacity,
-        meta: meta(arguments.meta)?,
-    };
-    let group = Group::new(supervisor.session(), &arguments.group);
-    let joined = supervisor.wait(group.join(&arguments.id, spec)).await?;
-    let member = joined.map_err(|error| match error {
-        WriteError::NoResponse(NoResponse::SessionEnded { .. })
-        | WriteError::Refused(Refusal::SessionEnded) => session_ended(),
-        WriteError::NoResponse(_) => no_answer(),
-        error => error.into(),
-    })?;
-    let guard = member.guard();
-    let variables = [
-        ("FOLKMOOT_GROUP", arguments.group),
-        ("FOLKMOOT_MEMBER", arguments.id),
-        ("FOLKMOOT_INCARNATION", member.incarnation().to_string()),
-        ("FOLKMOOT_GUARD", format!("{}={}", guard.path, guard.token)),
-    ];
-    let job = Job {
-        command: &arguments.command,
-        variables: &variables,
-        grace: arguments.grace,
-    };
-    let Some(code) = supervisor.run(job, Claim::Membership).await? else {
-        let text = "the lease of the session expired, and the command was stopped";
-        return Err(Code::SessionLost.because(text));
-    };
-    // An error is only noted, so that this process still exits with the code of the command.
-    if let Some(delay) = arguments.restart_delay
-        && let Err(error) = member.announce_restart(delay).await
-    {
-        note(format!("the restart could not be announced: {error}"));
-    }
-    Ok(code)
-}
-
-/// Collects the metadata, and refuses duplicate keys.
-fn meta(pairs: Vec<(String, String)>) -> Result<BTreeMap<String, String>, Failure> {
-    let mut meta = BTreeMap::new();
-    for (key, value) in pairs {
-        if meta.insert(key.clone(), value).is_some() {
-            return Err(Failure::configuration(format!(
-                "--meta {key} is given twice"
-            )));
-        }
-    }
-    Ok(meta)
 }
 
 /// Runs the subcommands that consist of one request or a watch.
@@ -107,6 +58,9 @@ async fn operate(session: &Session, command: args::Member, out: Output) -> Resul
     match command {
         args::Member::List { group, live } => {
             let mut members = named(&group).members().await?;
+            if members.is_empty() {
+                note_if_missing(session, &group).await;
+            }
             members.retain(|member| !live || member.record.state != MemberState::Gone);
             list(&members, out)
         }
@@ -127,6 +81,15 @@ async fn operate(session: &Session, command: args::Member, out: Output) -> Resul
             safe_to_stop(session, &group, ids, ttl, out).await
         }
         args::Member::Join(_) => unreachable!("a job has a supervisor"),
+    }
+}
+
+/// A missing group is no error, because scripts list a group until its first member has joined.
+async fn note_if_missing(session: &Session, group: &str) {
+    if let Ok(None) = session.exists(&group_path(group)).await {
+        note(format!(
+            "the group {group} does not exist: see `folkmoot group list`"
+        ));
     }
 }
 
@@ -211,6 +174,9 @@ async fn watch(
 ) -> Result<(), Failure> {
     let mut discovery = Group::new(session, group).discover().await?;
     let mut before = discovery.view();
+    if before.members.is_empty() {
+        note_if_missing(session, group).await;
+    }
     for member in before.members.iter() {
         print_member(before.zxid, member, out)?;
     }
@@ -262,16 +228,4 @@ fn print_member(zxid: Zxid, member: &MemberInfo, out: Output) -> Result<(), Fail
         member.spec.as_ref().map_or("", |spec| &spec.address),
     );
     out.print_at(text.trim_end(), zxid, Event::Member(member))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn metadata_with_a_duplicate_key_is_refused() {
-        let pair = |key: &str| (key.to_owned(), "v".to_owned());
-        assert_eq!(meta(vec![pair("a"), pair("b")]).unwrap().len(), 2);
-        assert!(meta(vec![pair("a"), pair("a")]).is_err());
-    }
 }

@@ -145,6 +145,9 @@ codes! {
         UnknownOperation "unknown-operation" [REFUSED] "The mount lacks this operation: correct its name."
         BadName "bad-name" [REFUSED] "The recipe refuses this name: choose another."
         Command "command" [CONFIGURATION, 126, 127] "The job cannot be started or supervised: see the message."
+        NotReleased "not-released" [NO_LOCK] "The job did not release a partition in time, and was stopped: release sooner."
+        NotReading "not-reading" [NO_LOCK] "The job did not read its events, and was stopped: keep reading them."
+        BadLine "bad-line" [CONFIGURATION] "The job wrote an invalid reply, and was stopped: correct it."
         KeeperKilled "keeper-killed" [KILLED] "A supervising process was killed: check that the job has ended."
     }
     "The command line and tools for plugins" {

@@ -1,0 +1,148 @@
+//! The lines between `member join --partitions` and its command (`docs/use/workers.md`).
+
+use std::fmt::{self, Display};
+
+use folkmoot_client::{Grant, PartitionId, PartitionKey};
+
+/// The length of a reply, in bytes, without its line break. The longest valid one has 40.
+pub(super) const REPLY_BYTES_MAX: usize = 256;
+
+/// A line for the command.
+#[derive(Clone, Copy)]
+pub(super) enum Event<'a> {
+    Prepare(&'a Preparation),
+    Cancelled(&'a Preparation),
+    Assigned(&'a Grant),
+    Revoked(&'a Grant),
+    Lost(&'a Grant),
+}
+
+/// The request to bring a replica up to date.
+pub(super) struct Preparation {
+    pub(super) partition: PartitionId,
+    pub(super) key: PartitionKey,
+    /// Distinguishes the reply from a late one to an earlier request.
+    pub(super) number: u64,
+}
+
+impl Display for Event<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = match self {
+            Self::Prepare(_) => "prepare",
+            Self::Cancelled(_) => "cancelled",
+            Self::Assigned(_) => "assigned",
+            Self::Revoked(_) => "revoked",
+            Self::Lost(_) => "lost",
+        };
+        let (partition, token, key, guard) = match *self {
+            Self::Prepare(it) | Self::Cancelled(it) => {
+                (it.partition, it.number, &it.key, "-".to_owned())
+            }
+            Self::Assigned(it) | Self::Revoked(it) | Self::Lost(it) => {
+                let guard = format!("{}={}", it.guard().path, it.token);
+                (it.partition, it.token.0, &it.key, guard)
+            }
+        };
+        write!(f, "{name} {partition} {token} ")?;
+        match key {
+            PartitionKey::Range { first, last } => write!(f, "{first:016x}-{last:016x} {guard}"),
+            PartitionKey::Name(name) => write!(f, "{name} {guard}"),
+        }
+    }
+}
+
+/// A line of the command. The number is that of the request, the token, or the load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reply {
+    Ready(PartitionId, u64),
+    Released(PartitionId, u64),
+    Load(PartitionId, u64),
+}
+
+impl Reply {
+    /// Parses a line. The error names the expected form.
+    pub(super) fn parse(line: &str) -> Result<Self, &'static str> {
+        let words: Vec<&str> = line.split_ascii_whitespace().collect();
+        let (reply, expected): (fn(PartitionId, u64) -> Self, _) = match words.first() {
+            Some(&"ready") => (
+                Self::Ready,
+                "write `ready PARTITION TOKEN`, with the two numbers of `prepare`",
+            ),
+            Some(&"released") => (
+                Self::Released,
+                "write `released PARTITION TOKEN`, with the two numbers of `revoked` or `lost`",
+            ),
+            Some(&"load") => (
+                Self::Load,
+                "write `load PARTITION LOAD`, with two whole numbers",
+            ),
+            _ => return Err("begin each line with `ready`, `released` or `load`"),
+        };
+        let [_, partition, number] = words[..] else {
+            return Err(expected);
+        };
+        match (partition.parse(), number.parse()) {
+            (Ok(partition), Ok(number)) => Ok(reply(PartitionId(partition), number)),
+            _ => Err(expected),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_client::{Layout, Zxid};
+
+    use super::*;
+
+    #[test]
+    fn each_event_has_five_words() {
+        let grant = Grant {
+            group: "g".into(),
+            partition: PartitionId(3),
+            key: PartitionKey::Name("-n".to_owned()),
+            token: Zxid(57),
+        };
+        let line = Event::Assigned(&grant).to_string();
+        assert_eq!(line, "assigned 3 57 -n /folkmoot/groups/g/owners/3=57");
+        let (first, last) = (0, u64::MAX / 2);
+        let preparation = Preparation {
+            partition: PartitionId(0),
+            key: PartitionKey::Range { first, last },
+            number: 2,
+        };
+        let line = Event::Prepare(&preparation).to_string();
+        assert_eq!(line, "prepare 0 2 0000000000000000-7fffffffffffffff -");
+    }
+
+    /// The format has no escapes, because no name needs them.
+    #[test]
+    fn every_name_of_a_partition_is_one_word_for_a_shell() {
+        let is_valid = |name: String| Layout::Names(vec![name]).check().is_ok();
+        assert!(is_valid("a-_.:0".to_owned()) && !is_valid(String::new()));
+        for char in " \t\r\n\0\\'\"$*?[=\u{a0}\u{2028}".chars() {
+            assert!(!is_valid(format!("a{char}b")), "{char:?}");
+        }
+    }
+
+    #[test]
+    fn a_reply_is_a_word_and_two_numbers() {
+        let parsed = ["ready 3 1", " released\t3  57\r", "load 3 0"].map(Reply::parse);
+        let three = PartitionId(3);
+        let expected = [
+            Reply::Ready(three, 1),
+            Reply::Released(three, 57),
+            Reply::Load(three, 0),
+        ];
+        assert_eq!(parsed, expected.map(Ok));
+        for (line, advice) in [
+            ("done 3 1", "begin each line"),
+            ("ready 3", "`ready PARTITION TOKEN`"),
+            ("released orders 57", "`released PARTITION TOKEN`"),
+            ("released 3 57 orders", "`released PARTITION TOKEN`"),
+            ("load 3 0.5", "whole numbers"),
+            ("load 4294967296 1", "whole numbers"),
+        ] {
+            assert!(Reply::parse(line).unwrap_err().contains(advice), "{line}");
+        }
+    }
+}

@@ -1,0 +1,314 @@
+//! Lets the command of `member join --partitions` own partitions.
+//!
+//! The command works on a partition from `assigned` until its `released`. During that time, the
+//! [`Limit`] of its job is never later than the end of the partition's lease (rule R35).
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use folkmoot_client::{
+    Grant, PartitionHandler, PartitionId, PartitionKey, PartitionOwner, PrepareError, Session,
+    SessionState,
+};
+use tokio::sync::{mpsc, oneshot};
+
+use super::lines::{Event, Preparation, REPLY_BYTES_MAX, Reply};
+use super::pipes::Pipes;
+use crate::failure::{Code, Failure};
+use crate::supervise::{Limit, note_in_background, now};
+
+/// The number of looks at the leases in a session timeout. The client does not report extensions.
+const LOOKS_PER_TIMEOUT: u32 = 40;
+/// The number of callbacks between two looks at the leases.
+const CALLS_MAX: usize = 4096;
+/// The number of characters of a bad line that its error shows.
+const SHOWN_MAX: usize = 60;
+
+/// Ends a callback of the [`Handler`].
+type Done = oneshot::Sender<()>;
+
+/// A callback of the [`Handler`].
+pub(super) enum Call {
+    Prepare(PartitionId, PartitionKey, Done),
+    /// The callback `prepare` has returned, or was dropped.
+    EndPrepare(PartitionId),
+    Assign(Grant),
+    Release(PartitionId, Release, Done),
+}
+
+/// The reason that the command must release a partition.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Release {
+    Revoked,
+    Lost,
+}
+
+/// Passes the callbacks of the owner to the [`Worker`].
+pub(super) struct Handler(pub(super) mpsc::UnboundedSender<Call>);
+
+impl Handler {
+    async fn ask(&self, call: impl FnOnce(Done) -> Call) {
+        let (done, answer) = oneshot::channel();
+        let _ = self.0.send(call(done));
+        // Without an answer, the work may continue, so the partition must not be released.
+        if answer.await.is_err() {
+            std::future::pending().await
+        }
+    }
+}
+
+impl PartitionHandler for Handler {
+    async fn prepare(
+        &self,
+        partition: PartitionId,
+        key: &PartitionKey,
+    ) -> Result<(), PrepareError> {
+        struct Running<'a>(&'a Handler, PartitionId);
+        impl Drop for Running<'_> {
+            fn drop(&mut self) {
+                let _ = self.0.0.send(Call::EndPrepare(self.1));
+            }
+        }
+        let _running = Running(self, partition);
+        let call = |done| Call::Prepare(partition, key.clone(), done);
+        self.ask(call).await;
+        Ok(())
+    }
+
+    async fn assigned(&self, grant: &Grant) {
+        let _ = self.0.send(Call::Assign(grant.clone()));
+    }
+
+    async fn revoked(&self, partition: PartitionId) {
+        let call = |done| Call::Release(partition, Release::Revoked, done);
+        self.ask(call).await;
+    }
+
+    async fn lost(&self, partition: PartitionId) {
+        let call = |done| Call::Release(partition, Release::Lost, done);
+        self.ask(call).await;
+    }
+}
+
+/// The partitions of the command, and the requests that it has not answered.
+pub(super) struct Worker<'a> {
+    session: Session,
+    owner: PartitionOwner,
+    calls: mpsc::UnboundedReceiver<Call>,
+    pipes: Pipes,
+    limit: &'a Limit,
+    read_timeout: Duration,
+    preparing: BTreeMap<PartitionId, (Preparation, Done)>,
+    preparations: u64,
+    /// The last cancelled preparation of each partition. A reply can cross `cancelled`.
+    cancelled: BTreeMap<PartitionId, u64>,
+    /// The time of the note about missing replies. None once the command has replied.
+    note_at: Option<Instant>,
+    /// The partitions that are assigned, but not yet sent to the command.
+    offered: BTreeMap<PartitionId, Grant>,
+    /// The partitions on which the command may be working.
+    served: BTreeMap<PartitionId, Grant>,
+    releasing: BTreeMap<PartitionId, (Release, Done)>,
+    /// The callbacks of released partitions that have not returned yet.
+    released: Vec<Done>,
+}
+
+impl<'a> Worker<'a> {
+    pub(super) fn new(
+        session: &Session,
+        (owner, calls): (PartitionOwner, mpsc::UnboundedReceiver<Call>),
+        pipes: Pipes,
+        limit: &'a Limit,
+        read_timeout: Duration,
+    ) -> Self {
+        Self {
+            session: session.clone(),
+            owner,
+            calls,
+            pipes,
+            limit,
+            read_timeout,
+            preparing: BTreeMap::new(),
+            preparations: 0,
+            cancelled: BTreeMap::new(),
+            note_at: None,
+            offered: BTreeMap::new(),
+            served: BTreeMap::new(),
+            releasing: BTreeMap::new(),
+            released: Vec::new(),
+        }
+    }
+
+    /// Exchanges lines with the command until it must be stopped, and returns the reason.
+    pub(super) async fn run(&mut self) -> Failure {
+        loop {
+            if let Err(failure) = self.step().await {
+                return failure;
+            }
+        }
+    }
+
+    /// Returns the reason that the limit of the job was reached.
+    pub(super) fn why_stopped(&self) -> Failure {
+        let is_active = self.session.state() == SessionState::Active;
+        match self.releasing.keys().next().filter(|_| is_active) {
+            Some(partition) => Code::NotReleased.because(format!(
+                "the command did not release partition {partition} in time, and was stopped: \
+                 write `released PARTITION TOKEN` to descriptor 4 sooner, or raise \
+                 --session-timeout"
+            )),
+            None => Code::SessionLost.because(
+                "the lease has ended or was not renewed in time, so the command was stopped",
+            ),
+        }
+    }
+
+    async fn step(&mut self) -> Result<(), Failure> {
+        let (mut calls, mut lines) = (Vec::new(), Vec::new());
+        tokio::select! {
+            1.. = self.calls.recv_many(&mut calls, CALLS_MAX) => {}
+            // The sentry has the command's ends too, so an error means that the job has ended.
+            Ok(received) = self.pipes.transfer() => lines = received,
+            error = self.owner.ended() => return Err(match self.session.state() {
+                SessionState::Active => error.into(),
+                _ => self.why_stopped(),
+            }),
+            () = tokio::time::sleep(self.session.timeout() / LOOKS_PER_TIMEOUT) => {}
+        }
+        // The keeper has begun to stop the job, so a release comes too late.
+        if self.limit.end().is_some_and(|end| self.limit.is_near(end)) {
+            return Err(self.why_stopped());
+        }
+        calls.into_iter().for_each(|call| self.handle(call));
+        for line in lines.iter().filter(|line| !line.trim().is_empty()) {
+            self.receive(line).map_err(|why| bad_line(line, &why))?;
+        }
+        // The halves of a split must not move while the command works on the whole.
+        if !self.releasing.values().any(|it| it.0 == Release::Lost) {
+            for done in self.released.drain(..) {
+                let _ = done.send(());
+            }
+        }
+        self.follow_leases().await;
+        self.check_progress()
+    }
+
+    fn handle(&mut self, call: Call) {
+        match call {
+            Call::Prepare(partition, key, done) => {
+                self.preparations += 1;
+                if self.preparations == 1 {
+                    self.note_at = Some(Instant::now() + self.session.timeout() / 2);
+                }
+                let preparation = Preparation {
+                    partition,
+                    key,
+                    number: self.preparations,
+                };
+                self.pipes.push(Event::Prepare(&preparation));
+                self.preparing.insert(partition, (preparation, done));
+            }
+            Call::EndPrepare(partition) => {
+                if let Some((preparation, _)) = self.preparing.remove(&partition) {
+                    self.pipes.push(Event::Cancelled(&preparation));
+                    self.cancelled.insert(partition, preparation.number);
+                }
+            }
+            Call::Assign(grant) => {
+                self.offered.insert(grant.partition, grant);
+            }
+            Call::Release(partition, why, done) => {
+                self.offered.remove(&partition);
+                let Some(grant) = self.served.get(&partition) else {
+                    return self.released.push(done);
+                };
+                // The command replies once, even if a revoked partition is lost meanwhile.
+                if self.releasing.insert(partition, (why, done)).is_none() {
+                    self.pipes.push(match why {
+                        Release::Revoked => Event::Revoked(grant),
+                        Release::Lost => Event::Lost(grant),
+                    });
+                }
+            }
+        }
+    }
+
+    /// Handles a line of the command. The error says what to do.
+    fn receive(&mut self, line: &str) -> Result<(), String> {
+        if line.len() > REPLY_BYTES_MAX {
+            return Err(format!("end each line within {REPLY_BYTES_MAX} bytes"));
+        }
+        match Reply::parse(line)? {
+            Reply::Ready(partition, number) => {
+                self.note_at = None;
+                let current = self.preparing.get(&partition);
+                if current.is_some_and(|(it, _)| it.number == number)
+                    && let Some((_, done)) = self.preparing.remove(&partition)
+                {
+                    let _ = done.send(());
+                } else if self.cancelled.get(&partition) < Some(&number) {
+                    return Err("reply once to each `prepare`, with its two numbers".to_owned());
+                }
+            }
+            Reply::Released(partition, token) => {
+                let grant = self.served.get(&partition);
+                let is_served = grant.is_some_and(|grant| grant.token.0 == token);
+                let asked = is_served.then(|| self.releasing.remove(&partition));
+                let advice = "reply once to each `revoked` or `lost`, with its two numbers";
+                let (_, done) = asked.flatten().ok_or(advice)?;
+                self.served.remove(&partition);
+                self.released.push(done);
+            }
+            Reply::Load(partition, load) => self.owner.report_load(partition, load),
+        }
+        Ok(())
+    }
+
+    /// Moves the limit to the end of the first lease, and then passes new partitions on.
+    async fn follow_leases(&mut self) {
+        // The clock is read first, so that a pause between these lines makes no end later.
+        let now = now();
+        let mut end = match self.owner.time_left(self.served.values()) {
+            _ if self.served.is_empty() => None,
+            Some(left) => Some(now + left),
+            // A lost partition keeps the end that its lease had.
+            None => self.limit.end(),
+        };
+        let has_time = |_: &PartitionId, grant: &mut Grant| {
+            let own = self.owner.time_left([&*grant]).map(|left| now + left);
+            let own = own.filter(|own| !self.limit.is_near(*own));
+            end = end.into_iter().chain(own).min();
+            own.is_some()
+        };
+        let assigned: Vec<_> = self.offered.extract_if(.., has_time).collect();
+        self.limit.set(end).await;
+        for (partition, grant) in assigned {
+            self.pipes.push(Event::Assigned(&grant));
+            self.served.insert(partition, grant);
+        }
+    }
+
+    fn check_progress(&mut self) -> Result<(), Failure> {
+        if self.note_at.take_if(|at| *at <= Instant::now()).is_some() {
+            note_in_background(
+                "the command has not answered `prepare` yet, and gets no partition before: it must \
+                 read descriptor 3, and write `ready PARTITION TOKEN` to descriptor 4"
+                    .to_owned(),
+            );
+        }
+        if self.pipes.unread_for() <= self.read_timeout {
+            return Ok(());
+        }
+        let seconds = self.read_timeout.as_secs_f64();
+        Err(Code::NotReading.because(format!(
+            "the command has not read descriptor 3 for {seconds} s, and was stopped: do long work \
+             in the background, or raise --read-timeout"
+        )))
+    }
+}
+
+fn bad_line(line: &str, advice: &str) -> Failure {
+    let shown: String = line.chars().take(SHOWN_MAX).collect();
+    let text = format!("the command wrote {shown:?} to descriptor 4, and was stopped: {advice}");
+    Code::BadLine.because(text)
+}
