@@ -4,22 +4,29 @@ use std::collections::VecDeque;
 
 use folkmoot_sdk::rebalancer::prelude::*;
 
+use crate::labels::Labels;
 use crate::shares::{Claim, Shares, capacities};
+use crate::spread::{Leeway, Subject, spread};
 
-/// Gives every member its share of leaders, with the fewest changes.
-pub(crate) fn balance(draft: &mut Draft, mode: Mode) {
+/// Gives every member its share of leaders, with the fewest changes, and of each of the `labels`.
+pub(crate) fn balance(draft: &mut Draft, mode: Mode, labels: Option<&Labels>) {
     let input = draft.input();
     if input.specs().values().iter().all(|spec| spec.copies < 2) {
         return;
     }
-    let quotas = quotas(draft);
+    let (shares, quotas) = quotas(draft);
     choose_new(draft, &quotas);
     if mode == Mode::Full {
         Leaders::of(draft, quotas).level();
     }
+    if let Some(labels) = labels {
+        let leeway = Each::filled(shares.len(), Leeway::default());
+        spread(draft, labels, Subject::Owners, &shares, leeway);
+    }
 }
 
-fn quotas(draft: &Draft) -> Each<MemberRow, i64> {
+/// Returns the share of leaders of each member: exactly, and as a whole number.
+fn quotas(draft: &Draft) -> (Each<MemberRow, f64>, Each<MemberRow, i64>) {
     let input = draft.input();
     let capacities = capacities(input, 0);
     let claim = |(row, member): (MemberRow, &Member)| {
@@ -34,7 +41,9 @@ fn quotas(draft: &Draft) -> Each<MemberRow, i64> {
     let takers = input.members().iter().filter(|(_, it)| it.takes());
     let total: u32 = takers.map(|(row, _)| leads(row)).sum();
     let any = Each::filled(input.zone_count(), f64::MAX);
-    Shares::of(f64::from(total), &claims, &any).whole(&claims, leads)
+    let shares = Shares::of(f64::from(total), &claims, &any);
+    let quotas = shares.whole(&claims, leads);
+    (shares.of, quotas)
 }
 
 /// Chooses leaders for partitions that could not keep theirs: the members that lack most.

@@ -12,16 +12,22 @@
 //!   come within half of it, so that small changes afterwards move nothing.
 //!
 //! Leaders are balanced last. They change only among existing replicas, which moves no data.
+//!
+//! With `spread_labels`, members also exchange replicas, and then leaders, until each has its share
+//! of each label.
 
+mod labels;
 mod leaders;
 mod levels;
 mod replicas;
 mod shares;
+mod spread;
 
 use folkmoot_sdk::rebalancer::prelude::*;
 use serde::Deserialize;
 use serde_json::json;
 
+use crate::labels::Labels;
 use crate::replicas::Balancer;
 
 /// The maximum number of balancing rounds in a plan. One is enough unless limits are in the way:
@@ -34,11 +40,16 @@ const ROUNDS_MAX: usize = 16;
 pub struct StickyBalanced {
     /// If weights differ: the part by which a member can deviate from its share.
     slack: f64,
+    /// Whether each member also gets its share of the partitions of each label.
+    spread_labels: bool,
 }
 
 impl Default for StickyBalanced {
     fn default() -> Self {
-        Self { slack: 0.1 }
+        Self {
+            slack: 0.1,
+            spread_labels: false,
+        }
     }
 }
 
@@ -51,6 +62,7 @@ impl Rebalancer for StickyBalanced {
                 "type": "object",
                 "properties": {
                     "slack": {"type": "number", "minimum": 0, "maximum": 1, "default": 0.1},
+                    "spread_labels": {"type": "boolean", "default": false},
                 },
                 "additionalProperties": false,
             }))
@@ -68,22 +80,29 @@ impl Rebalancer for StickyBalanced {
     }
 
     fn plan(&self, input: &Input) -> Result<Plan, Rejection> {
-        let mut balancer = Balancer::new(Draft::keep(input), self.slack);
+        let labels = self.spread_labels.then(|| Labels::new(input)).flatten();
+        let labels = labels.as_ref();
+        let mut balancer = Balancer::new(Draft::keep(input), self.slack, labels);
         let before = balancer.imbalance();
         balancer.fill();
         if input.request.mode == Mode::Full {
-            for _ in 0..ROUNDS_MAX {
-                if !balancer.level() {
+            for _ in 0..ROUNDS_MAX * (1 + usize::from(labels.is_some())) {
+                if !balancer.level() && !balancer.spread_labels() {
                     break;
                 }
-                balancer = Balancer::new(balancer.into_draft(), self.slack);
+                balancer = Balancer::new(balancer.into_draft(), self.slack, labels);
                 balancer.fill();
             }
+        } else {
+            balancer.spread_labels();
         }
         let after = balancer.imbalance();
         let mut draft = balancer.into_draft();
-        leaders::balance(&mut draft, input.request.mode);
-        let mut plan = draft.into_plan("a member has more than its share");
+        leaders::balance(&mut draft, input.request.mode, labels);
+        let mut plan = draft.into_plan(match labels {
+            None => "a member has more than its share",
+            Some(_) => "a member has more than its share, in all or of a label",
+        });
         plan.score("imbalance", before, after);
         Ok(plan)
     }

@@ -4,8 +4,10 @@ use std::collections::VecDeque;
 
 use folkmoot_sdk::rebalancer::{DIMENSIONS, prelude::*};
 
+use crate::labels::Labels;
 use crate::levels::Levels;
 use crate::shares::{Claim, Shares, capacities};
+use crate::spread::{Leeway, Subject, spread};
 
 /// Changes a draft so that members get equal shares.
 #[derive(Debug)]
@@ -17,18 +19,20 @@ pub(crate) struct Balancer<'a> {
     shares: Each<MemberRow, f64>,
     levels: Levels,
     slack: f64,
+    /// The labels, if they are to be spread.
+    labels: Option<&'a Labels>,
     /// The number of moves.
     shifts: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Measure {
+pub(crate) enum Measure {
     Replicas,
     Weight { dimension: usize },
 }
 
 impl Measure {
-    fn of(self, input: &Input, partition: PartitionRow) -> i64 {
+    pub(crate) fn of(self, input: &Input, partition: PartitionRow) -> i64 {
         match self {
             Self::Replicas => 1,
             Self::Weight { dimension } => {
@@ -48,7 +52,7 @@ impl Measure {
 }
 
 impl<'a> Balancer<'a> {
-    pub(crate) fn new(draft: Draft<'a>, slack: f64) -> Self {
+    pub(crate) fn new(draft: Draft<'a>, slack: f64, labels: Option<&'a Labels>) -> Self {
         let input = draft.input();
         let dimension = scarcest(input);
         let specs = input.specs().values().iter();
@@ -89,6 +93,7 @@ impl<'a> Balancer<'a> {
             shares: shares.of,
             levels,
             slack,
+            labels,
             shifts: 0,
         }
     }
@@ -108,6 +113,10 @@ impl<'a> Balancer<'a> {
         let input = self.draft.input();
         let rows = input.specs().rows();
         let mut vacant: Vec<PartitionRow> = rows.filter(|row| self.draft.lacks(*row)).collect();
+        // Members take turns, so this order leaves few exchanges for the labels.
+        if let Some(labels) = self.labels {
+            vacant.sort_by_key(|row| labels.of[*row]);
+        }
         if self.measure != Measure::Replicas {
             vacant.sort_by_key(|row| -self.measure.of(input, *row));
         }
@@ -152,6 +161,23 @@ impl<'a> Balancer<'a> {
             Measure::Weight { .. } => self.level_weights(),
         }
         self.shifts > before
+    }
+
+    /// Exchanges replicas so that each member has its share of each label. Returns whether any
+    /// moved. The balancer is outdated then.
+    pub(crate) fn spread_labels(&mut self) -> bool {
+        let Some(labels) = self.labels else {
+            return false;
+        };
+        let leeway = self.shares.rows().map(|member| match self.measure {
+            Measure::Replicas => Leeway::default(),
+            Measure::Weight { .. } => Leeway {
+                give: (-self.shortage(member)).max(0),
+                take: (-self.excess(member)).max(0),
+            },
+        });
+        let (leeway, subject) = (Each::of(leeway.collect()), Subject::Replicas(self.measure));
+        spread(&mut self.draft, labels, subject, &self.shares, leeway)
     }
 
     fn level_replicas(&mut self) {

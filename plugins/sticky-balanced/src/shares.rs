@@ -3,7 +3,7 @@
 use folkmoot_sdk::rebalancer::prelude::*;
 
 /// Smaller differences between shares are rounding errors.
-const EPSILON: f64 = 1e-6;
+pub(crate) const EPSILON: f64 = 1e-6;
 
 /// The limits of a member's share.
 #[derive(Clone, Copy, Debug)]

@@ -1,7 +1,7 @@
 //! Plans keep the invariants and settle, whatever happens to the cluster.
 
 #[path = "../../../sdk-guest/tests/stories/mod.rs"]
-mod stories;
+pub(crate) mod stories;
 
 use folkmoot_sticky_balanced::StickyBalanced;
 use proptest::prelude::*;

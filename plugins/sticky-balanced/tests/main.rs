@@ -3,4 +3,5 @@
 #![cfg(test)]
 
 mod invariants;
+mod labels;
 mod targets;
