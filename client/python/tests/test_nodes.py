@@ -30,6 +30,9 @@ def test_nodes(session: Session, other: Session, name: str) -> None:
     assert session.children(top) == ["a"]
     session.delete(created.path, version=1)
     assert session.exists(created.path) is None
+    session.create(f"{top}/b/c/d", parents=True)
+    session.delete(top, recursive=True)
+    assert session.exists(top) is None
 
 
 def test_errors_have_classes_and_codes(session: Session, name: str) -> None:
@@ -59,6 +62,7 @@ def test_the_codes_are_those_of_the_manual() -> None:
 def test_bad_arguments_raise_the_usual_exceptions(session: Session, name: str) -> None:
     for attempt, kind in [
         (lambda: session.create(f"/{name}", 5), TypeError),
+        (lambda: session.delete("/", recursive=True), ValueError),
         (lambda: session.watch("/", "all"), ValueError),
         (lambda: session.watch("/", snapshot=True, after=1), ValueError),
         (lambda: session.lock("/elsewhere/a"), ValueError),

@@ -88,6 +88,16 @@ def test_a_partition_moves_after_its_callback_has_returned(
     assert first.calls[-3:] == ["assigned", "revoked", "returns"]
 
 
+def test_named_partitions(session: Session, folkmoot_server: Server, name: str) -> None:
+    folkmoot_server.run("partition", "create", name, "--name=eu", "--name=us")
+    owner = session.group(name).join("a").partitions()
+    until(lambda: len(owner.owned()) == 2)
+    with session.group(name).router() as router:
+        assert router.route("us").partition == Partition(owner.owns_key("us").id, "us", None)
+        assert owner.owns_key("eu").name == "eu"
+        assert router.route("asia") is owner.owns_key("asia") is None
+
+
 def test_lost_waits_for_a_thread(
     session: Session, other: Session, folkmoot_server: Server, group: str
 ) -> None:

@@ -10,7 +10,7 @@ from typing import Any, Literal, TypeVar
 
 from folkmoot import _connections, _native
 from folkmoot._values import Guard, Node, SessionState, Stat, Written, to_bytes, to_json
-from folkmoot.errors import NodeExists, NoParent, OutcomeUnknown
+from folkmoot.errors import NodeExists, NoNode, NoParent, OutcomeUnknown
 
 from ._base import Scoped, Stream, wait
 from ._grants import Election, GrantRequest, Lock, Semaphore, name_at
@@ -167,8 +167,19 @@ class Session(Scoped):
         """Sets a node's value. Raises `NoNode`, or `BadVersion` unless it has the given version."""
         return Written(path, *await self._wait(self._native.set(path, to_bytes(data), version)))
 
-    async def delete(self, path: str, *, version: int | None = None) -> Written:
-        """Deletes a node. Raises `NoNode`, `NotEmpty` or `BadVersion`."""
+    async def delete(
+        self, path: str, *, version: int | None = None, recursive: bool = False
+    ) -> Written:
+        """Deletes a node. Raises `NoNode`, `NotEmpty` or `BadVersion`.
+
+        With `recursive`, it first deletes the nodes below, one at a time.
+        """
+        if recursive:
+            if version is not None or not path.strip("/"):
+                raise ValueError("`recursive` works neither with `version` nor at the root")
+            for child in await self.children(path):
+                with suppress(NoNode):
+                    await self.delete(f"{path}/{child}", recursive=True)
         return Written(path, None, await self._wait(self._native.delete(path, version)))
 
     def transaction(self) -> Transaction:
