@@ -67,12 +67,12 @@ func errorOf[T any](_ T, err error) error { return err }
 
 // proxy returns another endpoint of the server. It breaks the connection after each response for which
 // drops returns true.
-func proxy(t *testing.T, drops func(*http.Request) bool) *httptest.Server {
+func proxy(t *testing.T, drops func(*http.Response) bool) *httptest.Server {
 	forward := httputil.NewSingleHostReverseProxy(Must(url.Parse(server(t).URL)))
 	transport := &http.Transport{}
 	forward.Transport, forward.ErrorLog = transport, log.New(io.Discard, "", 0)
 	forward.ModifyResponse = func(response *http.Response) error {
-		if drops(response.Request) {
+		if drops(response) {
 			return errors.New("dropped")
 		}
 		return nil
@@ -186,7 +186,9 @@ func TestTLSChecksTheServerAndShowsTheCredentials(t *testing.T) {
 func TestWritesOfManyGoroutinesCountOnceThroughLostRepliesAndCancellations(t *testing.T) {
 	server(t, "counter")
 	var responses atomic.Int64
-	drops := func(r *http.Request) bool { return r.Header.Get("Folkmoot-Request") != "" && responses.Add(1)%7 == 0 }
+	drops := func(r *http.Response) bool {
+		return r.Header.Get("Folkmoot-Next-Request") != "" && responses.Add(1)%7 == 0
+	}
 	s := open(t, Config{Endpoints: []string{proxy(t, drops).URL, proxy(t, drops).URL}, SessionTimeout: Patience})
 	counter := NewCounter(s, "/counter")
 	Must(counter.Reset(ctx))
@@ -222,7 +224,7 @@ func TestWritesOfManyGoroutinesCountOnceThroughLostRepliesAndCancellations(t *te
 }
 
 func TestAWatchMissesNothingWhenItsConnectionsBreak(t *testing.T) {
-	between := proxy(t, func(*http.Request) bool { return false })
+	between := proxy(t, func(*http.Response) bool { return false })
 	s, writer := open(t, Config{Endpoints: []string{between.URL}}), server(t).Session(t)
 	created := Must(writer.Create(ctx, "/watched", []byte("a")))
 	watch := Must(s.Watch(ctx, "/watched", WithRecursive(), WithData(), WithSnapshot()))

@@ -86,6 +86,13 @@ func (c *countdown) check() time.Duration {
 	return left
 }
 
+func (c *countdown) left() time.Duration {
+	if left := c.check(); c.ctx.Err() == nil {
+		return left
+	}
+	return 0
+}
+
 // extend has no effect once the deadline has passed, even if nobody has noticed that.
 func (c *countdown) extend(deadline instant) {
 	c.check()
@@ -156,6 +163,10 @@ func (t *tenure) Value(key any) any { return t.work.Value(key) }
 // Done, such as a flush. While it lasts, the cluster chooses no other holder, unless somebody deletes the
 // guard's node.
 func (t *tenure) Lease() context.Context { return t.lease }
+
+// TimeLeft returns the time until the work should stop, and the time until the lease ends, unless a
+// heartbeat extends them.
+func (t *tenure) TimeLeft() (work, lease time.Duration) { return t.work.left(), t.lease.left() }
 
 // Guard returns the guard for [WithGuard] and [Txn.If].
 func (t *tenure) Guard() Guard { return t.guard }

@@ -51,14 +51,21 @@ func TestALeaseCountsFromBeforeItsHeartbeat(t *testing.T) {
 	// Only the wall clock continues while the machine is suspended.
 	m.wall.Add(int64(449 * time.Second))
 	Is(t, grant.Err(), nil)
+	Equal(t, fmt.Sprint(grant.TimeLeft()), "1s 4m52s")
+	changed := Async(func() (State, error) { return m.WaitForStateChange(background, Active) })
 	m.wall.Add(int64(time.Second))
 	Receive(t, derived.Done())
 	Is(t, context.Cause(derived), ErrJeopardy)
-	Equal(t, m.State(), Jeopardy)
+	Equal(t, Must(changed(t)), Jeopardy)
 	Is(t, grant.Lease().Err(), nil)
 	m.wall.Add(int64(291 * time.Second))
 	Is(t, context.Cause(grant.Lease()), ErrGrantLost)
 	Equal(t, m.State(), LeaseExpired)
+
+	// The session recovers, but not the grant.
+	m.renew(m.beat(), "")
+	Equal(t, m.State(), Active)
+	Equal(t, fmt.Sprint(grant.TimeLeft()), "0s 0s")
 }
 
 func TestHeartbeatsHaveTheirOwnConnection(t *testing.T) {

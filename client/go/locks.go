@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"unicode/utf8"
 )
 
 // The paths at which `folkmoot plugin install --standard` mounts the recipes.
@@ -65,6 +66,10 @@ func (l *Lock) Acquire(ctx context.Context) (*Grant, error) { return l.acquire(c
 func (l *Lock) TryAcquire(ctx context.Context) (*Grant, error) { return l.acquire(ctx, false) }
 
 func (l *Lock) acquire(caller context.Context, mayWait bool) (*Grant, error) {
+	// JSON would turn different names into the same one, and their goroutines would not take turns.
+	if !utf8.ValidString(l.name) {
+		return nil, ErrBadName.because("the name %q is not UTF-8: choose another", l.name)
+	}
 	s, argument := l.session, object{"shared": l.isShared}
 	if !mayWait {
 		argument["wait_ms"] = 0

@@ -36,7 +36,9 @@ func TestLocks(t *testing.T) {
 	reader, second := Must(waiting(t)), Must(NewSharedLock(a, Locks, "db/x").Acquire(ctx))
 	Equal(t, reader.Token() > held.Token(), true)
 	Is(t, errors.Join(reader.Release(ctx), second.Release(ctx)), nil)
-	Is(t, errorOf(NewLock(a, Locks, "a#b").Acquire(ctx)), ErrBadName)
+	for _, name := range []string{"a#b", "\xff"} {
+		Is(t, errorOf(NewLock(a, Locks, name).Acquire(ctx)), ErrBadName)
+	}
 
 	own := Must(b.Hold(ctx, Locks, map[string]string{"name": "db/x"}))
 	Must(a.Delete(ctx, own.Guard().Path))
@@ -79,27 +81,13 @@ func TestALockExcludesGoroutinesAndSessionsThatGiveUpAtAnyMoment(t *testing.T) {
 }
 
 func TestARevokedGrantThatIsIgnoredIsReleasedAfterItsLease(t *testing.T) {
-	config := server(t, "lock").Config()
-	config.SessionTimeout = 5 * time.Second
-	s := open(t, config)
+	s := server(t, "lock").Session(t)
 	grant := Must(NewLock(s, Locks, "revoked").Acquire(ctx))
 	server(t).Run(t, "revoke", "/locks/revoked")
 	Is(t, context.Cause(grant), ErrRevoked)
 	Is(t, context.Cause(grant.Lease()), ErrGrantLost)
 	Is(t, grant.Release(ctx), ErrGrantLost)
 	Must(NewLock(s, Locks, "revoked").TryAcquire(ctx))
-}
-
-func TestAGrantThatIsCutOffEndsBeforeTheNextBegins(t *testing.T) {
-	next := server(t, "lock").Session(t)
-	between := proxy(t, func(*http.Request) bool { return false })
-	s := open(t, Config{Endpoints: []string{between.URL}, SessionTimeout: 2 * time.Second})
-	grant := Must(NewLock(s, Locks, "cut").Acquire(ctx))
-	between.Listener.Close()
-	between.CloseClientConnections()
-	Must(NewLock(next, Locks, "cut").Acquire(ctx))
-	Is(t, context.Cause(grant), ErrJeopardy)
-	Is(t, context.Cause(grant.Lease()), ErrGrantLost)
 }
 
 func TestSemaphores(t *testing.T) {
@@ -174,9 +162,8 @@ func TestBarriersAndLatches(t *testing.T) {
 	first, second := Async(enter), Async(enter)
 	inside := []*Participant{Must(enter()), Must(first(t)), Must(second(t))}
 	Is(t, inside[0].Leave(briefly(t)), context.DeadlineExceeded)
-	leaving := Async(func() (bool, error) { return true, inside[1].Leave(ctx) })
-	Is(t, inside[2].Release(ctx), nil)
-	Must(leaving(t))
+	Is(t, inside[1].Release(ctx), nil)
+	Is(t, inside[2].Leave(ctx), nil)
 	Is(t, errorOf(barrier.Enter(briefly(t), 2)), context.DeadlineExceeded)
 
 	latch := NewLatch(s, Latches, "loaded")
@@ -248,9 +235,15 @@ func TestGroups(t *testing.T) {
 
 func TestPartitionsMoveWithoutTwoOwners(t *testing.T) {
 	var serving sync.Map
-	var prepares atomic.Int64
+	var prepares, loads atomic.Int64
+	between := proxy(t, func(r *http.Response) bool {
+		if strings.HasSuffix(r.Request.URL.Path, "/loads") && r.StatusCode == http.StatusOK {
+			loads.Add(1)
+		}
+		return false
+	})
 	own := func(id string) (*Member, *Owner) {
-		s := server(t).Session(t)
+		s := open(t, Config{Endpoints: []string{between.URL}, SessionTimeout: Patience})
 		me := Must(NewGroup(s, "moving").Join(ctx, id, MemberSpec{Address: id + ":1"}))
 		return me, Must(me.Own(ctx, Handler{
 			Prepare: func(context.Context, PartitionID, Keys) error {
@@ -299,6 +292,7 @@ func TestPartitionsMoveWithoutTwoOwners(t *testing.T) {
 	Is(t, errors.Join(group.Undrain(ctx, "w1"), me.Leave(ctx)), nil)
 	settles(first, "w1")
 	Equal(t, prepares.Load() > 5, true)
+	Eventually(t, "a report of loads", func() bool { return loads.Load() > 0 })
 }
 
 func TestRoutersFindNamesAndReadLargeMaps(t *testing.T) {

@@ -228,6 +228,27 @@ func (s *Session) State() State {
 	return Active
 }
 
+// WaitForStateChange waits until the state differs from the given one, and returns the new one.
+func (s *Session) WaitForStateChange(ctx context.Context, from State) (State, error) {
+	for {
+		s.mu.Lock()
+		renewed := s.renewed
+		s.mu.Unlock()
+		if state := s.State(); state != from {
+			return state, nil
+		} else if state == Ended {
+			return state, s.ended()
+		}
+		select {
+		case <-renewed:
+		case <-time.After(min(s.timeout/50, clockCheck)):
+		case <-s.ctx.Done():
+		case <-ctx.Done():
+			return from, gaveUp(reasonOf(ctx), false, nil)
+		}
+	}
+}
+
 // Close ends the session's contexts, watches and calls, and waits for its goroutines. That includes the
 // functions of a [Handler], which therefore must not call it. Then the cluster releases the grants and
 // deletes the ephemeral nodes. After an error, it does so when the session expires.

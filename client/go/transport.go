@@ -9,6 +9,7 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
@@ -58,6 +59,7 @@ func (c *Client) newTransport() *http.Transport {
 	config.NextProtos = []string{"http/1.1"}
 	return &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
+		DialContext:         (&net.Dialer{Timeout: writePatience}).DialContext,
 		TLSClientConfig:     config,
 		TLSHandshakeTimeout: writePatience,
 		MaxIdleConnsPerHost: 32,
@@ -111,11 +113,20 @@ func (c *Client) begin(ctx context.Context, via *http.Transport, server int, r r
 	return result, nil
 }
 
+var errSilence = errors.New("no response has arrived in time")
+
 // send makes one attempt, and reads the response.
 func (c *Client) send(ctx context.Context, via *http.Transport, server int, r request, patience time.Duration) response {
 	const slowestBytesPerSecond = 256 << 10
-	ctx, cancel := context.WithTimeout(ctx, patience+time.Duration(len(r.body)/slowestBytesPerSecond)*time.Second)
+	patience += time.Duration(len(r.body)/slowestBytesPerSecond) * time.Second
+	ctx, cancel := context.WithTimeoutCause(ctx, patience, errSilence)
 	defer cancel()
+	defer func() {
+		// A firewall that has dropped one idle connection has dropped the others too.
+		if context.Cause(ctx) == errSilence {
+			via.CloseIdleConnections()
+		}
+	}()
 	result, body := c.begin(ctx, via, server, r)
 	if body == nil {
 		return result
