@@ -6,12 +6,13 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use folkmoot_client::{
-    Client, ContextChoice, Digest, NodeKind, ReadError, Session, SessionInfo, Zxid,
+    CallError, Client, ContextChoice, Digest, NodeKind, ReadError, Session, SessionInfo,
+    WriteError, Zxid,
 };
-use folkmoot_e2e::{Cluster, Process, guest, wait_until};
+use folkmoot_e2e::{Cluster, PATIENCE, Process, guest, wait_until};
 use serde_json::Value;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -231,16 +232,31 @@ impl<'a> Stage<'a> {
             })
         };
         let path = self.path(plugin);
-        let mount = || match self.run(self.direct.mount(&path, digest, configuration)) {
-            Err(error) if error.is_retryable() => None,
-            result => Some(result.expect("a mount")),
-        };
-        wait_until("a mount", mount, || path.clone());
-        let is_loaded = || {
-            let result = self.run(self.direct.call(&path, "no-operation", "{}"));
-            (!result.is_err_and(|error| error.is_retryable())).then_some(())
-        };
-        wait_until("a plugin that is loaded", is_loaded, || path.clone());
+        let mount = || self.run(self.direct.mount(&path, digest, configuration));
+        once_compiled(mount, WriteError::is_retryable).expect("a mount");
+        let call = || self.run(self.direct.call(&path, "no-operation", "{}"));
+        let rejected = once_compiled(call, CallError::is_retryable);
+        assert!(
+            matches!(rejected, Err(CallError::Rejected { .. })),
+            "{rejected:?}"
+        );
         path
+    }
+}
+
+/// Repeats a request while its plugin is loading. Servers compile with a low priority, so this waits
+/// long on a busy machine, and leaves the processor to them.
+fn once_compiled<T, E>(
+    request: impl Fn() -> Result<T, E>,
+    is_loading: fn(&E) -> bool,
+) -> Result<T, E> {
+    let deadline = Instant::now() + PATIENCE * 10;
+    loop {
+        match request() {
+            Err(error) if is_loading(&error) && Instant::now() < deadline => {
+                std::thread::sleep(Duration::from_millis(250));
+            }
+            result => return result,
+        }
     }
 }
