@@ -79,7 +79,7 @@ impl Listeners {
     ///
     /// The thread cannot start.
     pub fn serve(self, entrance: Entrance, metrics: Option<Metrics>) -> Result<Http, StartError> {
-        let callers = Arc::new(Callers::new(entrance, self.section));
+        let callers = Arc::new(Callers::new(entrance.clone(), self.section));
         let router = monitor::counted(api::router(&callers), metrics);
         // The log and the other listeners need files too.
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
@@ -88,6 +88,7 @@ impl Listeners {
         let run = async move {
             for mut listener in self.listeners {
                 listener.connections_max = connections_max;
+                listener.entrance = Some(entrance.clone());
                 tokio::spawn(listener.serve(router.clone()));
             }
             if let Some(renewal) = self.renewal {

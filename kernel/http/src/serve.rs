@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
+use folkmoot_server::Entrance;
 use hyper::service::Service as _;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -65,6 +66,8 @@ pub(crate) struct Listener {
     pub(crate) connections_max: usize,
     /// The settings for new connections, if they use TLS.
     pub(crate) tls: Option<watch::Receiver<Arc<rustls::ServerConfig>>>,
+    /// The server, if the listener may have the port to which its clients fall back from UDP.
+    pub(crate) entrance: Option<Entrance>,
 }
 
 impl Listener {
@@ -79,6 +82,7 @@ impl Listener {
             socket,
             connections_max: CONNECTIONS_MAX,
             tls: None,
+            entrance: None,
         })
     }
 
@@ -114,8 +118,9 @@ impl Listener {
                 self.tls.as_ref().map(|tls| tls.borrow().clone()),
                 router.clone(),
             );
+            let entrance = self.entrance.clone();
             tokio::spawn(async move {
-                if let Err(error) = connect(stream, from, tls, router).await {
+                if let Err(error) = connect(stream, from, tls, entrance, router).await {
                     tracing::debug!(%from, %error, "a connection at {what}.listen has failed");
                 }
                 drop(place);
@@ -167,11 +172,18 @@ fn refuse(stream: TcpStream) {
 }
 
 async fn connect(
-    stream: TcpStream,
+    mut stream: TcpStream,
     address: SocketAddr,
     tls: Option<Arc<rustls::ServerConfig>>,
+    entrance: Option<Entrance>,
     router: Router,
 ) -> io::Result<()> {
+    if let Some(entrance) = entrance {
+        match timeout(STRANGER_TIMEOUT, entrance.divert(stream)).await?? {
+            Some(kept) => stream = kept,
+            None => return Ok(()),
+        }
+    }
     stream.set_nodelay(true)?;
     let socket = SockRef::from(&stream);
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(UNREAD_TIMEOUT))?;

@@ -6,6 +6,7 @@ pub mod escape;
 pub mod names;
 pub mod pem;
 pub mod pipes;
+pub mod tcp;
 pub mod text;
 pub mod units;
 pub mod verifier;

@@ -138,6 +138,10 @@ pub struct Endpoint {
     pub listen: SocketAddr,
     /// The address that others connect to, `HOST:PORT`. It must match the bootstrap file.
     pub advertise: String,
+    /// Whether clients whose UDP is blocked can connect to the same address over TCP. The default is
+    /// true. Servers connect to each other only over UDP.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tcp: Option<bool>,
 }
 
 /// Regular backups of the cluster's state, as this server has it.
@@ -350,6 +354,12 @@ impl ServerConfig {
                 address,
             });
         }
+        if config.peer.tcp.is_some() {
+            return Err(ConfigError::Malformed {
+                path: path.to_owned(),
+                reason: "servers connect to each other only over UDP: remove peer.tcp".to_owned(),
+            });
+        }
         if let Some(Err(reason)) = config.http.as_ref().map(Http::check) {
             let path = path.to_owned();
             return Err(ConfigError::Malformed { path, reason });
@@ -477,6 +487,14 @@ key = "server.key"
             assert!(matches!(error, ConfigError::Malformed { .. }), "{error}");
             assert!(error.to_string().contains("unknown field"), "{error}");
         }
+    }
+
+    #[test]
+    fn only_clients_can_use_tcp() {
+        let with = |table: &str| parse(&TEXT.replace(table, &format!("{table}\ntcp = false")));
+        assert_eq!(with("[client]").expect("valid").client.tcp, Some(false));
+        let error = with("[peer]").expect_err("a key of clients");
+        assert!(error.to_string().contains("remove peer.tcp"), "{error}");
     }
 
     #[test]

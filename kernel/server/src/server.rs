@@ -142,10 +142,13 @@ impl Server {
         let (peer, peer_address) = listen("peer", &config.peer, options.peer_socket.take())?;
         let client = options.client_socket.take();
         let (client, client_address) = listen("client", &config.client, client)?;
+        let zookeeper = zookeeper::bind(config.zookeeper.clone())?;
         let sockets = Sockets {
             peer,
             client,
-            zookeeper: zookeeper::bind(config.zookeeper.clone())?,
+            // The last one, so that it yields its port to a listener that is configured there.
+            tcp: transport::tcp::bind(&config, client_address),
+            zookeeper,
         };
         let (data, loaded) = data::open(&config, &bootstrap, &bootstrap_bytes)?;
         let (stop, stopped) = oneshot::channel();

@@ -33,6 +33,7 @@ use crate::network::{Links, NetworkThread, Replica};
 use crate::problems::Problems;
 use crate::snapshots::checkpoint::{CheckpointQueue, CheckpointThread};
 use crate::tls::Identity;
+use crate::transport::tcp;
 use crate::{RunError, ServerOptions, StartError};
 
 /// The configuration and the files from which the threads are created.
@@ -48,6 +49,7 @@ pub(crate) struct Parts {
 pub(crate) struct Sockets {
     pub(crate) peer: UdpSocket,
     pub(crate) client: UdpSocket,
+    pub(crate) tcp: tcp::Bound,
     pub(crate) zookeeper: Option<zookeeper::Bound>,
 }
 
@@ -61,6 +63,7 @@ pub(crate) struct Services {
     /// The directories of the checkpoint and of the log.
     pub(crate) directories: Arc<[PathBuf; 2]>,
     pub(crate) buffers: Buffers,
+    pub(crate) tcp: tcp::Port,
     pub(crate) last_backup: LastBackup,
     pub(crate) problems: Problems,
     pub(crate) metrics: Option<Metrics>,
@@ -115,7 +118,8 @@ pub(crate) fn start(
     let (queue, input) = ExecutionQueue::new();
     let (plugins, mut handles) = Plugins::start(&parts, queue.clone())?;
     // Only now, because resource limits count the sandbox's pools as used memory.
-    let (mut execution, services) = create_execution(&parts, loaded.state, run, queue);
+    let tcp = sockets.tcp.port.clone();
+    let (mut execution, services) = create_execution(&parts, loaded.state, run, queue, tcp);
     let (host, state_limit) = HostThread::new(&parts.config.memory, &services);
     services.view.set_state_limit(state_limit.bytes());
     if let Some(metrics) = &services.metrics {
@@ -155,10 +159,10 @@ pub(crate) fn start(
         client_ids,
         stop,
     };
-    let udp = (sockets.peer, sockets.client);
+    let own = (sockets.peer, sockets.client, sockets.tcp);
     let runtime = runtime("network")?;
-    let network = NetworkThread::new(&runtime, &parts, udp, replica, links, &services)?;
-    let entrance = network.entrance(&runtime, &parts.config.client.advertise);
+    let network = NetworkThread::new(&runtime, &parts, own, replica, links, &services)?;
+    let entrance = network.entrance(&runtime);
     threads.push(as_task("network", runtime, network.run()));
 
     let Parts { data, fatal, .. } = parts;
@@ -227,6 +231,7 @@ fn create_execution(
     state: State,
     run: u64,
     queue: ExecutionQueue,
+    tcp: tcp::Port,
 ) -> (Execution, Services) {
     let (server, problems) = (parts.config.id, parts.options.problems.clone());
     let bytes_max = host::buffer_bytes_max(&parts.config.memory, state.counters().bytes);
@@ -248,6 +253,7 @@ fn create_execution(
         ensemble: EnsembleView::default(),
         directories: Arc::new([directory.checkpoint(), directory.log()]),
         buffers,
+        tcp,
         last_backup: LastBackup::default(),
         problems,
         metrics: parts.options.metrics.clone(),
@@ -338,6 +344,7 @@ pub(crate) mod tests {
                 ensemble: EnsembleView::default(),
                 directories: Arc::default(),
                 buffers: Buffers::new(usize::MAX, Problems::default()),
+                tcp: tcp::Port::default(),
                 last_backup: LastBackup::default(),
                 problems: Problems::default(),
                 metrics: None,

@@ -16,6 +16,7 @@ use crate::fatal::Fatal;
 use crate::host::{StateLimit, clock};
 use crate::listeners::buffers::Buffers;
 use crate::threads::{Services, lock};
+use crate::transport::tcp;
 
 /// The figures that the threads share with each other anyway.
 #[derive(Debug)]
@@ -23,6 +24,7 @@ pub(crate) struct Sources {
     loaded_at: Tick,
     view: Arc<ExecutionView>,
     buffers: Buffers,
+    tcp: tcp::Port,
     last_backup: LastBackup,
     fatal: Fatal,
     state_limit: StateLimit,
@@ -37,6 +39,7 @@ impl Sources {
             loaded_at: clock::now().tick,
             view: services.view.clone(),
             buffers: services.buffers.clone(),
+            tcp: services.tcp.clone(),
             last_backup: services.last_backup.clone(),
             fatal: services.fatal.clone(),
             state_limit,
@@ -51,6 +54,7 @@ impl Sources {
             status: self.view.status(),
             state_bytes_max: self.state_limit.bytes(),
             connections: self.buffers.connections(),
+            tcp_connections: self.tcp.connections(),
             buffer_bytes: self.buffers.bytes(),
             buffer_bytes_max: self.buffers.bytes_max(),
             last_sync: Duration::from_millis(self.pace.millis()),
@@ -67,6 +71,7 @@ pub(super) struct Running {
     pub(super) status: ExecutionStatus,
     pub(super) state_bytes_max: u64,
     pub(super) connections: usize,
+    pub(super) tcp_connections: usize,
     pub(super) buffer_bytes: usize,
     pub(super) buffer_bytes_max: usize,
     pub(super) last_sync: Duration,

@@ -119,6 +119,7 @@ fn clients(sample: &Sample) -> Vec<Family> {
     let refusals = ["disk-full", "memory-full", "quota-exceeded", "mount-throttled", "plugin-fault"];
     vec![
         gauge("folkmoot_connections", "The connections of this server's clients.").of(running.map(|of| of.connections)),
+        gauge("folkmoot_tcp_connections", "The connections of clients that have fallen back from QUIC to TCP.").of(running.map(|of| of.tcp_connections)),
         gauge("folkmoot_watches", "Their watches, without those of ZooKeeper's clients.").of(running.map(|of| of.status.watches)),
         gauge("folkmoot_buffer_bytes", "The size of their buffers.").of(running.map(|of| of.buffer_bytes)),
         gauge("folkmoot_buffer_limit_bytes", "The budget for these buffers.").of(running.map(|of| of.buffer_bytes_max)),

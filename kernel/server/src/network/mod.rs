@@ -45,7 +45,7 @@ use crate::snapshots::Snapshots;
 use crate::snapshots::checkpoint::CheckpointQueue;
 use crate::threads::Services;
 use crate::transport::certificates::Certificates;
-use crate::transport::close;
+use crate::transport::{close, tcp};
 
 pub(crate) use start::Replica;
 
@@ -132,6 +132,7 @@ pub(crate) struct NetworkThread {
     peer_socket: Arc<PeerSocket>,
     peer_endpoint: quinn::Endpoint,
     client_endpoint: quinn::Endpoint,
+    tcp: Option<tcp::Arrivals>,
     certificates: Option<Certificates>,
     peers_context: PeersContext,
     clients_context: ClientsContext,
@@ -167,7 +168,7 @@ impl NetworkThread {
                 FOUNDER_WAIT.as_secs()
             );
         }
-        let accepting = [
+        let mut accepting = vec![
             self.services.fatal.spawn(peers::accept(
                 self.peer_endpoint.clone(),
                 self.peers_context.clone(),
@@ -177,6 +178,10 @@ impl NetworkThread {
                 self.clients_context.clone(),
             )),
         ];
+        accepting.extend(self.tcp.take().map(|arrivals| {
+            let (quic, context) = (self.client_endpoint.clone(), self.clients_context.clone());
+            (self.services.fatal).spawn(quic::tcp::accept(arrivals, quic, context))
+        }));
         let mut state = Loop {
             peers,
             held_until: may_be_outgrown.then(|| Instant::now() + FOUNDER_WAIT),
@@ -504,7 +509,7 @@ impl NetworkThread {
         }
     }
 
-    async fn close_connections(self, accepting: [tokio::task::JoinHandle<()>; 2]) {
+    async fn close_connections(self, accepting: Vec<tokio::task::JoinHandle<()>>) {
         for task in accepting {
             task.abort();
         }

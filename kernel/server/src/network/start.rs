@@ -20,6 +20,7 @@ use crate::peers::{LocalServer, PeersContext};
 use crate::snapshots::Snapshots;
 use crate::threads::{Parts, Services};
 use crate::transport::certificates::Certificates;
+use crate::transport::tcp;
 use crate::{EndpointError, StartError, transport};
 
 /// Consensus, and the facts of its start.
@@ -66,7 +67,7 @@ impl NetworkThread {
     pub(crate) fn new(
         runtime: &Runtime,
         parts: &Parts,
-        (peer_socket, client_socket): (UdpSocket, UdpSocket),
+        (peer_socket, client_socket, tcp): (UdpSocket, UdpSocket, tcp::Bound),
         replica: Replica,
         links: Links,
         services: &Services,
@@ -86,6 +87,7 @@ impl NetworkThread {
         let _entered = runtime.enter();
         let peer_socket = Arc::new(PeerSocket::new(peer_socket).map_err(EndpointError::from)?);
         let certificates = open_endpoints(parts, peer_socket.clone(), client_socket)?;
+        let tcp = tcp::Arrivals::new(tcp, certificates.tcp.clone()).map_err(EndpointError::from)?;
         let own_certificate = OwnCertificate {
             files: Mutex::new(config.tls.clone()),
             server: own.server,
@@ -122,7 +124,15 @@ impl NetworkThread {
             peer_endpoint: certificates.peers.clone(),
             client_endpoint: certificates.clients.clone(),
             peers_context,
-            clients_context: ClientsContext::new(sender, greeting, own_certificate, services, ids),
+            clients_context: ClientsContext::new(
+                sender,
+                greeting,
+                own_certificate,
+                &config.client.advertise,
+                services,
+                ids,
+            ),
+            tcp: Some(tcp),
             certificates: Some(certificates),
             events,
             snapshots,
@@ -134,9 +144,9 @@ impl NetworkThread {
     }
 
     /// Returns the entrance to this thread, which runs on `runtime`.
-    pub(crate) fn entrance(&self, runtime: &Runtime, endpoint: &str) -> Entrance {
+    pub(crate) fn entrance(&self, runtime: &Runtime) -> Entrance {
         let context = self.clients_context.clone();
-        Entrance::new(context, runtime.handle().clone(), endpoint)
+        Entrance::new(context, runtime.handle().clone())
     }
 }
 
@@ -161,6 +171,7 @@ fn open_endpoints(
         metrics: parts.options.metrics.clone(),
         peers: transport::endpoint(peers, &keys, identity.peer_server()?, Protocol::Peer)?,
         clients: transport::endpoint(clients, &keys, identity.client_server()?, Protocol::Client)?,
+        tcp: Arc::new(Mutex::new(Arc::new(identity.client_server()?))),
         dial_config: Arc::new(Mutex::new(transport::dialler(identity.peer_client()?)?)),
     })
 }

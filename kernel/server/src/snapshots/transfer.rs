@@ -108,14 +108,23 @@ pub(crate) async fn back_up(
 ) -> Result<StateMeta, SnapshotError> {
     let mut stream = connection.open_uni().await?;
     let _ = stream.set_priority(PRIORITY);
+    let meta = write_backup(&mut stream, state).await?;
+    let _ = stream.stopped().await;
+    Ok(meta)
+}
+
+/// Writes this server's state to a client's stream, and ends the stream.
+pub(crate) async fn write_backup(
+    stream: &mut (impl AsyncWrite + Unpin),
+    state: &StateAccess,
+) -> Result<StateMeta, SnapshotError> {
     let view = state.open_view().await?;
     let meta = view.meta().clone();
-    let sending = send_view(&mut stream, meta.term, view, Vec::new(), Some(BACKUP_PAUSE));
+    let sending = send_view(stream, meta.term, view, Vec::new(), Some(BACKUP_PAUSE));
     tokio::time::timeout(BACKUP_TIMEOUT, sending)
         .await
         .map_err(|_| SnapshotError::Stalled(BACKUP_TIMEOUT))??;
-    let _ = stream.finish();
-    let _ = stream.stopped().await;
+    let _ = stream.shutdown().await;
     Ok(meta)
 }
 

@@ -39,6 +39,7 @@ pub(crate) struct Certificates {
     pub(crate) metrics: Option<Metrics>,
     pub(crate) peers: quinn::Endpoint,
     pub(crate) clients: quinn::Endpoint,
+    pub(crate) tcp: transport::tcp::Settings,
     pub(crate) dial_config: DialConfig,
 }
 
@@ -85,6 +86,7 @@ impl Certificates {
         let peers = transport::serving(identity.peer_server()?, Protocol::Peer)?;
         let clients = transport::serving(identity.client_server()?, Protocol::Client)?;
         let dial_config = transport::dialler(identity.peer_client()?)?;
+        *lock(&self.tcp) = Arc::new(identity.client_server()?);
         self.peers.set_server_config(Some(peers));
         self.clients.set_server_config(Some(clients));
         *lock(&self.dial_config) = dial_config;

@@ -3,6 +3,7 @@
 pub(crate) mod certificates;
 pub(crate) mod close;
 pub(crate) mod stream;
+pub(crate) mod tcp;
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -31,7 +32,7 @@ const STREAM_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// Maximum bytes in flight on a connection, over all its streams.
 const CONNECTION_WINDOW_BYTES: u32 = 64 * 1024 * 1024;
 /// The smallest window of a client's connection, with which it begins. See [`set_windows`].
-const CLIENT_WINDOW_BYTES_MIN: u32 = 64 * 1024;
+pub(crate) const CLIENT_WINDOW_BYTES_MIN: u32 = 64 * 1024;
 /// Bytes that QUIC buffers for sending before writers wait. For a client, this covers 1 Gbit/s at a
 /// round trip of 30 ms; for a peer, the unacknowledged entries of consensus and a frame of maximum
 /// size. The buffer of a watch comes in addition.
@@ -63,7 +64,7 @@ pub(crate) const PEER_PAUSE_MAX: Duration =
 const CONNECTION_ID_BYTES: usize = 8;
 
 /// Maximum number of sessions on a connection. A proxy can have thousands.
-const SESSION_STREAMS_MAX: u32 = 16 * 1024;
+pub(crate) const SESSION_STREAMS_MAX: u32 = 16 * 1024;
 /// The same for a new connection. QUIC uses memory for each stream that a client may open, and most
 /// clients open one. See [`more_streams`].
 pub(crate) const SESSION_STREAMS_FIRST: u32 = 16;
@@ -91,10 +92,15 @@ pub(crate) fn more_streams(connection: &quinn::Connection, open: usize, allowed:
     more
 }
 
+/// Returns the window of a client's connection whose share is `bytes`.
+pub(crate) fn window(bytes: usize) -> u32 {
+    let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+    bytes.clamp(CLIENT_WINDOW_BYTES_MIN, CONNECTION_WINDOW_BYTES)
+}
+
 /// Limits the buffers that QUIC itself keeps for a client to about `bytes` in each direction.
 pub(crate) fn set_windows(connection: &quinn::Connection, bytes: usize) {
-    let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-    let bytes = bytes.clamp(CLIENT_WINDOW_BYTES_MIN, CONNECTION_WINDOW_BYTES);
+    let bytes = window(bytes);
     connection.set_receive_window(VarInt::from_u32(bytes));
     connection.set_send_window(CLIENT_SEND_BYTES.min(bytes.into()));
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::{Bytes, BytesMut};
-use folkmoot_io::pipes;
+use folkmoot_io::{pipes, tcp};
 use folkmoot_proto::frame::{self, Frame, FrameError};
 use folkmoot_proto::handshake::Version;
 use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -42,6 +42,9 @@ pub(crate) enum ReadError {
     /// The stream or its connection was lost; the sender is not at fault.
     #[error("the stream was lost: {0}")]
     Lost(#[from] quinn::ReadError),
+    /// The same over TCP.
+    #[error("the stream was lost: {0}")]
+    LostOverTcp(#[from] h2::Error),
 }
 
 impl ReadError {
@@ -49,7 +52,7 @@ impl ReadError {
     pub(crate) fn is_senders_fault(&self) -> bool {
         match self {
             Self::Malformed(_) | Self::Truncated { .. } | Self::Unfinished { .. } => true,
-            Self::Lost(_) => false,
+            Self::Lost(_) | Self::LostOverTcp(_) => false,
         }
     }
 }
@@ -57,7 +60,7 @@ impl ReadError {
 impl From<ReadError> for Close {
     fn from(error: ReadError) -> Self {
         match error {
-            ReadError::Lost(_) => Self::Gone,
+            ReadError::Lost(_) | ReadError::LostOverTcp(_) => Self::Gone,
             ReadError::Unfinished { bytes } => Self::Unfinished {
                 bytes,
                 bytes_max: UNFINISHED_BYTES_MAX,
@@ -73,6 +76,7 @@ impl From<ReadError> for Close {
 #[derive(Debug)]
 pub(crate) enum Source {
     Quic(quinn::RecvStream),
+    Tcp(tcp::Reader),
     Pipe(pipes::Reader),
 }
 
@@ -86,6 +90,7 @@ impl From<quinn::RecvStream> for Source {
 #[derive(Debug)]
 pub(crate) enum Sink {
     Quic(quinn::SendStream),
+    Tcp(tcp::Writer),
     Pipe(pipes::Writer),
 }
 
@@ -173,6 +178,11 @@ impl FrameReader {
                 let append = |chunk: quinn::Chunk| self.buffer.extend_from_slice(&chunk.bytes);
                 chunk.map(append).is_some()
             }
+            Source::Tcp(stream) => match stream.read(&mut self.buffer).await {
+                // A client ends a stream by dropping it.
+                Err(error) if error.is_reset() && error.is_remote() => return Ok(false),
+                read => read?,
+            },
             Source::Pipe(pipe) => matches!(pipe.read_buf(&mut self.buffer).await, Ok(1..)),
         };
         match has_more {
@@ -237,6 +247,22 @@ impl Drop for Shared {
 impl Shared {
     fn pending(&self) -> MutexGuard<'_, Pending> {
         lock(&self.pending)
+    }
+}
+
+/// Bytes that count as unread until they are dropped. HTTP/2 has a buffer for each stream, and no
+/// limit for all of them.
+struct Unsent(Vec<u8>, Meter);
+
+impl AsRef<[u8]> for Unsent {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Drop for Unsent {
+    fn drop(&mut self) {
+        self.1.resize(self.0.len(), 0);
     }
 }
 
@@ -321,6 +347,18 @@ impl Outgoing {
     pub(crate) async fn write_to_client(&self, sink: Sink, written: impl Fn(usize)) {
         match sink {
             Sink::Quic(mut stream) => _ = self.write(&mut stream, written).await,
+            Sink::Tcp(mut stream) => {
+                while let Some(bytes) = self.take().await {
+                    let length = std::mem::take(&mut self.0.pending().writing);
+                    let bytes = Bytes::from_owner(Unsent(bytes, self.0.unread.clone()));
+                    if stream.send(bytes).await.is_err() {
+                        return;
+                    }
+                    let is_empty = self.0.pending().bytes.is_empty();
+                    written(if is_empty { usize::MAX } else { length });
+                }
+                let _ = stream.shutdown().await;
+            }
             Sink::Pipe(mut pipe) => {
                 let written = |bytes| {
                     let pending = self.0.pending();
@@ -333,7 +371,7 @@ impl Outgoing {
         }
     }
 
-    /// The same for a TCP connection or a pipe. Calls `written` with the length of each part, so that a slow
+    /// The same for a whole socket or a pipe. Calls `written` with the length of each part, so that a slow
     /// client shows its progress.
     pub(crate) async fn write_to(
         &self,

@@ -206,6 +206,7 @@ fn configure(
     let endpoint = |address: SocketAddr| Endpoint {
         listen: address,
         advertise: address.to_string(),
+        tcp: None,
     };
     ServerConfig {
         id: server,

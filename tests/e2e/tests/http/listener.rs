@@ -16,7 +16,12 @@ const PAY: &str = "[role.pay]\nmembers = ['pay/*']\nmanage = ['/teams/pay']\n";
 
 #[test]
 fn a_port_opens_only_when_it_is_configured() {
-    let mut cluster = Cluster::start(1);
+    let cluster = Cluster::init(1);
+    cluster.configure(1, |config| {
+        let client = config["client"].as_table_mut().unwrap();
+        client.insert("tcp".to_owned(), false.into());
+    });
+    let mut cluster = cluster.start_all();
     let taken = TcpListener::bind(cluster.endpoint(1)).unwrap();
     cluster.kill(1);
     cluster.serve_http("");

@@ -9,11 +9,11 @@ use folkmoot_proto::client::{ControlReply, ControlRequest};
 use folkmoot_proto::servers::ChangeRefused;
 use tokio::sync::Semaphore;
 
-use super::{Client, ClientsContext, ClientsEvent, audit};
+use super::{Client, ClientsContext, ClientsEvent, Handle, audit};
 use crate::host::clock;
 use crate::listeners::admission::until_denied;
 use crate::network::NetworkEvent;
-use crate::snapshots::transfer;
+use crate::snapshots::transfer::{self, SnapshotError};
 use crate::threads::lock;
 use crate::tls;
 use crate::transport::close::Close;
@@ -149,17 +149,25 @@ impl ControlStream {
 /// that backups cannot slow down the server together.
 async fn back_up(_: Permitted<BackUp>, client: Client, context: ClientsContext) {
     let (services, identity) = (&context.services, client.identity());
-    let Some(connection) = client.handle.quic() else {
-        let reason = "a backup needs a QUIC connection".to_owned();
-        return client.close(Close::Malformed { reason });
-    };
     let denied = until_denied(services.view.gates(), |gate| {
         let permitted = gate.permit(&client.authenticated.credential, ControlRequest::BackUp);
         permitted.map(|_| None).map_err(|denial| denial.to_string())
     });
     let sent = async {
-        let _turn = context.backups.acquire().await;
-        transfer::back_up(connection, &services.state()).await
+        match &client.handle {
+            Handle::Quic(connection) => {
+                let _turn = context.backups.acquire().await;
+                transfer::back_up(connection, &services.state()).await
+            }
+            Handle::Tcp(connection) => {
+                let stream = connection.accept_backup().await;
+                let mut stream = stream.ok_or(SnapshotError::Ended)?;
+                let _turn = context.backups.acquire().await;
+                transfer::write_backup(&mut stream, &services.state()).await
+            }
+            // The HTTP API requests none.
+            Handle::Pipes(..) => Err(SnapshotError::Ended),
+        }
     };
     tokio::select! {
         // Execution publishes a document before it reads from a state that contains it. So in this

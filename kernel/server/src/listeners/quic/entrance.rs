@@ -1,26 +1,19 @@
 //! The way into the kernel for listeners that run outside this crate, such as that of HTTP.
 
+use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::Duration;
 
 use folkmoot_io::pipes;
 use folkmoot_proto::access::{BearerToken, Credential};
-use folkmoot_proto::client::{ControlRequest, ServerStatus};
+use folkmoot_proto::client::ServerStatus;
 use folkmoot_proto::health::ServerHealth;
 use folkmoot_proto::{ClusterId, ServerId};
 use rustls::pki_types::CertificateDer;
-use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::net::TcpStream;
 
 use super::{ClientsContext, Handle, serve};
 use crate::listeners::admission::Authenticated;
-use crate::network::reports;
 use crate::transport::close::Close;
-
-/// The time for which the reports of all servers are used again. It bounds the work that clients
-/// can cause on the network threads.
-const REPORTS_KEPT: Duration = Duration::from_millis(200);
 
 /// The proof that a client has presented.
 #[derive(Clone, Copy, Debug)]
@@ -70,23 +63,11 @@ pub struct Report {
 pub struct Entrance {
     context: ClientsContext,
     network: tokio::runtime::Handle,
-    /// This server's address for clients.
-    endpoint: Arc<str>,
-    reports: Arc<Mutex<(Instant, Vec<Report>)>>,
 }
 
 impl Entrance {
-    pub(crate) fn new(
-        context: ClientsContext,
-        network: tokio::runtime::Handle,
-        endpoint: &str,
-    ) -> Self {
-        Self {
-            context,
-            network,
-            endpoint: endpoint.into(),
-            reports: Arc::new(Mutex::new((Instant::now(), Vec::new()))),
-        }
+    pub(crate) fn new(context: ClientsContext, network: tokio::runtime::Handle) -> Self {
+        Self { context, network }
     }
 
     #[must_use]
@@ -142,6 +123,16 @@ impl Entrance {
         theirs
     }
 
+    /// Takes a new connection if a client has fallen back to TCP with it, at the server's address for
+    /// clients. Returns any other one unread. This can wait for ever for the first bytes.
+    ///
+    /// # Errors
+    ///
+    /// The connection has failed.
+    pub async fn divert(&self, stream: TcpStream) -> io::Result<Option<TcpStream>> {
+        self.context.services.tcp.divert(stream).await
+    }
+
     /// Returns the reports of all servers, without the parts that the client may not read. This
     /// needs no leader.
     ///
@@ -149,27 +140,11 @@ impl Entrance {
     ///
     /// The client may not see the status of servers.
     pub async fn reports(&self, client: &Admitted) -> Result<Vec<Report>, NotAdmitted> {
-        let mut kept = self.reports.lock().await;
-        if kept.0 <= Instant::now() {
-            let reports = reports::collect(&self.context.events, &self.endpoint).await;
-            *kept = (Instant::now() + REPORTS_KEPT, reports);
-        }
-        let mut reports = kept.1.clone();
-        drop(kept);
-        let (view, credential) = (&self.context.services.view, client.credential());
-        let (gate, mounts) = (view.gate(), view.mounts());
-        if let Err(denial) = gate.permit(credential, ControlRequest::Status) {
-            return Err(NotAdmitted {
-                message: Close::Denied(denial.to_string()).to_string(),
-                is_certain: true,
-            });
-        }
-        for (status, health) in reports.iter_mut().flat_map(|report| &mut report.answer) {
-            let path_of = |id| mounts.get(&id).map(String::as_str);
-            gate.filter_status(&credential.identity, status, path_of);
-            gate.filter_health(&credential.identity, health);
-        }
-        Ok(reports)
+        let reports = self.context.reports(client.credential(), None).await;
+        reports.map_err(|denial| NotAdmitted {
+            message: denial.to_string(),
+            is_certain: true,
+        })
     }
 }
 
@@ -178,7 +153,7 @@ mod tests {
     use folkmoot_client::FrameStream;
     use folkmoot_core::driver::ExecutionInput;
     use folkmoot_core::execution::ClientEvent;
-    use folkmoot_proto::client::ControlReply;
+    use folkmoot_proto::client::{ControlReply, ControlRequest};
 
     use super::super::Clients;
     use super::*;
@@ -190,7 +165,7 @@ mod tests {
     async fn the_end_of_a_pipe_gives_up_no_lease_and_leaves_no_task() {
         let (context, mut events) = super::super::tests::context();
         let runtime = tokio::runtime::Handle::current();
-        let entrance = Entrance::new(context, runtime.clone(), "localhost:1");
+        let entrance = Entrance::new(context, runtime.clone());
         let from = "127.0.0.1:1".parse().unwrap();
         let client = entrance.admit(Presented::Nothing("client"), from).unwrap();
         let connection = entrance.connect(&client);

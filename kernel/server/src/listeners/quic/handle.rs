@@ -1,10 +1,14 @@
-//! The connection of a client: over QUIC, or over pipes from this process.
+//! The connection of a client: over QUIC, over TCP, or over pipes from this process.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use folkmoot_io::pipes;
+use folkmoot_proto::handshake::{Protocol, Version};
+use rustls::pki_types::CertificateDer;
 
+use super::tcp;
 use crate::transport;
 use crate::transport::close::{Close, close_quietly};
 use crate::transport::stream::{Sink, Source};
@@ -12,27 +16,57 @@ use crate::transport::stream::{Sink, Source};
 #[derive(Clone, Debug)]
 pub(super) enum Handle {
     Quic(quinn::Connection),
+    Tcp(Arc<tcp::Connection>),
     /// With the address of the client for which this process acts.
     Pipes(pipes::Connection, SocketAddr),
 }
 
 impl Handle {
-    pub(super) fn quic(&self) -> Option<&quinn::Connection> {
-        match self {
-            Self::Quic(connection) => Some(connection),
-            Self::Pipes(..) => None,
-        }
-    }
-
     pub(super) fn address(&self) -> SocketAddr {
         transport::canonical(match self {
             Self::Quic(connection) => connection.remote_address(),
+            Self::Tcp(connection) => connection.address,
             Self::Pipes(_, address) => *address,
         })
     }
 
+    /// Returns the version of the protocol, or none if the client supports no common one.
+    pub(super) fn version(&self) -> Option<Version> {
+        match self {
+            Self::Quic(connection) => transport::version(connection, Protocol::Client),
+            Self::Tcp(connection) => connection.version,
+            Self::Pipes(..) => Some(Version::NEWEST),
+        }
+    }
+
+    /// Returns the client's certificate, which the handshake has verified.
+    pub(super) fn certificate(&self) -> Option<CertificateDer<'static>> {
+        match self {
+            Self::Quic(connection) => {
+                let chain = connection.peer_identity()?;
+                let chain = chain.downcast::<Vec<CertificateDer<'_>>>().ok()?;
+                chain.into_iter().next()
+            }
+            Self::Tcp(connection) => connection.certificate.clone(),
+            Self::Pipes(..) => None,
+        }
+    }
+
     pub(super) fn rtt(&self) -> Duration {
-        self.quic().map(quinn::Connection::rtt).unwrap_or_default()
+        match self {
+            Self::Quic(connection) => connection.rtt(),
+            Self::Tcp(connection) => connection.activity.rtt(),
+            Self::Pipes(..) => Duration::ZERO,
+        }
+    }
+
+    /// Limits the buffers that the transport itself keeps for the client to about `bytes`.
+    pub(super) fn set_windows(&self, bytes: usize) {
+        match self {
+            Self::Quic(connection) => transport::set_windows(connection, bytes),
+            Self::Tcp(connection) => connection.set_window(transport::window(bytes)),
+            Self::Pipes(..) => {}
+        }
     }
 
     /// Waits for the client's next stream. Returns none once the connection is closed.
@@ -41,6 +75,10 @@ impl Handle {
             Self::Quic(connection) => {
                 let (send, receive) = connection.accept_bi().await.ok()?;
                 (Sink::Quic(send), Source::Quic(receive))
+            }
+            Self::Tcp(connection) => {
+                let (writer, reader) = connection.accept().await?;
+                (Sink::Tcp(writer), Source::Tcp(reader))
             }
             Self::Pipes(connection, _) => {
                 let (writer, reader) = connection.accept().await?;
@@ -53,6 +91,7 @@ impl Handle {
     pub(super) fn close(&self, reason: &Close) {
         match self {
             Self::Quic(connection) => close_quietly(connection, reason),
+            Self::Tcp(connection) => connection.close(reason),
             Self::Pipes(connection, _) => connection.close(&reason.to_string()),
         }
     }
@@ -60,6 +99,7 @@ impl Handle {
     pub(super) fn is_closed(&self) -> bool {
         match self {
             Self::Quic(connection) => connection.close_reason().is_some(),
+            Self::Tcp(connection) => connection.is_closed(),
             Self::Pipes(connection, _) => connection.close_reason().is_some(),
         }
     }
@@ -67,12 +107,18 @@ impl Handle {
     /// Returns whether the client itself ends its streams, which gives up their leases. An HTTP
     /// client keeps its lease when this process drops a pipe.
     pub(super) fn is_direct(&self) -> bool {
-        self.quic().is_some()
+        !matches!(self, Self::Pipes(..))
     }
 
     /// Returns whether the client closed the connection. If not, it was lost.
     pub(super) fn is_closed_by_client(&self) -> bool {
-        let reason = self.quic().and_then(quinn::Connection::close_reason);
-        matches!(reason, Some(quinn::ConnectionError::ApplicationClosed(_)))
+        match self {
+            Self::Quic(connection) => matches!(
+                connection.close_reason(),
+                Some(quinn::ConnectionError::ApplicationClosed(_))
+            ),
+            Self::Tcp(connection) => connection.is_closed_by_client(),
+            Self::Pipes(..) => false,
+        }
     }
 }

@@ -1,12 +1,9 @@
 //! The first frame of a connection, at which a client is admitted or refused.
 
 use folkmoot_proto::client::ControlRequest;
-use folkmoot_proto::handshake::{Protocol, Version};
-use rustls::pki_types::CertificateDer;
 
 use super::{Budget, Client, ClientsContext, Handle};
 use crate::listeners::admission::Authenticated;
-use crate::transport;
 use crate::transport::close::Close;
 use crate::transport::stream::{FrameReader, Outgoing, Sink};
 
@@ -22,10 +19,7 @@ pub(super) async fn greet(
     context: &ClientsContext,
     identity: &mut Option<String>,
 ) -> Result<(Client, Outgoing, FrameReader), Close> {
-    let version = match connection.quic() {
-        Some(quic) => transport::version(quic, Protocol::Client).ok_or(Close::Version)?,
-        None => Version::NEWEST,
-    };
+    let version = connection.version().ok_or(Close::Version)?;
     let (send, receive) = connection.accept().await.ok_or(Close::Gone)?;
     let mut reader = FrameReader::new(receive, version, budget.unfinished.clone());
     let hello = reader.read_short(HELLO_BYTES_MAX).await?;
@@ -53,6 +47,9 @@ pub(super) async fn greet(
         return Err(Close::OtherCluster { theirs, ours });
     }
     authenticated.check(&gate).map_err(denied)?;
+    if let Handle::Tcp(connection) = connection {
+        connection.admit();
+    }
     // Heartbeats are small, and must not wait behind large values.
     if let Sink::Quic(stream) = &send {
         let _ = stream.set_priority(1);
@@ -71,9 +68,7 @@ pub(super) async fn greet(
 }
 
 fn by_certificate(connection: &Handle) -> Result<Authenticated, String> {
-    let chain = connection.quic().and_then(quinn::Connection::peer_identity);
-    let chain = chain.and_then(|chain| chain.downcast::<Vec<CertificateDer<'_>>>().ok());
-    let own = chain.as_deref().and_then(|chain| chain.first());
+    let own = connection.certificate();
     let own = own.ok_or("the client has neither a certificate nor a token")?;
-    Authenticated::by_certificate(own, connection.address())
+    Authenticated::by_certificate(&own, connection.address())
 }

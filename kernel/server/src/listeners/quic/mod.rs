@@ -1,5 +1,5 @@
 //! The listener for QUIC: connections of clients, with their control streams and session streams.
-//! It serves the pipes of the [`Entrance`] in the same way.
+//! It serves connections over [`tcp`], and the pipes of the [`Entrance`], in the same way.
 
 mod audit;
 mod control;
@@ -8,6 +8,8 @@ mod handle;
 mod hello;
 mod output;
 mod registry;
+mod reports;
+pub(crate) mod tcp;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -145,6 +147,7 @@ pub(crate) struct ClientsContext {
     pub(crate) drained: Drained,
     backups: Arc<Semaphore>,
     certificate: Arc<OwnCertificate>,
+    reports: Arc<reports::Kept>,
     services: Arc<Services>,
     ids: Ids,
 }
@@ -154,6 +157,7 @@ impl ClientsContext {
         events: mpsc::Sender<NetworkEvent>,
         greeting: Greeting,
         certificate: OwnCertificate,
+        endpoint: &str,
         services: &Services,
         ids: Ids,
     ) -> Self {
@@ -163,6 +167,7 @@ impl ClientsContext {
             drained: Drained::default(),
             backups: Arc::new(Semaphore::new(1)),
             certificate: Arc::new(certificate),
+            reports: Arc::new(reports::Kept::new(endpoint)),
             services: Arc::new(services.clone()),
             ids,
         }
@@ -172,6 +177,11 @@ impl ClientsContext {
         // This fails only while the server stops.
         let _ = self.events.send(NetworkEvent::Clients(event)).await;
     }
+}
+
+/// Returns whether the server can take another connection, over either transport.
+fn has_room(quic: &quinn::Endpoint, context: &ClientsContext) -> bool {
+    quic.open_connections() + context.services.tcp.connections() <= CONNECTIONS_MAX
 }
 
 /// Accepts clients until the endpoint is closed.
@@ -184,7 +194,7 @@ pub(crate) async fn accept(endpoint: quinn::Endpoint, context: ClientsContext) {
             let _ = incoming.retry();
             continue;
         }
-        if endpoint.open_connections() > CONNECTIONS_MAX {
+        if !has_room(&endpoint, &context) {
             tracing::warn!(from = %incoming.remote_address(), "refused a client: the server has too many client connections");
             incoming.refuse();
             continue;
@@ -273,15 +283,20 @@ async fn serve(connection: Handle, proved: Option<Authenticated>, context: Clien
         tokio::time::sleep(LAST_FRAMES).await;
         reason
     };
+    let reporting = async {
+        tcp::send_reports(&client, &context).await;
+        std::future::pending().await
+    };
     let ended = async {
         tokio::select! {
+            () = reporting => {}
             () = evicted => client.close(Close::Evicted),
             reason = denied => client.close(Close::Denied(reason)),
         }
         std::future::pending().await
     };
     tokio::select! {
-        () = serve_streams(&client, control, reader, budget, context) => {}
+        () = serve_streams(&client, control, reader, budget, context.clone()) => {}
         () = ended => {}
     }
 }
@@ -306,7 +321,7 @@ async fn serve_streams(
     let mut allowed = transport::SESSION_STREAMS_FIRST;
     while let Some(streams) = connection.accept().await {
         open_stream(client, id, streams, &budget, &context).await;
-        if let Some(connection) = connection.quic() {
+        if let Handle::Quic(connection) = connection {
             let open = Arc::strong_count(&budget.streams);
             allowed = transport::more_streams(connection, open, allowed);
         }
@@ -421,7 +436,8 @@ mod tests {
             protocol: Version::NEWEST,
         };
         let ids = Ids::new(ListenerId(0));
-        let context = ClientsContext::new(events, greeting, certificate, &services, ids);
+        let context =
+            ClientsContext::new(events, greeting, certificate, "localhost:1", &services, ids);
         (context, inbox)
     }
 

@@ -10,10 +10,9 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::AbortHandle;
 
 use super::output::{Frames, StreamOutput};
-use super::{Client, ClientsEvent, Drained};
+use super::{Client, ClientsEvent, Drained, Handle};
 use crate::execution::ToExecution;
 use crate::listeners::buffers::Meter;
-use crate::transport;
 use crate::transport::close::Close;
 use crate::transport::stream::Outgoing;
 
@@ -94,16 +93,15 @@ impl Clients {
 
     /// Gives a new connection its share of the windows. The shares of the others change only when
     /// their number has doubled, or fallen to a quarter.
-    fn share_windows(&mut self, new: &quinn::Connection) {
+    fn share_windows(&mut self, new: &Handle) {
         let share = self.windows_bytes / (self.connections.len() + 1).next_power_of_two();
         if !(self.window_bytes..4 * self.window_bytes).contains(&share) {
             self.window_bytes = share;
-            let others = self.connections.values();
-            for connection in others.filter_map(|other| other.client.handle.quic()) {
-                transport::set_windows(connection, share);
+            for other in self.connections.values() {
+                other.client.handle.set_windows(share);
             }
         }
-        transport::set_windows(new, self.window_bytes);
+        new.set_windows(self.window_bytes);
     }
 
     /// Handles an event, and adds inputs for execution to `inputs`. `leader` is sent to new
@@ -118,8 +116,8 @@ impl Clients {
             ClientsEvent::Opened(connection, opened) => {
                 let reply = ControlReply::Leader { leader };
                 let _ = opened.control.push_frame(&reply, opened.client.version);
-                if let Some(new) = opened.client.handle.quic() {
-                    self.share_windows(new);
+                if opened.client.handle.is_direct() {
+                    self.share_windows(&opened.client.handle);
                 }
                 self.connections.insert(connection, opened);
             }
