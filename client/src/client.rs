@@ -15,8 +15,9 @@ use crate::error::{AttemptError, BackupError, ChangeError, ConfigError, ConnectE
 use crate::session::Session;
 use crate::session::driver::Driver;
 use crate::transport::connector::{Connector, secure_bytes};
-use crate::transport::link::{self, Dialled};
+use crate::transport::link::{self, Greeted};
 use crate::transport::links::{Links, Local};
+use crate::transport::wire::{Transport, failed};
 
 /// A client of one cluster. Cheap to clone. Its sessions share one connection, and move to another
 /// server when that connection is lost.
@@ -105,6 +106,13 @@ impl Client {
         ))
     }
 
+    /// Returns the transport of the present connection, or `None` while there is none. A client falls
+    /// back to TCP where UDP gets no answer, and tries QUIC first for each new connection.
+    #[must_use]
+    pub fn transport(&self) -> Option<Transport> {
+        self.links.transport()
+    }
+
     /// Closes the connections of this client and its clones, so that the servers notice
     /// immediately. None of them can connect again. Sessions that were not closed before remain
     /// open in the cluster until they expire.
@@ -126,7 +134,7 @@ pub struct EndpointStatus {
 /// cluster has no leader.
 ///
 /// If [`ClientConfig::learn_servers`] is set, it includes servers that are not among the configured
-/// endpoints.
+/// endpoints. A server that is reached over TCP asks these in the client's place.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -187,7 +195,7 @@ pub async fn cluster_report(config: ClientConfig) -> Result<Vec<EndpointReport>,
     };
     connector.close().await;
     let report = |(endpoint, answer): (String, StatusAnswer)| {
-        EndpointReport::new(endpoint, answer.map(|(_, report)| report))
+        EndpointReport::new(endpoint, answer.map(|answer| answer.report))
     };
     Ok(answers.into_iter().map(report).collect())
 }
@@ -237,7 +245,7 @@ pub async fn renew_certificate(
         certificate: certificate.to_vec(),
         key: key.to_vec(),
     };
-    let ask = async |connection: &Dialled| link::renew(connection, &request).await;
+    let ask = async |server: &mut Greeted| server.renew(&request).await;
     let answer = connector.ask(endpoint, ask).await;
     connector.close().await;
     answer?.map_err(|reason| RenewError::Refused { reason })
@@ -253,13 +261,21 @@ async fn ask_leader(
     let connector = Arc::new(Connector::new(config)?);
     let result = loop {
         let answers = ask_cluster(&connector).await;
-        let is_leader = |(_, answer): &&(String, StatusAnswer)| matches!(answer, Ok((_, (status, _))) if status.consensus_role() == ConsensusRole::Leader);
-        let asked = match answers.iter().find(is_leader) {
+        let leader = answered(&answers)
+            .find(|(_, answer)| answer.report.0.consensus_role() == ConsensusRole::Leader);
+        let asked = match leader {
             None => Err(denial(&answers).map_or(ChangeError::NoLeader, ChangeError::Attempt)),
-            Some((endpoint, _)) => {
-                let ask =
-                    async |connection: &Dialled| link::change_servers(connection, request).await;
+            Some((endpoint, leader)) => {
+                let ask = async |server: &mut Greeted| server.change_servers(request).await;
                 let answer = connector.ask(endpoint, ask).await;
+                let answer = answer.map_err(|error| match (error, &leader.source) {
+                    (error @ AttemptError::NoAnswer { .. }, Source::Relay) => failed(format!(
+                        "server {} leads, but at {endpoint} there is {error}: behind a forwarded \
+                         port, forward that of the leader",
+                        leader.report.0.server
+                    )),
+                    (error, _) => error,
+                });
                 answer
                     .map_err(ChangeError::from)
                     .and_then(|result| result.map_err(|refused| ChangeError::Refused { refused }))
@@ -287,36 +303,14 @@ async fn ask_leader(
 /// `write` fails.
 pub async fn back_up(
     config: ClientConfig,
-    mut write: impl FnMut(&[u8]) -> std::io::Result<()>,
+    write: impl FnMut(&[u8]) -> std::io::Result<()>,
 ) -> Result<(), BackupError> {
     let connector = Arc::new(Connector::new(config)?);
     let endpoint =
         up_to_date_server(FOLLOWER_TIMEOUT, APPLY_TIMEOUT, || positions(&connector)).await?;
-    let connection = connector.connect(&endpoint).await?;
-    let copied = async {
-        let (_control, mut stream) = link::back_up(&connection).await?;
-        while let Some(chunk) = stream
-            .read_chunk(BACKUP_READ_BYTES, true)
-            .await
-            .map_err(backup_lost)?
-        {
-            write(&chunk.bytes)?;
-        }
-        Ok(())
-    };
-    let copied = copied.await;
+    let copied = connector.connect(&endpoint).await?.back_up(write).await;
     connector.close().await;
     copied
-}
-
-fn backup_lost(error: quinn::ReadError) -> BackupError {
-    if let quinn::ReadError::ConnectionLost(closed) = &error
-        && let attempt = link::connection_error(closed.clone())
-        && attempt.denial().is_some()
-    {
-        return attempt.into();
-    }
-    error.into()
 }
 
 /// Returns a server's refusal of this identity, unless another server has answered.
@@ -333,19 +327,25 @@ struct Position {
     role: Reported<ConsensusRole>,
     applied: LogIndex,
     last: LogIndex,
+    /// Another server has passed it on, so this one may be unreachable.
+    is_relayed: bool,
 }
 
 /// Returns the positions of the servers that answer.
 async fn positions(connector: &Arc<Connector>) -> Result<Vec<Position>, AttemptError> {
     let answers = ask_cluster(connector).await;
     denial(&answers).map_or(Ok(()), Err)?;
-    let positions = answers.into_iter().filter_map(|(endpoint, answer)| {
-        let (_, (status, _)) = answer.ok()?;
-        Some(Position {
-            endpoint,
-            role: status.consensus_role(),
+    let positions = answered(&answers).filter_map(|(endpoint, answer)| {
+        let status = &answer.report.0;
+        let role = status.consensus_role();
+        // The leader's position matters even if it cannot be reached.
+        let is_relayed = matches!(answer.source, Source::Relay);
+        (!is_relayed || role == ConsensusRole::Leader).then(|| Position {
+            endpoint: endpoint.clone(),
+            role,
             applied: status.applied_index,
             last: status.last_index,
+            is_relayed,
         })
     });
     Ok(positions.collect())
@@ -370,7 +370,8 @@ async fn up_to_date_server<F: Future<Output = Result<Vec<Position>, AttemptError
         // The log of the next leader can be shorter.
         expected = expected.min(leader.last);
         let follower = of_role(ConsensusRole::Follower);
-        let leader = (follower.is_none() || began.elapsed() >= follower_timeout).then_some(leader);
+        let is_late = began.elapsed() >= follower_timeout && !leader.is_relayed;
+        let leader = (follower.is_none() || is_late).then_some(leader);
         let mut servers = follower.into_iter().chain(leader);
         if let Some(server) = servers.find(|server| server.applied >= expected) {
             return Ok(server.endpoint.clone());
@@ -385,27 +386,37 @@ const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same for any server.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Maximum bytes of one read from the stream of a backup.
-const BACKUP_READ_BYTES: usize = 1024 * 1024;
+type StatusAnswer = Result<Answer, AttemptError>;
 
-type StatusAnswer = Result<(link::Welcome, link::Report), AttemptError>;
+/// The report of a server.
+struct Answer {
+    report: link::Report,
+    source: Source,
+    /// The servers that it has named in its welcome.
+    servers: link::Servers,
+}
 
-/// Returns the addresses of servers that the cluster has reported, but that were not asked yet. A
-/// server that has answered under another name is left out.
-fn unlisted_servers(answers: &[(String, StatusAnswer)]) -> Vec<String> {
-    let answered = answers
-        .iter()
-        .filter_map(|(_, answer)| answer.as_ref().ok());
-    let has_answered = |server| {
-        answered
-            .clone()
-            .any(|(_, (status, _))| status.server == server)
-    };
+enum Source {
+    Server(Option<Transport>),
+    /// Another server has passed the report on.
+    Relay,
+}
+
+fn answered(answers: &[(String, StatusAnswer)]) -> impl Iterator<Item = (&String, &Answer)> {
+    let answers = answers.iter();
+    answers.filter_map(|(endpoint, answer)| Some((endpoint, answer.as_ref().ok()?)))
+}
+
+/// Returns the servers that the cluster has reported, but that were not asked yet. A server that has
+/// answered under another name is left out.
+fn unlisted_servers(answers: &[(String, StatusAnswer)]) -> link::Servers {
+    let has_answered = |server| answered(answers).any(|(_, of)| of.report.0.server == server);
     let was_asked = |address| answers.iter().any(|(endpoint, _)| endpoint == address);
-    let mut unlisted = Vec::new();
-    for (server, address) in answered.clone().flat_map(|(welcome, _)| &welcome.servers) {
-        if !has_answered(*server) && !was_asked(address) && !unlisted.contains(address) {
-            unlisted.push(address.clone());
+    let mut unlisted = link::Servers::new();
+    for (server, address) in answered(answers).flat_map(|(_, answer)| &answer.servers) {
+        let is_listed = unlisted.iter().any(|(_, listed)| listed == address);
+        if !has_answered(*server) && !was_asked(address) && !is_listed {
+            unlisted.push((*server, address.clone()));
         }
     }
     unlisted
@@ -414,9 +425,47 @@ fn unlisted_servers(answers: &[(String, StatusAnswer)]) -> Vec<String> {
 /// Asks the known servers, and then those that they have reported.
 async fn ask_cluster(connector: &Arc<Connector>) -> Vec<(String, StatusAnswer)> {
     let mut answers = ask_all(connector, connector.endpoints().await).await;
-    let unlisted = unlisted_servers(&answers);
-    answers.extend(ask_all(connector, unlisted).await);
+    answers.extend(ask_relay(connector, &answers).await);
+    let unlisted = unlisted_servers(&answers).into_iter();
+    let addresses = unlisted.map(|(_, address)| address).collect();
+    answers.extend(ask_all(connector, addresses).await);
     answers
+}
+
+/// Gets the reports of unlisted servers from one that has answered over TCP. Its port may be
+/// forwarded, and the addresses of the others are then unreachable.
+async fn ask_relay(
+    connector: &Connector,
+    answers: &[(String, StatusAnswer)],
+) -> Vec<(String, StatusAnswer)> {
+    let unlisted = unlisted_servers(answers);
+    let relay = answered(answers)
+        .find(|(_, answer)| matches!(answer.source, Source::Server(Some(Transport::Tcp))));
+    let Some((endpoint, _)) = relay.filter(|_| !unlisted.is_empty()) else {
+        return Vec::new();
+    };
+    let ask = async |relay: &mut Greeted| Ok(relay.reports().await);
+    let reports = connector.ask(endpoint, ask).await.unwrap_or_default();
+    let answer = |report: link::Report| {
+        let (_, address) = unlisted
+            .iter()
+            .find(|(server, _)| *server == report.0.server)?;
+        let answer = Answer {
+            report,
+            source: Source::Relay,
+            servers: Vec::new(),
+        };
+        Some((address.clone(), Ok(answer)))
+    };
+    reports.into_iter().filter_map(answer).collect()
+}
+
+async fn ask_status(server: &mut Greeted) -> StatusAnswer {
+    Ok(Answer {
+        report: server.status().await?,
+        source: Source::Server(server.wire.transport()),
+        servers: std::mem::take(&mut server.welcome.servers),
+    })
 }
 
 async fn ask_all(
@@ -430,7 +479,7 @@ async fn ask_all(
             let name = endpoint.clone();
             let task = tokio::spawn(async move {
                 connector
-                    .ask(&endpoint, async |connection| link::status(connection).await)
+                    .ask(&endpoint, async |server| ask_status(server).await)
                     .await
             });
             (name, task)
@@ -459,6 +508,7 @@ mod tests {
             role: role.into(),
             applied: LogIndex(applied),
             last: LogIndex(last),
+            is_relayed: false,
         }
     }
 
@@ -491,6 +541,18 @@ mod tests {
                 .expect("a server"),
             "leader"
         );
+    }
+
+    #[tokio::test]
+    async fn a_backup_waits_for_the_follower_that_passes_on_the_leaders_position() {
+        let mut applied = 6;
+        let chosen = up_to_date_server(Duration::ZERO, Duration::MAX, || {
+            applied += 1;
+            let mut leader = position("leader", 8, 8);
+            leader.is_relayed = true;
+            std::future::ready(Ok(vec![leader, position("follower", applied, 8)]))
+        });
+        assert_eq!(chosen.await.expect("a server"), "follower");
     }
 
     #[tokio::test]

@@ -115,4 +115,5 @@ pub use session::state::StateChanges;
 pub use session::{Children, Created, Node, Session, SetResult};
 #[doc(hidden)]
 pub use transport::stream::{FrameStream, StreamLost};
+pub use transport::wire::Transport;
 pub use watch::{Snapshot, Transaction, Watch, WatchOptions};

@@ -152,7 +152,7 @@ pub enum AttemptError {
         reason: String,
     },
     /// The server did not answer in time.
-    #[error("no answer within {} ms", .after.as_millis())]
+    #[error("no answer over UDP or TCP within {} ms", .after.as_millis())]
     NoAnswer {
         /// How long the client waited.
         after: Duration,

@@ -234,7 +234,6 @@ impl Driver {
             tokio::time::sleep(pause).await;
             let link = links.link(avoid).await?;
             let stream = link.open_stream().await.map_err(|error| {
-                let error = crate::transport::link::connection_error(error);
                 let attempt = crate::error::Attempt {
                     endpoint: link.endpoint.clone(),
                     error,

@@ -5,17 +5,18 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use folkmoot_io::names::Names;
-use folkmoot_proto::handshake::SERVER_NAME;
 use folkmoot_proto::{ClusterId, ServerId};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::ClientConfig;
 use crate::error::{Attempt, AttemptError, ConfigError, ConnectError};
-use crate::transport::link::{self, Dialled, Link, Wire};
+use crate::transport::fallback::{Answer, Dial};
+use crate::transport::link::{Greeted, Link};
 use crate::transport::renewal::Renewal;
 use crate::transport::silence::Silence;
-use crate::transport::tls::Settings;
+use crate::transport::wire::{CLOSE_TIMEOUT, CLOSED, Transport, failed};
 
 /// The time limit for connecting to one endpoint, once its name is resolved.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,6 +40,10 @@ pub(crate) struct Connector {
     /// One socket for each address family, bound on first use.
     v4: OnceLock<quinn::Endpoint>,
     v6: OnceLock<quinn::Endpoint>,
+    /// Becomes true when the client closes. Each connection over TCP has a receiver.
+    closing: watch::Sender<bool>,
+    /// The shared connection, for callers that must not wait for `state`.
+    shared: watch::Sender<Weak<Link>>,
     state: Mutex<State>,
 }
 
@@ -51,16 +56,18 @@ struct State {
     generation: u64,
     /// The endpoint at which the next round of attempts starts.
     turn: usize,
+    /// The endpoint of the last connection, if that was over TCP. It may be a forwarded port, behind
+    /// which no reported address is reachable.
+    forwarded: Option<String>,
 }
 
 /// Maximum number of servers that a client remembers.
 const LEARNED_MAX: usize = 64;
 
 impl State {
-    /// Returns the endpoint of the shared connection, if it has this generation.
-    fn endpoint_of(&self, generation: u64) -> Option<String> {
-        let link = self.current.as_ref()?;
-        (link.generation == generation).then(|| link.endpoint.clone())
+    /// Returns whether the shared connection has this generation.
+    fn is_at(&self, generation: u64) -> bool {
+        (self.current.as_ref()).is_some_and(|link| link.generation == generation)
     }
 
     /// Remembers the servers that the cluster has reported. Earlier ones stay behind them: a server
@@ -94,12 +101,20 @@ impl Connector {
             names: Names::default(),
             v4: OnceLock::new(),
             v6: OnceLock::new(),
+            closing: watch::Sender::new(false),
+            shared: watch::Sender::default(),
             state,
         })
     }
 
     pub(crate) fn config(&self) -> &ClientConfig {
         &self.config
+    }
+
+    /// Returns the transport of the shared connection, if that is open.
+    pub(crate) fn transport(&self) -> Option<Transport> {
+        let link = self.shared.borrow().upgrade()?;
+        link.transport().filter(|_| !link.is_closed())
     }
 
     /// Returns the shared connection. If that is closed, or has the generation `avoid`, it connects
@@ -122,12 +137,11 @@ impl Connector {
     }
 
     /// Makes a new connection the shared one.
-    fn adopt(self: &Arc<Self>, state: &mut State, connected: Connected) -> Arc<Link> {
-        let (endpoint, connection, greeted) = connected;
-        state.cluster = Some(greeted.1.cluster);
+    fn adopt(self: &Arc<Self>, state: &mut State, (endpoint, greeted): Connected) -> Arc<Link> {
+        state.cluster = Some(greeted.welcome.cluster);
         state.generation += 1;
         if self.config.learn_servers {
-            state.learn(greeted.1.servers.clone());
+            state.learn(greeted.welcome.servers.clone());
         }
         // The name server may be gone by the time at which the other servers are needed.
         for other in self
@@ -138,50 +152,58 @@ impl Connector {
             let names = self.names.clone();
             tokio::spawn(async move { names.look_up(&other).await });
         }
-        tracing::debug!(endpoint, server = %greeted.1.server, "connected");
-        let wire = Wire::Quic(connection.clone());
-        let link = Link::start(state.generation, endpoint, wire, greeted);
-        let silence = link.silence(connection);
+        let (server, is_tcp) = (
+            greeted.welcome.server,
+            greeted.wire.transport() == Some(Transport::Tcp),
+        );
+        match is_tcp {
+            true => {
+                tracing::info!(endpoint, %server, "connected over TCP, because UDP got no answer")
+            }
+            false => tracing::debug!(endpoint, %server, "connected over QUIC"),
+        }
+        state.forwarded = is_tcp.then(|| endpoint.clone());
+        let link = Arc::new(Link::start(state.generation, endpoint, greeted));
+        self.shared.send_replace(Arc::downgrade(&link));
+        let silence = link.silence();
         let (connector, generation) = (Arc::downgrade(self), state.generation);
         tokio::spawn(async move {
             tokio::select! {
-                _ = silence.connection.closed() => {}
+                _ = silence.wire.closed() => {}
                 () = Self::leave_when_silent(connector, generation, &silence) => {}
             }
         });
-        Arc::clone(state.current.insert(Arc::new(link)))
+        Arc::clone(state.current.insert(link))
     }
 
-    /// Replaces a connection if its server is silent while another one answers. The sessions then
-    /// lose their streams, and resume on the new connection. A pause of this process or a lost
-    /// packet thus costs at most a handshake.
+    /// Replaces a connection that is silent while a new one gets an answer: from another server, or
+    /// from the same one if only UDP or this connection fails. The sessions then lose their streams,
+    /// and resume on the new connection. A pause of this process or a lost packet thus costs at most
+    /// a handshake.
     async fn leave_when_silent(connector: Weak<Self>, generation: u64, silence: &Silence) {
         loop {
             let packets = silence.begins().await;
             let Some(connector) = connector.upgrade() else {
                 return;
             };
-            let (others, cluster) = {
+            let (order, cluster) = {
                 let mut state = connector.state.lock().await;
-                let Some(left) = state.endpoint_of(generation) else {
+                if !state.is_at(generation) {
                     return;
-                };
-                let mut order = connector.next_order(&mut state);
-                order.retain(|endpoint| *endpoint != left);
-                (order, state.cluster)
+                }
+                (connector.next_order(&mut state), state.cluster)
             };
             let connected = tokio::select! {
-                connected = connector.race(others, cluster) => connected,
+                connected = connector.race(order, cluster) => connected,
                 () = silence.ends(packets) => continue,
             };
             let mut state = connector.state.lock().await;
             if let Ok(connected) = connected
-                && state.endpoint_of(generation).is_some()
+                && state.is_at(generation)
                 && silence.lasts(packets)
             {
                 connector.adopt(&mut state, connected);
-                let reason = b"the server did not answer";
-                return silence.connection.close(quinn::VarInt::from_u32(0), reason);
+                return silence.wire.close("the server did not answer");
             }
         }
     }
@@ -214,6 +236,17 @@ impl Connector {
         order.rotate_left(turn);
         // The server that was left comes last, because it may be the only one.
         order.sort_by_key(|endpoint| Some(endpoint.as_str()) == left);
+        // Unreachable addresses must not delay a forwarded port. A session that moves away from an
+        // open connection still tries one other server first.
+        let forwarded = state.forwarded.as_ref();
+        if let Some(at) = order
+            .iter()
+            .position(|endpoint| Some(endpoint) == forwarded)
+        {
+            let is_moving = former.is_some_and(|link| !link.is_closed());
+            let endpoint = order.remove(at);
+            order.insert(at.min(usize::from(is_moving)), endpoint);
+        }
         order
     }
 
@@ -225,17 +258,15 @@ impl Connector {
         let mut failed = Vec::new();
         let attempts = order.into_iter().map(|endpoint| {
             let mut dialler = self.dialler();
+            dialler.cluster = cluster;
             if cluster.is_some() {
                 // Sessions wait, and known addresses must get their next attempt. The look-up goes on.
                 dialler.resolve_timeout = ATTEMPT_TIMEOUT;
             }
             async move {
-                let greet = |dialled: Dialled| async move {
-                    let greeted = Link::greet(&dialled, cluster).await?;
-                    Ok((dialled.connection, greeted))
-                };
-                match dialler.attempt(&endpoint, ATTEMPT_TIMEOUT, greet).await {
-                    Ok((connection, greeted)) => Ok((endpoint, connection, greeted)),
+                let keep = |greeted| std::future::ready(Ok(greeted));
+                match dialler.attempt(&endpoint, ATTEMPT_TIMEOUT, keep).await {
+                    Ok(greeted) => Ok((endpoint, greeted)),
                     Err(error) => Err(Attempt { endpoint, error }),
                 }
             }
@@ -257,15 +288,17 @@ impl Connector {
             renewal: self.renewal.clone(),
             names: self.names.clone(),
             resolve_timeout: self.config.connect_timeout,
+            cluster: None,
+            closing: self.closing.clone(),
             v4: family(&self.v4, (Ipv4Addr::UNSPECIFIED, 0).into()),
             v6: family(&self.v6, (Ipv6Addr::UNSPECIFIED, 0).into()),
         }
     }
 
     /// Opens a separate connection to an endpoint.
-    pub(crate) async fn connect(&self, endpoint: &str) -> Result<Dialled, AttemptError> {
+    pub(crate) async fn connect(&self, endpoint: &str) -> Result<Greeted, AttemptError> {
         let within = ATTEMPT_TIMEOUT.min(self.config.connect_timeout);
-        let keep = |connection| std::future::ready(Ok(connection));
+        let keep = |greeted| std::future::ready(Ok(greeted));
         self.dialler().attempt(endpoint, within, keep).await
     }
 
@@ -273,15 +306,12 @@ impl Connector {
     pub(crate) async fn ask<T>(
         &self,
         endpoint: &str,
-        ask: impl AsyncFnOnce(&Dialled) -> Result<T, AttemptError>,
+        ask: impl AsyncFnOnce(&mut Greeted) -> Result<T, AttemptError>,
     ) -> Result<T, AttemptError> {
         let within = ATTEMPT_TIMEOUT.min(self.config.connect_timeout);
-        let ask = |dialled: Dialled| async move {
-            let answer = ask(&dialled).await;
-            dialled.connection.close(
-                quinn::VarInt::from_u32(0),
-                b"the client closed the connection",
-            );
+        let ask = |mut greeted: Greeted| async move {
+            let answer = ask(&mut greeted).await;
+            greeted.wire.close(CLOSED);
             answer
         };
         self.dialler().attempt(endpoint, within, ask).await
@@ -289,21 +319,22 @@ impl Connector {
 
     /// Closes all connections, and waits up to 250 ms for the servers to confirm it.
     pub(crate) async fn close(&self) {
+        self.closing.send_replace(true);
         for endpoint in [self.v4.get(), self.v6.get()].into_iter().flatten() {
-            endpoint.close(
-                quinn::VarInt::from_u32(0),
-                b"the client closed the connection",
-            );
-            let _ = tokio::time::timeout(Duration::from_millis(250), endpoint.wait_idle()).await;
+            endpoint.close(quinn::VarInt::from_u32(0), CLOSED.as_bytes());
         }
+        let confirmed = async {
+            self.closing.closed().await;
+            for endpoint in [self.v4.get(), self.v6.get()].into_iter().flatten() {
+                endpoint.wait_idle().await;
+            }
+        };
+        let _ = timeout(CLOSE_TIMEOUT, confirmed).await;
     }
 }
 
-type Connected = (
-    String,
-    quinn::Connection,
-    (crate::transport::stream::FrameStream, link::Welcome),
-);
+/// An endpoint, and a new connection to it.
+type Connected = (String, Greeted);
 
 #[derive(Clone)]
 struct Dialler {
@@ -311,6 +342,9 @@ struct Dialler {
     names: Names,
     /// The time limit for a name. The second of two name servers is asked only after five seconds.
     resolve_timeout: Duration,
+    /// The cluster to which the server must belong.
+    cluster: Option<ClusterId>,
+    closing: watch::Sender<bool>,
     v4: Option<quinn::Endpoint>,
     v6: Option<quinn::Endpoint>,
 }
@@ -322,9 +356,12 @@ impl Dialler {
         &self,
         endpoint: &str,
         within: Duration,
-        then: impl FnOnce(Dialled) -> Then,
+        then: impl FnOnce(Greeted) -> Then,
     ) -> Result<T, AttemptError> {
-        let found = tokio::time::timeout(self.resolve_timeout, self.names.addresses(endpoint));
+        if *self.closing.borrow() {
+            return Err(failed(CLOSED.to_owned()));
+        }
+        let found = timeout(self.resolve_timeout, self.names.addresses(endpoint));
         let found = found
             .await
             .unwrap_or_else(|_| Err("no name server answers".to_owned()));
@@ -337,46 +374,37 @@ impl Dialler {
         }
         self.renewal.renew().await;
         let attempt = async { then(self.connect_any(addresses).await?).await };
-        let result = tokio::time::timeout(within, attempt).await;
+        let result = timeout(within, attempt).await;
         result.unwrap_or(Err(AttemptError::NoAnswer { after: within }))
     }
 
-    async fn connect_any(&self, addresses: Vec<SocketAddr>) -> Result<Dialled, AttemptError> {
+    async fn connect_any(&self, addresses: Vec<SocketAddr>) -> Answer {
+        let until = Instant::now() + ADDRESSES_TIMEOUT;
         let attempts = addresses.into_iter().map(|address| {
-            let dialler = self.clone();
-            async move { dialler.connect_to(address).await }
+            let socket = if address.is_ipv4() {
+                &self.v4
+            } else {
+                &self.v6
+            };
+            let dial = Dial {
+                address,
+                socket: socket.clone(),
+                settings: self.renewal.settings(),
+                cluster: self.cluster,
+                closing: self.closing.subscribe(),
+            };
+            dial.run(until, ADDRESSES_TIMEOUT)
         });
         let mut failed = Vec::new();
-        let first = first_of(attempts, &mut failed);
-        match tokio::time::timeout(ADDRESSES_TIMEOUT, first).await {
-            Ok(Some(connection)) => Ok(connection),
+        // The attempts that have begun end by themselves, with their errors.
+        let first = timeout_at(until + STAGGER / 2, first_of(attempts, &mut failed)).await;
+        first.ok().flatten().unwrap_or_else(|| {
+            let after = ADDRESSES_TIMEOUT;
+            let silence = AttemptError::NoAnswer { after };
             // A server's rejection is more helpful than an address that cannot be reached.
-            _ => Err(failed
-                .into_iter()
-                .min_by_key(AttemptError::is_retryable)
-                .unwrap_or(AttemptError::NoAnswer {
-                    after: ADDRESSES_TIMEOUT,
-                })),
-        }
-    }
-
-    async fn connect_to(&self, address: SocketAddr) -> Result<Dialled, AttemptError> {
-        let failed = |reason: String| AttemptError::Failed { reason };
-        let socket = if address.is_ipv4() {
-            &self.v4
-        } else {
-            &self.v6
-        };
-        let Some(socket) = socket else {
-            return Err(failed(format!(
-                "this machine cannot open a socket for {address}"
-            )));
-        };
-        let Settings { quic, token } = self.renewal.settings();
-        let connecting = socket.connect_with(quic, address, SERVER_NAME);
-        let connecting = connecting.map_err(|error| failed(error.to_string()))?;
-        let connection = connecting.await.map_err(link::connection_error)?;
-        Ok(Dialled { connection, token })
+            let rank = |error: &AttemptError| (error.is_retryable(), *error == silence);
+            Err(failed.into_iter().min_by_key(rank).unwrap_or(silence))
+        })
     }
 }
 
@@ -454,7 +482,7 @@ fn secure_u64() -> u64 {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use folkmoot_proto::handshake::{Protocol, Version};
+    use folkmoot_proto::handshake::{Protocol, SERVER_NAME, Version};
 
     use super::*;
 
@@ -468,6 +496,26 @@ pub(crate) mod tests {
         }
     }
 
+    #[test]
+    fn reported_addresses_do_not_delay_a_forwarded_port() {
+        let connector = Connector::new(credentials()).unwrap();
+        let forwarded = connector.config.endpoints[0].clone();
+        let mut state = State::default();
+        state.learn(
+            (1..=5)
+                .map(|id| (ServerId(id), format!("pod-{id}:1")))
+                .collect(),
+        );
+        let firsts = |state: &mut State| -> Vec<_> {
+            (0..6)
+                .map(|_| connector.next_order(state).remove(0))
+                .collect()
+        };
+        assert!(firsts(&mut state).iter().any(|first| *first != forwarded));
+        state.forwarded = Some(forwarded.clone());
+        assert_eq!(firsts(&mut state), vec![forwarded; 6]);
+    }
+
     /// A self-signed certificate and its key, in PEM, which also serves as the CA.
     pub(crate) fn credentials() -> ClientConfig {
         let names = [SERVER_NAME.to_owned()];
@@ -476,7 +524,7 @@ pub(crate) mod tests {
         ClientConfig::new(["unused:1"], certificate.clone(), certificate, key)
     }
 
-    /// Starts a server that only completes the handshake.
+    /// Starts a server that only closes the connection after the handshake.
     fn listen(credentials: &ClientConfig) -> quinn::Endpoint {
         use rustls::pki_types::pem::PemObject;
         use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -496,7 +544,12 @@ pub(crate) mod tests {
         let accepting = server.clone();
         tokio::spawn(async move {
             while let Some(incoming) = accepting.accept().await {
-                tokio::spawn(async move { incoming.await.unwrap().closed().await });
+                tokio::spawn(async move {
+                    let connection = incoming.await?;
+                    let _control = connection.accept_bi().await?;
+                    connection.close(0_u32.into(), b"reached");
+                    Ok::<_, quinn::ConnectionError>(())
+                });
             }
         });
         server
@@ -511,7 +564,10 @@ pub(crate) mod tests {
         let dialler = Connector::new(credentials).unwrap().dialler();
         let connecting = dialler.connect_any(addresses);
         let connected = tokio::time::timeout(Duration::from_secs(1), connecting).await;
-        assert!(matches!(connected, Ok(Ok(_))), "{connected:?}");
+        assert_eq!(
+            connected.map(Result::err),
+            Ok(Some(failed("reached".to_owned())))
+        );
     }
 
     #[tokio::test]
@@ -520,9 +576,9 @@ pub(crate) mod tests {
         let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let addresses = vec![silent.local_addr().unwrap(), server.local_addr().unwrap()];
         let dialler = Connector::new(credentials()).unwrap().dialler();
-        let connected = dialler.connect_any(addresses).await;
+        let connected = dialler.connect_any(addresses).await.err();
         assert!(
-            matches!(connected, Err(AttemptError::NotTrusted { .. })),
+            matches!(connected, Some(AttemptError::NotTrusted { .. })),
             "{connected:?}"
         );
     }

@@ -1,10 +1,12 @@
 //! A connection to one server, shared by the sessions of a client that are attached there.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 
+use bytes::{Bytes, BytesMut};
 use folkmoot_client_core::{Heartbeat, Heartbeats};
-use folkmoot_io::pipes;
+use folkmoot_io::tcp::{BACKUP, REPORTS};
 use folkmoot_proto::access::BearerToken;
 use folkmoot_proto::client::{ControlReply, ControlRequest, ServerStatus};
 use folkmoot_proto::handshake::Version;
@@ -13,11 +15,14 @@ use folkmoot_proto::servers::ChangeRefused;
 use folkmoot_proto::{ClusterId, ConnEpoch, ServerId, SessionId, Tick, Zxid};
 use tokio::sync::{Notify, mpsc, watch};
 
-use crate::error::AttemptError;
+use crate::error::{AttemptError, BackupError};
 use crate::session::clock;
 use crate::transport::silence::Silence;
 use crate::transport::stream::{FrameStream, StreamLost};
-use crate::transport::tls;
+use crate::transport::wire::{CLOSED, NOT_FOR_CLIENTS, Transport, Wire, failed};
+
+/// Maximum bytes of one read from the stream of a backup.
+const BACKUP_READ_BYTES: usize = 1024 * 1024;
 
 /// A message from a connection to a session.
 #[derive(Clone, Copy, Debug)]
@@ -28,19 +33,12 @@ pub(crate) enum Notice {
     Renewed { sent: Tick, position: Option<Zxid> },
 }
 
-/// A connection before its hello.
-#[derive(Debug)]
-pub(crate) struct Dialled {
-    pub(crate) connection: quinn::Connection,
-    /// The token for the hello, if the handshake had no certificate.
-    pub(crate) token: Option<BearerToken>,
-}
-
-/// The transport of a link.
-#[derive(Clone)]
-pub(crate) enum Wire {
-    Quic(quinn::Connection),
-    Pipes(pipes::Connection),
+/// A connection whose server has answered the hello.
+pub(crate) struct Greeted {
+    pub(crate) wire: Wire,
+    /// The server closes the connection when this stream ends.
+    control: FrameStream,
+    pub(crate) welcome: Welcome,
 }
 
 /// The server's first reply.
@@ -83,17 +81,18 @@ pub(crate) struct Link {
     probe: Arc<Notify>,
 }
 
-impl Link {
-    /// Exchanges the first frames with the server of a new connection.
-    pub(crate) async fn greet(
-        Dialled { connection, token }: &Dialled,
+impl Greeted {
+    /// Exchanges the first frames with the server of a new connection. `token` proves the identity if
+    /// the handshake had no certificate.
+    pub(crate) async fn new(
+        wire: Wire,
+        token: Option<BearerToken>,
         cluster: Option<ClusterId>,
-    ) -> Result<(FrameStream, Welcome), AttemptError> {
-        let failed = |error: StreamLost| attempt_error(connection, &error);
-        let Some(version) = tls::version(connection) else {
-            return Err(no_common_version(connection).await);
+    ) -> Result<Self, AttemptError> {
+        let Some(version) = wire.version() else {
+            return Err(no_common_version(&wire).await);
         };
-        let hello = match token.clone() {
+        let hello = match token {
             None => ControlRequest::Hello { cluster },
             Some(token) if version >= Version::V3 => {
                 ControlRequest::HelloWithToken(Box::new((cluster, token)))
@@ -101,55 +100,44 @@ impl Link {
             Some(_) => {
                 let reason =
                     "the server's protocol has no tokens: upgrade it, or use a certificate";
-                let reason = reason.to_owned();
-                return Err(AttemptError::Failed { reason });
+                return Err(failed(reason.to_owned()));
             }
         };
-        let opened = connection.open_bi().await;
-        let stream = FrameStream::new(version, opened.map_err(connection_error)?);
-        Self::exchange(stream, &hello, cluster, failed).await
-    }
-
-    /// Sends the hello on a control stream, and waits for the reply.
-    pub(crate) async fn exchange(
-        mut stream: FrameStream,
-        hello: &ControlRequest,
-        cluster: Option<ClusterId>,
-        failed: impl Fn(StreamLost) -> AttemptError,
-    ) -> Result<(FrameStream, Welcome), AttemptError> {
-        stream.queue(hello).map_err(|error| failed(error.into()))?;
-        loop {
-            match stream.next().await.map_err(&failed)? {
-                ControlReply::Welcome {
-                    cluster: actual,
-                    server,
-                    servers,
-                } => {
-                    if let Some(expected) = cluster.filter(|expected| *expected != actual) {
-                        return Err(AttemptError::OtherCluster { expected, actual });
-                    }
-                    return Ok((
-                        stream,
-                        Welcome {
-                            cluster: actual,
-                            server,
-                            servers,
-                        },
-                    ));
-                }
-                ControlReply::Closing { reason } => return Err(AttemptError::Failed { reason }),
-                _ => {}
-            }
+        let mut control = wire.open(version).await?;
+        let requests = [hello];
+        let welcome = ask(&wire, &mut control, &requests, |reply| match reply {
+            ControlReply::Welcome {
+                cluster,
+                server,
+                servers,
+            } => Some(Welcome {
+                cluster,
+                server,
+                servers,
+            }),
+            _ => None,
+        });
+        let welcome = welcome.await?;
+        let actual = welcome.cluster;
+        if let Some(expected) = cluster.filter(|expected| *expected != actual) {
+            return Err(AttemptError::OtherCluster { expected, actual });
         }
+        Ok(Self {
+            wire,
+            control,
+            welcome,
+        })
     }
+}
 
+impl Link {
     /// Starts the control stream's task.
-    pub(crate) fn start(
-        generation: u64,
-        endpoint: String,
-        wire: Wire,
-        (stream, welcome): (FrameStream, Welcome),
-    ) -> Self {
+    pub(crate) fn start(generation: u64, endpoint: String, greeted: Greeted) -> Self {
+        let Greeted {
+            wire,
+            control: stream,
+            welcome,
+        } = greeted;
         let probe = Arc::<Notify>::default();
         let (control, commands) = mpsc::unbounded_channel();
         let (reported, servers) = watch::channel(welcome.servers);
@@ -178,9 +166,9 @@ impl Link {
     }
 
     /// Returns the means to notice the silence of this link's connection.
-    pub(crate) fn silence(&self, connection: quinn::Connection) -> Silence {
+    pub(crate) fn silence(&self) -> Silence {
         Silence {
-            connection,
+            wire: self.wire.clone(),
             used: self.used.clone(),
             probe: self.probe.clone(),
         }
@@ -189,6 +177,11 @@ impl Link {
     /// Returns whether the server is in this process.
     pub(crate) fn is_local(&self) -> bool {
         matches!(self.wire, Wire::Pipes(_))
+    }
+
+    /// Returns the transport, unless the server is in this process.
+    pub(crate) fn transport(&self) -> Option<Transport> {
+        self.wire.transport()
     }
 
     /// Records that a session sends or receives something, so that silence matters.
@@ -202,19 +195,12 @@ impl Link {
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        let is_closed = match &self.wire {
-            Wire::Quic(connection) => connection.close_reason().is_some(),
-            Wire::Pipes(connection) => connection.close_reason().is_some(),
-        };
-        is_closed || self.control.is_closed()
+        self.wire.close_reason().is_some() || self.control.is_closed()
     }
 
     /// Opens a stream for a session.
-    pub(crate) async fn open_stream(&self) -> Result<FrameStream, quinn::ConnectionError> {
-        Ok(match &self.wire {
-            Wire::Quic(connection) => FrameStream::new(self.version, connection.open_bi().await?),
-            Wire::Pipes(connection) => FrameStream::open(connection),
-        })
+    pub(crate) async fn open_stream(&self) -> Result<FrameStream, AttemptError> {
+        self.wire.open(self.version).await
     }
 
     /// Adds the session to the heartbeats of this connection.
@@ -241,8 +227,8 @@ impl Link {
 
 /// Returns the error for a connection without a common version. The server closes it with a reason
 /// that names the versions that it supports.
-async fn no_common_version(connection: &quinn::Connection) -> AttemptError {
-    let AttemptError::Failed { reason } = connection_error(connection.closed().await) else {
+async fn no_common_version(wire: &Wire) -> AttemptError {
+    let AttemptError::Failed { reason } = wire.closed().await else {
         return AttemptError::Failed {
             reason: "no common version of the protocol".to_owned(),
         };
@@ -256,101 +242,158 @@ async fn no_common_version(connection: &quinn::Connection) -> AttemptError {
 /// The status of a server, and its health unless it is of an earlier release.
 pub(crate) type Report = (ServerStatus, Option<ServerHealth>);
 
-/// Asks a server for its status and its health, on a separate connection.
-pub(crate) async fn status(dialled: &Dialled) -> Result<(Welcome, Report), AttemptError> {
-    let requests: &[_] = match tls::version(&dialled.connection) >= Some(Version::V3) {
-        true => &[ControlRequest::Health, ControlRequest::Status],
-        false => &[ControlRequest::Status],
-    };
+/// Returns a function that collects a report from its replies.
+fn report() -> impl FnMut(ControlReply) -> Option<Report> {
     let mut health = None;
-    ask(dialled, requests, |reply| match reply {
+    move |reply| match reply {
         ControlReply::Health(reported) => {
             health = Some(*reported);
             None
         }
         ControlReply::Status(status) => Some((*status, health.take())),
         _ => None,
-    })
-    .await
+    }
 }
 
-/// Asks a server to change the servers of the cluster, on a separate connection.
-pub(crate) async fn change_servers(
-    dialled: &Dialled,
-    request: &ControlRequest,
-) -> Result<Result<ServerId, ChangeRefused>, AttemptError> {
-    let answer = ask(
-        dialled,
-        std::slice::from_ref(request),
-        |reply| match reply {
-            ControlReply::ServersChanged { result } => Some(*result),
-            _ => None,
-        },
-    );
-    answer.await.map(|(_, result)| result)
-}
+/// The requests that have a connection of their own.
+impl Greeted {
+    /// Asks the server for its status and its health.
+    pub(crate) async fn status(&mut self) -> Result<Report, AttemptError> {
+        let requests: &[_] = match self.control.version() >= Version::V3 {
+            true => &[ControlRequest::Health, ControlRequest::Status],
+            false => &[ControlRequest::Status],
+        };
+        ask(&self.wire, &mut self.control, requests, report()).await
+    }
 
-/// Asks a server to replace its certificate, on a separate connection.
-pub(crate) async fn renew(
-    dialled: &Dialled,
-    request: &ControlRequest,
-) -> Result<Result<(), String>, AttemptError> {
-    let answer = ask(
-        dialled,
-        std::slice::from_ref(request),
-        |reply| match reply {
-            ControlReply::CertificateRenewed { result } => Some(result),
-            _ => None,
-        },
-    );
-    answer.await.map(|(_, result)| result)
-}
-
-/// Requests a backup, and returns the control stream and the stream that carries the backup. The
-/// server closes the connection when the control stream ends.
-pub(crate) async fn back_up(
-    dialled: &Dialled,
-) -> Result<(FrameStream, quinn::RecvStream), AttemptError> {
-    let (mut stream, _) = Link::greet(dialled, None).await?;
-    let connection = &dialled.connection;
-    let failed = |error: StreamLost| attempt_error(connection, &error);
-    stream
-        .queue(&ControlRequest::BackUp)
-        .map_err(|error| failed(error.into()))?;
-    let lost = async {
-        loop {
-            if let Err(lost) = stream.next::<ControlReply>().await {
-                return lost;
+    /// Returns the reports of all servers that answer this one. Only TCP has this request.
+    pub(crate) async fn reports(&mut self) -> Vec<Report> {
+        let (mut reports, mut select) = (Vec::new(), report());
+        let version = self.control.version();
+        if let Wire::Tcp(connection) = &self.wire
+            && version >= Version::V3
+            && let Ok(halves) = connection.request(REPORTS)
+        {
+            let mut stream = FrameStream::over_tcp(version, halves);
+            while let Ok(reply) = stream.next().await {
+                reports.extend(select(reply));
             }
         }
-    };
-    let backup = tokio::select! {
-        backup = connection.accept_uni() => backup.map_err(connection_error)?,
-        lost = lost => return Err(failed(lost)),
-    };
-    Ok((stream, backup))
+        reports
+    }
+
+    /// Asks the server to change the servers of the cluster.
+    pub(crate) async fn change_servers(
+        &mut self,
+        request: &ControlRequest,
+    ) -> Result<Result<ServerId, ChangeRefused>, AttemptError> {
+        let select = |reply| match reply {
+            ControlReply::ServersChanged { result } => Some(*result),
+            _ => None,
+        };
+        ask(
+            &self.wire,
+            &mut self.control,
+            std::slice::from_ref(request),
+            select,
+        )
+        .await
+    }
+
+    /// Asks the server to replace its certificate.
+    pub(crate) async fn renew(
+        &mut self,
+        request: &ControlRequest,
+    ) -> Result<Result<(), String>, AttemptError> {
+        let select = |reply| match reply {
+            ControlReply::CertificateRenewed { result } => Some(result),
+            _ => None,
+        };
+        ask(
+            &self.wire,
+            &mut self.control,
+            std::slice::from_ref(request),
+            select,
+        )
+        .await
+    }
+
+    /// Requests a backup, and passes its bytes to `write`.
+    pub(crate) async fn back_up(
+        &mut self,
+        mut write: impl FnMut(&[u8]) -> std::io::Result<()>,
+    ) -> Result<(), BackupError> {
+        let (wire, request) = (&self.wire, [ControlRequest::BackUp]);
+        // The request has no reply, so this ends only with the connection.
+        let lost = ask(wire, &mut self.control, &request, |_| None::<Infallible>);
+        match wire {
+            Wire::Quic(connection) => {
+                let mut stream = tokio::select! {
+                    backup = connection.accept_uni() => backup.map_err(connection_error)?,
+                    Err(lost) = lost => return Err(lost.into()),
+                };
+                let lost = |error| backup_lost(wire.close_reason(), error);
+                while let Some(chunk) = stream
+                    .read_chunk(BACKUP_READ_BYTES, true)
+                    .await
+                    .map_err(lost)?
+                {
+                    write(&chunk.bytes)?;
+                }
+            }
+            Wire::Tcp(connection) => {
+                let (_writer, mut stream) = connection.request(BACKUP).map_err(failed)?;
+                let mut bytes = BytesMut::new();
+                let mut read = tokio::select! {
+                    biased;
+                    Ok(has_more) = stream.read(&mut bytes) => Ok(has_more),
+                    Err(lost) = lost => return Err(lost.into()),
+                };
+                while let Ok(true) = read {
+                    write(&bytes.split())?;
+                    read = stream.read(&mut bytes).await;
+                }
+                if let Err(error) = read {
+                    let cause = wire.explain(error).await;
+                    // Programs match the errors of QUIC, which is the type of this variant.
+                    let closed = quinn::ApplicationClose {
+                        error_code: 0_u32.into(),
+                        reason: Bytes::from(cause.to_string()),
+                    };
+                    let error = quinn::ConnectionError::ApplicationClosed(closed).into();
+                    return Err(backup_lost(Some(cause), error));
+                }
+            }
+            Wire::Pipes(_) => return Err(failed("pipes carry no backups".to_owned()).into()),
+        }
+        Ok(())
+    }
 }
 
-/// Sends requests, and waits for the reply that `select` accepts.
+/// Returns the error of a backup's stream, unless the connection was `closed` with a denial.
+fn backup_lost(closed: Option<AttemptError>, error: quinn::ReadError) -> BackupError {
+    let denied = closed.filter(|closed| closed.denial().is_some());
+    denied.map_or(BackupError::Lost(error), BackupError::Attempt)
+}
+
+/// Sends requests on the control stream, and waits for the reply that `select` accepts.
 async fn ask<T>(
-    dialled: &Dialled,
+    wire: &Wire,
+    control: &mut FrameStream,
     requests: &[ControlRequest],
     mut select: impl FnMut(ControlReply) -> Option<T>,
-) -> Result<(Welcome, T), AttemptError> {
-    let (mut stream, welcome) = Link::greet(dialled, None).await?;
-    let connection = &dialled.connection;
-    let failed = |error: StreamLost| attempt_error(connection, &error);
+) -> Result<T, AttemptError> {
     for request in requests {
-        stream
-            .queue(request)
-            .map_err(|error| failed(error.into()))?;
+        let queued = control.queue(request);
+        queued.map_err(|error| failed(error.to_string()))?;
     }
     loop {
-        match stream.next().await.map_err(failed)? {
-            ControlReply::Closing { reason } => return Err(AttemptError::Failed { reason }),
-            reply => {
+        match control.next().await {
+            Err(lost) => return Err(wire.explain(lost).await),
+            Ok(ControlReply::Closing { reason }) => return Err(failed(reason)),
+            Ok(reply) => {
                 if let Some(answer) = select(reply) {
-                    return Ok((welcome, answer));
+                    return Ok(answer);
                 }
             }
         }
@@ -372,16 +415,13 @@ struct ControlTask {
 impl ControlTask {
     async fn run(mut self) {
         let reason = match self.serve().await {
-            Ok(()) => "the client closed the connection".to_owned(),
+            Ok(()) => CLOSED.to_owned(),
             Err(lost) => {
                 tracing::debug!(%lost, "control stream lost");
                 lost.to_string()
             }
         };
-        match &self.wire {
-            Wire::Quic(connection) => connection.close(0_u32.into(), reason.as_bytes()),
-            Wire::Pipes(connection) => connection.close(&reason),
-        }
+        self.wire.close(&reason);
     }
 
     async fn serve(&mut self) -> Result<(), StreamLost> {
@@ -450,16 +490,6 @@ impl ControlTask {
     }
 }
 
-/// Returns the reason why a stream was lost. If its connection was closed, that is the reason.
-fn attempt_error(connection: &quinn::Connection, lost: &StreamLost) -> AttemptError {
-    match connection.close_reason() {
-        Some(error) => connection_error(error),
-        None => AttemptError::Failed {
-            reason: lost.to_string(),
-        },
-    }
-}
-
 /// The error codes for TLS alerts: 0x100 plus the number of the alert (RFC 9001 §4.8).
 const TLS_ALERTS: std::ops::Range<u64> = 0x100..0x200;
 /// The error code for a server that supports none of the client's protocols (RFC 7301).
@@ -484,9 +514,7 @@ pub(crate) fn connection_error(error: quinn::ConnectionError) -> AttemptError {
                 text
             };
             if code == NO_APPLICATION_PROTOCOL {
-                let reason =
-                    "this port does not accept clients: use the server's client address".to_owned();
-                AttemptError::Failed { reason }
+                failed(NOT_FOR_CLIENTS.to_owned())
             } else if TLS_ALERTS.contains(&code) {
                 // The TLS library of a server puts this before the server's own reasons.
                 let reason = reason.trim_start_matches("unexpected error: ").to_owned();

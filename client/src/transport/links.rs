@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use folkmoot_io::pipes;
-use folkmoot_proto::client::ControlRequest;
 use tokio::sync::Mutex;
 
 use crate::ClientConfig;
 use crate::error::{Attempt, AttemptError, ConnectError};
 use crate::transport::connector::Connector;
-use crate::transport::link::{Link, Wire};
-use crate::transport::stream::{FrameStream, StreamLost};
+use crate::transport::link::{Greeted, Link};
+use crate::transport::wire::{Transport, Wire};
 
 /// The name of the server in this process, in errors.
 const ENDPOINT: &str = "this server";
@@ -48,6 +47,13 @@ impl Links {
         }
     }
 
+    pub(crate) fn transport(&self) -> Option<Transport> {
+        match self {
+            Self::Cluster(connector) => connector.transport(),
+            Self::Local(_) => None,
+        }
+    }
+
     pub(crate) async fn close(&self) {
         match self {
             Self::Cluster(connector) => connector.close().await,
@@ -62,17 +68,13 @@ impl Local {
         if let Some(open) = current.as_ref().filter(|link| !link.is_closed()) {
             return Ok(open.clone());
         }
-        let connection = (self.dial)();
-        let failed = |lost: StreamLost| AttemptError::Failed {
-            reason: lost.to_string(),
-        };
-        let hello = ControlRequest::Hello { cluster: None };
+        let wire = Wire::Pipes((self.dial)());
         let greeted = tokio::select! {
-            Ok(greeted) = Link::exchange(FrameStream::open(&connection), &hello, None, failed) => greeted,
+            Ok(greeted) = Greeted::new(wire.clone(), None, None) => greeted,
             // The server closes a connection whose hello it does not answer.
-            reason = connection.closed() => return Err(AttemptError::Failed { reason }),
+            error = wire.closed() => return Err(error),
         };
-        let link = Link::start(0, ENDPOINT.to_owned(), Wire::Pipes(connection), greeted);
+        let link = Link::start(0, ENDPOINT.to_owned(), greeted);
         Ok(current.insert(Arc::new(link)).clone())
     }
 }

@@ -1,9 +1,12 @@
 //! Connections to servers.
 
 pub(crate) mod connector;
+mod fallback;
 pub(crate) mod link;
 pub(crate) mod links;
 pub(crate) mod renewal;
 pub(crate) mod silence;
 pub(crate) mod stream;
+mod tcp;
 pub(crate) mod tls;
+pub(crate) mod wire;

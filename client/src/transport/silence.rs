@@ -2,7 +2,8 @@
 //!
 //! QUIC reports the end of a server only after its idle timeout, and hosts send too few errors for
 //! all their clients. A connection that falls silent therefore sends a probe, which the server's
-//! QUIC acknowledges within milliseconds, however busy its execution is.
+//! QUIC acknowledges within milliseconds, however busy its execution is. Over TCP, the probe is a ping
+//! of HTTP/2, and each read counts as a packet.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -10,6 +11,8 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
+
+use crate::transport::wire::Wire;
 
 /// The time without a packet after which a connection that is in use sends a probe.
 const QUIET: Duration = Duration::from_millis(25);
@@ -20,7 +23,7 @@ const IDLE: Duration = Duration::from_millis(450);
 const PATIENCE: Duration = Duration::from_millis(90);
 
 pub(crate) struct Silence {
-    pub(crate) connection: quinn::Connection,
+    pub(crate) wire: Wire,
     /// A session has sent or received something.
     pub(crate) used: Arc<Notify>,
     /// Asks the control stream to send a probe.
@@ -42,16 +45,14 @@ impl Silence {
             }
             // The probe also covers the uses so far.
             pin!(self.used.notified()).enable();
-            let sent = || self.connection.stats().udp_tx.datagrams;
-            let sent_before = sent();
-            self.probe.notify_one();
-            let until = Instant::now() + PATIENCE + 3 * self.connection.rtt();
+            let sent_before = self.sent();
+            let until = Instant::now() + PATIENCE + 3 * self.send_probe();
             if tokio::time::timeout_at(until, self.ends(packets))
                 .await
                 .is_err()
                 && self.lasts(packets)
                 // The flow control of an overloaded server can hold the probe back.
-                && sent() > sent_before
+                && sent_before.is_none_or(|before| self.sent() > Some(before))
             {
                 return packets;
             }
@@ -80,7 +81,34 @@ impl Silence {
         }
     }
 
+    /// Sends a probe, and returns the time of a round trip.
+    fn send_probe(&self) -> Duration {
+        match &self.wire {
+            Wire::Quic(connection) => {
+                self.probe.notify_one();
+                connection.rtt()
+            }
+            Wire::Tcp(connection) => {
+                connection.activity().probe();
+                connection.activity().rtt()
+            }
+            Wire::Pipes(_) => Duration::ZERO,
+        }
+    }
+
+    /// Returns the count of sent packets, if flow control applies to probes.
+    fn sent(&self) -> Option<u64> {
+        match &self.wire {
+            Wire::Quic(connection) => Some(connection.stats().udp_tx.datagrams),
+            Wire::Tcp(_) | Wire::Pipes(_) => None,
+        }
+    }
+
     fn packets(&self) -> u64 {
-        self.connection.stats().udp_rx.datagrams
+        match &self.wire {
+            Wire::Quic(connection) => connection.stats().udp_rx.datagrams,
+            Wire::Tcp(connection) => connection.activity().reads(),
+            Wire::Pipes(_) => 0,
+        }
     }
 }

@@ -1,10 +1,12 @@
-//! A stream of frames over QUIC, or over pipes.
+//! A stream of frames over QUIC, over TCP, or over pipes.
 
 use bytes::{Buf, BytesMut};
-use folkmoot_io::pipes;
+use folkmoot_io::{pipes, tcp};
 use folkmoot_proto::frame::{self, Frame, FrameError};
 use folkmoot_proto::handshake::Version;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use crate::transport::tcp::Response;
 
 /// The size of a read: a few packets.
 const READ_BYTES: usize = 64 * 1024;
@@ -25,6 +27,7 @@ pub enum StreamLost {
 
 enum Halves {
     Quic(quinn::SendStream, quinn::RecvStream),
+    Tcp(tcp::Writer, Response),
     Pipes(pipes::Writer, pipes::Reader),
 }
 
@@ -44,6 +47,10 @@ impl FrameStream {
         (send, recv): (quinn::SendStream, quinn::RecvStream),
     ) -> Self {
         Self::with(version, Halves::Quic(send, recv))
+    }
+
+    pub(super) fn over_tcp(version: Version, (writer, response): (tcp::Writer, Response)) -> Self {
+        Self::with(version, Halves::Tcp(writer, response))
     }
 
     /// Opens a stream to a server in this process.
@@ -90,8 +97,16 @@ impl FrameStream {
                     incoming.extend_from_slice(&chunk?.ok_or(StreamLost::Ended)?.bytes);
                 }
             },
+            // The last frames of the server say why it does not read.
+            Halves::Tcp(writer, response) => tokio::select! {
+                written = writer.write(outgoing), if !outgoing.is_empty() => {
+                    outgoing.advance(written.unwrap_or(outgoing.len()));
+                }
+                read = response.read(incoming) => if !matches!(read, Ok(true)) {
+                    return Err(StreamLost::Ended);
+                }
+            },
             Halves::Pipes(writer, reader) => tokio::select! {
-                // The last frames of the server say why it does not read.
                 written = writer.write(outgoing), if !outgoing.is_empty() => {
                     outgoing.advance(written.unwrap_or(outgoing.len()));
                 }

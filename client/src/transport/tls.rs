@@ -25,6 +25,9 @@ const STREAM_WINDOW: u32 = 4 * 1024 * 1024;
 #[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) quic: quinn::ClientConfig,
+    pub(crate) tcp: Arc<rustls::ClientConfig>,
+    /// The time without data after which a connection ends.
+    pub(crate) idle: Duration,
     /// The token for the hello, if the client has no certificate.
     pub(crate) token: Option<BearerToken>,
 }
@@ -69,11 +72,18 @@ pub(crate) fn settings(config: &ClientConfig) -> Result<Settings, ConfigError> {
             )
         };
     tls.alpn_protocols = Protocol::Client.names(Version::NEWEST);
+    let tcp = Arc::new(tls);
+    let idle = (config.session_timeout / 5).max(IDLE_MIN);
     let crypto =
-        QuicClientConfig::try_from(tls).map_err(|error| refuse("CA")(error.to_string()))?;
+        QuicClientConfig::try_from(tcp.clone()).map_err(|error| refuse("CA")(error.to_string()))?;
     let mut quic = quinn::ClientConfig::new(Arc::new(crypto));
-    quic.transport_config(Arc::new(transport(config.session_timeout)));
-    Ok(Settings { quic, token })
+    quic.transport_config(Arc::new(transport(idle)));
+    Ok(Settings {
+        quic,
+        tcp,
+        idle,
+        token,
+    })
 }
 
 /// Returns the protocol version that the handshake has selected, or `None` if client and server
@@ -86,8 +96,7 @@ pub(crate) fn version(connection: &quinn::Connection) -> Option<Version> {
 /// Returns the transport settings. The idle timeout ends a connection if no other server answers
 /// either. It is much shorter than the session timeout, and keep-alives are sent after a quarter of
 /// it.
-fn transport(session_timeout: Duration) -> quinn::TransportConfig {
-    let idle = (session_timeout / 5).max(IDLE_MIN);
+fn transport(idle: Duration) -> quinn::TransportConfig {
     let mut frequency = quinn::AckFrequencyConfig::default();
     // Measured with many clients: 8–11 % more requests than with the defaults.
     frequency

@@ -12,6 +12,7 @@ mod detection;
 mod dev;
 mod documented_commands;
 mod examples;
+mod fallback;
 mod first_release;
 mod go;
 mod grants;

@@ -1,0 +1,157 @@
+//! Connects to one address: over QUIC, or over TCP if UDP gets no answer.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use folkmoot_proto::ClusterId;
+use folkmoot_proto::handshake::SERVER_NAME;
+use tokio::net::UdpSocket;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::error::AttemptError;
+use crate::transport::link::{self, Greeted};
+use crate::transport::tcp;
+use crate::transport::tls::Settings;
+use crate::transport::wire::{Wire, failed};
+
+/// The time for QUIC's handshake before TCP begins. QUIC sends its first packet four times within it,
+/// and it exceeds the round trip to another continent.
+const HEAD_START: Duration = Duration::from_millis(300);
+/// The further time for the hello, if the handshake has passed. Some firewalls drop only later packets.
+const HELLO_HEAD_START: Duration = Duration::from_millis(500);
+/// The time without an answer after which a probe finds out whether the host refuses UDP.
+const PROBE_AFTER: Duration = Duration::from_millis(20);
+/// Too short for a QUIC packet, so that a server ignores it.
+const PROBE: [u8; 1] = [0];
+/// The pause between attempts over TCP, while a server or a forwarder starts.
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// The shortest time that QUIC gets after TCP has connected.
+const LAST_CHANCE_MIN: Duration = Duration::from_millis(50);
+
+/// The answer to a hello from a server whose certificate is trusted.
+pub(super) type Answer = Result<Greeted, AttemptError>;
+
+/// An attempt to connect to an address.
+pub(super) struct Dial {
+    pub(super) address: SocketAddr,
+    /// `None` if this machine has no UDP for the address's family.
+    pub(super) socket: Option<quinn::Endpoint>,
+    pub(super) settings: Settings,
+    /// The cluster to which the server must belong.
+    pub(super) cluster: Option<ClusterId>,
+    pub(super) closing: watch::Receiver<bool>,
+}
+
+impl Dial {
+    /// Returns the first answer over either transport. Without one at the time `until`, the error
+    /// says that there was none `within` the caller's limit.
+    pub(super) async fn run(
+        self,
+        until: Instant,
+        within: Duration,
+    ) -> Result<Answer, AttemptError> {
+        let (has_handshake, mut obstacle) = (AtomicBool::new(false), None);
+        let fallback = async {
+            let is_refused = timeout(HEAD_START, self.refused()).await.is_ok();
+            if !is_refused && has_handshake.load(Ordering::Relaxed) {
+                sleep(HELLO_HEAD_START).await;
+            }
+            self.fall_back(&mut obstacle).await
+        };
+        let first = async {
+            tokio::select! {
+                biased;
+                answer = self.over_quic(&has_handshake) => answer,
+                answer = fallback => answer,
+            }
+        };
+        let first = timeout_at(until, first).await;
+        first.unwrap_or_else(|_| {
+            Err(match obstacle {
+                None => AttemptError::NoAnswer { after: within },
+                Some(AttemptError::Failed { reason }) => {
+                    failed(format!("no answer over UDP, and over TCP: {reason}"))
+                }
+                Some(error) => error,
+            })
+        })
+    }
+
+    /// Waits for ever unless a server answers. A refusal does not end this, because the server may be
+    /// about to start.
+    async fn over_quic(&self, has_handshake: &AtomicBool) -> Result<Answer, AttemptError> {
+        let Some(socket) = &self.socket else {
+            return std::future::pending().await;
+        };
+        let connecting = socket.connect_with(self.settings.quic.clone(), self.address, SERVER_NAME);
+        let connection = match connecting.map_err(|error| failed(error.to_string()))?.await {
+            Err(quinn::ConnectionError::TimedOut) => return std::future::pending().await,
+            connected => connected.map_err(link::connection_error)?,
+        };
+        has_handshake.store(true, Ordering::Relaxed);
+        Ok(self.greet(Wire::Quic(connection)).await)
+    }
+
+    /// Tries TCP until a server answers. Records the last failure in `obstacle`.
+    async fn fall_back(&self, obstacle: &mut Option<AttemptError>) -> Result<Answer, AttemptError> {
+        loop {
+            let began = Instant::now();
+            match tcp::Connection::open(self.address, &self.settings, self.closing.clone()).await {
+                Ok(connection) => {
+                    let answer = self.greet(Wire::Tcp(connection)).await;
+                    return Ok(self.last_chance(began.elapsed()).await.unwrap_or(answer));
+                }
+                Err(Some(error @ AttemptError::CertificateRefused { .. })) => return Err(error),
+                // Another program can have the TCP port, so QUIC keeps its time.
+                Err(error @ Some(AttemptError::NotTrusted { .. })) => {
+                    *obstacle = error;
+                    return std::future::pending().await;
+                }
+                Err(error) => *obstacle = error,
+            }
+            sleep(RETRY_AFTER).await;
+        }
+    }
+
+    /// Tries QUIC again, for as long as TCP has taken with twice the round trips. A server that has
+    /// just started would otherwise get its clients over TCP, because QUIC's pauses grow.
+    async fn last_chance(&self, taken: Duration) -> Option<Answer> {
+        let (has_handshake, within) = (
+            AtomicBool::new(false),
+            taken.clamp(LAST_CHANCE_MIN, HEAD_START),
+        );
+        tokio::select! {
+            biased;
+            answer = self.over_quic(&has_handshake) => answer.ok().filter(Result::is_ok),
+            () = self.refused() => None,
+            () = sleep(within) => None,
+        }
+    }
+
+    async fn greet(&self, wire: Wire) -> Answer {
+        Greeted::new(wire, self.settings.token.clone(), self.cluster).await
+    }
+
+    /// Returns if this machine or the network refuses UDP for the address. Only a connected socket
+    /// gets such errors on all systems, and QUIC's is shared.
+    async fn refused(&self) {
+        sleep(PROBE_AFTER).await;
+        let any: IpAddr = match self.address {
+            SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+            SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+        };
+        let probe = async {
+            let socket = UdpSocket::bind((any, 0)).await?;
+            socket.connect(self.address).await?;
+            socket.send(&PROBE).await?;
+            socket.recv(&mut [0; 64]).await?;
+            io::Result::Ok(())
+        };
+        if probe.await.is_ok() {
+            std::future::pending().await
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! The library and the command line behind a forwarder.
+
+use std::net::{TcpListener, UdpSocket};
+use std::time::{Duration, Instant};
+
+use folkmoot_client::{Client, Lock, NodeKind, SessionState, Transport};
+use folkmoot_e2e::{Cluster, PATIENCE, free_ports, wait_until};
+use serde_json::Value;
+
+use super::{Forwarder, config, connect, through};
+use crate::support::{cluster_with, runtime, words};
+
+const PROMISED: Duration = Duration::from_secs(2);
+
+#[test]
+fn the_command_line_works_through_a_follower_whose_peers_it_cannot_reach() {
+    // The servers listen elsewhere, and nothing answers at the addresses that they report.
+    let mut cluster = Cluster::init(3);
+    let (mut forwarders, mut silent) = (Vec::new(), Vec::new());
+    for (id, port) in (1..).zip(free_ports(3)) {
+        let (reported, listen) = (cluster.endpoint(id), format!("127.0.0.1:{port}"));
+        let sockets = (UdpSocket::bind(&reported), TcpListener::bind(&reported));
+        silent.push((sockets.0.unwrap(), sockets.1.unwrap()));
+        cluster.configure(id, |config| config["client"]["listen"] = (&*listen).into());
+        cluster.start_server(id);
+        forwarders.push(Forwarder::new(&listen));
+    }
+    let first = through(&cluster.cli(), &forwarders[0]);
+    let status = || first.run(&["cluster", "status"]);
+    let leader = || {
+        let servers: Vec<Value> = serde_json::from_str(&status().stdout).ok()?;
+        let id = |role: &str| servers.iter().find(|of| of["role"] == role)?["server"].as_u64();
+        let is_complete = servers.iter().filter(|of| of["server"].is_u64()).count() == 3;
+        id("leader").zip(id("follower")).filter(|_| is_complete)
+    };
+    let (leader, follower) = wait_until("a leader", leader, || status().to_string());
+    let forwarder = &forwarders[follower as usize - 1];
+    let cli = through(&cluster.cli(), forwarder);
+
+    cli.run_ok(&["cluster", "status"]);
+    let watcher = cli.start(&["watch", "/a", "--verbose"]);
+    watcher.note("the transport", |line| line.contains("connected over TCP"));
+    watcher.note("the watch", |line| line.starts_with("watching"));
+    forwarder.cut();
+    cli.run_ok(&["create", "/a", "1"]);
+    watcher.line("the event", |line| line.contains("created"));
+    cli.install("lock");
+    cli.run_ok(&words("lock /locks/a -- true"));
+    let written = cli.ask(&words("set /a 2"))["zxid"].as_u64().unwrap();
+    let backup = cli.ask(&words("backup create state.backup"));
+    assert!(backup["zxid"].as_u64().unwrap() >= written, "{backup}");
+    cli.run_ok(&words("backup verify state.backup"));
+
+    // Only the leader changes the servers.
+    let transfer = ["cluster", "transfer", "--to", &follower.to_string()];
+    let refused = cli.run(&transfer);
+    assert!(
+        refused.stderr.contains("forward that of the leader"),
+        "{refused}"
+    );
+    through(&cli, &forwarders[leader as usize - 1]).run_ok(&transfer);
+}
+
+#[test]
+fn a_session_keeps_its_lock_from_quic_to_tcp_and_back() {
+    let cluster = cluster_with(&[("lock", "/locks")]);
+    cluster.cli().run_ok(&words("lock /locks/a -- true"));
+    let (forwarder, runtime) = (Forwarder::new(&cluster.endpoint(1)), runtime());
+    // The connection's idle timeout is then ten seconds, so only probes notice its silence in time.
+    let config = config(&cluster, &forwarder)
+        .session_timeout(Duration::from_mins(5))
+        .request_timeout(Duration::from_secs(8));
+    forwarder.pass_udp(true);
+    let without_tcp = || {
+        let before = forwarder.connections();
+        let client = connect(&runtime, &config, Transport::Quic, PATIENCE);
+        let session = runtime.block_on(client.open_session()).unwrap();
+        (forwarder.connections() == before).then_some((client, session))
+    };
+    let (client, session) = wait_until("QUIC alone", without_tcp, String::new);
+    runtime.block_on(async {
+        let guard = Lock::new(&session, "/locks", "a").acquire().await.unwrap();
+        let fenced_write = async || {
+            let path = "/fenced-";
+            let created = guard
+                .session()
+                .create(path, "", NodeKind::PERSISTENT_SEQUENTIAL);
+            created.await.unwrap();
+            assert!(guard.is_safe());
+            client.transport().unwrap()
+        };
+        forwarder.pass_udp(false);
+        assert_eq!(fenced_write().await, Transport::Tcp);
+
+        let before = forwarder.connections();
+        forwarder.stall();
+        assert_eq!(fenced_write().await, Transport::Tcp);
+        assert!(forwarder.connections() > before);
+
+        forwarder.pass_udp(true);
+        assert_eq!(fenced_write().await, Transport::Tcp);
+        forwarder.cut();
+        assert_eq!(fenced_write().await, Transport::Quic);
+        guard.release().await.unwrap();
+
+        // A client that is closed does not take the end of its UDP socket for a firewall.
+        client.close().await;
+        assert_eq!(client.transport(), None);
+        assert!(client.open_session().await.is_err());
+    });
+}
+
+#[test]
+fn tcp_begins_soon_and_a_slow_reader_or_link_costs_no_connection() {
+    let (cluster, runtime) = (Cluster::start(1), runtime());
+    // This is less than the time that QUIC gets without a refusal.
+    let refusing = Forwarder::refusing_udp(&cluster.endpoint(1));
+    let at_once = Duration::from_millis(290);
+    connect(
+        &runtime,
+        &config(&cluster, &refusing),
+        Transport::Tcp,
+        at_once,
+    );
+
+    let forwarder = Forwarder::new(&cluster.endpoint(1));
+    let config = config(&cluster, &forwarder).session_timeout(Duration::from_secs(6));
+    let client = connect(&runtime, &config, Transport::Tcp, PROMISED);
+    let session = runtime.block_on(client.open_session()).unwrap();
+    let large = || vec![7; 500_000];
+    runtime
+        .block_on(session.create("/large", large(), NodeKind::PERSISTENT))
+        .unwrap();
+
+    // The task of this session stops with its runtime, while megabytes are on their way to it.
+    let stopped = crate::support::runtime();
+    let opened = stopped.spawn({
+        let client = client.clone();
+        async move {
+            let session = client.open_session().await.unwrap();
+            let all = folkmoot_client::WatchOptions::node("/large").with_data();
+            (session.watch(all).await.unwrap(), session)
+        }
+    });
+    let _unread = std::thread::scope(|scope| {
+        let opening = scope.spawn(|| stopped.block_on(opened).unwrap());
+        runtime.block_on(until(|| opening.is_finished()));
+        opening.join().unwrap()
+    });
+    runtime.block_on(async {
+        for _ in 0..8 {
+            session.set("/large", large(), None).await.unwrap();
+        }
+        assert_eq!(session.get("/large").await.unwrap().data, large());
+        // Only heartbeats keep a session active for this long.
+        let since = Instant::now();
+        until(|| since.elapsed() > session.timeout() && session.state() == SessionState::Active)
+            .await;
+    });
+
+    // Nothing but acknowledgements arrives during this upload, which takes more than a second.
+    forwarder.slow_down();
+    let undisturbed = || {
+        let before = forwarder.connections();
+        runtime
+            .block_on(session.set("/large", large(), None))
+            .unwrap();
+        (forwarder.connections() == before).then_some(())
+    };
+    wait_until("an upload on one connection", undisturbed, String::new);
+}
+
+#[test]
+fn the_error_names_both_transports() {
+    let (cluster, runtime) = (Cluster::init(1), runtime());
+    let forwarder = Forwarder::refusing_udp(&cluster.endpoint(1));
+    let mut config = config(&cluster, &forwarder);
+    config.endpoints.push(cluster.endpoint(1));
+    let error = runtime.block_on(Client::connect(config)).err().unwrap();
+    for (endpoint, text) in [
+        (cluster.endpoint(1), "no answer over UDP or TCP within"),
+        (
+            forwarder.endpoint,
+            "the connection failed: no answer over UDP, and over TCP: ",
+        ),
+    ] {
+        assert!(
+            error.to_string().contains(&format!("{endpoint}: {text}")),
+            "{error}"
+        );
+    }
+    assert!(error.is_retryable());
+}
+
+/// Runs the tasks of the runtime until a condition holds.
+async fn until(holds: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < PATIENCE, "the condition does not hold");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
