@@ -108,6 +108,24 @@ func TestNodes(t *testing.T) {
 	Equal(t, Must(s.Exists(ctx, own.Path)), nil)
 }
 
+func TestParentsAndRecursiveDeletes(t *testing.T) {
+	s := server(t).Session(t)
+	Is(t, errorOf(s.Create(ctx, "/tree/a/b", nil)), ErrNoParent)
+	Must(s.Create(ctx, "/tree/a/b", []byte("leaf"), WithParents(), WithEphemeral()))
+	parent := Must(s.Get(ctx, "/tree/a"))
+	Equal(t, []any{len(parent.Data), parent.Stat.EphemeralOwner}, []any{0, 0})
+	Must(s.Create(ctx, "/tree/z/n", nil, WithParents(), WithSequential()))
+	Is(t, errorOf(s.Delete(ctx, "/tree")), ErrNotEmpty)
+	Is(t, errorOf(s.Delete(ctx, "/", WithRecursive())), ErrBadArguments)
+	Is(t, errorOf(s.Delete(ctx, "/tree", WithRecursive(), WithVersion(0))), ErrBadArguments)
+
+	// Each step has the guard, which ends in the middle here.
+	Is(t, errorOf(s.Delete(ctx, "/tree", WithRecursive(), WithGuard(Guard{"/tree/a", parent.Stat.Czxid}))), ErrGuardFailed)
+	Equal(t, Must(s.Children(ctx, "/tree")), []string{"z"})
+	Must(s.Delete(ctx, "/tree", WithRecursive()))
+	Equal(t, Must(s.Exists(ctx, "/tree")), nil)
+}
+
 func TestTransactionsAndLongLists(t *testing.T) {
 	s := server(t).Session(t)
 	txn := s.Txn(ctx).Then(OpCreate("/list", nil))

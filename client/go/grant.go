@@ -1,6 +1,7 @@
 package folkmoot
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"slices"
@@ -40,12 +41,17 @@ func call(function func()) {
 }
 
 // Hold waits for a grant of any recipe whose operation `acquire` replies with a token and a guard, and
-// whose operation `release` takes them. The argument is that of [Session.Call].
+// whose operation `release` takes them. The argument is that of [Session.Call]. It has the option
+// [WithOperation].
 //
 // The context limits only the wait. If it ends, the session cancels the request, and releases whatever was
 // granted in the meantime. The same holds for all recipes of this package.
-func (s *Session) Hold(ctx context.Context, mount string, argument any) (*Grant, error) {
-	return s.hold(ctx, claim{mount: mount, acquire: "acquire", release: "release", argument: argument})
+func (s *Session) Hold(ctx context.Context, mount string, argument any, opts ...Option) (*Grant, error) {
+	o, err := collect("Hold", opts, "WithOperation")
+	if err != nil {
+		return nil, err
+	}
+	return s.hold(ctx, claim{mount: mount, acquire: cmp.Or(o.operation, "acquire"), release: "release", argument: argument})
 }
 
 func (s *Session) hold(ctx context.Context, c claim) (_ *Grant, failure error) {

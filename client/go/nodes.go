@@ -3,8 +3,10 @@ package folkmoot
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/url"
+	"strings"
 	"time"
 )
 
@@ -127,13 +129,22 @@ func (s *Session) Children(ctx context.Context, path string, opts ...Option) ([]
 	}
 }
 
-// Create creates a node, whose parent must exist. It has the options [WithEphemeral], [WithSequential]
-// and [WithGuard].
+// Create creates a node, whose parent must exist. It has the options [WithEphemeral], [WithSequential],
+// [WithParents] and [WithGuard].
 //
 // If the context of a write ends after the write was sent, the error is [ErrOutcomeUnknown]. The session
 // then completes the write in the background, before its next one.
 func (s *Session) Create(ctx context.Context, path string, data []byte, opts ...Option) (Result, error) {
-	return s.writeNode(ctx, "POST", newOp("create", path, data, opts, "WithEphemeral", "WithSequential", "WithGuard"))
+	op := newOp("create", path, data, opts, "WithEphemeral", "WithSequential", "WithParents", "WithGuard")
+	result, err := s.writeNode(ctx, "POST", op)
+	if !op.parents || !errors.Is(err, ErrNoParent) {
+		return result, err
+	}
+	parent := path[:strings.LastIndex(path, "/")]
+	if _, err := s.Create(ctx, parent, nil, op.inherited(WithParents())...); err != nil && !errors.Is(err, ErrNodeExists) {
+		return Result{}, err
+	}
+	return s.writeNode(ctx, "POST", op)
 }
 
 // Set replaces the value of an existing node. It has the options [WithVersion] and [WithGuard].
@@ -141,9 +152,36 @@ func (s *Session) Set(ctx context.Context, path string, data []byte, opts ...Opt
 	return s.writeNode(ctx, "PUT", newOp("set", path, data, opts, "WithVersion", "WithGuard"))
 }
 
-// Delete deletes a node without children. It has the options [WithVersion] and [WithGuard].
+// Delete deletes a node without children. It has the options [WithVersion] and [WithGuard]. With
+// [WithRecursive], it first deletes the nodes below, one at a time, so an error can leave some of them.
 func (s *Session) Delete(ctx context.Context, path string, opts ...Option) (Result, error) {
-	return s.writeNode(ctx, "DELETE", newOp("delete", path, nil, opts, "WithVersion", "WithGuard"))
+	op := newOp("delete", path, nil, opts, "WithVersion", "WithRecursive", "WithGuard")
+	isRecursive := op.scope != ""
+	if isRecursive && (op.version != nil || path == "/") {
+		return Result{}, ErrBadArguments.because("WithRecursive works neither with WithVersion nor at the root")
+	}
+	result, err := s.writeNode(ctx, "DELETE", op)
+	if !isRecursive || !errors.Is(err, ErrNotEmpty) {
+		return result, err
+	}
+	children, err := s.Children(ctx, path)
+	if err != nil {
+		return Result{}, err
+	}
+	for _, child := range children {
+		if _, err := s.Delete(ctx, path+"/"+child, op.inherited(WithRecursive())...); err != nil && !errors.Is(err, ErrNoNode) {
+			return Result{}, err
+		}
+	}
+	return s.writeNode(ctx, "DELETE", op)
+}
+
+// inherited returns the options for a further write on behalf of this one.
+func (op Op) inherited(opts ...Option) []Option {
+	for _, guard := range op.guards {
+		opts = append(opts, WithGuard(guard))
+	}
+	return opts
 }
 
 func (s *Session) writeNode(ctx context.Context, method string, op Op) (Result, error) {

@@ -22,7 +22,8 @@ type options struct {
 	version               *uint64
 	guards                []Guard
 	ephemeral, sequential bool
-	stale                 bool
+	stale, parents        bool
+	operation             string
 	scope                 string
 	data, snapshot        bool
 	from                  *Zxid
@@ -48,13 +49,16 @@ func WithSequential() Option {
 	return Option{"WithSequential", func(o *options) { o.sequential = true }}
 }
 
+// WithParents first creates the missing parents of a new node, one at a time, with empty values.
+func WithParents() Option { return Option{"WithParents", func(o *options) { o.parents = true }} }
+
 // WithStale reads one server's own state. That is quicker, but can miss writes, even the session's own.
 func WithStale() Option { return Option{"WithStale", func(o *options) { o.stale = true }} }
 
 // WithChildren watches a node and its children.
 func WithChildren() Option { return Option{"WithChildren", func(o *options) { o.scope = "children" }} }
 
-// WithRecursive watches a node and everything below it.
+// WithRecursive watches or deletes a node and everything below it.
 func WithRecursive() Option {
 	return Option{"WithRecursive", func(o *options) { o.scope = "recursive" }}
 }
@@ -71,6 +75,11 @@ func WithAfter(zxid Zxid) Option { return Option{"WithAfter", func(o *options) {
 // WithPriority serves a candidate or an item before those with a lower priority. The default is 0.
 func WithPriority(priority uint32) Option {
 	return Option{"WithPriority", func(o *options) { o.priority = priority }}
+}
+
+// WithOperation requests a grant with another operation than `acquire`.
+func WithOperation(name string) Option {
+	return Option{"WithOperation", func(o *options) { o.operation = name }}
 }
 
 // WithDelay keeps an item of a queue from being delivered for some time.

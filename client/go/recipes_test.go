@@ -190,6 +190,7 @@ func TestRateLimitsAndCalls(t *testing.T) {
 	Is(t, s.Call(ctx, "/counter", "add", []byte(`{"amount": 9007199254740993}`), &raw), nil)
 	Equal(t, string(raw), `{"total":9007199254740993}`)
 	Is(t, s.Call(ctx, "/counter", "read", nil, new(string)), ErrBadReply, ErrOutcomeUnknown)
+	Is(t, errorOf(s.Hold(ctx, "/counter", nil, WithOperation("read"))), ErrBadReply)
 	Is(t, s.Call(ctx, "/counter", "reset", nil, nil, WithGuard(Guard{"/counter", 1})), ErrGuardFailed)
 	Equal(t, Must(NewCounter(s, "/counter").Get(ctx)), 9007199254740993)
 }

@@ -144,8 +144,11 @@ func unreachable(endpoint string, err error) *Error {
 	failure.Retryable = true
 	if errors.As(err, new(tls.RecordHeaderError)) {
 		failure = ErrNoServerReachable.because("%s does not use TLS: check whether it needs http://", endpoint)
+	} else if strings.Contains(err.Error(), `malformed HTTP response "\x15\x03`) {
+		// These bytes begin an alert of TLS. net/http has no type for this error.
+		failure = ErrNoServerReachable.because("%s uses TLS: write https://", endpoint)
 	} else if errors.As(err, new(*tls.CertificateVerificationError)) {
-		failure = ErrNoServerReachable.because("%s is not trusted: check Config.TLS: %w", endpoint, err)
+		failure = ErrNoServerReachable.because("%s is not trusted: pass its authority to ClusterTLS, or in FOLKMOOT_CA: %w", endpoint, err)
 	}
 	return failure
 }

@@ -10,8 +10,8 @@ import (
 type Op struct {
 	kind, path string
 	fields     object
-	guards     []Guard
-	err        *Error
+	options
+	err *Error
 }
 
 func newOp(kind, path string, data []byte, opts []Option, allowed ...string) Op {
@@ -19,7 +19,7 @@ func newOp(kind, path string, data []byte, opts []Option, allowed ...string) Op 
 	if err == nil {
 		err = checkPath(path)
 	}
-	op := Op{kind: kind, path: path, fields: object{}, guards: o.guards, err: err}
+	op := Op{kind: kind, path: path, fields: object{}, options: o, err: err}
 	if kind == "create" || kind == "set" {
 		putValue(op.fields, data)
 	}

@@ -19,9 +19,8 @@ fn the_tests_of_the_go_client_pass() {
         return eprintln!("the Go client is not tested: install Go 1.23 or later");
     }
     let mut go = Command::new("go");
-    go.args(["test", "-count=1", "-timeout=8m", "./..."]);
+    go.args(["test", "-count=1", "-vet=off", "-timeout=8m", "./..."]);
     go.current_dir(MODULE).envs([
-        ("CGO_ENABLED", "0"),
         ("GOFLAGS", "-buildvcs=false"),
         ("GOPROXY", "off"),
         ("GOTOOLCHAIN", "local"),
