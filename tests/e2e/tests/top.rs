@@ -87,5 +87,8 @@ fn a_candidate_is_compared_on_live_calls() {
     );
 
     let text = compare(&lock.to_string_lossy(), "text");
-    assert!(text.stdout.contains(r#"difference in {""#), "{text}");
+    assert!(
+        text.stdout.contains(r#"difference in add {"amount":1}"#),
+        "{text}"
+    );
 }

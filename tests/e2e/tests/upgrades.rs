@@ -1,9 +1,9 @@
 //! Upgrades of a mount, and the way back.
 
-use folkmoot_e2e::guest;
+use folkmoot_e2e::{Process, Signal, guest};
 use serde_json::json;
 
-use crate::support::cluster_with;
+use crate::support::{cluster_with, words};
 
 #[test]
 fn a_mount_is_upgraded_and_goes_back() {
@@ -72,4 +72,59 @@ fn an_upgrade_without_a_way_back_needs_a_flag() {
         .failed(1, "no-way-back", "add --no-way-back to upgrade anyway");
     let upgraded = cli.ask(&[&upgrade[..], &["--no-way-back"]].concat());
     assert_eq!(upgraded["way_back"], false);
+}
+
+#[test]
+fn a_candidate_of_another_state_version_is_compared_on_migrated_nodes() {
+    let cluster = cluster_with(&[("counter", "/counter")]);
+    let cli = cluster.cli();
+    let add = || cli.ask(&words(r#"call /counter add {"amount":100}"#));
+    let next = guest("for-tests/next-counter");
+    let next = &*next.to_string_lossy();
+    let record = |file: &str| {
+        let mut recording = cli.start(&words(&format!(
+            "plugin record /counter --seconds 600 --file {file}"
+        )));
+        recording.note("the warning", |line| line.contains(file));
+        add();
+        recording.signal(Signal::INT);
+        let _ = recording.end().succeeded();
+    };
+    add();
+    record("old.recording");
+    let replayed = Process::start(&mut cli.command(&["plugin", "replay", next, "old.recording"]));
+    let replayed = replayed.end();
+    assert_eq!(replayed.code, Some(5), "{replayed}");
+    // The next version replies with the number alone.
+    let marked = "  result.reply\n    active     {\"total\":200}\n    candidate  200\n";
+    assert!(replayed.stdout.ends_with(marked), "{replayed}");
+    assert!(
+        replayed
+            .stdout
+            .contains("migrated from state version 1 to 2")
+    );
+
+    cli.run_ok(&["mount", "upgrade", "/counter", next]);
+    record("new.recording");
+    let counter = guest("counter");
+    let counter = &*counter.to_string_lossy();
+    let back = ["plugin", "replay", counter, "new.recording"];
+    let impossible = cli.run(&back);
+    assert_eq!(impossible.error()["error"], "migration-failed");
+    let replayed = cli.run(&[&back[..], &["--recorded", next]].concat()).json();
+    let part = json!({"name": "result.reply", "active": 300, "candidate": {"total": 300}});
+    assert_eq!(replayed["differences"][0]["parts"], json!([part]));
+
+    let mut shadow = cli.start(&["plugin", "shadow", "/counter", counter, "--seconds", "2"]);
+    let mut total = 300;
+    while !shadow.has_ended() {
+        total += 100;
+        assert_eq!(add(), total);
+    }
+    let report = shadow.end().succeeded().json();
+    assert_eq!(report["migration"]["to_state_version"], 1, "{report}");
+    let part = &report["differences"][0]["parts"][0];
+    assert!(part["active"].as_u64() > Some(300), "{report}");
+    assert_eq!(part["candidate"]["total"], part["active"], "{report}");
+    assert_eq!(cli.children("/counter"), ["sum"]);
 }

@@ -46,7 +46,8 @@ pub(crate) enum Plugin {
     /// A recipe is compared with that of a mount. The leader makes each call with the candidate
     /// first, undoes its effects, and makes the real call. The candidate gets at most a tenth of
     /// the leader's time, so that under load some calls are not compared. It runs first, with cold
-    /// caches: to compare costs, look at the fuel.
+    /// caches: to compare costs, look at the fuel. If it has another state version, the nodes are
+    /// migrated before each of its calls, which is undone too.
     ///
     /// A rebalancer is compared with the one that plans for a group's partition map, now and after
     /// every change, and a failure detector with the one that assesses a group's members, while a

@@ -171,6 +171,7 @@ codes! {
         TooSlow "too-slow" [REFUSED] "The recording was read too slowly: use a faster connection."
         BadRecording "bad-recording" [REFUSED] "The recording is unreadable: record again."
         NothingCompared "nothing-compared" [REFUSED] "The recording has no calls: record while clients call."
+        MigrationFailed "migration-failed" [REFUSED] "The nodes cannot be migrated for the candidate: see the message."
         DecisionsDiffer "decisions-differ" [DIFFERENT] "The replay decided differently: read its report."
     }
     "Operating a cluster" {

@@ -5,7 +5,8 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::reply::{Outcome, Reply};
 use serde_json::{Value, json};
 
-use crate::plugin::{Call, CallCost, CallResult, Called, GuestCall, GuestOutcome, PluginRuntime};
+use super::mark_difference;
+use crate::plugin::{CallCost, CallResult, Called, GuestCall, GuestOutcome};
 use crate::state::kernel_nodes::is_reserved;
 use crate::transaction::TransactionBuilder;
 
@@ -19,47 +20,87 @@ pub(crate) struct Done {
     pub(super) effects: Vec<Effect>,
     pub(super) completions: Vec<Completion>,
     pub(super) cost: CallCost,
+    /// Whether the call was made on nodes that were converted to another state version.
+    pub(super) is_migrated: bool,
 }
+
+/// The result of comparing two calls.
+pub(super) enum Likeness {
+    Same,
+    /// They differ only as two layouts of the nodes do.
+    LayoutOnly,
+    /// An entry for the `differences` of a report.
+    Different(Value),
+}
+
+/// The numbers of a recipe's effects and of completions in a transaction.
+type Written = (usize, usize);
 
 impl Done {
     pub(crate) fn new(called: &Called, draft: &TransactionBuilder) -> Self {
-        let (effects, completions) = draft.written();
-        // The kernel can add a session's revocations, which name its grants at other mounts.
-        let is_own = |effect: &&Effect| match effect {
-            Effect::CreateNode { path, .. } | Effect::SetNode { path, .. } => !is_reserved(path),
-            _ => true,
-        };
         Self {
             result: called.result.clone(),
-            effects: effects.iter().filter(is_own).cloned().collect(),
-            completions: completions.to_vec(),
+            effects: own_effects(draft).cloned().collect(),
+            completions: draft.written().1.to_vec(),
             cost: called.cost,
+            is_migrated: false,
         }
     }
 
-    /// Makes a call, and undoes its effects.
-    pub(super) fn by_trial(
-        mut draft: TransactionBuilder,
-        call: Call<'_>,
-        plugins: &mut dyn PluginRuntime,
-    ) -> (TransactionBuilder, Self) {
-        let mark = draft.mark();
-        let (mut draft, called) = call.make(draft, plugins);
-        let done = Self::new(&called, &draft);
-        draft.roll_back(mark);
-        (draft, done)
+    pub(super) fn written(draft: &TransactionBuilder) -> Written {
+        (own_effects(draft).count(), draft.written().1.len())
     }
 
-    /// Describes a call if the candidate and the active recipe had different results or effects.
-    pub(super) fn difference(&self, candidate: &Self, call: &GuestCall) -> Option<Value> {
+    /// Removes the writes of the migration that preceded the call.
+    pub(super) fn without_migration(mut self, before: Written, after: Written) -> Self {
+        self.effects.drain(before.0..after.0);
+        self.completions.drain(before.1..after.1);
+        self.is_migrated = true;
+        self
+    }
+
+    /// Compares the results and the effects of the active recipe with those of a candidate.
+    pub(super) fn compare(&self, candidate: &Self, call: &GuestCall) -> Likeness {
         if self.is_same(candidate) {
-            return None;
+            return Likeness::Same;
         }
-        let (active, candidate) = (self.describe(), candidate.describe());
+        let mut sides = [self.describe(), candidate.describe()];
         // Two languages can write the same JSON with other spaces.
-        let differs = active != candidate;
+        if sides[0] == sides[1] {
+            return Likeness::Same;
+        }
+        if candidate.is_migrated {
+            // No layout explains that only one side ends a grant, at its deadline for example.
+            let keeps_changes = self.alone_deletes(candidate) || candidate.alone_deletes(self);
+            for side in &mut sides {
+                remove_layout(side, keeps_changes);
+            }
+            if sides[0] == sides[1] {
+                return Likeness::LayoutOnly;
+            }
+        }
         let call = describe_call(call);
-        differs.then(|| json!({ "call": call, "active": active, "candidate": candidate }))
+        let mut difference = json!({ "call": call, "active": sides[0], "candidate": sides[1] });
+        mark_difference(&mut difference);
+        // The marks ignore the layout, but the report has the whole calls.
+        for (side, done) in [("active", self), ("candidate", candidate)] {
+            if let Some(side) = difference.get_mut(side).filter(|_| candidate.is_migrated) {
+                *side = done.describe();
+            }
+        }
+        Likeness::Different(difference)
+    }
+
+    /// Returns whether this call deletes a node, and the other one has the same result without
+    /// changing any.
+    fn alone_deletes(&self, other: &Self) -> bool {
+        let deletes = |effect: &Effect| matches!(effect, Effect::DeleteNode { .. });
+        let changes = |effect: &Effect| {
+            deletes(effect) || matches!(effect, Effect::CreateNode { .. } | Effect::SetNode { .. })
+        };
+        self.result == other.result
+            && self.effects.iter().any(deletes)
+            && !other.effects.iter().any(changes)
     }
 
     fn is_same(&self, other: &Self) -> bool {
@@ -85,6 +126,42 @@ impl Done {
         let changes: Vec<_> = self.effects.iter().filter_map(describe_effect).collect();
         let completions: Vec<_> = self.completions.iter().map(describe_completion).collect();
         json!({ "result": result, "changes": changes, "completions": completions })
+    }
+}
+
+/// Returns the effects without a session's revocations, which the kernel can add. They name its
+/// grants at other mounts.
+fn own_effects(draft: &TransactionBuilder) -> impl Iterator<Item = &Effect> {
+    draft.written().0.iter().filter(|effect| match effect {
+        Effect::CreateNode { path, .. } | Effect::SetNode { path, .. } => !is_reserved(path),
+        _ => true,
+    })
+}
+
+/// Removes the parts of a described call that depend on the layout of the nodes: the changes, the
+/// memo of a wait, and the paths of guards.
+fn remove_layout(described: &mut Value, keeps_changes: bool) {
+    let remove_guard = |reply: Option<&mut Value>| {
+        if let Some(Value::Object(reply)) = reply
+            && reply.contains_key("token")
+            && let Some(guard) = reply.get_mut("guard")
+        {
+            *guard = Value::Null;
+        }
+    };
+    remove_guard(described.pointer_mut("/result/reply"));
+    if let Some(Value::Array(completions)) = described.get_mut("completions") {
+        for completion in completions {
+            remove_guard(completion.get_mut("reply"));
+        }
+    }
+    if let Some(memo) = described.pointer_mut("/result/waits/memo") {
+        *memo = Value::Null;
+    }
+    if let Some(Value::Array(changes)) = described.get_mut("changes")
+        && !keeps_changes
+    {
+        changes.clear();
     }
 }
 

@@ -4,9 +4,12 @@
 //! - `recorder`: the calls of a mount, for a client that records them. `recording`: their format.
 //! - [`replay()`]: the same calls with another component, without a cluster.
 //! - `done`: the result and the effects of a call, which all of them compare.
+//! - `migration`: the nodes for a candidate of another state version. `parts`: the fields that differ.
 //! - `team`: the owner of a recording or a shadow.
 
 mod done;
+mod migration;
+mod parts;
 mod policy_shadow;
 mod recorder;
 mod recording;
@@ -15,7 +18,8 @@ mod shadow;
 mod team;
 
 pub(crate) use self::done::Done;
+pub use self::parts::mark_difference;
 pub(crate) use self::recorder::Recorder;
 pub use self::recording::BadRecording;
-pub use self::replay::replay;
+pub use self::replay::{Compiled, replay};
 pub(crate) use self::shadow::Shadow;

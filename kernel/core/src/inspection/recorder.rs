@@ -15,13 +15,15 @@ use folkmoot_proto::access::Target;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::client::{ReadOutcome, ReadRefusal, RecordingEnd, RecordingPart};
 use folkmoot_proto::peer::{FrontendMessage, RecordingReader};
-use folkmoot_proto::{ClusterId, MountId, ServerId, SessionId, Tick, Ticket, WallTime, split_last};
+use folkmoot_proto::{
+    ClusterId, Digest, MountId, ServerId, SessionId, Tick, Ticket, WallTime, split_last,
+};
 
 use super::Done;
 use super::recording::{Item, RecordedCall, frame, head};
 use super::team::Team;
 use crate::plugin::{Call, Caller, FaultKind};
-use crate::state::{Key, Mount, PathKey, Speculative, View, encode_recorded};
+use crate::state::{Key, Mount, NodeLayout, PathKey, Speculative, View, encode_recorded};
 use crate::transaction::TransactionBuilder;
 
 /// Bytes that can wait for the client. Beyond this, the recording ends.
@@ -68,6 +70,8 @@ struct Recording {
     mount: MountId,
     /// The path of the mount.
     path: String,
+    /// The component of the last recorded call.
+    recipe: Option<Digest>,
     progress: Progress,
     /// Whether the cluster has an access document. Without one, all sessions are recorded.
     has_document: bool,
@@ -219,7 +223,7 @@ impl Recorder {
         if matches!(&done.result, Err(fault) if fault.kind == FaultKind::Timeout) {
             return;
         }
-        let mount = call.mount.id;
+        let (mount, recipe) = (call.mount.id, call.mount.digest);
         let call = Box::new(RecordedCall {
             zxid: draft.stamp().zxid,
             log_time: draft.stamp().log_time,
@@ -231,6 +235,10 @@ impl Recorder {
         for recording in self.of_calls(mount) {
             // With a document, the call cannot have changed a session that is new to the recording.
             recording.meet(draft.view(), seen.iter().copied());
+            if recording.recipe.replace(recipe) != Some(recipe) {
+                let layout = NodeLayout::of(draft.view(), recipe);
+                recording.push(&Item::Layout { layout });
+            }
             recording.calls += 1;
             recording.push(&item);
         }
@@ -276,6 +284,7 @@ impl Recording {
             reader,
             mount: mount.id,
             path: mount.path.clone(),
+            recipe: None,
             progress: Progress::UpTo(root.clone()),
             has_document: view.access().is_some(),
             callers: BTreeSet::new(),

@@ -16,11 +16,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::Done;
 use crate::plugin::{CallCost, Caller, FaultKind, GuestCall, GuestOutcome, PluginFault, Rejection};
-use crate::state::Directory;
+use crate::state::{Directory, NodeLayout};
 
 const MAGIC: &[u8] = b"folkmoot recording\n";
 /// The version of the format. A release that changes an item increments it. Format 2 adds
-/// the event about changed nodes, and the identities of callers.
+/// the event about changed nodes, the identities of callers, and the recipe's state version.
 const FORMAT: u32 = 2;
 
 /// The reason why a recording cannot be read.
@@ -67,6 +67,8 @@ pub(super) enum Item {
         has_document: bool,
         callers: Vec<(SessionId, Caller)>,
     },
+    /// The layout of the recipe that makes the following calls.
+    Layout { layout: NodeLayout },
 }
 
 #[derive(Debug)]
@@ -150,6 +152,12 @@ folkmoot_proto::compact_enum!(Item {
     3 = Call { call },
     4 = Directories { directories },
     5 = Callers { has_document, callers },
+    6 = Layout { layout },
+});
+
+folkmoot_proto::compact_struct!(NodeLayout {
+    state_version,
+    migrates_back_to,
 });
 
 folkmoot_proto::compact_struct!(Caller {
@@ -249,6 +257,7 @@ impl Compact for Done {
                 fuel: Compact::decode(input)?,
                 ..CallCost::default()
             },
+            is_migrated: false,
         })
     }
 }

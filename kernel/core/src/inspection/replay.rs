@@ -7,17 +7,31 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::{Digest, LogTime, Term, WallTime, Zxid};
+use folkmoot_proto::{Digest, LogTime, SessionId, Term, WallTime, Zxid};
 use serde_json::json;
 
-use super::Done;
+use super::done::{Done, Likeness};
+use super::migration::{Migrations, Upgrade};
 use super::recording::{BadRecording, Item, Items, RecordedCall};
 use crate::plugin::{Call, GuestCall, PluginRuntime, RecordedCallers};
-use crate::state::{Key, Mount, PathKey, Speculative, Stamp, State, Value, View, decode_recorded};
+use crate::state::{
+    Key, Mount, NodeLayout, PathKey, Speculative, Stamp, State, Value, View, decode_recorded,
+};
 use crate::transaction::TransactionBuilder;
 
-/// Makes the calls of a recording with `candidate`, which the runtime must have compiled. Returns a
-/// report in JSON, like that of a shadow, but with all differences.
+/// A recipe that the runtime has compiled.
+#[derive(Clone, Copy, Debug)]
+pub struct Compiled {
+    pub digest: Digest,
+    pub layout: NodeLayout,
+}
+
+/// Makes the calls of a recording with `candidate`. Returns a report in JSON, like that of a shadow,
+/// but with all differences.
+///
+/// `recorded` stands for the recorded recipe. It converts the nodes back for an earlier candidate,
+/// and supplies the state version that a recording of format 1 lacks. Without any state version, the
+/// nodes are not migrated, and `recorded_state_version` in the report is null.
 ///
 /// The report depends only on the arguments if the runtime limits calls by fuel alone. An
 /// inconsistent recording causes a panic, which is caught after the panic hook has run.
@@ -27,17 +41,19 @@ use crate::transaction::TransactionBuilder;
 /// The recording cannot be read.
 pub fn replay(
     recording: &[u8],
-    candidate: Digest,
+    candidate: Compiled,
+    recorded: Option<Compiled>,
     plugins: &mut dyn PluginRuntime,
 ) -> Result<serde_json::Value, BadRecording> {
     // Anyone can write a recording with valid checksums, and its state can break any invariant.
-    let compared = catch_unwind(AssertUnwindSafe(|| compare(recording, candidate, plugins)));
-    compared.unwrap_or(Err(BadRecording::Inconsistent))
+    let compared = AssertUnwindSafe(|| compare(recording, candidate, recorded, plugins));
+    catch_unwind(compared).unwrap_or(Err(BadRecording::Inconsistent))
 }
 
 fn compare(
     recording: &[u8],
-    candidate: Digest,
+    candidate: Compiled,
+    recorded: Option<Compiled>,
     plugins: &mut dyn PluginRuntime,
 ) -> Result<serde_json::Value, BadRecording> {
     let mut items = Items::of(recording)?;
@@ -50,6 +66,8 @@ fn compare(
     state.move_to(Zxid::ZERO, LogTime::ZERO);
     let (mut compared, mut fuel, mut differences) = (0_u64, [0, 0], Vec::new());
     let mut known = Arc::new(RecordedCallers::default());
+    let mut layout = recorded.map(|recorded| recorded.layout);
+    let mut migrations = Migrations::default();
     loop {
         let damaged = items.damaged();
         match items.next()? {
@@ -78,18 +96,35 @@ fn compare(
                 known.has_document = has_document;
                 known.by_session.extend(callers);
             }
+            Some(Item::Layout { layout: next }) => layout = Some(next),
             Some(Item::Call { call }) => {
                 state.move_to(Zxid(call.zxid.0.saturating_sub(1)), call.log_time);
                 let active = state.mount(mount).ok_or(damaged)?;
-                let mount = Mount {
-                    digest: candidate,
+                let with = |recipe: Compiled| Mount {
+                    digest: recipe.digest,
                     ..active.clone()
                 };
+                let from = layout.unwrap_or(candidate.layout);
+                let upgrade = Upgrade {
+                    from,
+                    to: candidate.layout,
+                    active: recorded.filter(|recipe| recipe.layout == from).map(with),
+                    // No session has this id.
+                    operator: SessionId::ZERO,
+                };
+                let mount = with(candidate);
+                let trial =
+                    |draft, call: Call<'_>| migrations.trial(draft, &upgrade, call, plugins);
                 let done;
-                (state, done) = repeat(state, &mount, &known, &call, plugins);
+                (state, done) = repeat(state, &mount, &known, &call, trial);
+                let Some(done) = done else { continue };
                 compared += 1;
                 fuel = [fuel[0] + call.done.cost.fuel, fuel[1] + done.cost.fuel];
-                differences.extend(call.done.difference(&done, &call.call));
+                match call.done.compare(&done, &call.call) {
+                    Likeness::Same => {}
+                    Likeness::LayoutOnly => migrations.layout_only += 1,
+                    Likeness::Different(difference) => differences.push(difference),
+                }
             }
         }
     }
@@ -101,6 +136,8 @@ fn compare(
         "candidate": candidate,
         "differences": differences,
         "ignored_bytes": items.rest(),
+        "recorded_state_version": layout.map(|layout| layout.state_version),
+        "migration": migrations.report(),
     }))
 }
 
@@ -110,8 +147,8 @@ fn repeat(
     mount: &Mount,
     callers: &Arc<RecordedCallers>,
     recorded: &RecordedCall,
-    plugins: &mut dyn PluginRuntime,
-) -> (Box<Speculative>, Done) {
+    trial: impl FnOnce(TransactionBuilder, Call<'_>) -> (TransactionBuilder, Option<Done>),
+) -> (Box<Speculative>, Option<Done>) {
     let stamp = Stamp {
         zxid: recorded.zxid,
         log_time: recorded.log_time,
@@ -134,7 +171,7 @@ fn repeat(
         function: recorded.call.clone(),
         recorded: Some(Arc::clone(callers)),
     };
-    let (mut draft, done) = Done::by_trial(draft, call, plugins);
+    let (mut draft, done) = trial(draft, call);
     draft.roll_back(mark);
     (draft.into_speculative(), done)
 }

@@ -5,6 +5,8 @@
 //! call at the same place in the order of transactions. A recipe can only see its transaction, so a
 //! candidate that does the same as the recipe has the same result and the same effects.
 
+use std::collections::BTreeSet;
+
 use folkmoot_proto::access::{ClusterPart, Target};
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::detector::group_of_node;
@@ -12,14 +14,15 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{Digest, MountId, RequestId, SessionId, Tick, Ticket, Zxid};
 use serde_json::{Value, json};
 
-use super::Done;
+use super::done::{Done, Likeness};
+use super::migration::{Migrations, Upgrade};
 use super::policy_shadow::{Compared, PolicyShadow};
 use super::team::Team;
 use crate::detection::Detection;
 use crate::partitions::Maps;
 use crate::plugin::{Call, CallCost, Discard, GuestCall, PluginRuntime, RECIPE};
 use crate::policy::{PolicyAnswer, PolicyCallId};
-use crate::state::{Mount, View};
+use crate::state::{Mount, NodeLayout, View};
 use crate::transaction::components::world_of_policy;
 use crate::transaction::policies::Memo;
 use crate::transaction::tree::{check_count, parse};
@@ -44,6 +47,8 @@ pub(crate) struct Shadow(Vec<Comparison>);
 struct Comparison {
     /// The request that waits for the report.
     ticket: Ticket,
+    /// The session of that request.
+    session: SessionId,
     team: Team,
     subject: Subject,
     candidate: Digest,
@@ -56,6 +61,12 @@ struct Comparison {
     different: u64,
     differences: Vec<Value>,
     differences_bytes: usize,
+    /// The kinds of a recipe's differences in the report.
+    kinds: BTreeSet<String>,
+    migrations: Migrations,
+    /// The layouts of the last active component and of the candidate. Their descriptions are too
+    /// long to parse for each call.
+    layouts: Option<(Digest, [NodeLayout; 2])>,
 }
 
 /// The active plugin that a candidate is compared with.
@@ -91,8 +102,9 @@ impl Shadow {
         let memo = Memo::Shadow.to_compact();
         draft.begin_wait(session, request, KERNEL_MOUNT, Some(deadline), memo)?;
         let ticket = Ticket(draft.stamp().zxid.0);
-        self.0.push(Comparison {
+        let mut comparison = Comparison {
             ticket,
+            session,
             team,
             subject,
             candidate,
@@ -104,7 +116,18 @@ impl Shadow {
             different: 0,
             differences: Vec::new(),
             differences_bytes: 0,
-        });
+            kinds: BTreeSet::new(),
+            migrations: Migrations::default(),
+            layouts: None,
+        };
+        // The report names the state versions even if no call arrives.
+        if let Subject::Mount(mount) = comparison.subject
+            && let Some(mount) = draft.view().mount(mount)
+        {
+            let [from, to] = comparison.layouts(draft.view(), mount.digest);
+            comparison.migrations.expect(from, to);
+        }
+        self.0.push(comparison);
         Ok(Outcome::Waiting(ticket))
     }
 
@@ -138,19 +161,27 @@ impl Shadow {
             if !comparison.has_time(now, sharers) || !plugins.is_ready(comparison.candidate) {
                 continue;
             }
-            let mount = &Mount {
-                digest: comparison.candidate,
-                // The candidate has an instance of its own, even if it is the same component.
+            let [from, to] = comparison.layouts(draft.view(), call.mount.digest);
+            let beside = |digest| Mount {
+                digest,
+                // A trial has instances of its own, even of the active component (rule R14).
                 version: Zxid(comparison.ticket.0),
                 ..call.mount.clone()
             };
+            let upgrade = Upgrade {
+                from,
+                to,
+                active: Some(beside(call.mount.digest)),
+                operator: comparison.session,
+            };
+            let mount = &beside(comparison.candidate);
             let call = Call {
                 mount,
                 ..call.clone()
             };
             let done;
-            (draft, done) = Done::by_trial(draft, call, plugins);
-            candidates.push((comparison.ticket, done));
+            (draft, done) = comparison.migrations.trial(draft, &upgrade, call, plugins);
+            candidates.extend(done.map(|done| (comparison.ticket, done)));
         }
         (draft, candidates)
     }
@@ -164,7 +195,14 @@ impl Shadow {
     ) {
         for (ticket, candidate) in candidates {
             if let Some(comparison) = self.0.iter_mut().find(|one| one.ticket == *ticket) {
-                let difference = active.difference(candidate, call);
+                let difference = match active.compare(candidate, call) {
+                    Likeness::Same => None,
+                    Likeness::LayoutOnly => {
+                        comparison.migrations.layout_only += 1;
+                        None
+                    }
+                    Likeness::Different(difference) => Some(difference),
+                };
                 comparison.add(Compared {
                     costs: [active.cost, candidate.cost],
                     is_different: difference.is_some(),
@@ -276,10 +314,17 @@ impl Comparison {
         matches!(self.subject, Subject::Mount(subject) if subject == mount)
     }
 
+    fn layouts(&mut self, view: &impl View, active: Digest) -> [NodeLayout; 2] {
+        self.layouts.take_if(|(known, _)| *known != active);
+        let digests = [active, self.candidate];
+        let read = || (active, digests.map(|digest| NodeLayout::of(view, digest)));
+        self.layouts.get_or_insert_with(read).1
+    }
+
     fn has_time(&self, now: Tick, sharers: u64) -> bool {
         let [_, spent] = self.costs;
         let micros = now.0.saturating_sub(self.began.0);
-        spent.nanos <= micros.saturating_mul(10 * SHARE_PERCENT) / sharers
+        spent.nanos + self.migrations.nanos <= micros.saturating_mul(10 * SHARE_PERCENT) / sharers
     }
 
     fn add(&mut self, compared: Compared) {
@@ -289,12 +334,20 @@ impl Comparison {
             total.nanos += cost.nanos;
             total.fuel += cost.fuel;
         }
-        if let Some(difference) = compared.difference {
-            let bytes = difference.to_string().len();
-            if self.differences_bytes + bytes <= DIFFERENCES_BYTES_MAX {
-                self.differences_bytes += bytes;
-                self.differences.push(difference);
-            }
+        let Some(difference) = compared.difference else {
+            return;
+        };
+        let kind = difference.get("kind").map(Value::to_string);
+        // Frequent differences leave half of the room to rare ones.
+        let bytes_max = match kind.as_ref().is_some_and(|kind| self.kinds.contains(kind)) {
+            true => DIFFERENCES_BYTES_MAX / 2,
+            false => DIFFERENCES_BYTES_MAX,
+        };
+        let bytes = difference.to_string().len();
+        if self.differences_bytes + bytes <= bytes_max {
+            self.differences_bytes += bytes;
+            self.differences.push(difference);
+            self.kinds.extend(kind);
         }
     }
 
@@ -314,6 +367,7 @@ impl Comparison {
             "active": cost(active),
             "candidate": cost(candidate),
             "differences": self.differences,
+            "migration": self.migrations.report(),
         })
     }
 }

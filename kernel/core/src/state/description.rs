@@ -1,9 +1,10 @@
 //! The fields of a component's description that the kernel reads. Each is decoded separately,
 //! because descriptions of earlier releases lack some of them.
 
+use folkmoot_proto::Digest;
 use serde::Deserialize;
 
-use super::Component;
+use super::{Component, View};
 
 /// The part of a recipe's description that matters for upgrades.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
@@ -13,6 +14,19 @@ pub struct NodeLayout {
     pub state_version: u64,
     /// The earlier version to which the recipe can convert its nodes back.
     pub migrates_back_to: Option<u64>,
+}
+
+impl NodeLayout {
+    /// Returns whether this recipe converts the nodes when a mount changes to the other one.
+    pub(crate) fn converts_back_to(self, other: Self) -> bool {
+        self.migrates_back_to == Some(other.state_version)
+    }
+
+    /// Returns the layout of an installed recipe.
+    pub(crate) fn of(view: &impl View, digest: Digest) -> Self {
+        let component = view.component(digest);
+        component.map_or_else(Self::default, Component::layout)
+    }
 }
 
 impl Component {

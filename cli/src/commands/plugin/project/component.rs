@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
+use folkmoot_core::inspection::Compiled;
+use folkmoot_core::state::NodeLayout;
 use folkmoot_host::{Components, Manifest, Sandbox, World};
 use folkmoot_io::text;
 use folkmoot_proto::Digest;
@@ -250,12 +252,17 @@ pub(super) struct Examined {
 impl Component {
     /// Examines the component as a server does when it is installed.
     pub(super) fn examine(self) -> Result<Examined, Failure> {
-        let refused = |error: String| {
-            let text = format!("{} cannot be a plugin: {error}", self.file.display());
-            Code::ComponentRefused.because(text)
-        };
-        let sandbox = Sandbox::new().map_err(|error| refused(error.to_string()))?;
-        let components = Arc::new(Components::in_memory(sandbox));
+        let sandbox = Sandbox::new().map_err(|error| self.refused(error))?;
+        self.examine_in(Arc::new(Components::in_memory(sandbox)))
+    }
+
+    fn refused(&self, error: impl std::fmt::Display) -> Failure {
+        let text = format!("{} cannot be a plugin: {error}", self.file.display());
+        Code::ComponentRefused.because(text)
+    }
+
+    /// Examines the component, and adds it to others that are compiled.
+    pub(super) fn examine_in(self, components: Arc<Components>) -> Result<Examined, Failure> {
         let bytes_max = Limits::default().component_bytes_max as usize;
         let bytes = &self.bytes;
         if bytes.len() > LARGE_BYTES {
@@ -266,7 +273,7 @@ impl Component {
             ));
         }
         let manifest = components.examine(Digest::of(bytes), bytes, bytes_max, &|| false);
-        let manifest = manifest.map_err(|error| refused(error.to_string()))?;
+        let manifest = manifest.map_err(|error| self.refused(error))?;
         Ok(Examined {
             component: self,
             manifest,
@@ -276,11 +283,14 @@ impl Component {
 }
 
 impl Examined {
-    /// Checks that the component can be mounted.
-    pub(super) fn check_recipe(&self) -> Result<(), Failure> {
+    /// Returns the recipe for a replay. Fails for a policy.
+    pub(super) fn recipe(&self) -> Result<Compiled, Failure> {
         let (file, world) = (self.component.file.display(), self.manifest.world);
         match world {
-            World::Recipe => Ok(()),
+            World::Recipe => Ok(Compiled {
+                digest: Digest::of(&self.component.bytes),
+                layout: serde_json::from_str::<NodeLayout>(&self.manifest.json).unwrap_or_default(),
+            }),
             _ => {
                 let text = format!("{file} is a {world}, but only a recipe has recorded calls");
                 Err(Code::ComponentRefused.because(text))

@@ -43,8 +43,9 @@ pub(crate) enum Project {
     /// Make recorded calls with a component, without a cluster, and report different decisions.
     ///
     /// Each call is made alone, on the state that the recorded plugin had left. The result is the
-    /// same on each run and machine. The exit code is 5 if something differs, and 1 if the recording
-    /// contains no calls.
+    /// same on each run and machine. The nodes are first migrated if the component has another state
+    /// version. The exit code is 5 if something differs, and 1 if the recording contains no calls or
+    /// a migration fails.
     Replay(replay::Replay),
     /// Print the interfaces of plugins as one WIT file, for tools that create components.
     Wit,

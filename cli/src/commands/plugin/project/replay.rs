@@ -1,16 +1,15 @@
 //! `folkmoot plugin replay`: makes recorded calls with another component, without a cluster.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use folkmoot_core::inspection::replay;
+use folkmoot_core::inspection::{Compiled, replay};
 use folkmoot_host::WasmRuntime;
-use folkmoot_proto::Digest;
 use serde_json::Value;
 
-use super::component::Component;
-use crate::commands::plugin::{self, shadow};
+use super::component::{Component, Examined};
+use crate::commands::plugin::{self, shadow::recipes};
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
@@ -20,25 +19,25 @@ pub(crate) struct Replay {
     file: PathBuf,
     /// File from `folkmoot plugin record`.
     recording: PathBuf,
+    /// File or standard name of the recipe that was recorded. Only it can convert the nodes back to
+    /// an earlier state version. It also supplies the state version that recordings of 6c3d24b lack.
+    #[arg(long, value_name = "FILE")]
+    recorded: Option<PathBuf>,
 }
 
 pub(super) fn run(options: &Replay, out: Output) -> Result<(), Failure> {
     let (file, path) = (&options.file, &options.recording);
     let recording = std::fs::read(path).map_err(|error| Failure::file(path, &error))?;
-    let component = Component {
-        name: plugin::stem(file),
-        file: file.clone(),
-        bytes: plugin::read(file)?,
-    };
-    let digest = Digest::of(&component.bytes);
-    let examined = component.examine()?;
-    examined.check_recipe()?;
+    let examined = read(file)?.examine()?;
+    let candidate = examined.recipe()?;
+    let recorded = options.recorded.as_ref();
+    let recorded = recorded.map(|file| beside(&examined, file)).transpose()?;
     // Without a clock, only fuel limits the calls, so that each run has the same result.
     let mut runtime = WasmRuntime::without_clock(Arc::clone(&examined.components));
     // An inconsistent recording causes a panic, which `replay` returns as an error.
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
-    let report = replay(&recording, digest, &mut runtime);
+    let report = replay(&recording, candidate, recorded, &mut runtime);
     std::panic::set_hook(hook);
     let report = report.map_err(|error| {
         let text = format!("{}: {error}", path.display());
@@ -50,19 +49,41 @@ pub(super) fn run(options: &Replay, out: Output) -> Result<(), Failure> {
             "the recording was interrupted: its last {ignored} bytes are incomplete and were ignored"
         ));
     }
-    if number(&report, "/compared") == 0 {
+    if number(&report, "/compared") + number(&report, "/migration/failed") == 0 {
         let text = format!(
             "{} contains no complete call: record while clients call the mount",
             path.display()
         );
         return Err(Code::NothingCompared.because(text));
     }
+    let state_version = candidate.layout.state_version;
+    if report.get("recorded_state_version") == Some(&Value::Null) && state_version > 1 {
+        note(format!(
+            "the nodes were not migrated, because the recording lacks their state version: if it \
+             is not {state_version}, name the recorded recipe with --recorded"
+        ));
+    }
     out.print_lines(text(&report, options), &report)?;
+    recipes::check_migration(&report)?;
     match number(&report, "/different") {
         0 => Ok(()),
         // The report has the details.
         _ => Err(Code::DecisionsDiffer.because("")),
     }
+}
+
+fn read(file: &Path) -> Result<Component, Failure> {
+    Ok(Component {
+        name: plugin::stem(file),
+        file: file.to_owned(),
+        bytes: plugin::read(file)?,
+    })
+}
+
+/// Compiles a second recipe for the runtime of the first one.
+fn beside(first: &Examined, file: &Path) -> Result<Compiled, Failure> {
+    let components = Arc::clone(&first.components);
+    read(file)?.examine_in(components)?.recipe()
 }
 
 fn number(report: &Value, path: &str) -> u64 {
@@ -82,9 +103,9 @@ fn text(report: &Value, options: &Replay) -> Vec<String> {
         ("recorded", "/active/fuel"),
         ("candidate", "/candidate/fuel"),
     ] {
-        let each = number(report, fuel) / compared.max(1);
-        lines.push(format!("  {name:<9}  {each} fuel per call"));
+        let each = number(report, fuel).checked_div(compared);
+        lines.extend(each.map(|each| format!("  {name:<9}  {each} fuel per call")));
     }
-    lines.extend(shadow::differences(report));
+    lines.extend(recipes::differences(report));
     lines
 }

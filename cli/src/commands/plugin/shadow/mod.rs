@@ -2,6 +2,7 @@
 //! group, on live calls.
 
 mod policies;
+pub(super) mod recipes;
 
 use std::path::Path;
 use std::time::Duration;
@@ -15,10 +16,11 @@ use crate::args::duration;
 use crate::commands::plugin;
 use crate::connect::interrupt;
 use crate::failure::{Code, Failure};
-use crate::ui::{Output, progress};
+use crate::ui::{Output, note, progress};
 
-/// The number of differences in the output for people.
+/// The number of differences of policies in the output for people.
 const SHOWN: usize = 3;
+const MORE: &str = "`--output json` shows more differences";
 /// The two sides of a comparison, as the report names them.
 const SIDES: [&str; 2] = ["active", "candidate"];
 
@@ -63,7 +65,14 @@ pub(crate) async fn run(session: &Session, options: &Shadow, out: Output) -> Res
     };
     plugin::remove_unless_in(&installed, session, candidate).await;
     let report = compared?;
-    out.print_lines(text(&report, options), &report)
+    if policy_call(&report).is_none() && report.get("migration").is_none() {
+        note(
+            "the leader's release does not migrate the nodes for a candidate: if this one has \
+             another state version, upgrade the servers and compare again",
+        );
+    }
+    out.print_lines(text(&report, options), &report)?;
+    recipes::check_migration(&report)
 }
 
 /// Returns the report of the leader.
@@ -105,7 +114,10 @@ fn text(report: &Value, options: &Shadow) -> Vec<String> {
         };
         lines.push(format!("  {side:<9}  {cost}"));
     }
-    lines.extend(differences(report));
+    lines.extend(match policy {
+        Some(_) => policy_differences(report),
+        None => recipes::differences(report),
+    });
     lines
 }
 
@@ -117,24 +129,14 @@ fn policy_call(report: &Value) -> Option<&'static str> {
     })
 }
 
-/// Describes the first differences of a report.
-pub(crate) fn differences(report: &Value) -> Vec<String> {
-    let mut lines = Vec::new();
+/// Describes the first differences of two policies.
+fn policy_differences(report: &Value) -> Vec<String> {
     let differences = report.get("differences").and_then(Value::as_array);
     let differences = differences.map(Vec::as_slice).unwrap_or_default();
-    for difference in differences.iter().take(SHOWN) {
-        if policy_call(report).is_some() {
-            lines.extend(policies::difference(difference));
-            continue;
-        }
-        let part = |name: &str| difference.get(name).cloned().unwrap_or_default();
-        lines.push(format!("difference in {}", part("call")));
-        for side in SIDES {
-            lines.push(format!("  {side:<9}  {}", part(side)));
-        }
-    }
+    let shown = differences.iter().take(SHOWN);
+    let mut lines: Vec<_> = shown.flat_map(policies::difference).collect();
     if differences.len() > SHOWN {
-        lines.push("`--output json` shows more differences".to_owned());
+        lines.push(MORE.to_owned());
     }
     lines
 }

@@ -22,7 +22,7 @@ use crate::plugin::{
     Call, Called, Discard, FaultKind, GuestCall, GuestOutcome, PluginRuntime, RECIPE, refusal_of,
 };
 use crate::state::kernel_nodes::{self, is_reserved};
-use crate::state::{Component, Mount, NodeLayout, View, reply_bytes};
+use crate::state::{Mount, NodeLayout, View, reply_bytes};
 use crate::transaction::TransactionBuilder;
 use crate::transaction::tree::{self, check_count, check_short, parse};
 use crate::transaction::zookeeper::check_permission;
@@ -432,10 +432,7 @@ fn new_mount(draft: &TransactionBuilder, path: &NodePath, zxid: Zxid) -> Result<
 /// Returns the calls with which a mount gets its component and configuration. If the state version
 /// changes, either the present component converts the nodes back, or the new one migrates them.
 fn takeover(draft: &TransactionBuilder, mount: &Mount) -> Vec<(Mount, GuestCall)> {
-    let layout = |digest: Digest| {
-        let component = draft.view().component(digest);
-        component.map_or_else(NodeLayout::default, Component::layout)
-    };
+    let layout = |digest| NodeLayout::of(draft.view(), digest);
     let new = (mount.clone(), GuestCall::Configure);
     let Some(present) = draft.view().mount(mount.id) else {
         return vec![new];
@@ -446,7 +443,7 @@ fn takeover(draft: &TransactionBuilder, mount: &Mount) -> Vec<(Mount, GuestCall)
     };
     if from.state_version == to.state_version {
         vec![new]
-    } else if from.migrates_back_to == Some(to.state_version) {
+    } else if from.converts_back_to(to) {
         vec![(present.clone(), migrate), new]
     } else {
         vec![(mount.clone(), migrate)]

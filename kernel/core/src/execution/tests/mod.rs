@@ -21,6 +21,7 @@ mod groups;
 mod imports;
 mod large_writes;
 mod listeners;
+mod migrations;
 mod partitions;
 mod policy_requests;
 mod r01_r09_log;

@@ -13,7 +13,7 @@ use crate::plugin::{
 };
 
 /// Runs the recipes. The bytes of a component are the name of its recipe: `lock`, `census`, `probe`,
-/// `memory` or `hostile`, the latter two with a state version such as `-2`.
+/// `tally`, `memory` or `hostile`, the last three with a state version such as `-2`.
 #[derive(Default)]
 pub(super) struct TestPlugins {
     kinds: BTreeMap<Digest, String>,
@@ -59,6 +59,7 @@ impl PluginRuntime for TestPlugins {
             "lock" => lock(&mut view, call),
             "probe" => super::r56_plugins::probe(&mut view, call),
             "census" => super::recordings::census(&mut view, config, call),
+            name if name.starts_with("tally") => super::migrations::tally(name, &mut view, call),
             name if name.starts_with("memory") => self.memory(key, &mut view, &call),
             _ => self.hostile(&mut view, config, call),
         };

@@ -17,9 +17,10 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::clients::{Client, create, create_ephemeral, invoke, local_read};
 use super::cluster::{Cluster, server};
 use super::plugins::{TestPlugins, rejection};
-use crate::inspection::{BadRecording, replay};
+use crate::inspection::{BadRecording, Compiled, replay};
 use crate::plugin::TxnView;
 use crate::plugin::{CallResult, FaultKind, GuestCall, GuestOutcome, PluginFault};
+use crate::state::NodeLayout;
 
 /// A recipe whose results depend on everything that a recipe can see. Its operations change
 /// everything that a recipe can change.
@@ -177,10 +178,28 @@ pub(super) fn ended(reason: RecordingEnd) -> Result<usize, ReadRefusal> {
 
 /// Replays a recording with the test plugin of this name.
 fn replay_with(recording: &[u8], name: &str) -> Result<Value, BadRecording> {
+    replay_after(recording, (name, 1), None)
+}
+
+/// Replays a recording with a candidate, and perhaps the recorded plugin. Each has a name and a
+/// state version.
+pub(super) fn replay_after(
+    recording: &[u8],
+    candidate: (&str, u64),
+    recorded: Option<(&str, u64)>,
+) -> Result<Value, BadRecording> {
     let mut plugins = TestPlugins::default();
-    let digest = Digest::of(name.as_bytes());
-    plugins.compile(digest, name.as_bytes());
-    replay(recording, digest, &mut plugins)
+    let mut compile = |(name, state_version): (&str, u64)| {
+        let digest = Digest::of(name.as_bytes());
+        plugins.compile(digest, name.as_bytes());
+        let layout = NodeLayout {
+            state_version,
+            migrates_back_to: name.contains("-back-").then(|| state_version - 1),
+        };
+        Compiled { digest, layout }
+    };
+    let (candidate, recorded) = (compile(candidate), recorded.map(compile));
+    replay(recording, candidate, recorded, &mut plugins)
 }
 
 fn set(path: &str, data: String) -> Operation {
