@@ -2,6 +2,7 @@
 
 mod grant;
 mod name;
+mod resume;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -35,8 +36,8 @@ const REMOVED_MAX: usize = 250;
 /// A recipe that lets requests wait until it can grant them, in a fair order.
 ///
 /// The recipe implements [`grant`](FairQueue::grant). The provided methods do the rest: no request
-/// overtakes another, requests whose clients have given up are skipped, and a long queue is served
-/// in several transactions. The recipe calls
+/// overtakes another unless [`passes_over`](FairQueue::passes_over) allows it, requests whose clients
+/// have given up are skipped, and a long queue is served in several transactions. The recipe calls
 ///
 /// - [`enter`](FairQueue::enter) for a request that can wait,
 /// - [`settle`](FairQueue::settle) after it has released something,
@@ -141,6 +142,30 @@ pub trait FairQueue {
         0
     }
 
+    /// Returns whether a request is blocked by something that later ones may not need, such as a
+    /// busy zone. The queue then examines the next one, without a call of [`FairQueue::grant`]. The
+    /// request keeps its place, and is served before all later ones once this returns false.
+    ///
+    /// A request starves if later ones keep taking what it needs. To prevent that, store
+    /// [`Context::now`] in it, and return false once it is too old: all later ones then wait for it.
+    ///
+    /// One call examines at most 50 requests, and a timer continues behind them. Meanwhile, a new
+    /// request waits, or gets [`Entered::WouldWait`]. [`FairQueue::settle`] begins at the front
+    /// again, so call it whenever a request may no longer be blocked.
+    ///
+    /// # Errors
+    ///
+    /// An error rejects the request.
+    fn passes_over(
+        &self,
+        cx: &Context,
+        name: &QueueName,
+        request: &Self::Request,
+    ) -> Result<bool, Rejection> {
+        let _ = (cx, name, request);
+        Ok(false)
+    }
+
     /// Returns whether the end of a session can free what it was granted. If not, the recipe gets no
     /// events about the sessions that it has served.
     fn follows_sessions(&self) -> bool {
@@ -167,8 +192,15 @@ pub trait FairQueue {
             MaxWait::Millis(0) => Others::Keep,
             _ => Others::Serve,
         };
-        let next = advance(self, cx, name, others, &mut Steps::default())?;
+        // A stream of new requests must not keep a search from reaching the end of the queue. But
+        // with a priority, a request can enter before the place of that search.
+        let start = match position.0.is_empty() {
+            true => Start::Resume,
+            false => Start::Front,
+        };
+        let next = advance(self, cx, name, (start, others), &mut Steps::default())?;
         if next.is_none_or(|next| position.is_before(name, &next))
+            && !self.passes_over(cx, name, request)?
             && let Some(reply) = self.grant(cx, name, session, request)?
         {
             if self.follows_sessions() {
@@ -181,6 +213,10 @@ pub trait FairQueue {
             MaxWait::Millis(millis) => Some(cx.now().plus_millis(millis)),
             MaxWait::Unlimited => None,
         };
+        if start == Start::Front {
+            // The search that this call has left unfinished could skip the new entry.
+            resume::take(cx, name)?;
+        }
         let entry = Entry {
             ticket: cx.ticket(),
             request,
@@ -201,7 +237,7 @@ pub trait FairQueue {
     ///
     /// The errors of [`FairQueue::grant`], and those of the tree.
     fn settle(&self, cx: &mut Context, name: &QueueName) -> Result<(), Rejection> {
-        advance(self, cx, name, Others::Serve, &mut Steps::default()).map(|_| ())
+        advance(self, cx, name, SETTLE, &mut Steps::default()).map(|_| ())
     }
 
     /// Calls [`FairQueue::settle`] at a later time, when something becomes free without a call. A
@@ -253,6 +289,15 @@ pub trait FairQueue {
             }
             Event::Timer { name, payload, .. } if name.starts_with(TIMER_RESYNC) => {
                 resync(self, cx, name, Some(&String::from_utf8_lossy(payload)))
+            }
+            Event::Timer { name, .. } if name.starts_with(resume::TIMER) => {
+                let name = name
+                    .strip_prefix(resume::TIMER)
+                    .and_then(QueueName::of_path);
+                let (how, steps) = ((Start::Resume, Others::Serve), &mut Steps::default());
+                name.map_or(Ok(()), |name| {
+                    advance(self, cx, &name, how, steps).map(drop)
+                })
             }
             Event::Timer { name, .. } => {
                 let name = name.strip_prefix(TIMER_SETTLE).and_then(QueueName::of_path);
@@ -333,6 +378,17 @@ enum Others {
     Keep,
 }
 
+/// Serves all requests that can be served.
+const SETTLE: (Start, Others) = (Start::Front, Others::Serve);
+
+/// The entry at which a call begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Start {
+    Front,
+    /// Behind those that the previous call has passed over, if it did not finish.
+    Resume,
+}
+
 /// The number of entries that a call can still examine.
 #[derive(Debug)]
 struct Steps(u32);
@@ -364,37 +420,49 @@ fn settle_paths<'a, Q: FairQueue + ?Sized>(
         return begin_resync(queue, cx);
     }
     let mut steps = Steps::default();
-    let mut settle = |name| advance(queue, cx, name, Others::Serve, &mut steps).map(drop);
+    let mut settle = |name| advance(queue, cx, name, SETTLE, &mut steps).map(drop);
     names.iter().try_for_each(&mut settle)
 }
 
-/// Serves the requests at the front of a queue, and removes those that no longer wait. Returns the
-/// first entry that remains.
+/// Serves the requests of a queue in their order, and removes those that no longer wait. Returns the
+/// first entry that remains, and that was not passed over.
 fn advance<Q: FairQueue + ?Sized>(
     queue: &Q,
     cx: &mut Context,
     name: &QueueName,
-    others: Others,
+    (start, others): (Start, Others),
     steps: &mut Steps,
 ) -> Result<Option<String>, Rejection> {
     let prefix = name.entries();
+    let mut passed: Option<String> = None;
     loop {
-        let page = cx.tree().children(QUEUE, Some(&prefix), 1)?;
+        let after = passed.as_ref().unwrap_or(&prefix);
+        let page = cx.tree().children(QUEUE, Some(after), 1)?;
         let next = page.into_iter().next();
         let Some(entry) = next.filter(|entry| entry.starts_with(&prefix)) else {
             return Ok(None);
         };
+        if entry.strip_prefix(&prefix) == Some(resume::NODE) {
+            passed = resume::take(cx, name)?.filter(|_| start == Start::Resume);
+            continue;
+        }
         if steps.0 == 0 {
             // Until the timer fires, the entry remains, so that no request overtakes it.
             let now = cx.now();
-            queue.settle_at(cx, name, now)?;
+            match passed {
+                Some(passed) => resume::save(cx, name, &passed)?,
+                None => queue.settle_at(cx, name, now)?,
+            }
             return Ok(Some(entry));
         }
         steps.0 -= 1;
-        if serve(queue, cx, name, others, steps, &entry)? == Served::NotYet {
-            return Ok(Some(entry));
+        match serve(queue, cx, name, others, steps, &entry)? {
+            Served::NotYet => return Ok(Some(entry)),
+            Served::PassedOver => passed = Some(entry),
+            Served::Removable => {
+                cx.tree_mut().delete(&format!("{QUEUE}/{entry}"))?;
+            }
         }
-        cx.tree_mut().delete(&format!("{QUEUE}/{entry}"))?;
     }
 }
 
@@ -402,6 +470,8 @@ fn advance<Q: FairQueue + ?Sized>(
 #[derive(Debug, PartialEq, Eq)]
 enum Served {
     NotYet,
+    /// The request waits, but later ones need not.
+    PassedOver,
     /// The request was answered, or its wait has ended.
     Removable,
 }
@@ -425,14 +495,14 @@ fn serve<Q: FairQueue + ?Sized>(
     if !cx.waits().is_waiting(ticket) {
         return Ok(Served::Removable);
     }
-    if others == Others::Keep {
-        return Ok(Served::NotYet);
-    }
     // The mount can have another plugin or configuration since the request entered the queue.
     let request = serde_json::from_value(request).map_err(Rejection::bad_arguments);
     let request = request.and_then(|request| queue.check(name, &request).map(|()| request));
+    let request = request.and_then(|it| Ok((queue.passes_over(cx, name, &it)?, it)));
     let reply = match request {
-        Ok(request) => match grant_waiting(queue, cx, name, session, &request, entry) {
+        Ok((true, _)) => return Ok(Served::PassedOver),
+        _ if others == Others::Keep => return Ok(Served::NotYet),
+        Ok((false, request)) => match grant_waiting(queue, cx, name, session, &request, entry) {
             Ok(Some(reply)) => Ok(to_json(&reply)?),
             Ok(None) => return Ok(Served::NotYet),
             Err(rejection) => Err(rejection),
@@ -496,7 +566,7 @@ fn resync<Q: FairQueue + ?Sized>(
         };
         after = Some(match QueueName::of_entry(&entry) {
             Some(name) => {
-                advance(queue, cx, &name, Others::Serve, &mut steps)?;
+                advance(queue, cx, &name, SETTLE, &mut steps)?;
                 name.behind_entries()
             }
             None => entry,

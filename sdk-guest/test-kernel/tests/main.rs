@@ -3,4 +3,5 @@
 #![cfg(test)]
 
 mod mount;
+mod passing;
 mod templates;
