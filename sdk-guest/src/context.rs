@@ -23,13 +23,34 @@ pub struct CallContext {
 pub struct Context<'a> {
     pub(crate) host: &'a mut dyn HostCalls,
     call: CallContext,
+    /// The last node that was not created because it had no parent. The error has no room for it.
+    orphan: Option<String>,
 }
 
 impl<'a> Context<'a> {
     /// Creates the context of one call. Only needed to run recipes natively.
     #[must_use]
     pub fn new(host: &'a mut dyn HostCalls, call: CallContext) -> Self {
-        Self { host, call }
+        Self {
+            host,
+            call,
+            orphan: None,
+        }
+    }
+
+    /// Adds the path to a rejection that stems from [`TreeError::NoParent`].
+    pub(crate) fn explain(&self, rejection: Rejection) -> Rejection {
+        match &self.orphan {
+            Some(path) if rejection == TreeError::NoParent.into() => {
+                let advice = "the plugin must create it first, with `ensure` or `with_parent`";
+                let message = format!("the parent of the node {path} does not exist: {advice}");
+                Rejection {
+                    message,
+                    ..rejection
+                }
+            }
+            _ => rejection,
+        }
     }
 
     /// Returns the calling session, or `None` for an event.
@@ -78,7 +99,10 @@ impl<'a> Context<'a> {
     /// Returns write access to the tree below the mount.
     #[must_use]
     pub fn tree_mut(&mut self) -> TreeMut<'_> {
-        TreeMut { host: self.host }
+        TreeMut {
+            host: self.host,
+            orphan: &mut self.orphan,
+        }
     }
 
     /// Returns access to the sessions of clients.
@@ -207,6 +231,7 @@ impl Tree<'_> {
 /// transaction, or not at all.
 pub struct TreeMut<'a> {
     host: &'a mut dyn HostCalls,
+    orphan: &'a mut Option<String>,
 }
 
 impl TreeMut<'_> {
@@ -216,8 +241,7 @@ impl TreeMut<'_> {
     ///
     /// The errors of [`HostCalls::create`].
     pub fn create(&mut self, path: &str, data: impl Into<Vec<u8>>) -> Result<Zxid, TreeError> {
-        self.host
-            .create(path, data.into(), None, false)
+        self.add(path, data.into(), None, false)
             .map(|created| created.zxid)
     }
 
@@ -231,7 +255,7 @@ impl TreeMut<'_> {
         path: &str,
         data: impl Into<Vec<u8>>,
     ) -> Result<Created, TreeError> {
-        self.host.create(path, data.into(), None, true)
+        self.add(path, data.into(), None, true)
     }
 
     /// Creates a node that the kernel deletes when the session `owner` ends. Returns its `czxid`,
@@ -246,8 +270,7 @@ impl TreeMut<'_> {
         data: impl Into<Vec<u8>>,
         owner: SessionId,
     ) -> Result<Zxid, TreeError> {
-        self.host
-            .create(path, data.into(), Some(owner), false)
+        self.add(path, data.into(), Some(owner), false)
             .map(|created| created.zxid)
     }
 
@@ -263,7 +286,7 @@ impl TreeMut<'_> {
         data: impl Into<Vec<u8>>,
         owner: SessionId,
     ) -> Result<Created, TreeError> {
-        self.host.create(path, data.into(), Some(owner), true)
+        self.add(path, data.into(), Some(owner), true)
     }
 
     /// Creates an empty node, unless the node already exists.
@@ -272,7 +295,7 @@ impl TreeMut<'_> {
     ///
     /// The errors of [`HostCalls::create`], except [`TreeError::NodeExists`].
     pub fn ensure(&mut self, path: &str) -> Result<(), TreeError> {
-        match self.host.create(path, Vec::new(), None, false) {
+        match self.add(path, Vec::new(), None, false) {
             Ok(_) | Err(TreeError::NodeExists) => Ok(()),
             Err(error) => Err(error),
         }
@@ -296,11 +319,11 @@ impl TreeMut<'_> {
         let data = data.into();
         match self.host.stat(path)? {
             Some(_) => self.host.set(path, data, None).map(|_| ()),
-            None => self.host.create(path, data, None, false).map(|_| ()),
+            None => self.add(path, data, None, false).map(|_| ()),
         }
     }
 
-    /// Stores a value as JSON, as [`TreeMut::put`] does.
+    /// Stores a value as JSON, as [`TreeMut::put`] does. The parent must exist.
     ///
     /// # Errors
     ///
@@ -343,6 +366,20 @@ impl TreeMut<'_> {
             Err(TreeError::NoNode) => Ok(false),
             Err(error) => Err(error),
         }
+    }
+
+    fn add(
+        &mut self,
+        path: &str,
+        data: Vec<u8>,
+        owner: Option<SessionId>,
+        sequential: bool,
+    ) -> Result<Created, TreeError> {
+        let created = self.host.create(path, data, owner, sequential);
+        if matches!(created, Err(TreeError::NoParent)) {
+            *self.orphan = Some(path.to_owned());
+        }
+        created
     }
 }
 

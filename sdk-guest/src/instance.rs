@@ -45,10 +45,9 @@ impl Instance {
         operation: &str,
         payload: &[u8],
     ) -> Result<Outcome, Rejection> {
-        self.0.invoke(
-            &mut Context::new(host, call),
-            Operation::new(operation, payload),
-        )
+        let cx = &mut Context::new(host, call);
+        let outcome = self.0.invoke(cx, Operation::new(operation, payload));
+        outcome.map_err(|rejection| cx.explain(rejection))
     }
 
     /// Calls [`Recipe::on_event`].
@@ -62,7 +61,9 @@ impl Instance {
         call: CallContext,
         event: Event,
     ) -> Result<(), Rejection> {
-        self.0.on_event(&mut Context::new(host, call), event)
+        let cx = &mut Context::new(host, call);
+        let handled = self.0.on_event(cx, event);
+        handled.map_err(|rejection| cx.explain(rejection))
     }
 
     /// Calls [`Recipe::migrate`], or [`Recipe::migrate_back`] if `from_state_version` is the
@@ -78,10 +79,11 @@ impl Instance {
         from_state_version: u64,
     ) -> Result<(), Rejection> {
         let cx = &mut Context::new(host, call);
-        match from_state_version == self.0.describe().state_version {
+        let migrated = match from_state_version == self.0.describe().state_version {
             true => self.0.migrate_back(cx),
             false => self.0.migrate(cx, from_state_version),
-        }
+        };
+        migrated.map_err(|rejection| cx.explain(rejection))
     }
 }
 

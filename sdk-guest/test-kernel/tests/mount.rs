@@ -27,6 +27,10 @@ impl Recipe for Probe {
     fn invoke(&self, cx: &mut Context, operation: Operation) -> Result<Outcome, Rejection> {
         match operation.name() {
             "greeting" => Outcome::reply(&self.greeting),
+            "orphan" => {
+                cx.tree_mut().write_json("zones/a", &1)?;
+                Outcome::reply(&())
+            }
             "now" => Outcome::reply(&cx.now()),
             "wait" => Ok(Outcome::wait(Some(cx.now().plus_millis(500)), "")),
             "set-timers" => {
@@ -176,4 +180,13 @@ fn too_many_host_calls_panic() {
     let mut mount = Mount::of::<Probe>();
     let session = mount.open_session();
     mount.call(session, "stat", json!({"times": 1001}));
+}
+
+#[test]
+fn a_missing_parent_is_reported_with_the_path() {
+    let mut mount = Mount::of::<Probe>();
+    let session = mount.open_session();
+    let rejection = mount.call_rejected(session, "orphan", json!({}));
+    assert_eq!(rejection.code, "no-parent");
+    assert!(rejection.message.contains("zones/a"), "{rejection}");
 }
