@@ -88,6 +88,20 @@ export class Draft {
     }
   }
 
+  // Takes a replica away from a member. If it was the owner's, the next member owns the partition.
+  // The plan leaves the partition as it is, unless you add another replica in its place.
+  remove(partition, member) {
+    const at = partition.members.indexOf(member);
+    if (at === -1) {
+      return;
+    }
+    partition.members.splice(at, 1);
+    member.count -= 1;
+    if (!partition.before.includes(member)) {
+      carry(member, partition, -1);
+    }
+  }
+
   // Returns the plan as tables. Operators see the reason.
   tables(reason) {
     const assigned = [];
@@ -176,8 +190,9 @@ function lacksAny(partition) {
   return partition.members.length < partition.cells.replicas;
 }
 
-function carry(member, partition) {
-  member.carries = member.carries.map((sum, at) => sum + (partition.cells[WEIGHTS[at]] ?? 0));
+function carry(member, partition, sign = 1) {
+  const weight = (at) => partition.cells[WEIGHTS[at]] ?? 0;
+  member.carries = member.carries.map((sum, at) => sum + sign * weight(at));
 }
 
 function hasCapacity(member, partition) {

@@ -113,6 +113,16 @@ class Draft:
         if member not in partition.before:
             carry(member, partition)
 
+    def remove(self, partition: Partition, member: Member) -> None:
+        """Takes a replica away from a member. If it was the owner's, the next member owns the
+        partition. The plan leaves the partition as it is, unless you add another replica."""
+        if member not in partition.members:
+            return
+        partition.members.remove(member)
+        member.count -= 1
+        if member not in partition.before:
+            carry(member, partition, -1)
+
     def tables(self, reason: str) -> list[Table]:
         """Returns the plan as tables. Operators see the reason."""
         assigned, unplaced = [], []
@@ -182,8 +192,8 @@ def complete_move(holders: list[Member], source: Member | None, target: Member) 
         holders.append(target)
 
 
-def carry(member: Member, partition: Partition) -> None:
-    weights = [partition.cells.get(name, 0) for name in WEIGHTS]
+def carry(member: Member, partition: Partition, sign: int = 1) -> None:
+    weights = [sign * partition.cells.get(name, 0) for name in WEIGHTS]
     member.carries = [carried + weight for carried, weight in zip(member.carries, weights)]
 
 

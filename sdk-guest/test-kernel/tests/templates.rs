@@ -1,6 +1,10 @@
-//! Compiles the Rust templates of `folkmoot plugin new`, and runs their own tests.
+//! Compiles the Rust templates of `folkmoot plugin new`, and runs their own tests. Also runs the
+//! library `draft` of the other languages, without building a component.
 
 #![allow(unreachable_pub, reason = "in a project, they are libraries")]
+
+use std::io::ErrorKind;
+use std::process::Command;
 
 #[path = "../../../cli/templates/rust-failure-detector/src/lib.rs"]
 mod failure_detector;
@@ -8,3 +12,57 @@ mod failure_detector;
 mod rebalancer;
 #[path = "../../../cli/templates/rust-recipe/src/lib.rs"]
 mod recipe;
+
+/// Two members with room for one partition each. `a` holds the only one.
+const TABLES: &str = r#"{
+    "members": [{"name": "a", "live": 1, "capacity": 1}, {"name": "b", "live": 1, "capacity": 1}],
+    "partitions": [{"replicas": 1, "weight": 1}],
+    "replicas": [{"partition": 0, "member": 0, "role": 0}]
+}"#;
+
+/// Runs a script that moves the replica to `b`, takes it away twice, and prints the counts of the
+/// members and the number of candidates.
+fn check_removal(program: &str, options: &[&str], script: &str) {
+    let output = match Command::new(program).args(options).arg(script).output() {
+        Err(error) if error.kind() == ErrorKind::NotFound && std::env::var_os("CI").is_none() => {
+            return eprintln!("skipped: {program} is not installed");
+        }
+        output => output.unwrap(),
+    };
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.stdout, b"0 1 0\n0 0 2\n", "{errors}");
+}
+
+#[test]
+fn a_draft_in_javascript_takes_a_replica_away() {
+    let library = include_str!("../../../cli/templates/javascript-rebalancer/draft.js");
+    let library = library.replace("import { NONE, read, write } from './policy.js';", "");
+    let script = format!(
+        "const NONE = -1, read = (rows) => rows;
+        {library}
+        const draft = new Draft({TABLES});
+        const [[partition], [a, b]] = [draft.partitions, draft.members];
+        const show = () => console.log([a.count, b.count, draft.candidates(partition).length].join(' '));
+        draft.remove(partition, a); draft.add(partition, b); show();
+        draft.remove(partition, b); draft.remove(partition, b); show();"
+    );
+    check_removal("node", &["--input-type=module", "--eval"], &script);
+}
+
+#[test]
+fn a_draft_in_python_takes_a_replica_away() {
+    let library = include_str!("../../../cli/templates/python-rebalancer/draft.py");
+    let library = library
+        .replace("from wit_world.", "# ")
+        .replace("from policy ", "# ");
+    let script = format!(
+        "NONE, Table, read = -1, dict, dict
+{library}
+draft = Draft({TABLES})
+[partition], [a, b] = draft.partitions, draft.members
+show = lambda: print(a.count, b.count, len(draft.candidates(partition)))
+draft.remove(partition, a); draft.add(partition, b); show()
+draft.remove(partition, b); draft.remove(partition, b); show()"
+    );
+    check_removal("python3", &["-c"], &script);
+}

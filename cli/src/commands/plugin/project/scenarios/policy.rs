@@ -12,7 +12,7 @@ use folkmoot_test_kernel::tables::from_sdk;
 use folkmoot_trials::rebalancing::component as planner;
 use serde_json::{Map, Value};
 
-use super::{Stage, first_word};
+use super::{Stage, first_word, placement};
 use crate::commands::plugin::policy::Policy;
 
 /// The line that sets the configuration of a policy.
@@ -54,35 +54,44 @@ impl Stage for Plans {
             self.cluster = TestCluster::vacant(0, partitions as usize).replicas(replicas);
             return Ok(());
         }
-        let name = words.next().ok_or("the name of a member is missing")?;
+        if action == "label" {
+            self.cluster = placement::label(cluster, first_word(line).1)?;
+            return Ok(());
+        }
+        let mut name = || words.next().ok_or("the name of a member is missing");
         if action == "join" {
+            let name = name()?;
             self.cluster = cluster.join(name, words.next().unwrap_or_default());
             return Ok(());
         }
-        if !cluster.counts().contains_key(name) {
-            return Err(format!("there is no member {name}"));
-        }
-        self.cluster = match action {
-            "lose" => cluster.lose(name),
-            "away" => cluster.away(name),
-            "back" => cluster.back(name),
-            "drain" => cluster.drain(name),
-            "cordon" => cluster.cordon(name),
+        let change = match action {
+            "lose" => TestCluster::lose,
+            "away" => TestCluster::away,
+            "back" => TestCluster::back,
+            "drain" => TestCluster::drain,
+            "cordon" => TestCluster::cordon,
             _ => {
                 return Err(format!(
-                    "unknown action {action}: use partitions, join, lose, away, back, drain, \
-                     cordon or configure"
+                    "unknown action {action}: use partitions, join, label, lose, away, back, \
+                     drain, cordon or configure"
                 ));
             }
         };
+        let name = name()?;
+        if !cluster.counts().contains_key(name) {
+            return Err(format!("there is no member {name}"));
+        }
+        self.cluster = change(cluster, name);
         Ok(())
     }
 
-    /// Compares the number of replicas of each member, after the policy has planned.
+    /// Compares the number of replicas of each member, or the places of partitions, after the policy has planned.
     fn check(&mut self, _session: &str, expected: &str) -> Result<(), String> {
         self.plan()?;
         let counts = Value::from_iter(self.cluster.counts());
-        if serde_json::from_str::<Value>(expected).ok().as_ref() != Some(&counts) {
+        if !expected.starts_with('{') {
+            placement::check(&self.cluster, expected)?;
+        } else if serde_json::from_str::<Value>(expected).ok().as_ref() != Some(&counts) {
             return Err(format!("expected {expected}, not {counts}"));
         }
         let policy = planner(|tables| self.policy.ask(Some(tables)));
