@@ -68,6 +68,7 @@ fn a_command_runs_while_its_permits_are_held() {
     let add = ["mount", "add", "/semaphores", "semaphore"];
     cli.run_ok(&[&add[..], &["--config", r#"{"permits": 2}"#]].concat());
     cli.run_ok(&["create", "/guarded", "0"]);
+    cli.run_ok(&["lock", "/semaphores/pool", "--", "true"]);
     let hold = |permits: u32, options: &[&str], script: &str| {
         let arguments = format!(r#"{{"name": "pool", "permits": {permits}}}"#);
         let hold = ["hold", "/semaphores", "acquire", &arguments];
@@ -92,7 +93,7 @@ fn a_command_runs_while_its_permits_are_held() {
         .failed(1, "guard-failed", "does not hold");
     // The counter grants nothing.
     let add = ["hold", "/counter", "add", r#"{"amount": 1}"#, "--", "true"];
-    cli.run(&add).failed(4, "bad-reply", "missing field");
+    cli.run(&add).failed(4, "bad-reply", "grant nothing");
 }
 
 #[test]

@@ -12,6 +12,8 @@ fn recorded_calls_are_replayed_with_any_recipe() {
 
     let empty = ["--file", "empty.recording", "--seconds", "0.1"];
     cli.run_ok(&[&["plugin", "record", "/locks"], &empty[..]].concat());
+    cli.run(&[&["plugin", "record", "/locks"], &empty[..]].concat())
+        .failed(2, "configuration", "exists already: remove it");
 
     let record = ["plugin", "record", "/locks", "--seconds", "600"];
     let mut recording = cli.start(&record);

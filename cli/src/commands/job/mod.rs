@@ -9,6 +9,7 @@ use folkmoot_client::{
     CallError, GrantError, GrantGuard, Guard, NoResponse, Refusal, Session, Zxid,
 };
 use folkmoot_sdk::fair_queue::QueueName;
+use folkmoot_sdk::rejection::Rejection;
 use serde::{Deserialize, Serialize};
 
 use crate::args::{Global, for_plugin};
@@ -117,6 +118,13 @@ async fn lock(supervisor: &mut Supervisor, arguments: Lock) -> Result<u8, Failur
             );
             return Err(Code::BadName.because(text));
         }
+        Err(failure) if failure.code == Code::from(Rejection::BAD_ARGUMENTS) => {
+            let sent = json(&Acquire { name, shared });
+            return Err(failure.and(format!(
+                "`lock` sends {sent}: if the plugin needs other arguments, use `folkmoot hold \
+                 {mount} acquire JSON`"
+            )));
+        }
         Err(failure) => return Err(failure),
     };
     let Guard { path, token } = grant.guard.guard();
@@ -151,6 +159,8 @@ async fn split<'a>(session: &Session, lock: &'a str) -> Result<(&'a str, &'a str
 #[derive(Serialize)]
 struct Acquire<'a> {
     name: &'a str,
+    /// Omitted if false, because a semaphore rejects it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     shared: bool,
 }
 
@@ -195,7 +205,14 @@ async fn acquire(supervisor: &mut Supervisor, call: &Call, held: &str) -> Result
         Err(CallError::NoResponse(_)) => return Err(no_answer()),
         Err(error) => return Err(error.into()),
     };
-    let guard = GrantGuard::new(&session, &call.mount, &reply)?;
+    let guard = GrantGuard::new(&session, &call.mount, &reply).map_err(|error| match error {
+        CallError::BadReply { .. } => Code::BadReply.because(format!(
+            "the operation {} of {} has taken effect, but the command did not run, because the \
+             reply has no token and guard: use `folkmoot call` for operations that grant nothing",
+            call.operation, call.mount
+        )),
+        error => error.into(),
+    })?;
     let Guard { path, token } = guard.guard();
     let mut reply = String::from_utf8_lossy(&reply).into_owned();
     if reply.len() > REPLY_BYTES_MAX {

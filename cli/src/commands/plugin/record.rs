@@ -1,7 +1,7 @@
 //! `folkmoot plugin record`: writes the live calls of a mount to a file, for `plugin replay`.
 
 use std::fs::{File, OpenOptions};
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -45,7 +45,13 @@ pub(crate) async fn run(session: &Session, options: &Record, out: Output) -> Res
     let mut open = OpenOptions::new();
     open.write(true).create_new(true).mode(PRIVATE);
     let failed = |error| Failure::file(&path, &error);
-    let mut file = open.open(&path).map_err(failed)?;
+    let mut file = open.open(&path).map_err(|error| match error.kind() {
+        ErrorKind::AlreadyExists => Failure::configuration(format!(
+            "{} exists already: remove it, or name another file with --file",
+            path.display()
+        )),
+        _ => failed(error),
+    })?;
     file.write_all(&begin).map_err(failed)?;
     note(format!(
         "recording the calls of {} to {}: the file contains the data of users, so protect it \
