@@ -34,6 +34,7 @@ const GUESTS: &[(&str, &str, &str)] = &[
         "examples/custom-rebalancer",
     ),
     ("example-four-eyes", LIB, "examples/four-eyes"),
+    ("example-reboot-permits", LIB, "examples/reboot-permits"),
     ("folkmoot-hostile", "--example=recipe", "for-tests/hostile"),
     (
         "folkmoot-hostile",

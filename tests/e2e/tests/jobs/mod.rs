@@ -5,6 +5,7 @@
 
 mod environment;
 mod processes;
+mod reboots;
 mod signals;
 mod terminal;
 
