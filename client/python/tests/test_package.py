@@ -2,6 +2,7 @@
 
 import ast
 import re
+import socket
 from pathlib import Path
 
 import generate
@@ -10,6 +11,7 @@ import pytest
 import folkmoot
 from folkmoot import _native, aio
 from folkmoot.testing import Server, ServerError
+from support import Child, until
 
 
 def test_the_code_of_the_manual(
@@ -53,3 +55,22 @@ def test_a_missing_program_is_explained(monkeypatch: pytest.MonkeyPatch, tmp_pat
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(ServerError, match="not on the PATH: install it with"):
         Server()
+
+
+def test_killed_tests_leave_no_server() -> None:
+    with Child(
+        "from folkmoot.testing import *; s = Server([]); print(s.context); input()"
+    ) as child:
+        context = Path(child.line())
+        port = int(re.search(r"127.0.0.1:(\d+)", context.read_text())[1])
+
+        def is_free() -> bool:
+            with socket.socket(type=socket.SOCK_DGRAM) as probe:
+                try:
+                    probe.bind(("127.0.0.1", port))
+                except OSError:
+                    return False
+                return True
+
+        assert not is_free()
+    until(lambda: is_free() and not context.exists())

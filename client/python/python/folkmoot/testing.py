@@ -72,6 +72,7 @@ class Server:
         self._directory = Path(tempfile.mkdtemp(prefix="folkmoot-"))
         self._owner = os.getpid()
         self._process: subprocess.Popen[bytes] | None = None
+        self._watchdog: subprocess.Popen[bytes] | None = None
         self.context = self._directory / "data" / "context.toml"
         """The context file, for `folkmoot.connect(context=...)`."""
         try:
@@ -116,6 +117,14 @@ class Server:
                 stdout=output,
                 stderr=output,
             )
+        # Its input ends with this process, so that killed tests leave no server behind.
+        clean_up = 'read -r line; kill -9 "$0"; rm -rf "$1"'
+        self._watchdog = subprocess.Popen(
+            ["/bin/sh", "-c", clean_up, str(self._process.pid), self._directory],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        )
         deadline = time.monotonic() + _PATIENCE
         while self._process.poll() is None and time.monotonic() < deadline:
             if b"is ready" in log.read_bytes():
@@ -147,10 +156,11 @@ class Server:
             self.run("plugin", "install", plugin)
 
     def _kill(self) -> None:
-        if self._process:
-            self._process.kill()
-            self._process.wait()
-            self._process = None
+        for process in (self._watchdog, self._process):
+            if process:
+                process.kill()
+                process.communicate()
+        self._watchdog = self._process = None
 
     def stop(self) -> None:
         """Stops the server, and deletes its data. In a child of `fork`, this does nothing."""
