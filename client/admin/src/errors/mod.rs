@@ -78,8 +78,13 @@ impl Failure {
 impl Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)?;
-        let mut details = self.details.iter();
-        details.try_for_each(|line| write!(f, " {}", line.trim()))
+        let mut last = self.message.as_str();
+        for line in &self.details {
+            let has_stop = last.ends_with([':', '.', ';', ',']);
+            write!(f, "{} {}", if has_stop { "" } else { ";" }, line.trim())?;
+            last = line;
+        }
+        Ok(())
     }
 }
 
@@ -91,5 +96,16 @@ impl Serialize for Failure {
         document.serialize_field("exit", &self.exit)?;
         document.serialize_field("message", &lines.join("\n"))?;
         document.end()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_stay_apart_in_a_note() {
+        let failure = Failure::configuration("two faults:").and("  one").and("two");
+        assert_eq!(failure.to_string(), "two faults: one; two");
     }
 }
