@@ -84,15 +84,18 @@ impl Counts {
             }
         }
         // A member can lack only the labels of which its share is at least one partition.
-        let mut largest: Vec<Label> = counts.totals.rows().collect();
+        let mut largest: Vec<Label> = counts.totals.rows().skip(1).collect();
         largest.sort_by(|a, b| counts.totals[*b].total_cmp(&counts.totals[*a]));
         for member in shares.rows() {
-            let due = |label: &&Label| counts.share(**label, member).0 > 0;
-            let due = largest.iter().take_while(due);
-            let all: Vec<Label> = due.chain(counts.counts[member].keys()).copied().collect();
-            for label in all {
-                counts.classify(label, member);
-            }
+            let is_due = |label: &Label| counts.off(*label, member)(0) < 0;
+            let due = largest.iter().copied().take_while(is_due);
+            let under = due
+                .filter(|label| counts.side(*label, member) < 0)
+                .collect();
+            let held = counts.counts[member].iter();
+            let over = held.filter(|(label, count)| counts.off(**label, member)(**count) > 0);
+            counts.over[member] = over.map(|(label, _)| *label).collect();
+            counts.under[member] = under;
         }
         counts
     }
@@ -100,41 +103,55 @@ impl Counts {
     /// Returns by how much a move of one partition brings the two members nearer to their shares of
     /// its label: from −2 to 2.
     pub(crate) fn gain(&self, label: Label, from: MemberRow, to: MemberRow) -> i32 {
-        let off = |member, more| self.off(label, member, more).abs();
-        off(from, 0) - off(from, -1) + off(to, 0) - off(to, 1)
+        let gain = |member, more| {
+            let (count, off) = (self.count(label, member), self.off(label, member));
+            off(count).abs() - off(count + more).abs()
+        };
+        gain(from, -1) + gain(to, 1)
     }
 
-    /// Records the move of a partition.
-    pub(crate) fn shift(&mut self, label: Label, from: MemberRow, to: MemberRow) {
+    /// Records the move of a partition, and returns its gain.
+    pub(crate) fn shift(&mut self, label: Label, from: MemberRow, to: MemberRow) -> i32 {
+        let mut gain = 0;
         for (member, more) in [(from, -1), (to, 1)] {
-            *self.counts[member].entry(label).or_default() += more;
-            self.classify(label, member);
+            let off = self.off(label, member);
+            let count = self.counts[member].entry(label).or_default();
+            let (before, after) = (off(*count), off(*count + more));
+            *count += more;
+            gain += before.abs() - after.abs();
+            if before == 0 && after != 0 {
+                self.uneven(member, after).insert(label);
+            } else if before != 0 && after == 0 {
+                self.uneven(member, before).remove(&label);
+            }
         }
+        gain
     }
 
-    /// Returns by how much the member would exceed its share with `more` partitions, or a negative
-    /// number if it would lack some.
-    pub(crate) fn off(&self, label: Label, member: MemberRow, more: i32) -> i32 {
-        if label == Label::NONE {
-            return 0;
-        }
-        let count = self.counts[member].get(&label).copied().unwrap_or(0) + more;
-        let (least, most) = self.share(label, member);
-        count - count.max(least).min(most)
+    /// Returns 1 if the member has more than its share of the label, −1 if less, and otherwise 0.
+    pub(crate) fn side(&self, label: Label, member: MemberRow) -> i32 {
+        self.off(label, member)(self.count(label, member)).signum()
     }
 
-    fn share(&self, label: Label, member: MemberRow) -> (i32, i32) {
+    fn count(&self, label: Label, member: MemberRow) -> i32 {
+        self.counts[member].get(&label).copied().unwrap_or(0)
+    }
+
+    /// Returns a function that tells by how much a count exceeds the member's share. Its result is
+    /// negative for a count below the share.
+    fn off(&self, label: Label, member: MemberRow) -> impl Fn(i32) -> i32 + use<> {
         let exact = self.totals[label] * self.parts[member];
-        ((exact + EPSILON) as i32, (exact - EPSILON).ceil() as i32)
+        let (least, most) = match label {
+            Label::NONE => (0, i32::MAX),
+            _ => ((exact + EPSILON) as i32, (exact + 1.0 - EPSILON) as i32),
+        };
+        move |count| count - count.max(least).min(most)
     }
 
-    fn classify(&mut self, label: Label, member: MemberRow) {
-        let off = self.off(label, member, 0);
-        for (labels, belongs) in [(&mut self.over, off > 0), (&mut self.under, off < 0)] {
-            match belongs {
-                true => labels[member].insert(label),
-                false => labels[member].remove(&label),
-            };
+    fn uneven(&mut self, member: MemberRow, side: i32) -> &mut BTreeSet<Label> {
+        match side > 0 {
+            true => &mut self.over[member],
+            false => &mut self.under[member],
         }
     }
 }

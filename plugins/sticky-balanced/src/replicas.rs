@@ -362,7 +362,10 @@ impl<'a> Balancer<'a> {
         self.shifts += 1;
         self.levels.add(input, from, -weight);
         self.levels.add(input, to, weight);
-        on[from].retain(|row| *row != partition);
+        // Members give from the end of their lists, which can be long.
+        if let Some(place) = on[from].iter().rposition(|row| *row == partition) {
+            on[from].remove(place);
+        }
         let heavier = |row: &PartitionRow| self.measure.of(input, *row) <= weight;
         let place = match self.measure {
             Measure::Replicas => on[to].len(),

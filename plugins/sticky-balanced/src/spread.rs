@@ -16,8 +16,15 @@ use crate::replicas::Measure;
 
 /// The steps that a pass divides among its searches, and the least that one search gets. They bound
 /// the time for labels that cannot be spread.
-const PASS_STEPS: usize = 200_000;
+const PASS_STEPS: usize = 50_000;
 const SEARCH_STEPS_MIN: usize = 16;
+/// The number of passes over the partitions that move anyway.
+const FREE_PASSES: usize = 2;
+/// The number of uneven counts above which owners stay as they are. Members then share so few
+/// partitions of a label that most searches fail.
+const UNEVEN_OWNERS_MAX: usize = 2_000;
+/// The steps for an exchange that is undone.
+const UNDO_STEPS: usize = 8;
 /// The number of labels that are tried for a better return than necessary.
 const BETTER_TRIES: usize = 8;
 /// The maximum number of partitions that a member takes in return for a heavier one.
@@ -46,7 +53,7 @@ pub(crate) fn spread(
     leeway: Each<MemberRow, Leeway>,
 ) -> bool {
     let input = draft.input();
-    let held = subject.held(draft, labels);
+    let mut held = subject.held(draft, labels);
     let mut spread = Spread {
         counts: Counts::new(labels, shares, &held),
         movable: Each::filled(held.len(), BTreeSet::new()),
@@ -59,14 +66,16 @@ pub(crate) fn spread(
         subject,
         leeway,
     };
-    if spread.uneven().is_empty() {
+    if !spread.has_work() {
         return false;
     }
     // Exchanges among the partitions that move anyway cost nothing.
     spread.consider(&held, |member, row| !subject.had(input, row, member));
-    while spread.pass() {}
-    if input.request.mode == Mode::Full && !spread.uneven().is_empty() {
-        spread.consider(&subject.held(spread.draft, labels), |_, _| true);
+    if (0..FREE_PASSES).take_while(|_| spread.pass()).count() > 0 {
+        held = subject.held(spread.draft, labels);
+    }
+    if input.request.mode == Mode::Full && spread.has_work() {
+        spread.consider(&held, |_, _| true);
         spread.substitute();
         // The shares are other ones when an absent member has returned.
         let is_away = |member: &Member| member.liveness == Liveness::Away;
@@ -139,6 +148,15 @@ impl Spread<'_, '_> {
         }
     }
 
+    fn has_work(&self) -> bool {
+        let all = self.counts.over.iter().chain(self.counts.under.iter());
+        let uneven: usize = all.map(|(_, labels)| labels.len()).sum();
+        match self.subject {
+            Subject::Replicas(_) => uneven > 0,
+            Subject::Owners => (1..=UNEVEN_OWNERS_MAX).contains(&uneven),
+        }
+    }
+
     /// Returns the labels and the members that do not have their shares of them, sorted.
     fn uneven(&self) -> Vec<(Label, MemberRow)> {
         let all = self.counts.over.iter().chain(self.counts.under.iter());
@@ -150,7 +168,7 @@ impl Spread<'_, '_> {
 
     /// Looks for exchanges for everything that is uneven, and returns whether there were any.
     fn pass(&mut self) -> bool {
-        let mut uneven = self.uneven();
+        let (input, mut uneven) = (self.draft.input(), self.uneven());
         uneven.retain(|(_, member)| !self.movable[*member].is_empty() || self.can_take(*member));
         let (steps, before) = (steps_for(uneven.len()), self.exchanges);
         self.next_partition = Each::filled(self.labels.count, PartitionRow(0));
@@ -160,10 +178,11 @@ impl Spread<'_, '_> {
         let partners: Vec<MemberRow> = partners.map(|(member, _)| member).collect();
         for alike in uneven.chunk_by(|a, b| a.0 == b.0) {
             for side in [1, -1] {
-                let is_opposite = |it: &&(Label, MemberRow)| self.side(it.0, it.1) == -side;
-                let mut opposite = alike.iter().filter(is_opposite).map(|it| it.1).collect();
+                let is_opposite = |it: &&(Label, MemberRow)| self.counts.side(it.0, it.1) == -side;
+                let opposite = alike.iter().filter(is_opposite);
+                let mut opposite = opposite.map(|it| (input.zone(it.1), it.1)).collect();
                 for (label, member) in alike {
-                    while self.side(*label, *member) == side {
+                    while self.counts.side(*label, *member) == side {
                         self.steps.set(steps);
                         if !self.mend(*label, *member, &mut opposite, &partners) {
                             break;
@@ -181,14 +200,25 @@ impl Spread<'_, '_> {
         &mut self,
         label: Label,
         member: MemberRow,
-        opposite: &mut Vec<MemberRow>,
+        opposite: &mut BTreeSet<(ZoneRow, MemberRow)>,
         partners: &[MemberRow],
     ) -> bool {
-        let side = self.side(label, member);
-        let is_mended = |other: &mut MemberRow| self.side(label, *other) != -side;
-        while opposite.pop_if(is_mended).is_some() {}
+        let side = self.counts.side(label, member);
+        // Zones never forbid a move within one of them.
+        let near = (self.draft.input().zone(member), MemberRow(0));
+        while let Some(first) = opposite.range(near..).next().copied()
+            && self.counts.side(label, first.1) != -side
+        {
+            opposite.remove(&first);
+        }
+        let opposite = opposite.range(near..).chain(opposite.range(..near));
         let (earlier, later) = partners.split_at(self.next_member);
-        for other in opposite.iter().rev().chain(later).chain(earlier).copied() {
+        for other in opposite
+            .map(|it| &it.1)
+            .chain(later)
+            .chain(earlier)
+            .copied()
+        {
             if !self.step() {
                 break;
             }
@@ -218,10 +248,17 @@ impl Spread<'_, '_> {
         }
         let steps = steps_for(arrivals.len());
         for (row, member) in arrivals {
+            let label = self.labels.of[row];
             self.steps.set(steps);
             for former in input.partition(row).replicas.iter().map(|it| it.member) {
-                if subject.had(input, row, former)
-                    && self.movable[member].contains(&(self.labels.of[row], row))
+                let Counts { over, under, .. } = &self.counts;
+                let can_gain = !over[former].is_empty()
+                    || !under[member].is_empty()
+                    || over[member].contains(&label)
+                    || under[former].contains(&label);
+                if can_gain
+                    && subject.had(input, row, former)
+                    && self.movable[member].contains(&(label, row))
                     && self.can_move(row, member, former)
                 {
                     self.exchange(row, member, former);
@@ -253,6 +290,7 @@ impl Spread<'_, '_> {
             self.shift(next, from, to);
         }
         self.shift(row, to, from);
+        self.steps.update(|steps| steps.saturating_sub(UNDO_STEPS));
         false
     }
 
@@ -307,6 +345,8 @@ impl Spread<'_, '_> {
         let range = |first, end| self.movable[from].range((label, first)..(label, end));
         let next = self.next_partition[label];
         let rows = range(next, PartitionRow(u32::MAX)).chain(range(PartitionRow(0), next));
+        // One hopeless pair of members must not use up the search.
+        let rows = rows.take(self.steps.get().div_ceil(4));
         let mut rows = rows.map(|(_, row)| *row).take_while(|_| self.step());
         rows.find(|row| fits(self.weight(*row)) && self.can_move(*row, from, to))
     }
@@ -333,9 +373,7 @@ impl Spread<'_, '_> {
         }
         self.movable[from].remove(&(label, row));
         self.movable[to].insert((label, row));
-        let gain = self.counts.gain(label, from, to);
-        self.counts.shift(label, from, to);
-        gain
+        self.counts.shift(label, from, to)
     }
 
     fn weight(&self, row: PartitionRow) -> i64 {
@@ -348,11 +386,6 @@ impl Spread<'_, '_> {
     /// Returns whether the member can get a partition without giving one.
     fn can_take(&self, member: MemberRow) -> bool {
         self.leeway[member].take > 0
-    }
-
-    /// Returns 1 if the member has more than its share of the label, −1 if less, and otherwise 0.
-    fn side(&self, label: Label, member: MemberRow) -> i32 {
-        self.counts.off(label, member, 0).signum()
     }
 
     /// Takes a step of the current search, if it has one left.
