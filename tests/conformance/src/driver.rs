@@ -8,7 +8,7 @@ use folkmoot_e2e::{PATIENCE, Process, Signal};
 use serde_json::{Value, json};
 
 use crate::proxy::Proxy;
-use crate::verdict::{Fault, Verdict, same};
+use crate::verdict::{Fault, Verdict, given_time, same};
 
 /// The time between two checks of a condition.
 const POLL_EVERY: Duration = Duration::from_millis(10);
@@ -65,6 +65,8 @@ pub(crate) struct Driver {
     process: Process,
     pub(crate) proxy: Proxy,
     pub(crate) session: SessionId,
+    /// The time at which the reply to `open` was read.
+    pub(crate) opened: Instant,
     transcript: Transcript,
     commands: Id,
     lines: Vec<Value>,
@@ -82,6 +84,7 @@ impl Driver {
             process,
             proxy,
             session: SessionId(0),
+            opened: Instant::now(),
             transcript,
             commands: 0,
             lines: Vec::new(),
@@ -89,6 +92,7 @@ impl Driver {
         };
         let opened = this.ok(json!({"op": "open", "timeout_ms": timeout.as_millis()}))?;
         this.session = SessionId(number(&opened["session"])?);
+        this.opened = Instant::now();
         Ok(this)
     }
 
@@ -184,6 +188,15 @@ impl Driver {
     /// Returns whether the client lets the holder of a grant work.
     pub(crate) fn safe(&mut self, grant: Id) -> Verdict<Value> {
         Ok(self.ok(json!({"op": "safe", "of": grant}))?["safe"].take())
+    }
+
+    /// Checks that a grant is safe, and always was. Otherwise, a later `stop` would prove nothing.
+    pub(crate) fn undisturbed(&mut self, grant: Id) -> Verdict {
+        const RULE: &str = "heartbeats keep a grant safe";
+        given_time(|| {
+            same(RULE, self.safe(grant)?, true)?;
+            same(RULE, self.events(grant, "stop")?.len(), 0)
+        })
     }
 }
 

@@ -3,15 +3,15 @@
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
-use folkmoot_conformance::{CASES, Language, adapter, check, wrong};
+use folkmoot_conformance::{CASES, Case, Language, adapter, check, wrong};
 
 /// Run the conformance suite.
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask conformance", disable_help_subcommand = true)]
 struct Arguments {
-    /// Run only the cases whose names contain this.
-    #[arg(default_value = "", hide_default_value = true)]
-    case: String,
+    /// Run only the cases whose names contain one of these.
+    #[arg(value_name = "CASE")]
+    names: Vec<String>,
     /// Test only this client.
     #[arg(long)]
     client: Option<Language>,
@@ -34,7 +34,7 @@ enum Role {
 
 fn main() -> ExitCode {
     let Arguments {
-        case,
+        names,
         client,
         wrong,
         verbose,
@@ -44,7 +44,8 @@ fn main() -> ExitCode {
         adapter::run();
         return ExitCode::SUCCESS;
     }
-    if !CASES.iter().any(|known| known.name.contains(&case)) {
+    let is_unknown = |name: &&String| !CASES.iter().any(|case| case.name.contains(*name));
+    if let Some(case) = names.iter().find(is_unknown) {
         let names: Vec<_> = CASES.iter().map(|known| known.name).collect();
         let message = format!(
             "no case matches `{case}`: choose from\n  {}",
@@ -54,10 +55,13 @@ fn main() -> ExitCode {
             .error(clap::error::ErrorKind::InvalidValue, message)
             .exit();
     }
+    let is_named =
+        |case: &&Case| names.is_empty() || names.iter().any(|name| case.name.contains(name));
+    let cases: Vec<_> = CASES.iter().filter(is_named).collect();
     let passed = match (wrong, client) {
-        (true, _) => wrong::check(&case),
-        (false, Some(client)) => check(&[client], &case, verbose),
-        (false, None) => check(&Language::installed(), &case, verbose),
+        (true, _) => wrong::check(&cases),
+        (false, Some(client)) => check(&[client], &cases, verbose),
+        (false, None) => check(&Language::installed(), &cases, verbose),
     };
     ExitCode::from(u8::from(!passed))
 }

@@ -38,19 +38,12 @@ struct Rules {
     refused: Vec<u64>,
 }
 
-/// What has happened to replies.
-#[derive(Clone, Debug, Default)]
-struct Events {
-    arrived: watch::Sender<()>,
-    dropped: watch::Sender<()>,
-}
-
 #[derive(Debug)]
 pub(crate) struct Proxy {
     runtime: Handle,
     endpoints: Vec<String>,
     rules: watch::Sender<Rules>,
-    events: Events,
+    replied: watch::Sender<()>,
     /// Ends all connections when it is dropped.
     _listeners: JoinSet<()>,
 }
@@ -58,7 +51,7 @@ pub(crate) struct Proxy {
 impl Proxy {
     /// Listens on one port for each of the servers 1, 2 and so on.
     pub(crate) fn start(runtime: &Handle, servers: &[SocketAddr]) -> Self {
-        let (rules, events) = (watch::Sender::default(), Events::default());
+        let (rules, replied) = (watch::Sender::default(), watch::Sender::default());
         let (mut listeners, mut endpoints) = (JoinSet::new(), Vec::new());
         for ((server, address), port) in (1..).zip(servers).zip(free_ports(servers.len())) {
             let local = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
@@ -66,7 +59,7 @@ impl Proxy {
                 server,
                 address: *address,
                 rules: rules.subscribe(),
-                events: events.clone(),
+                replied: replied.clone(),
             };
             let udp = runtime
                 .block_on(UdpSocket::bind(local))
@@ -82,7 +75,7 @@ impl Proxy {
             runtime: runtime.clone(),
             endpoints,
             rules,
-            events,
+            replied,
             _listeners: listeners,
         }
     }
@@ -120,21 +113,8 @@ impl Proxy {
 
     /// Waits until a server sends anything. Returns false after [`PATIENCE`].
     pub(crate) fn next_reply(&self) -> bool {
-        self.next(self.events.arrived.subscribe())
-    }
-
-    /// Drops the replies that it holds, or else the next one, and then passes replies. Returns false
-    /// after [`PATIENCE`].
-    pub(crate) fn lose_replies(&self) -> bool {
-        let dropped = self.events.dropped.subscribe();
-        self.replies(Traffic::Drop);
-        let has_dropped = self.next(dropped);
-        self.replies(Traffic::Pass);
-        has_dropped
-    }
-
-    fn next(&self, mut event: watch::Receiver<()>) -> bool {
-        let next = async { timeout(PATIENCE, event.changed()).await };
+        let mut replied = self.replied.subscribe();
+        let next = async { timeout(PATIENCE, replied.changed()).await };
         self.runtime.block_on(next).is_ok()
     }
 }
@@ -145,7 +125,7 @@ struct Route {
     server: u64,
     address: SocketAddr,
     rules: watch::Receiver<Rules>,
-    events: Events,
+    replied: watch::Sender<()>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,9 +141,9 @@ impl Route {
 
     fn queue(&self, direction: Direction) -> (Entrance, Exit) {
         let (sender, waiting) = mpsc::unbounded_channel();
-        let Events { arrived, dropped } = match direction {
-            Direction::Requests => Events::default(),
-            Direction::Replies => self.events.clone(),
+        let arrived = match direction {
+            Direction::Requests => watch::Sender::default(),
+            Direction::Replies => self.replied.clone(),
         };
         let rules = self.rules.clone();
         (
@@ -172,7 +152,6 @@ impl Route {
                 waiting,
                 rules,
                 direction,
-                dropped,
             },
         )
     }
@@ -299,7 +278,6 @@ struct Exit {
     waiting: mpsc::UnboundedReceiver<(Instant, Vec<u8>)>,
     rules: watch::Receiver<Rules>,
     direction: Direction,
-    dropped: watch::Sender<()>,
 }
 
 impl Exit {
@@ -325,10 +303,7 @@ impl Exit {
         loop {
             match self.traffic() {
                 Traffic::Pass => return Some(bytes),
-                Traffic::Drop => {
-                    self.dropped.send_replace(());
-                    return None;
-                }
+                Traffic::Drop => return None,
                 Traffic::Hold => self.changed().await,
                 Traffic::Delay(delay) => tokio::select! {
                     () = sleep_until(arrived + delay) => return Some(bytes),

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use crate::cases::{Case, Servers};
 use crate::clients::{Language, Program};
 use crate::stage::{Stage, World};
-use crate::verdict::Fault;
+use crate::verdict::{Fault, Kind};
 
 /// The cases that run at the same time on one server. They mostly wait.
 const PARALLEL: usize = 12;
 
-/// The session timeouts of a case's attempts, in seconds. See `Fault::needs_time`.
-const TIMEOUTS: [u64; 3] = [3, 9, 27];
+/// The session timeouts of a case's attempts, in seconds. See [`Kind`].
+const TIMEOUTS: [u64; 4] = [3, 3, 9, 27];
 
 /// A case, and the adapter that it tests.
 #[derive(Clone, Copy, Debug)]
@@ -29,17 +29,23 @@ pub(crate) struct Outcome {
     pub(crate) transcript: String,
 }
 
-/// Runs the cases whose names contain `filter`, prints the results, and returns whether all passed.
+impl Outcome {
+    fn has_failed(&self) -> bool {
+        self.fault
+            .as_ref()
+            .is_some_and(|fault| fault.kind != Kind::Inconclusive)
+    }
+}
+
+/// Runs the cases, prints the results, and returns whether all passed.
 /// The clients share their clusters, because compiling the plugins costs more than the cases.
 #[must_use]
-pub fn check(languages: &[Language], filter: &str, verbose: bool) -> bool {
+pub fn check(languages: &[Language], cases: &[&Case], verbose: bool) -> bool {
     let adapters: Vec<_> = languages
         .iter()
         .map(|language| language.adapter())
         .collect();
-    let cases = crate::CASES
-        .iter()
-        .filter(|case| case.name.contains(filter));
+    let cases = cases.iter();
     let trials = cases.flat_map(|case| adapters.iter().map(move |adapter| Trial { case, adapter }));
     let trials: Vec<_> = trials.collect();
     let outcomes = run(&trials);
@@ -47,13 +53,16 @@ pub fn check(languages: &[Language], filter: &str, verbose: bool) -> bool {
         let (name, took) = (trial.case.name, outcome.took.as_secs_f64());
         match &outcome.fault {
             None => println!("ok      {name}: {language:?} ({took:.1} s)"),
+            Some(fault) if !outcome.has_failed() => {
+                println!("unsure  {name}: {language:?} {fault}")
+            }
             Some(fault) => println!("FAILED  {name}: {language:?} {fault}"),
         }
-        if verbose || outcome.fault.is_some() {
+        if verbose || outcome.has_failed() {
             println!("{}", outcome.transcript);
         }
     }
-    outcomes.iter().all(|outcome| outcome.fault.is_none())
+    !outcomes.iter().any(Outcome::has_failed)
 }
 
 /// Returns the outcome of each trial.
@@ -93,7 +102,7 @@ fn attempt(world: &World, trial: &Trial, timeouts: &[u64]) -> Outcome {
     let begun = Instant::now();
     let stage = Stage::new(world, trial.adapter, Duration::from_secs(timeouts[0]));
     match (trial.case.run)(&stage).err() {
-        Some(fault) if fault.needs_time && timeouts.len() > 1 => {
+        Some(fault) if fault.kind != Kind::Certain && timeouts.len() > 1 => {
             println!(
                 "again   {} with a timeout of {} s: it {fault}",
                 trial.case.name, timeouts[1]

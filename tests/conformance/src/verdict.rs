@@ -10,9 +10,17 @@ pub(crate) struct Fault {
     /// What must hold, in a few words.
     pub(crate) rule: String,
     detail: String,
-    /// Whether a correct client can break the rule if the machine stalls it for a part of the session
-    /// timeout. The case then runs again with a longer one.
-    pub(crate) needs_time: bool,
+    pub(crate) kind: Kind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Certain,
+    /// A correct client breaks the rule too if the machine stalls it for a part of the session timeout.
+    /// The case runs again, and fails if no attempt is left.
+    NeedsTime,
+    /// The client broke no rule, but a wrong one could have passed too. The case runs again.
+    Inconclusive,
 }
 
 impl Fault {
@@ -20,14 +28,17 @@ impl Fault {
         Self {
             rule: rule.to_owned(),
             detail: detail.to_string(),
-            needs_time: false,
+            kind: Kind::Certain,
         }
     }
 }
 
 impl Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "broke the rule \"{}\": {}", self.rule, self.detail)
+        match self.kind {
+            Kind::Inconclusive => write!(f, "proved nothing: {}", self.detail),
+            _ => write!(f, "broke the rule \"{}\": {}", self.rule, self.detail),
+        }
     }
 }
 
@@ -47,7 +58,16 @@ where
 /// Runs steps that can fail only because the machine is too slow for the session timeout.
 pub(crate) fn given_time<T>(steps: impl FnOnce() -> Verdict<T>) -> Verdict<T> {
     steps().map_err(|fault| Fault {
-        needs_time: true,
+        kind: Kind::NeedsTime,
         ..fault
     })
+}
+
+/// Checks that a case has forced the situation that it is about.
+pub(crate) fn conclusive(is_forced: bool, otherwise: &str) -> Verdict {
+    let fault = || Fault {
+        kind: Kind::Inconclusive,
+        ..Fault::new("", otherwise)
+    };
+    is_forced.then_some(()).ok_or_else(fault)
 }

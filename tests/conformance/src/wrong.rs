@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::cases::CASES;
+use crate::cases::Case;
 use crate::clients::{GO_ADAPTER, Program, source};
 use crate::runner::{Trial, run};
 
@@ -63,15 +63,17 @@ impl Wrong {
     }
 }
 
-/// Runs the cases whose names contain `filter` with their wrong clients, and prints the results.
+/// Runs the cases with their wrong clients, and prints the results.
 /// Returns whether each has failed for the expected reason.
 #[must_use]
-pub fn check(filter: &str) -> bool {
+pub fn check(cases: &[&Case]) -> bool {
     let mut clients = all();
-    clients.retain(|client| client.case.contains(filter));
+    let case_of = |client: &Wrong| cases.iter().find(|case| case.name == client.case);
+    clients.retain(|client| case_of(client).is_some());
+    println!("building {} wrong clients", clients.len());
     let adapters: Vec<_> = clients.iter().map(Wrong::build).collect();
     let trials = clients.iter().zip(&adapters).map(|(client, adapter)| {
-        let case = CASES.iter().find(|case| case.name == client.case);
+        let case = case_of(client);
         Trial {
             case: case.expect(&client.case),
             adapter,

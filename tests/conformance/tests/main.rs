@@ -8,7 +8,8 @@ use folkmoot_conformance::{CASES, Language, check, wrong};
 
 #[test]
 fn all_clients_conform() {
-    let passed = check(&Language::installed(), "", false);
+    let cases: Vec<_> = CASES.iter().collect();
+    let passed = check(&Language::installed(), &cases, false);
     assert!(passed, "the output has the cases that failed");
 }
 

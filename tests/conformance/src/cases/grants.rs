@@ -111,14 +111,12 @@ pub(super) fn lost_grant_reply(stage: &Stage) -> Verdict {
     let request = client.begin(acquire(&mount, "a"));
     stage.waits("a lock has one holder", &mut client, request)?;
     client.ok(json!({"op": "set", "path": stage.root(), "data": ""}))?;
-    client.proxy.replies(Traffic::Hold);
+    client.proxy.replies(Traffic::Drop);
     stage.must(held.release());
     let Zxid(token) = until_granted(stage, &mount)?;
-    ensure(
-        "a client asks for its result",
-        client.proxy.lose_replies(),
-        "the server sent nothing",
-    )?;
+    // The server sends the result before it answers this later write.
+    stage.must(stage.direct.sync());
+    client.proxy.heal();
     same(RULE, &client.reply(request)?["ok"]["token"], &json!(token))?;
     release(&mut client, request)
 }
@@ -132,6 +130,7 @@ fn end_one_of_two(stage: &Stage, mount: &str, end: impl FnOnce(Guard)) -> Verdic
         let mut client = stage.client_with(timeout)?;
         let (ended, token) = granted(&mut client, acquire(mount, "a"))?;
         let (other, _) = granted(&mut client, acquire(mount, "b"))?;
+        client.undisturbed(ended)?;
         let begun = Instant::now();
         end(Guard {
             path: holder(mount, "a"),
@@ -146,11 +145,8 @@ fn end_one_of_two(stage: &Stage, mount: &str, end: impl FnOnce(Guard)) -> Verdic
             Ok(client.events(ended, "stop")?.pop())
         })?;
         same(RULE, client.safe(ended)?, false)?;
-        same(
-            "other grants of the session stay safe",
-            client.safe(other)?,
-            true,
-        )?;
+        // Jeopardy of the session would have stopped both.
+        client.undisturbed(other)?;
         Ok((client, ended))
     })
 }

@@ -1,7 +1,8 @@
 //! A lease ends while the client cannot reach the cluster.
 //!
 //! These cases sleep until a time by which a lease must have ended, and then ask the client. A slow
-//! machine only delays the question, so a correct client always has the right answer.
+//! machine only delays the question, so a correct client always has the right answer. A wrong one
+//! could then have it too, so the cases also check how exact they were.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -15,27 +16,41 @@ use super::{acquire, granted};
 use crate::driver::{Driver, Id};
 use crate::proxy::Traffic;
 use crate::stage::Stage;
-use crate::verdict::{Verdict, ensure, given_time, same};
+use crate::verdict::{Verdict, conclusive, ensure, given_time, same};
 
 const IN_JEOPARDY: &str =
     "a grant is unsafe two thirds of a timeout after its last heartbeat was sent";
 
-/// Returns the longest time for which a heartbeat keeps a grant safe.
-fn safe_for(stage: &Stage) -> Duration {
-    stage.timeout * 2 / 3
+fn sleep_until(time: Instant) {
+    sleep(time.saturating_duration_since(Instant::now()));
 }
 
-/// Starts a client with a short timeout, which holds the lock `a` for some time.
-fn hold(stage: &Stage, mount: &str, time: Duration) -> Verdict<(Driver, Id)> {
+/// Starts a client with a short timeout, which holds the lock `a`.
+fn hold(stage: &Stage, mount: &str) -> Verdict<(Driver, Id)> {
     given_time(|| {
         let mut client = stage.client_with(stage.timeout)?;
         let (grant, _) = granted(&mut client, acquire(mount, "a"))?;
-        sleep(time);
-        same("heartbeats keep a grant safe", client.safe(grant)?, true)?;
-        let stops = client.events(grant, "stop")?;
-        same("heartbeats keep a grant safe", stops.len(), 0)?;
         Ok((client, grant))
     })
+}
+
+/// Checks that a grant is unsafe in time, after its client's requests were cut off.
+///
+/// Returns whether that is exact: the last acknowledged heartbeat was sent less than `age` before the
+/// cut, and the client has answered before a grant that is `excess` too long would have ended.
+fn ends_in_time(
+    stage: &Stage,
+    client: &mut Driver,
+    grant: Id,
+    age: Duration,
+    excess: Duration,
+) -> Verdict<bool> {
+    let jeopardy = Instant::now() + stage.timeout * 2 / 3;
+    sleep_until(jeopardy - age);
+    let is_recent = client.safe(grant)? == true;
+    sleep_until(jeopardy);
+    same(IN_JEOPARDY, client.safe(grant)?, false)?;
+    Ok(is_recent && jeopardy.elapsed() + age < excess)
 }
 
 /// Waits until the holder's session has expired, and takes its lock.
@@ -47,57 +62,59 @@ fn succeed(stage: &Stage, mount: &str) -> GrantGuard {
 }
 
 pub(super) fn grant_while_cut_off(stage: &Stage) -> Verdict {
-    let mount = stage.mount("lock", "");
-    let (mut client, grant) = hold(stage, &mount, stage.timeout)?;
+    let (mount, timeout) = (stage.mount("lock", ""), stage.timeout);
+    let (mut client, grant) = hold(stage, &mount)?;
+    // A question about a grant could wake a client that has no timer, so this one gets none.
+    let (unasked, _) = given_time(|| granted(&mut client, acquire(&mount, "b")))?;
+    sleep(timeout);
+    client.undisturbed(grant)?;
     client.proxy.cut();
-    // The client gets no question before this check, because that could wake one without a timer.
-    sleep(stage.timeout * 9 / 10);
-    let stops = client.events(grant, "stop")?.len();
-    same(IN_JEOPARDY, client.safe(grant)?, false)?;
+    let cut = Instant::now();
+    let is_exact = ends_in_time(stage, &mut client, grant, timeout / 4, timeout * 32 / 100)?;
+    sleep_until(cut + timeout * 9 / 10);
+    let stops = client.events(unasked, "stop")?.len();
     given_time(|| same("a holder is notified before its lease ends", stops, 1))?;
     let _successor = succeed(stage, &mount);
-    same(IN_JEOPARDY, client.safe(grant)?, false)
+    same(IN_JEOPARDY, client.safe(grant)?, false)?;
+    conclusive(is_exact, "a heartbeat or an answer was slow")
 }
 
-/// Delays the replies from now on. After `time`, it waits for a reply, and cuts off the requests while
-/// that reply is on its way.
-fn acknowledge_late(stage: &Stage, delay: Duration, time: Duration) -> Verdict {
-    let mount = stage.mount("lock", "");
-    let (mut client, grant) = hold(stage, &mount, stage.timeout / 4)?;
+/// The last acknowledgement that the client receives is delayed.
+pub(super) fn late_acknowledgement(stage: &Stage) -> Verdict {
+    let (mount, timeout) = (stage.mount("lock", ""), stage.timeout);
+    // After a fifth of the timeout, a client of HTTP gives a heartbeat up.
+    let (every, delay) = (timeout / 5, timeout / 6);
+    let (mut client, grant) = hold(stage, &mount)?;
+    // Over QUIC, a reply can also belong to a probe. So begin just before a heartbeat is due.
+    sleep_until(client.opened + every * 3 - every / 8);
     client.proxy.replies(Traffic::Delay(delay));
-    sleep(time);
     let has_replied = client.proxy.next_reply();
-    client.proxy.requests(Traffic::Drop);
     ensure(
         "a client sends heartbeats",
         has_replied,
         "the server sent nothing",
     )?;
-    sleep(safe_for(stage));
-    same(IN_JEOPARDY, client.safe(grant)?, false)
-}
-
-/// The delay is shorter than the time between heartbeats, after which a client of HTTP gives one up.
-pub(super) fn late_acknowledgement(stage: &Stage) -> Verdict {
-    acknowledge_late(stage, stage.timeout / 6, Duration::ZERO)
-}
-
-/// Over QUIC, the next reply can belong to a probe. With a delay beyond the time between heartbeats,
-/// an acknowledgement is always on its way.
-pub(super) fn late_acknowledgements_in_a_row(stage: &Stage) -> Verdict {
-    acknowledge_late(stage, stage.timeout * 3 / 10, stage.timeout / 5)
+    sleep(every / 4);
+    client.proxy.requests(Traffic::Drop);
+    let is_exact = ends_in_time(stage, &mut client, grant, timeout / 10, delay)?;
+    conclusive(
+        is_exact,
+        "the late acknowledgement did not arrive, or an answer was slow",
+    )
 }
 
 /// The holder is stopped until another session has its lock, and then continues with a write.
 pub(super) fn pause_beyond_the_lease(stage: &Stage) -> Verdict {
     const FENCED: &str = "the write of a former holder is refused";
     let (mount, node) = (stage.mount("lock", ""), stage.node("resource", ""));
-    let (mut client, grant) = hold(stage, &mount, Duration::ZERO)?;
+    let (mut client, grant) = hold(stage, &mount)?;
     let write = |data| json!({"op": "set", "path": node, "data": data, "under": grant});
     given_time(|| client.ok(write("in time")))?;
+    client.undisturbed(grant)?;
     client.signal(Signal::STOP);
     let successor = succeed(stage, &mount);
     stage.must(successor.session().set(&node, "successor", None));
+    let was_safe = client.events(grant, "stop")?.is_empty();
     // The commands are the first thing that the client sees, and it has only its clock.
     client.proxy.replies(Traffic::Hold);
     let safe = client.begin(json!({"op": "safe", "of": grant}));
@@ -117,7 +134,8 @@ pub(super) fn pause_beyond_the_lease(stage: &Stage) -> Verdict {
         codes.iter().any(|code| reply["error"]["code"] == *code),
         reply,
     )?;
-    same(FENCED, stage.value(&node), "successor")
+    same(FENCED, stage.value(&node), "successor")?;
+    conclusive(was_safe, "the grant was in jeopardy before the pause")
 }
 
 /// The cluster moves a partition whose owner does not receive the request to release it.
@@ -138,13 +156,15 @@ pub(super) fn partition_revoked_while_cut_off(stage: &Stage) -> Verdict {
     let token = given_time(|| {
         let token = first.assigned()?;
         same("an owner reports its token", first.token(partition)?, token)?;
+        let losses = first.client.events(first.owner, "lost")?;
+        same("heartbeats keep a partition", losses.len(), 0)?;
         Ok(token)
     })?;
     first.client.proxy.cut();
     let cut = Instant::now();
     // The request fails if the session has expired already, which moves the partition too.
     let _ = stage.run(map.move_to(partition, vec!["next".to_owned()]));
-    sleep(stage.timeout.saturating_sub(cut.elapsed()));
+    sleep_until(cut + stage.timeout);
     same(STOPS, first.token(partition)?, Value::Null)?;
 
     let next_token = next.assigned()?;

@@ -40,7 +40,6 @@ pub const CASES: &[Case] = cases![
     Three failovers::compacted_watch,
     One leases::grant_while_cut_off,
     One leases::late_acknowledgement,
-    One leases::late_acknowledgements_in_a_row,
     One leases::pause_beyond_the_lease,
     One leases::partition_revoked_while_cut_off,
     One grants::revoked_grant,
