@@ -11,6 +11,7 @@ use folkmoot_proto::{WatchId, Zxid};
 use futures_core::Stream;
 use tokio::sync::mpsc;
 
+use crate::error::NoResponse;
 use crate::session::Session;
 use crate::session::check;
 use crate::session::driver::{Command, Key, WatchSink, event_bytes};
@@ -183,6 +184,29 @@ impl Session {
         }
     }
 
+    /// Reads the nodes as of one zxid, without a watch. Unlike [`Session::watch_and_read`], this
+    /// takes as long as a large tree needs, unless the session loses its cluster.
+    ///
+    /// # Errors
+    ///
+    /// See [`Session::watch`].
+    pub async fn snapshot(&self, options: WatchOptions) -> Result<Snapshot, WatchError> {
+        let mut watch = self.begin_watch(options, true)?;
+        loop {
+            let event = tokio::select! {
+                event = watch.first() => event?,
+                lost = self.unreachable() => return Err(match lost {
+                    NoResponse::TimedOut { after } => WatchError::TimedOut { after },
+                    NoResponse::SessionEnded { expired, .. } => WatchError::SessionEnded { expired },
+                    _ => WatchError::RuntimeStopped,
+                }),
+            };
+            if let WatchEvent::Snapshot { zxid, nodes } = event {
+                return Ok(Snapshot { zxid, nodes });
+            }
+        }
+    }
+
     /// Waits for the first event of a watch for at most `request_timeout`.
     async fn within_request_timeout(
         &self,
@@ -215,9 +239,7 @@ impl Session {
         };
         self.command(Command::Watch { key, watch, sink })
             .map_err(|error| match error {
-                crate::error::NoResponse::SessionEnded { expired, .. } => {
-                    WatchError::SessionEnded { expired }
-                }
+                NoResponse::SessionEnded { expired, .. } => WatchError::SessionEnded { expired },
                 _ => WatchError::RuntimeStopped,
             })?;
         let session = self.clone();

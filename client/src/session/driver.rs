@@ -528,10 +528,16 @@ fn adapt(frame: &mut ClientFrame, attachment: &Attachment) {
             frame.name_process(|_| crate::session::sessions::this_process())
         }
         // An earlier release would close the connection. It refuses this read instead.
-        ClientFrame::Read(read) if matches!(read.query, Query::Sessions(_) | Query::Access(_)) => {
+        ClientFrame::Read(read)
+            if matches!(
+                read.query,
+                Query::Sessions(_) | Query::Access(_) | Query::Ttl(_)
+            ) =>
+        {
             let path = "/folkmoot/sessions".to_owned();
             read.query = Query::Get { path };
         }
+        ClientFrame::Request(request) => request.operation.refuse_node_writes(),
         _ => {}
     }
 }

@@ -331,6 +331,7 @@ impl Session {
     #[doc(hidden)]
     pub async fn request_with(&self, operation: Operation, guards: Vec<Guard>) -> RequestResult {
         check::request(&operation, &guards)?;
+        let is_native = matches!(operation, Operation::Tree(_) | Operation::Multi(_));
         let permit = self.permit().await?;
         let (pending, mut handle) = PendingRequest::new(None, None);
         self.command(Command::Request {
@@ -338,7 +339,10 @@ impl Session {
             guards,
             pending: pending.holding(permit),
         })?;
-        handle.reply(self.request_timeout()).await
+        match handle.reply(self.request_timeout()).await {
+            Err(WriteError::Refused(refusal)) if is_native => Err(refusal.of_native_write().into()),
+            result => result,
+        }
     }
 
     /// Waits for a permit. A permit is returned when the reply arrives, not when the caller gives

@@ -1,9 +1,12 @@
 //! Transactions of several operations.
 
+use std::time::Duration;
+
 use folkmoot_proto::Zxid;
-use folkmoot_proto::client::{Guard, NodeKind, TreeOperation};
+use folkmoot_proto::client::{Guard, NodeKind, TreeOperation, WriteMode};
 use folkmoot_proto::reply::TreeOutcome;
 
+use crate::session::nodes::millis;
 use crate::session::numbered;
 
 /// Operations that take effect together, or not at all. Each operation sees the effects of those
@@ -61,6 +64,33 @@ impl Multi {
     #[must_use]
     pub fn set(self, path: &str, data: impl Into<Vec<u8>>, expected: Option<u64>) -> Self {
         self.with(TreeOperation::set(path, data, expected))
+    }
+
+    /// Creates a node with a time to live, as [`Session::create_with_ttl`](crate::Session::create_with_ttl)
+    /// does.
+    #[must_use]
+    pub fn create_with_ttl(
+        self,
+        path: &str,
+        data: impl Into<Vec<u8>>,
+        kind: NodeKind,
+        ttl: Duration,
+    ) -> Self {
+        let mode = WriteMode::Create(kind);
+        self.with(TreeOperation::write(path, data, mode, Some(millis(ttl))))
+    }
+
+    /// Sets a node's value and its time to live. With `None`, the node stays until it is deleted.
+    #[must_use]
+    pub fn set_with_ttl(
+        self,
+        path: &str,
+        data: impl Into<Vec<u8>>,
+        expected: Option<u64>,
+        ttl: Option<Duration>,
+    ) -> Self {
+        let mode = WriteMode::Set { expected };
+        self.with(TreeOperation::write(path, data, mode, ttl.map(millis)))
     }
 
     /// Deletes a node without children. If `expected` is given, the node must have that version.

@@ -1,7 +1,12 @@
 //! The reads and writes of nodes.
 
+use std::time::Duration;
+
 use folkmoot_proto::Zxid;
-use folkmoot_proto::client::{NodeKind, Operation, Query, ReadOutcome, Stat, TreeOperation};
+use folkmoot_proto::client::{
+    NodeKind, NodeTtl, Operation, Query, ReadOutcome, ReadRefusal, Stat, TreeOperation, TtlQuery,
+    WriteMode,
+};
 use folkmoot_proto::reply::{Outcome, TreeOutcome};
 use folkmoot_proto::zookeeper::{Identity, SUPER, Write, WriteOperation, Written};
 
@@ -84,6 +89,43 @@ impl Session {
         }
     }
 
+    /// Reads a node's time to live, which counts from its `mtime`. Returns `None` if the node has
+    /// none or does not exist, and if the connected server has an earlier release.
+    ///
+    /// # Errors
+    ///
+    /// The path is not valid.
+    pub async fn ttl(&self, path: &str) -> Result<Option<Duration>, ReadError> {
+        let node = self.ttls(path, false).await?.pop();
+        Ok(node.map(|node| Duration::from_millis(node.ttl_ms)))
+    }
+
+    /// Lists the nodes with a time to live at `path`, or also below it. Each page reflects its own
+    /// zxid.
+    #[doc(hidden)]
+    pub async fn ttls(&self, path: &str, recursive: bool) -> Result<Vec<NodeTtl>, ReadError> {
+        let (mut nodes, mut after) = (Vec::new(), None);
+        loop {
+            let query = TtlQuery {
+                path: path.to_owned(),
+                recursive,
+                after,
+            };
+            let page = match self.read(Query::Ttl(Box::new(query))).await {
+                Ok((_, ReadOutcome::Ttl(page))) => *page,
+                Ok((_, other)) => return Err(unexpected_reply(&other).into()),
+                // Only the replacement of this read for an earlier release is refused in this way.
+                Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => return Ok(nodes),
+                Err(error) => return Err(error),
+            };
+            nodes.extend(page.nodes);
+            after = page.next;
+            if after.is_none() {
+                return Ok(nodes);
+            }
+        }
+    }
+
     /// Lists all children of a node as of one zxid, however many there are.
     ///
     /// # Errors
@@ -145,7 +187,43 @@ impl Session {
         data: impl Into<Vec<u8>>,
         kind: NodeKind,
     ) -> Result<Created, WriteError> {
-        let operation = TreeOperation::create(path, data, kind);
+        self.created(path, TreeOperation::create(path, data, kind))
+            .await
+    }
+
+    /// Creates a node with a time to live, in whole milliseconds. The cluster deletes the node once
+    /// it has no children, and its value was not set for this time by the leader's clock. The node
+    /// outlasts the session.
+    ///
+    /// ```no_run
+    /// # async fn example(session: folkmoot_client::Session) -> Result<(), Box<dyn std::error::Error>> {
+    /// use std::time::Duration;
+    /// use folkmoot_client::NodeKind;
+    /// let ttl = Duration::from_secs(30);
+    /// session.create_with_ttl("/maintenance", "", NodeKind::PERSISTENT, ttl).await?;
+    /// session.set("/maintenance", "", None).await?; // another 30 s
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// - Those of [`Session::create`].
+    /// - [`Refusal::BadArguments`](crate::Refusal::BadArguments): the node is ephemeral, or the time
+    ///   is below 1 ms or above 34 years.
+    /// - A rejection `upgrade-needed`: a server has an earlier release.
+    pub async fn create_with_ttl(
+        &self,
+        path: &str,
+        data: impl Into<Vec<u8>>,
+        kind: NodeKind,
+        ttl: Duration,
+    ) -> Result<Created, WriteError> {
+        let (mode, ttl_ms) = (WriteMode::Create(kind), Some(millis(ttl)));
+        self.created(path, TreeOperation::write(path, data, mode, ttl_ms))
+            .await
+    }
+
+    async fn created(&self, path: &str, operation: TreeOperation) -> Result<Created, WriteError> {
         match self.request(operation.into()).await? {
             (zxid, Outcome::Tree(TreeOutcome::Created { sequence })) => Ok(Created {
                 path: numbered(path, sequence),
@@ -155,7 +233,8 @@ impl Session {
         }
     }
 
-    /// Sets a node's value. If `expected` is given, the node must have that version.
+    /// Sets a node's value. If `expected` is given, the node must have that version. A time to live
+    /// begins again.
     ///
     /// # Errors
     ///
@@ -166,7 +245,27 @@ impl Session {
         data: impl Into<Vec<u8>>,
         expected: Option<u64>,
     ) -> Result<SetResult, WriteError> {
-        let operation = TreeOperation::set(path, data, expected);
+        self.was_set(TreeOperation::set(path, data, expected)).await
+    }
+
+    /// Sets a node's value and its time to live. With `None`, the node stays until it is deleted.
+    ///
+    /// # Errors
+    ///
+    /// See [`Session::set`] and [`Session::create_with_ttl`].
+    pub async fn set_with_ttl(
+        &self,
+        path: &str,
+        data: impl Into<Vec<u8>>,
+        expected: Option<u64>,
+        ttl: Option<Duration>,
+    ) -> Result<SetResult, WriteError> {
+        let mode = WriteMode::Set { expected };
+        self.was_set(TreeOperation::write(path, data, mode, ttl.map(millis)))
+            .await
+    }
+
+    async fn was_set(&self, operation: TreeOperation) -> Result<SetResult, WriteError> {
         match self.request(operation.into()).await? {
             (zxid, Outcome::Tree(TreeOutcome::Set { version })) => Ok(SetResult { version, zxid }),
             (_, other) => Err(unexpected_reply(&other).into()),
@@ -228,4 +327,8 @@ impl Session {
             (_, other) => Err(unexpected_reply(&other).into()),
         }
     }
+}
+
+pub(super) fn millis(ttl: Duration) -> u64 {
+    u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)
 }

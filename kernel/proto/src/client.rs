@@ -6,6 +6,7 @@
 
 mod request;
 mod status;
+mod ttl;
 
 use crate::access::AccessQuery;
 use crate::health::ServerHealth;
@@ -23,6 +24,7 @@ pub use self::request::{Guard, NodeKind, Operation, Request, TreeOperation, requ
 pub use self::status::{
     CalledPlugin, DetectorStatus, ListedServer, PeerStatus, PluginUsage, ServerStatus,
 };
+pub use self::ttl::{NodeTtl, NodeWrite, TtlPage, TtlQuery, WriteMode, sequence_of};
 
 /// A frame from the client on a connection's control stream.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -222,6 +224,8 @@ pub enum Query {
     Sessions(Box<SessionQuery>),
     /// Rights. Since version 3.
     Access(Box<AccessQuery>),
+    /// Times to live. Since version 3.
+    Ttl(Box<TtlQuery>),
 }
 
 /// A part of a recording. It is boxed in frames, whose encoding would otherwise change.
@@ -301,6 +305,8 @@ pub enum ReadOutcome {
     Access(Vec<u8>),
     /// The reply to `Sessions` about ended ones. An empty one ends a list.
     EndedSessions(Vec<crate::ended::EndedSession>),
+    /// The reply to `Ttl`.
+    Ttl(Box<TtlPage>),
 }
 
 /// The nodes whose changes a watch delivers.

@@ -24,6 +24,8 @@ pub const ZOOKEEPER_VALUE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Ephemeral nodes of a ZooKeeper client's session, unless [`Limits::session_ephemerals_max`] is
 /// below its default.
 pub const ZOOKEEPER_EPHEMERALS_MAX: usize = 1_000_000;
+/// The longest time to live of a node, in milliseconds: almost 35 years, as in ZooKeeper.
+pub const TTL_MS_MAX: u64 = (1 << 40) - 1;
 /// Guards in a request.
 pub const GUARDS_MAX: usize = 16;
 /// Bytes of payload after which a batch is closed. A larger transaction gets a batch of its own.

@@ -9,7 +9,8 @@ use folkmoot_proto::access::{
     AccessQuery, CLIENT, ClusterPart, Credential, Denial, Right, Rights, Target, is_of_zookeeper,
 };
 use folkmoot_proto::client::{
-    ClientFrame, Query, ReadRefusal, RecordingPart, ServerFrame, Stat, Watch, WatchEnd, WatchScope,
+    ClientFrame, Query, ReadRefusal, RecordingPart, ServerFrame, Stat, TtlQuery, Watch, WatchEnd,
+    WatchScope,
 };
 use folkmoot_proto::detector::DETECTORS;
 use folkmoot_proto::group::GROUPS;
@@ -236,6 +237,14 @@ impl<'a, V: View> Reader<'a, V> {
                 self.needs(Right::Manage, Target::Path(mount))
             }
             Query::ZooKeeper(read) => self.zookeeper(read),
+            Query::Ttl(query) => {
+                let TtlQuery {
+                    path,
+                    recursive: _,
+                    after: _,
+                } = &**query;
+                self.check_read(path)
+            }
             Query::Sessions(query) => match **query {
                 SessionQuery::After(_)
                 | SessionQuery::One(_)

@@ -1,7 +1,9 @@
 //! The rights that writes need.
 
 use folkmoot_proto::access::{ClusterPart, Right, Rights, Target, is_of_join, is_of_zookeeper};
-use folkmoot_proto::client::{Guard, NodeKind, Operation, Request, TreeOperation};
+use folkmoot_proto::client::{
+    Guard, NodeKind, NodeWrite, Operation, Request, TreeOperation, WriteMode,
+};
 use folkmoot_proto::detector::group_of_node;
 use folkmoot_proto::group::{GroupOperation, check_name, live_path};
 use folkmoot_proto::import::{ADVANCE, COMPARE, COPY, CopiedNode, REMOVE, decode_items};
@@ -193,6 +195,20 @@ impl<V: View> Writer<'_, V> {
                         sequential,
                     },
             } => self.create(path, *sequential),
+            TreeOperation::Write(write) => {
+                let NodeWrite {
+                    path,
+                    data: _,
+                    mode,
+                    ttl_ms: _,
+                } = &**write;
+                match mode {
+                    WriteMode::Create(kind) => self.create(path, kind.sequential),
+                    // It can raise the numbers of the sequential siblings.
+                    WriteMode::Restore => self.create(path, true),
+                    WriteMode::Set { expected: _ } => self.needs(Right::Write, Target::Path(path)),
+                }
+            }
             TreeOperation::Delete { path, expected: _ } if self.is_own_join_secret(path) => Ok(()),
             TreeOperation::Set {
                 path,

@@ -1,7 +1,7 @@
 //! The description of a request, for a transaction whose effects do not show it.
 
 use folkmoot_proto::access::{ClusterPart, SET_ACCESS, Target};
-use folkmoot_proto::client::{Operation, TreeOperation};
+use folkmoot_proto::client::{Operation, TreeOperation, WriteMode};
 use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::intent::Intent;
 use folkmoot_proto::partition::MapOperation;
@@ -131,12 +131,16 @@ fn of_detector(group: &str) -> String {
     }
 }
 
-const fn of_tree(operation: &TreeOperation) -> &'static str {
+fn of_tree(operation: &TreeOperation) -> &'static str {
     match operation {
         TreeOperation::Check { .. } => "check",
         TreeOperation::Create { .. } => "create",
         TreeOperation::Set { .. } => "set",
         TreeOperation::Delete { .. } => "delete",
+        TreeOperation::Write(write) => match write.mode {
+            WriteMode::Create(_) | WriteMode::Restore => "create",
+            WriteMode::Set { .. } => "set",
+        },
     }
 }
 

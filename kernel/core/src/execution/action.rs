@@ -56,8 +56,7 @@ pub struct ExecutionConfig {
     pub read_bytes_max: usize,
     /// Bytes of events that wait for all clients together. Beyond it, watches fall behind.
     pub watch_bytes_max: usize,
-    /// The time between two searches for empty containers, and for nodes whose time to live has
-    /// passed.
+    /// The time between two searches for empty containers.
     pub container_check_ms: u64,
 }
 

@@ -352,6 +352,10 @@ pub(super) fn read_bytes(outcome: &ReadOutcome) -> usize {
             sessions.iter().map(bytes).sum()
         }
         ReadOutcome::Access(json) => json.len(),
+        ReadOutcome::Ttl(page) => {
+            let nodes = page.nodes.iter();
+            nodes.map(|node| size_of_val(node) + node.path.len()).sum()
+        }
         ReadOutcome::Exists(_) | ReadOutcome::Recording { .. } => 0,
     }
 }

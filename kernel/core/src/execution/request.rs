@@ -16,7 +16,7 @@ pub(in crate::execution) fn takes_room(operation: &Operation) -> bool {
     let writes = |operation: &TreeOperation| {
         matches!(
             operation,
-            TreeOperation::Create { .. } | TreeOperation::Set { .. }
+            TreeOperation::Create { .. } | TreeOperation::Set { .. } | TreeOperation::Write(_)
         )
     };
     match operation {

@@ -21,6 +21,8 @@ pub(crate) const LEVEL_OF_REVOCATIONS: u32 = 2;
 pub(crate) const LEVEL_OF_LARGE_WRITES: u32 = 2;
 /// The level that adds jumps of the zxid, and copies of a stat.
 pub(crate) const LEVEL_OF_IMPORTS: u32 = 2;
+/// The level that adds times to live for native clients, and jumps of a sequence number.
+pub(crate) const LEVEL_OF_NODE_WRITES: u32 = 2;
 /// The level from which sessions have identities, and the cluster can have an access document.
 pub(crate) const LEVEL_OF_ACCESS: u32 = 2;
 

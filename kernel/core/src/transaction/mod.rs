@@ -5,6 +5,7 @@
 //! - [`detectors`]: the failure detector of each group. [`maps`]: the record of a partition map.
 //! - [`servers`]: the nodes that list the servers.
 //! - [`tree`]: nodes and guards. [`groups`]: members. [`sessions`]: the end of a session.
+//! - `ttl`: writes with a time to live.
 //! - [`below_mounts`]: writes to the nodes of plugins. [`revocations`]: demands of operators.
 //! - [`zookeeper`]: what ZooKeeper adds to the operations of the tree. [`import`]: copies of its nodes.
 //! - [`components`]: uploads and installed components. [`policies`]: questions to policies.
@@ -24,6 +25,7 @@ pub(crate) mod revocations;
 pub(crate) mod servers;
 pub(crate) mod sessions;
 pub(crate) mod tree;
+mod ttl;
 pub(crate) mod zookeeper;
 
 pub(crate) use self::builder::{KERNEL_MOUNT, TransactionBuilder};

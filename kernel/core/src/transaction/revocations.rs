@@ -157,9 +157,7 @@ pub(super) fn check_level(view: &impl View, level: u32) -> Result<(), Refusal> {
     if view.feature_level() >= level {
         return Ok(());
     }
-    let message = "this needs all servers to have run this release together: upgrade or start \
-                   those that `folkmoot cluster status` names";
-    Err(rejected("upgrade-needed", message.to_owned()))
+    Err(Refusal::upgrade_needed())
 }
 
 pub(super) fn rejected(code: &str, message: String) -> Refusal {

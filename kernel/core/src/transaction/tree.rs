@@ -45,6 +45,17 @@ pub(crate) fn create(
     } else {
         (writable(path)?, None)
     };
+    create_numbered(draft, path, data, owner, sequence)
+}
+
+/// Creates a node. The next sequential node of the parent gets the number after `sequence`.
+pub(super) fn create_numbered(
+    draft: &mut TransactionBuilder,
+    path: NodePath,
+    data: Vec<u8>,
+    owner: Option<SessionId>,
+    sequence: Option<u64>,
+) -> Result<Created, Refusal> {
     if draft.view().feature_level() < LEVEL_OF_LARGE_WRITES {
         check_short(&path, "a path, until all servers run this release")?;
     }
@@ -218,6 +229,7 @@ pub(crate) fn execute(
             delete(draft, &path, expected)?;
             Ok(TreeOutcome::Deleted)
         }
+        TreeOperation::Write(write) => super::ttl::write(draft, session, *write),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Writes: a request, its operation and its guards.
 
+use super::NodeWrite;
 use crate::group::GroupOperation;
 use crate::partition::{MapOperation, PolicyConfig};
 use crate::zookeeper;
@@ -188,6 +189,8 @@ pub enum TreeOperation {
         /// The version that the node must have; `None` for any.
         expected: Option<u64>,
     },
+    /// Since version 3 and feature level 2.
+    Write(Box<NodeWrite>),
 }
 
 impl TreeOperation {
@@ -225,6 +228,7 @@ impl TreeOperation {
             | Self::Create { path, .. }
             | Self::Set { path, .. }
             | Self::Delete { path, .. } => path,
+            Self::Write(write) => &write.path,
         }
     }
 }
@@ -296,6 +300,7 @@ fn operation_bytes(operation: &Operation) -> usize {
 fn tree_operation_bytes(operation: &TreeOperation) -> usize {
     let data = match operation {
         TreeOperation::Create { data, .. } | TreeOperation::Set { data, .. } => data.len(),
+        TreeOperation::Write(write) => write.data.len(),
         TreeOperation::Check { .. } | TreeOperation::Delete { .. } => 0,
     };
     FIXED_BYTES + operation.path().len() + data

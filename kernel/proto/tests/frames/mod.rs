@@ -63,6 +63,7 @@ fn golden_frames() {
         if version >= Version::V3 {
             add_frames_of_sessions(&mut lines);
             add_frames_of_health(&mut lines);
+            add_frames_of_times_to_live(&mut lines);
         }
         let text = lines.lines.join("\n") + "\n";
         samples::compare_with_golden(&format!("frames-{version}.txt"), &text);
@@ -155,6 +156,45 @@ fn add_frames_of_health(lines: &mut Lines) {
         PeerMessage::Report(Box::new((12, clients::server_status(), health))),
     ]);
     lines.extend([PeerProcess { starts: 9, run: 10 }]);
+}
+
+fn add_frames_of_times_to_live(lines: &mut Lines) {
+    use folkmoot_proto::client::{NodeTtl, TtlPage, TtlQuery, WriteMode};
+    let modes = [
+        WriteMode::Create(NodeKind::PERSISTENT_SEQUENTIAL),
+        WriteMode::Restore,
+        WriteMode::Set { expected: Some(4) },
+    ];
+    lines.extend(modes.map(|mode| {
+        ClientFrame::Request(Request {
+            id: RequestId(1),
+            acked_up_to: RequestId(2),
+            guards: Vec::new(),
+            operation: TreeOperation::write(path(), text(), mode, Some(3)).into(),
+        })
+    }));
+    let query = TtlQuery {
+        path: path(),
+        recursive: true,
+        after: Some(text()),
+    };
+    lines.extend([ClientFrame::Read(Read {
+        id: ReadId(6),
+        after: RequestId(7),
+        linearizable: true,
+        query: Query::Ttl(Box::new(query)),
+    })]);
+    let nodes = vec![NodeTtl {
+        path: path(),
+        czxid: Zxid(1),
+        ttl_ms: 2,
+    }];
+    let next = Some(text());
+    lines.extend([ServerFrame::ReadReply {
+        id: ReadId(6),
+        zxid: Zxid(7),
+        result: Ok(ReadOutcome::Ttl(Box::new(TtlPage { nodes, next }))),
+    }]);
 }
 
 struct Lines {

@@ -48,8 +48,8 @@ pub struct ZooKeeper {
     #[serde(default, deserialize_with = "units::optional_bytes")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_bytes_max: Option<usize>,
-    /// The time between two searches for empty containers and for nodes whose time to live has
-    /// passed, like ZooKeeper's `znode.container.checkIntervalMs`. The leader's value applies.
+    /// The time between two searches for empty containers, like ZooKeeper's
+    /// `znode.container.checkIntervalMs`. The leader's value applies.
     #[serde(default, deserialize_with = "some_millis")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container_check_ms: Option<u64>,

@@ -7,7 +7,7 @@ use folkmoot_proto::{ConnEpoch, RequestId, SessionId, Tick};
 
 use super::Frontend;
 use crate::execution::context::Context;
-use crate::state::View;
+use crate::state::{LEVEL_OF_NODE_WRITES, View};
 
 /// The time without progress after which a session's requests are considered lost, in milliseconds.
 /// Broken streams are noticed immediately; this covers all other cases.
@@ -59,7 +59,10 @@ impl Frontend {
         self.send_to_session(cx, session, frame);
     }
 
-    fn forward(&mut self, cx: &mut Context, session: SessionId, request: Request) {
+    fn forward(&mut self, cx: &mut Context, session: SessionId, mut request: Request) {
+        if cx.state().feature_level() < LEVEL_OF_NODE_WRITES {
+            request.operation.refuse_node_writes();
+        }
         let leader = self.known_leader;
         let Some(attachment) = self.streams.attachment_mut(session) else {
             return;

@@ -27,6 +27,7 @@ mod recordings;
 mod rights;
 mod sessions;
 mod streams;
+mod ttl;
 mod watching;
 mod zookeeper;
 

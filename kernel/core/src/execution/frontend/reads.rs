@@ -8,7 +8,7 @@ use folkmoot_proto::client::{Query, Read, ReadOutcome, ReadRefusal, Stat};
 use folkmoot_proto::peer::ReadContext;
 use folkmoot_proto::{LogIndex, NodePath, ReadId, RequestId, SessionId};
 
-use super::{Frontend, rights, sessions, zookeeper};
+use super::{Frontend, rights, sessions, ttl, zookeeper};
 use crate::access::{self, Permitted, Reader, Sight};
 use crate::execution::StreamId;
 use crate::execution::context::Context;
@@ -342,6 +342,10 @@ impl Frontend {
                 let credential = self.streams.stream(stream).map(|of| of.credential.clone());
                 let credential = credential.ok_or(ReadRefusal::NoLeader)?;
                 zookeeper::find(cx, (session, &credential), *read, usize::MAX)
+            }
+            Query::Ttl(query) => {
+                let path = parse(query.path.clone())?;
+                Ok(ReadOutcome::Ttl(Box::new(ttl::page(cx, &path, &query))))
             }
             Query::Recording(_) => Err(ReadRefusal::NoLeader),
         }

@@ -1,54 +1,99 @@
 //! Nodes that are deleted without a request: containers that have lost their last child, and nodes
 //! whose time to live has passed.
+//!
+//! A periodic search finds both. The leader also keeps a deadline for each node with a time to live,
+//! from its first search and from the applied transactions, so that these need not wait for a search.
 
 use core::ops::ControlFlow;
+use std::collections::{BTreeMap, BTreeSet};
 
+use folkmoot_proto::client::ChangeKind;
 use folkmoot_proto::zookeeper::Life;
-use folkmoot_proto::{Tick, WallTime};
+use folkmoot_proto::{Tick, WallTime, split_last};
 
-use crate::state::{Key, Node, PathKey, Value, View};
-use crate::transaction::tree;
+use crate::state::{AppliedTxn, Key, PathKey, Value, View};
+use crate::transaction::{below_mounts, tree};
 use crate::turn::Turn;
 
-/// The number of nodes with attributes that one step examines.
+/// The number of nodes that one step searches, and the number of deadlines that it handles.
 const EXAMINED_MAX: usize = 1000;
 
-/// The search for nodes whose life has ended.
-#[derive(Debug)]
+/// The nodes whose life can end.
+#[derive(Debug, Default)]
 pub(super) struct Lives {
     /// The end of the last search.
-    searched: Tick,
+    searched: Option<Tick>,
     /// The last path that the present search has examined.
     after: Option<PathKey>,
+    deadlines: BTreeMap<PathKey, WallTime>,
+    /// The same deadlines, the next one first.
+    queue: BTreeSet<(WallTime, PathKey)>,
 }
 
 impl Lives {
-    pub(super) fn starting(now: Tick) -> Self {
-        Self {
-            searched: now,
-            after: None,
-        }
+    /// Returns when the next search or deadline is due.
+    pub(super) fn timeout(
+        &self,
+        view: &impl View,
+        (tick, now): (Tick, WallTime),
+        interval_ms: u64,
+    ) -> Option<Tick> {
+        let search = self.searched.filter(|_| view.counters().attributes > 0);
+        let search = search.map(|searched| searched.plus_millis(interval_ms));
+        let left = self
+            .queue
+            .first()
+            .map(|(end, _)| end.0.saturating_sub(now.0));
+        let deadline = left.map(|left| tick.plus_millis(left.clamp(1, interval_ms.max(1))));
+        search.into_iter().chain(deadline).min()
     }
 
-    /// Returns when the next search is due.
-    pub(super) fn timeout(&self, view: &impl View, interval_ms: u64) -> Option<Tick> {
-        (view.counters().attributes > 0).then_some(self.searched.plus_millis(interval_ms))
+    /// Returns whether a search has begun, or a deadline has passed.
+    pub(super) fn has_work(&self, now: WallTime) -> bool {
+        self.after.is_some() || self.queue.first().is_some_and(|(end, _)| *end <= now)
     }
 
-    /// Returns whether a search has begun, and needs more steps.
-    pub(super) fn is_searching(&self) -> bool {
-        self.after.is_some()
-    }
-
-    /// Examines the next nodes, and deletes those whose life has ended.
-    pub(super) fn run(&mut self, turn: &mut impl Turn, now: WallTime, interval_ms: u64) {
-        if turn.tick().millis_since(self.searched) < interval_ms || !turn.may_execute() {
+    /// Updates the deadlines of the changed nodes, and of the parents that have lost a child.
+    pub(super) fn applied(&mut self, state: &impl View, txns: &[AppliedTxn]) {
+        if state.counters().attributes == 0 && self.deadlines.is_empty() {
             return;
         }
+        for change in txns.iter().flat_map(|txn| &txn.changes) {
+            self.schedule(&change.path, expiry(state, &change.path));
+            if change.kind == ChangeKind::Deleted
+                && let Some((parent, _)) = split_last(&change.path)
+            {
+                self.schedule(parent, expiry(state, parent));
+            }
+        }
+    }
+
+    /// Continues the search if it is due, and deletes the nodes whose life has ended.
+    pub(super) fn run(&mut self, turn: &mut impl Turn, now: WallTime, interval_ms: u64) {
+        let tick = turn.tick();
+        let is_due = |searched| tick.millis_since(searched) >= interval_ms;
+        if self.searched.is_none_or(is_due) && turn.may_execute() {
+            self.search(turn);
+        }
+        for _ in 0..EXAMINED_MAX {
+            let next = self.queue.first().filter(|(end, _)| *end <= now);
+            let Some((_, path)) = next.filter(|_| turn.may_execute()).cloned() else {
+                return;
+            };
+            // A write that is not applied yet can have moved the deadline.
+            let end = expiry(turn.view(), path.as_str());
+            self.schedule(path.as_str(), end.filter(|end| *end > now));
+            if end.is_some_and(|end| end <= now) {
+                delete(turn, path.as_str());
+            }
+        }
+    }
+
+    fn search(&mut self, turn: &mut impl Turn) {
         let after = self.after.take();
         let from = Key::Attributes(after.clone().unwrap_or_else(|| PathKey::new("/")));
         let mut examined = 0;
-        let mut ended = Vec::new();
+        let mut containers = Vec::new();
         let view = turn.view();
         view.scan(&from, &mut |key, value| {
             let (Key::Attributes(path), Value::Attributes(attributes)) = (key, value) else {
@@ -57,11 +102,12 @@ impl Lives {
             if after.as_ref() == Some(path) {
                 return ControlFlow::Continue(());
             }
-            if attributes.life != Life::Unlimited
-                && let Some(node) = view.node(path.as_str())
-                && has_ended(attributes.life, &node, now)
-            {
-                ended.push(path.as_str().to_owned());
+            match attributes.life {
+                Life::TimeToLive { .. } => {
+                    self.schedule(path.as_str(), expiry(view, path.as_str()))
+                }
+                Life::Container if is_emptied(view, path.as_str()) => containers.push(path.clone()),
+                Life::Container | Life::Unlimited => {}
             }
             examined += 1;
             if examined == EXAMINED_MAX {
@@ -71,20 +117,48 @@ impl Lives {
             ControlFlow::Continue(())
         });
         if self.after.is_none() {
-            self.searched = turn.tick();
+            self.searched = Some(turn.tick());
         }
-        for path in ended {
-            // It is refused only if the node has become a mount.
-            turn.transact(|draft| tree::delete(draft, &path, None));
+        for path in containers {
+            delete(turn, path.as_str());
+        }
+    }
+
+    /// Replaces the deadline of a node.
+    fn schedule(&mut self, path: &str, end: Option<WallTime>) {
+        if end.is_none() && self.deadlines.is_empty() {
+            return;
+        }
+        let path = PathKey::new(path);
+        if let Some(former) = self.deadlines.remove(&path) {
+            self.queue.remove(&(former, path.clone()));
+        }
+        if let Some(end) = end {
+            self.queue.insert((end, path.clone()));
+            self.deadlines.insert(path, end);
         }
     }
 }
 
-fn has_ended(life: Life, node: &Node<'_>, now: WallTime) -> bool {
-    let is_empty = node.stat.num_children == 0;
-    match life {
-        Life::Unlimited => false,
-        Life::Container => is_empty && node.stat.cversion > 0,
-        Life::TimeToLive { millis } => is_empty && now.0.saturating_sub(node.stat.mtime.0) > millis,
-    }
+/// Returns the first time at which a node has expired. A node with children has none.
+fn expiry(view: &impl View, path: &str) -> Option<WallTime> {
+    let Life::TimeToLive { millis } = view.attributes(path)?.life else {
+        return None;
+    };
+    let stat = view.node(path)?.stat;
+    let end = stat.mtime.0.saturating_add(millis).saturating_add(1);
+    (stat.num_children == 0).then_some(WallTime(end))
+}
+
+fn is_emptied(view: &impl View, path: &str) -> bool {
+    let node = view.node(path);
+    node.is_some_and(|node| node.stat.num_children == 0 && node.stat.cversion > 0)
+}
+
+fn delete(turn: &mut impl Turn, path: &str) {
+    // It is refused only if the node has become a mount.
+    turn.transact(|draft| {
+        tree::delete(draft, path, None)?;
+        below_mounts::notify(draft, &[])
+    });
 }

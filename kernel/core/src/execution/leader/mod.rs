@@ -139,7 +139,7 @@ impl Leader {
             last_event: MountId::ZERO,
             events_turn: true,
             maps: Maps::default(),
-            lives: Lives::starting(now),
+            lives: Lives::default(),
             servers_changed: true,
             policy_requests: PolicyRequests::default(),
             examinations: Examinations::default(),
@@ -393,7 +393,7 @@ impl Leader {
         self.usage.publish(&self.health, cx.tick());
         let event_ready = self.next_event_mount(cx, plugins).is_some() || self.maps.are_ready();
         let request_ready = !self.queue.is_empty() && self.executor.may_execute_requests(cx);
-        let has_own_work = event_ready || expiry_ready || self.lives.is_searching();
+        let has_own_work = event_ready || expiry_ready || self.lives.has_work(wall_time);
         (has_own_work && self.executor.may_execute(cx)) || request_ready
     }
 
@@ -460,6 +460,7 @@ impl Leader {
         self.executor.applied(entry);
         self.servers_changed |= entry.kind == EntryKind::Servers;
         self.maps.applied(cx.state(), txns);
+        self.lives.applied(cx.state(), txns);
         self.detection.applied(cx.state(), txns);
         for notice in txns.iter().flat_map(|txn| &txn.notices) {
             match *notice {
@@ -529,6 +530,7 @@ impl Leader {
         self.rewinds_sent.clear();
         // The controllers may hold state from the overlay: they start over.
         self.maps = Maps::default();
+        self.lives = Lives::default();
         self.policy_requests = PolicyRequests::default();
         self.servers_changed = true;
     }
@@ -576,7 +578,7 @@ impl Leader {
     /// Returns when something can be executed. Work that was due at the last step and is not done
     /// waits for an input.
     fn next_due(&self, cx: &Context) -> Option<Tick> {
-        let timed = cx.overlay().next_due();
+        let (timed, now) = (cx.overlay().next_due(), (cx.tick(), cx.now().wall));
         let times = [
             timed.and_then(|due| self.executor.tick_of(due)),
             self.next_event_due(cx),
@@ -585,7 +587,7 @@ impl Leader {
             self.policy_requests.timeout(),
             self.shadow.timeout(),
             self.lives
-                .timeout(cx.overlay(), cx.config.container_check_ms),
+                .timeout(cx.overlay(), now, cx.config.container_check_ms),
             cx.questions.next_late(),
         ];
         let later = times.into_iter().flatten().filter(|due| *due > cx.tick());

@@ -42,6 +42,7 @@ mod r57_audit;
 mod random;
 mod recordings;
 mod shadow;
+mod ttl;
 mod upgrades;
 mod usage;
 mod zookeeper;

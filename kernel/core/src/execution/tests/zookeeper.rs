@@ -196,7 +196,7 @@ fn a_search_for_old_nodes_continues_without_further_input() {
     cluster.call_ok(&mut client, create("/old"));
     for thousand in 0..THOUSANDS {
         // The search finds nothing to delete until its last steps.
-        let millis = if thousand < THOUSANDS - 2 { 1 << 30 } else { 1 };
+        let millis = if thousand < THOUSANDS - 2 { 1 << 30 } else { 5 };
         let operations = (0..1000).map(|number| {
             WriteOperation::Create(NewNode {
                 life: Life::TimeToLive { millis },
@@ -210,10 +210,10 @@ fn a_search_for_old_nodes_continues_without_further_input() {
         cluster.call_ok(&mut client, Operation::ZooKeeper(Box::new(write)));
     }
     let left = |cluster: &Cluster| cluster.state(server(1)).count_below("/old");
+    cluster.depose();
     cluster.pass_ms(10);
     assert_eq!(left(&cluster), 20_000);
-    let execution = &mut cluster.server(server(1)).execution;
-    execution.cx.config.container_check_ms = 10;
+    cluster.elect(server(1));
     cluster.run();
     assert_eq!(left(&cluster), 18_000);
 }

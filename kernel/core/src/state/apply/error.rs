@@ -120,7 +120,7 @@ pub enum NodeProblem {
     BadHistory,
     #[error("got version {got}, expected {expected}")]
     BadVersion { expected: u64, got: u64 },
-    /// The parent's new `cversion` or sequence is not the next value.
+    /// The parent's new `cversion` is not the next value, or its sequence does not rise.
     #[error("got counter {got} of the parent, expected {expected}")]
     BadCounter { expected: u64, got: u64 },
 }

@@ -46,7 +46,8 @@ pub(super) fn create<S: Store>(
     }
     let (cversion, sequence) = counters;
     expect_counter(path, parent.stat.cversion + 1, cversion)?;
-    if let Some(sequence) = sequence {
+    // A restored node can skip numbers.
+    if let Some(sequence) = sequence.filter(|sequence| *sequence <= parent.sequence) {
         expect_counter(path, parent.sequence + 1, sequence)?;
     }
     let directory = Directory {
