@@ -15,6 +15,7 @@ pub mod init;
 pub mod inspect;
 mod invitation;
 pub mod join;
+pub mod multi;
 pub mod nodes;
 mod pki;
 pub mod retry;

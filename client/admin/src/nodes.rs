@@ -1,6 +1,8 @@
 //! The JSON of nodes, of writes and of the changes that watches report.
 
 use folkmoot_client::{ChangeKind, Digest, SnapshotNode, Stat, Zxid};
+use folkmoot_proto::client::TreeOperation;
+use folkmoot_proto::reply::TreeOutcome;
 use serde::Serialize;
 
 /// A document with the zxid of its write, or of the state that it describes.
@@ -23,6 +25,26 @@ pub enum Changed<'a> {
     Member { group: &'a str, member: &'a str },
     Map { group: &'a str, partitions: usize },
     Detector { group: &'a str, digest: Digest },
+}
+
+impl<'a> Changed<'a> {
+    /// Describes an operation on the node at [`written_path`].
+    pub fn of(path: &'a str, outcome: &TreeOutcome) -> Self {
+        match *outcome {
+            TreeOutcome::Set { version } => Self::Value { path, version },
+            _ => Self::Node { path },
+        }
+    }
+}
+
+/// Returns the path of an operation's node, with the number of a sequential one.
+pub fn written_path(operation: &TreeOperation, outcome: &TreeOutcome) -> String {
+    match outcome {
+        TreeOutcome::Created {
+            sequence: Some(sequence),
+        } => format!("{}{sequence:020}", operation.path()),
+        _ => operation.path().to_owned(),
+    }
 }
 
 /// A value as text if it is UTF-8, or else in hexadecimal digits.

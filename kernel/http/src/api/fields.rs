@@ -2,8 +2,8 @@
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use folkmoot_proto::Zxid;
-use serde::{Deserialize, Deserializer};
+pub(super) use folkmoot_admin::multi::{Guard, Guards, present};
+use serde::Deserialize;
 
 use super::error::ApiError;
 use super::input::Path;
@@ -36,56 +36,12 @@ pub(super) fn for_each_path(prefix: &str, methods: axum::routing::MethodRouter) 
     })
 }
 
-/// Reads an optional field that must not be `null`. A script that has lost its version would
-/// otherwise write without a condition.
-pub(super) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
-    field: D,
-) -> Result<Option<T>, D::Error> {
-    T::deserialize(field).map(Some)
-}
-
 /// Returns the value in the field `data` or `data_hex`.
 pub(super) fn value(
     text: Option<String>,
     hex: Option<String>,
 ) -> Result<Option<Vec<u8>>, ApiError> {
-    let hex = match (text, hex) {
-        (text, None) => return Ok(text.map(String::into_bytes)),
-        (None, Some(hex)) => hex,
-        (Some(_), Some(_)) => {
-            return Err(ApiError::bad_request(
-                "the request has both `data` and `data_hex`: remove one",
-            ));
-        }
-    };
-    let digit = |digit: &u8| char::from(*digit).to_digit(16);
-    let byte = |pair: &[u8]| match pair {
-        [high, low] => u8::try_from(digit(high)? << 4 | digit(low)?).ok(),
-        _ => None,
-    };
-    let bytes: Option<_> = hex.as_bytes().chunks(2).map(byte).collect();
-    let problem = "`data_hex` is invalid: write two hexadecimal digits for each byte";
-    bytes
-        .map(Some)
-        .ok_or_else(|| ApiError::bad_request(problem))
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Guard {
-    pub(super) path: String,
-    pub(super) token: Zxid,
-}
-
-/// The field `guards`.
-#[derive(Default, Deserialize)]
-pub(super) struct Guards(pub(super) Vec<Guard>);
-
-impl From<Guards> for Vec<folkmoot_client::Guard> {
-    fn from(guards: Guards) -> Self {
-        let convert = |Guard { path, token }| folkmoot_client::Guard { path, token };
-        guards.0.into_iter().map(convert).collect()
-    }
+    folkmoot_admin::multi::value(text, hex).map_err(ApiError::bad_request)
 }
 
 /// The query of a route without parameters. A condition there must not be ignored.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use folkmoot_admin::nodes::{At, Changed, Data};
-use folkmoot_proto::client::{Operation, TreeOperation};
+use folkmoot_admin::nodes::{At, Changed, Data, written_path};
+use folkmoot_proto::client::Operation;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply, TreeOutcome};
 use folkmoot_proto::{RequestId, Zxid};
 use serde::Serialize;
@@ -33,20 +33,22 @@ pub(super) fn respond(
     zxid: Zxid,
     reply: Reply,
 ) -> Response {
-    match (operation, reply) {
+    match (operation, reply.map_err(Refusal::of_native_write)) {
         (Operation::Tree(operation), Ok(Outcome::Tree(outcome))) => {
             let status = match outcome {
                 TreeOutcome::Created { .. } => StatusCode::CREATED,
                 _ => StatusCode::OK,
             };
-            let path = path(operation, &outcome);
-            (status, at(zxid, changed(&path, &outcome))).into_response()
+            let path = written_path(operation, &outcome);
+            (status, at(zxid, Changed::of(&path, &outcome))).into_response()
         }
         (Operation::Multi(operations), Ok(Outcome::Multi(outcomes))) => {
             let paths = operations.iter().zip(&outcomes);
-            let paths: Vec<_> = paths.map(|(of, outcome)| path(of, outcome)).collect();
+            let paths: Vec<_> = paths
+                .map(|(of, outcome)| written_path(of, outcome))
+                .collect();
             let results = paths.iter().zip(&outcomes);
-            let results = results.map(|(path, of)| changed(path, of)).collect();
+            let results = results.map(|(path, of)| Changed::of(path, of)).collect();
             at(zxid, Done::Multi { results })
         }
         (Operation::Group { group, member, .. }, Ok(Outcome::GroupChanged)) => {
@@ -89,21 +91,4 @@ fn refused(refusal: Refusal) -> ApiError {
 /// Returns a document with its zxid.
 pub(super) fn at(zxid: Zxid, facts: impl Serialize) -> Response {
     Json(At { zxid, facts }).into_response()
-}
-
-/// Returns the path of an operation's node, with the number of a sequential one.
-fn path(operation: &TreeOperation, outcome: &TreeOutcome) -> String {
-    match outcome {
-        TreeOutcome::Created {
-            sequence: Some(sequence),
-        } => format!("{}{sequence:020}", operation.path()),
-        _ => operation.path().to_owned(),
-    }
-}
-
-fn changed<'a>(path: &'a str, outcome: &TreeOutcome) -> Changed<'a> {
-    match *outcome {
-        TreeOutcome::Set { version } => Changed::Value { path, version },
-        _ => Changed::Node { path },
-    }
 }

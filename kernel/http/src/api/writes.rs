@@ -5,16 +5,17 @@ use axum::body::Body;
 use axum::response::Response;
 use axum::routing::post;
 use folkmoot_admin::Code;
+use folkmoot_admin::multi::{Multi, Step};
 use folkmoot_client::WriteError;
 use folkmoot_proto::Zxid;
-use folkmoot_proto::client::{NodeKind, Operation, TreeOperation};
+use folkmoot_proto::client::{Operation, TreeOperation};
 use folkmoot_proto::reply::{Outcome, Reply};
 use futures_util::StreamExt as _;
 use serde::Deserialize;
 
 use super::caller::Caller;
 use super::error::ApiError;
-use super::fields::{Guard, Guards, NoParameters, NodePath, for_each_path, present, value};
+use super::fields::{Guard, Guards, NoParameters, NodePath, for_each_path, present};
 use super::input::{Json, Query};
 use super::replies::respond;
 use super::sessions::Numbered;
@@ -34,6 +35,8 @@ struct Create {
     ephemeral: bool,
     #[serde(default)]
     sequential: bool,
+    #[serde(default, deserialize_with = "present")]
+    ttl_ms: Option<u64>,
     #[serde(default)]
     guards: Guards,
 }
@@ -47,97 +50,12 @@ struct Set {
     data_hex: Option<String>,
     #[serde(default, deserialize_with = "present")]
     version: Option<u64>,
+    #[serde(default, deserialize_with = "present")]
+    ttl_ms: Option<u64>,
+    #[serde(default)]
+    remove_ttl: bool,
     #[serde(default)]
     guards: Guards,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Multi {
-    operations: Vec<Step>,
-    #[serde(default)]
-    guards: Guards,
-}
-
-/// An operation on a node.
-#[derive(Deserialize)]
-#[serde(tag = "op", rename_all = "lowercase", deny_unknown_fields)]
-enum Step {
-    Check {
-        path: String,
-        #[serde(default, deserialize_with = "present")]
-        version: Option<u64>,
-    },
-    Create {
-        path: String,
-        #[serde(default, deserialize_with = "present")]
-        data: Option<String>,
-        #[serde(default, deserialize_with = "present")]
-        data_hex: Option<String>,
-        #[serde(default)]
-        ephemeral: bool,
-        #[serde(default)]
-        sequential: bool,
-    },
-    Set {
-        path: String,
-        #[serde(default, deserialize_with = "present")]
-        data: Option<String>,
-        #[serde(default, deserialize_with = "present")]
-        data_hex: Option<String>,
-        #[serde(default, deserialize_with = "present")]
-        version: Option<u64>,
-    },
-    Delete {
-        path: String,
-        #[serde(default, deserialize_with = "present")]
-        version: Option<u64>,
-    },
-}
-
-impl Step {
-    fn operation(self) -> Result<TreeOperation, ApiError> {
-        Ok(match self {
-            Self::Check { path, version } => TreeOperation::check(path, version),
-            Self::Create {
-                path,
-                data,
-                data_hex,
-                ephemeral,
-                sequential,
-            } => creation(path, value(data, data_hex)?, ephemeral, sequential),
-            Self::Set {
-                path,
-                data,
-                data_hex,
-                version,
-            } => setting(path, value(data, data_hex)?, version)?,
-            Self::Delete { path, version } => TreeOperation::delete(path, version),
-        })
-    }
-}
-
-fn creation(
-    path: String,
-    data: Option<Vec<u8>>,
-    ephemeral: bool,
-    sequential: bool,
-) -> TreeOperation {
-    let kind = NodeKind {
-        ephemeral,
-        sequential,
-    };
-    TreeOperation::create(path, data.unwrap_or_default(), kind)
-}
-
-fn setting(
-    path: String,
-    data: Option<Vec<u8>>,
-    version: Option<u64>,
-) -> Result<TreeOperation, ApiError> {
-    let problem = "the request has no value: add `data` or `data_hex`";
-    let data = data.ok_or_else(|| ApiError::bad_request(problem))?;
-    Ok(TreeOperation::set(path, data, version))
 }
 
 async fn create(
@@ -147,8 +65,15 @@ async fn create(
     _: Query<NoParameters>,
     Json(body): Json<Create>,
 ) -> Result<Response, ApiError> {
-    let data = value(body.data, body.data_hex)?;
-    let operation = creation(path, data, body.ephemeral, body.sequential);
+    let step = Step::Create {
+        path,
+        data: body.data,
+        data_hex: body.data_hex,
+        ephemeral: body.ephemeral,
+        sequential: body.sequential,
+        ttl_ms: body.ttl_ms,
+    };
+    let operation = step.operation().map_err(ApiError::bad_request)?;
     write(&caller, numbered, operation.into(), body.guards).await
 }
 
@@ -159,7 +84,15 @@ async fn set(
     _: Query<NoParameters>,
     Json(body): Json<Set>,
 ) -> Result<Response, ApiError> {
-    let operation = setting(path, value(body.data, body.data_hex)?, body.version)?;
+    let step = Step::Set {
+        path,
+        data: body.data,
+        data_hex: body.data_hex,
+        version: body.version,
+        ttl_ms: body.ttl_ms,
+        remove_ttl: body.remove_ttl,
+    };
+    let operation = step.operation().map_err(ApiError::bad_request)?;
     write(&caller, numbered, operation.into(), body.guards).await
 }
 
@@ -201,7 +134,8 @@ async fn multi(
     Json(body): Json<Multi>,
 ) -> Result<Response, ApiError> {
     let operations = body.operations.into_iter().map(Step::operation);
-    let operation = Operation::Multi(operations.collect::<Result<_, _>>()?);
+    let operations: Result<_, _> = operations.collect();
+    let operation = Operation::Multi(operations.map_err(ApiError::bad_request)?);
     write(&caller, numbered, operation, body.guards).await
 }
 

@@ -24,6 +24,20 @@ fn writes_obey_versions_and_guards_and_read_like_the_command_line() {
         assert_eq!(http.get(root).ok()["path"], "/");
     }
 
+    for (method, body, ttl_ms) in [
+        ("POST", json!({"ttl_ms": 600_000}), json!(600_000)),
+        (
+            "PUT",
+            json!({"data": "", "ttl_ms": 900_000}),
+            json!(900_000),
+        ),
+        ("PUT", json!({"data": "", "remove_ttl": true}), Value::Null),
+    ] {
+        let written = http.send(method, "/v1/nodes/ttl", body);
+        assert_eq!(cli.ask(&["stat", "/ttl"])["ttl_ms"], ttl_ms, "{written:?}");
+    }
+    cli.run_ok(&["delete", "/ttl"]);
+
     let set = |body| http.send("PUT", "/v1/nodes/a%20b", body);
     let guards = |token| json!([{"path": "/a b", "token": token}]);
     let written = set(json!({"data_hex": "00fF", "version": 0.0, "guards": guards(czxid)}));
