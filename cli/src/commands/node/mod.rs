@@ -3,6 +3,7 @@
 pub(crate) mod args;
 pub(crate) mod call;
 mod import;
+mod progress;
 mod watch;
 
 use std::io::Read;

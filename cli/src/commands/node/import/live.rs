@@ -13,8 +13,8 @@ use folkmoot_zookeeper::kernel_path;
 use folkmoot_zookeeper::source::{Error, Found, Read, Reply, Request, Stat};
 
 use super::connection::Connection;
-use super::progress::Progress;
 use super::tree::{Tree, next_child};
+use crate::commands::node::progress::Progress;
 use crate::failure::{Code, Failure};
 
 /// The number of nodes that are read together.

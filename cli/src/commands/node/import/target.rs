@@ -13,8 +13,8 @@ use folkmoot_proto::split_last;
 use folkmoot_proto::zookeeper::ROOT;
 
 use super::check::Checked;
-use super::progress::Progress;
 use crate::commands::job::revoke::of_kernel;
+use crate::commands::node::progress::Progress;
 use crate::failure::{Code, Failure};
 
 /// The size of a call's transaction, unless it has only one node. It fits in every cluster.

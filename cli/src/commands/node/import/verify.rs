@@ -6,9 +6,9 @@ use folkmoot_proto::zookeeper::Life;
 use serde::Serialize;
 
 use super::check::{Checked, LeftOut, OWN};
-use super::progress::Progress;
 use super::target::Calls;
 use super::tree::shown;
+use crate::commands::node::progress::Progress;
 use crate::failure::{Code, Failure};
 
 #[derive(Debug, Serialize)]
