@@ -16,8 +16,13 @@ pub(crate) fn report(failure: &Failure, format: Format) {
             note(format!("folkmoot: {}", failure.message));
             failure.details.iter().for_each(note);
         }
-        Format::Json => note(escape::json(&json(failure))),
+        Format::Json => report_json(failure),
     }
+}
+
+/// Prints an error as one line of JSON to stderr.
+pub(crate) fn report_json(error: &impl serde::Serialize) {
+    note(escape::json(&json(error)));
 }
 
 /// Returns the end of the program's help.

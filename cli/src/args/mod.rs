@@ -31,7 +31,7 @@ pub(crate) struct Global {
     #[arg(long, env = "FOLKMOOT_KEY", global = true, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
     /// Format of results and errors.
-    #[arg(long, global = true, value_enum, default_value_t = Format::Text)]
+    #[arg(long, short, global = true, value_enum, default_value_t = Format::Text)]
     pub(crate) output: Format,
     /// Seconds to wait for a connection or a response. Does not limit a call that waits in the
     /// cluster.

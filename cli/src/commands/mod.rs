@@ -6,7 +6,9 @@ pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod cluster;
 pub(crate) mod detector;
+pub(crate) mod group;
 pub(crate) mod job;
+pub(crate) mod manual;
 pub(crate) mod member;
 pub(crate) mod mount;
 pub(crate) mod node;
@@ -17,12 +19,11 @@ pub(crate) mod quota;
 mod reference;
 pub(crate) mod server;
 pub(crate) mod session;
+mod usage;
 
 use std::path::PathBuf;
 
-use clap::error::ContextValue;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use folkmoot_io::escape;
 
 use crate::args::Global;
 use crate::failure::Failure;
@@ -53,26 +54,10 @@ impl Cli {
         });
         let matches = command.try_get_matches();
         let parsed = matches.and_then(|matches| Self::from_arg_matches(&matches));
-        let mut cli = parsed.unwrap_or_else(|error| escaped(error).exit());
+        let mut cli = parsed.unwrap_or_else(|error| usage::exit(error, &Self::command()));
         cli.global.endpoints = folkmoot_client::split_endpoints(&cli.global.endpoints.join(","));
         cli
     }
-}
-
-/// Escapes the arguments that an error repeats.
-fn escaped(mut error: clap::Error) -> clap::Error {
-    let texts = error.context().filter_map(|(kind, value)| match value {
-        ContextValue::String(text) => Some((kind, escape::line(text).into_owned())),
-        _ => None,
-    });
-    for (kind, text) in texts.collect::<Vec<_>>() {
-        if error.get(kind) != Some(&ContextValue::String(text.clone())) {
-            error.insert(kind, ContextValue::String(text));
-            // Its suggestion repeats the argument.
-            error.remove(clap::error::ContextKind::Suggested);
-        }
-    }
-    error
 }
 
 #[derive(Debug, Subcommand)]
@@ -120,6 +105,9 @@ pub(crate) enum Command {
     /// Mount plugins at paths.
     #[command(subcommand)]
     Mount(mount::Mount),
+    /// List the groups.
+    #[command(subcommand)]
+    Group(group::Group),
     /// Join groups and manage their members.
     #[command(subcommand)]
     Member(member::args::Member),
@@ -144,6 +132,17 @@ pub(crate) enum Command {
     Detector(detector::Detector),
     /// Measure the throughput and latency of a cluster.
     Bench(bench::Bench),
+    /// Print a script with which a shell completes commands and options.
+    #[command(after_help = "Example:\n  source <(folkmoot completions bash)")]
+    Completions {
+        /// Name of the shell.
+        shell: clap_complete::Shell,
+    },
+    /// Write the man pages of all commands.
+    Man {
+        /// Directory for the pages, such as ~/.local/share/man/man1.
+        directory: PathBuf,
+    },
     /// Compile a component. Servers run this as a child process.
     #[command(hide = true)]
     CompileComponent {
@@ -177,6 +176,7 @@ impl Command {
             Self::Quota(command) => quota::run(global, command, out).await?,
             Self::Plugin(command) => plugin::run(global, command, out).await?,
             Self::Mount(command) => mount::run(global, command, out).await?,
+            Self::Group(command) => group::run(global, command, out).await?,
             Self::Member(command) => return member::run(global, command, out).await,
             Self::Backup(command) => backup::run(global, command, out).await?,
             Self::Audit(command) => audit::run(command, out).await?,
@@ -186,6 +186,8 @@ impl Command {
             Self::Partition(command) => partition::run(global, command, out).await?,
             Self::Detector(command) => detector::run(global, command, out).await?,
             Self::Bench(arguments) => bench::run(global, &arguments, out)?,
+            Self::Completions { shell } => manual::completions(shell, out)?,
+            Self::Man { directory } => manual::man(&directory, out)?,
             Self::CompileComponent { .. } => unreachable!("`main` runs it before any thread"),
         }
         Ok(0)

@@ -17,6 +17,9 @@ use serde::Serialize;
 use crate::args::Format;
 use crate::failure::{BROKEN_PIPE, Code, Failure};
 
+/// The bytes of a long output that are written together: the capacity of a pipe.
+const CHUNK_BYTES: usize = 64 * 1024;
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Output {
     pub(crate) format: Format,
@@ -43,6 +46,31 @@ impl Output {
             }
             Format::Json => escape::json(&json(document)) + "\n",
         };
+        self.bytes(text.as_bytes())
+    }
+
+    /// Prints a line or a JSON document for each item.
+    pub(crate) fn stream<'a, T, D: Serialize>(
+        self,
+        items: &'a [T],
+        line: impl Fn(&'a T) -> String,
+        document: impl Fn(&'a T) -> D,
+    ) -> Result<(), Failure> {
+        self.escaped_lines(items.iter().map(|item| match self.format {
+            Format::Text => escape::line(&line(item)).into_owned(),
+            Format::Json => escape::json(&json(&document(item))),
+        }))
+    }
+
+    /// Prints lines that are safe for a terminal, without keeping all of them in memory.
+    pub(crate) fn escaped_lines(self, lines: impl Iterator<Item = String>) -> Result<(), Failure> {
+        let mut text = String::new();
+        for line in lines {
+            text.extend([&line, "\n"]);
+            if text.len() >= CHUNK_BYTES {
+                self.bytes(std::mem::take(&mut text).as_bytes())?;
+            }
+        }
         self.bytes(text.as_bytes())
     }
 

@@ -1,5 +1,6 @@
 //! `folkmoot mount`.
 
+pub(crate) mod operations;
 mod show;
 mod upgrade;
 
@@ -40,6 +41,11 @@ pub(crate) enum Mount {
     },
     /// List the mounts.
     List,
+    /// Print the operations of a mount, as its plugin describes them.
+    Operations {
+        /// Path of the mount.
+        path: String,
+    },
     /// Print the holders, the waiting requests and the other nodes of a mount.
     #[command(
         after_help = "Examples:\n  folkmoot mount show /locks\n  folkmoot mount show /locks/nightly"
@@ -71,6 +77,7 @@ pub(crate) async fn run(global: &Global, command: Mount, out: Output) -> Result<
             let text = format!("removed the mount at {path}");
             out.print_at(&text, zxid, Changed::Node { path: &path })
         }
+        Mount::Operations { path } => operations::show(session, &path, out).await,
         Mount::Show { path, limit } => show::show(session, &path, limit, out).await,
         Mount::List => {
             let (mounts, plugins) = (session.mounts().await?, session.plugins().await?);

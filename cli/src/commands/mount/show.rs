@@ -43,6 +43,15 @@ fn cells(row: &ShownRow) -> Vec<(String, String)> {
     cells
 }
 
+/// Finds the mount at or above a path.
+pub(super) async fn find(session: &Session, path: &str) -> Result<Place, Failure> {
+    let place = Place::find_readable(session, path).await?;
+    place.ok_or_else(|| match standard::mount_of(path).map(str::to_owned) {
+        Some(mount) => Code::UnknownMount.because(Refusal::UnknownMount { mount }),
+        None => nothing_mounted(path),
+    })
+}
+
 /// Prints the tables of a mount, or their rows with one name.
 pub(crate) async fn show(
     session: &Session,
@@ -50,12 +59,7 @@ pub(crate) async fn show(
     limit: u32,
     out: Output,
 ) -> Result<(), Failure> {
-    let Some(place) = Place::find_readable(session, path).await? else {
-        return Err(match standard::mount_of(path).map(str::to_owned) {
-            Some(mount) => Code::UnknownMount.because(Refusal::UnknownMount { mount }),
-            None => nothing_mounted(path),
-        });
-    };
+    let place = find(session, path).await?;
     let shown = ShownMount::read(session, &place, &Extent::first(limit)).await?;
     let plugin = shortened(&shown.plugin, 255);
     match (out.format, shown.tables.as_slice()) {

@@ -4,10 +4,20 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use folkmoot_io::units::{Unit, parse_duration};
+use folkmoot_proto::limits::TTL_MS_MAX;
 
 use super::import::Import;
 use super::watch::Watch;
 use crate::args::duration;
+
+const TXN_EXAMPLE: &str = r#"Example of FILE:
+  {"operations": [
+    {"op": "check", "path": "/app/config", "version": 7},
+    {"op": "create", "path": "/app/job-", "data": "{}", "sequential": true},
+    {"op": "set", "path": "/app/state", "data": "busy"},
+    {"op": "delete", "path": "/app/idle"}
+  ]}"#;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Node {
@@ -15,6 +25,9 @@ pub(crate) enum Node {
     Get {
         /// Path of the node.
         path: String,
+        /// Print the paths and values of the node and of everything below it, as of one zxid.
+        #[arg(long, short, short_alias = 'R')]
+        recursive: bool,
         #[command(flatten)]
         read: ReadOptions,
     },
@@ -32,13 +45,18 @@ pub(crate) enum Node {
     },
     /// Create a node and print its path.
     Create(Create),
-    /// Delete a node without children.
-    Delete {
-        /// Path of the node.
-        path: String,
-        /// Fail unless the node has this version.
-        #[arg(long, value_name = "VERSION")]
-        expect: Option<u64>,
+    /// Set the value of a node, or create the node if it does not exist.
+    Put(Put),
+    /// Delete a node without children, or a whole subtree.
+    Delete(Delete),
+    /// Execute several operations on nodes in one transaction, or none of them.
+    ///
+    /// The JSON is that of POST /v1/multi. The operations are check, create, set and delete.
+    #[command(after_help = TXN_EXAMPLE)]
+    Txn {
+        /// File with the operations as JSON; `-` reads them from stdin.
+        #[arg(default_value = "-")]
+        file: PathBuf,
         #[command(flatten)]
         guards: Guards,
     },
@@ -47,6 +65,9 @@ pub(crate) enum Node {
         /// Path of the node.
         #[arg(default_value = "/")]
         path: String,
+        /// List the paths of the node and of everything below it, as of one zxid.
+        #[arg(long, short, short_alias = 'R')]
+        recursive: bool,
         #[command(flatten)]
         read: ReadOptions,
     },
@@ -59,11 +80,23 @@ pub(crate) enum Node {
     },
     /// Print the changes of a node until interrupted.
     Watch(Watch),
-    /// Copy the nodes of a ZooKeeper, and follow its changes until interrupted.
+    /// Write a node and everything below it as JSON, as of one zxid.
     ///
-    /// The nodes appear below /zk, where ZooKeeper's clients find them under the same paths and
-    /// with the same stats. Nothing is written before all nodes are checked.
-    /// Ephemeral nodes are not copied, because their sessions stay in ZooKeeper.
+    /// The file has paths, values and times to live. It leaves out ephemeral nodes, the nodes of
+    /// mounts, and /folkmoot.
+    Export {
+        /// Path of the node.
+        path: String,
+        /// File to write, which is replaced only by a complete export. [default: stdout]
+        file: Option<PathBuf>,
+    },
+    /// Create the nodes of an exported file, or copy those of a ZooKeeper.
+    ///
+    /// Nothing is written before all nodes are checked, and you can repeat the command.
+    ///
+    /// The nodes of a ZooKeeper appear below /zk, where its clients find them under the same paths
+    /// and with the same stats. Ephemeral nodes are not copied, because their sessions stay in
+    /// ZooKeeper. With --from-zookeeper, the command follows the changes until interrupted.
     Import(Import),
     /// Call an operation of a plugin and print its reply.
     Call {
@@ -72,7 +105,7 @@ pub(crate) enum Node {
         /// Name of the operation.
         operation: String,
         /// Arguments of the operation, usually JSON; `-` reads them from stdin.
-        #[arg(default_value = "{}")]
+        #[arg(default_value = "{}", allow_negative_numbers = true)]
         payload: String,
         /// Seconds for which the call can wait in the cluster, for example for a lock that another
         /// session holds. Then the wait is cancelled. [default: no limit]
@@ -93,7 +126,7 @@ pub(crate) struct ReadOptions {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Value {
     /// New value; `-` reads it from stdin.
-    #[arg(required_unless_present = "file")]
+    #[arg(required_unless_present = "file", allow_negative_numbers = true)]
     pub(crate) value: Option<String>,
     /// Read the value from a file.
     #[arg(long, value_name = "FILE", conflicts_with = "value")]
@@ -107,7 +140,7 @@ pub(crate) struct Guards {
     pub(crate) guards: Vec<folkmoot_client::Guard>,
 }
 
-fn guard(text: &str) -> Result<folkmoot_client::Guard, String> {
+pub(super) fn guard(text: &str) -> Result<folkmoot_client::Guard, String> {
     let (path, token) = text.rsplit_once('=').ok_or("expected PATH=TOKEN")?;
     let token = token
         .parse()
@@ -123,7 +156,7 @@ pub(crate) struct Create {
     /// Path of the node.
     pub(crate) path: String,
     /// Value of the node; `-` reads it from stdin.
-    #[arg(default_value = "")]
+    #[arg(default_value = "", allow_negative_numbers = true)]
     pub(crate) value: String,
     /// Append a counter of the parent to the path, in 20 digits.
     #[arg(long)]
@@ -131,9 +164,54 @@ pub(crate) struct Create {
     /// Keep the session open until interrupted, and delete the node with the session.
     #[arg(long)]
     pub(crate) ephemeral: bool,
+    /// Delete the node once it has no children, and its value was not set for this time.
+    #[arg(long, value_name = "SECONDS", value_parser = ttl, conflicts_with = "ephemeral")]
+    pub(crate) ttl: Option<Duration>,
     /// Create missing parents, each in its own transaction.
     #[arg(long, short)]
     pub(crate) parents: bool,
     #[command(flatten)]
     pub(crate) guards: Guards,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Put {
+    /// Path of the node.
+    pub(crate) path: String,
+    #[command(flatten)]
+    pub(crate) value: Value,
+    /// Delete the node once it has no children, and its value was not set for this time.
+    #[arg(long, value_name = "SECONDS", value_parser = ttl)]
+    pub(crate) ttl: Option<Duration>,
+    /// Remove the node's time to live, which otherwise begins again.
+    #[arg(long, conflicts_with = "ttl")]
+    pub(crate) remove_ttl: bool,
+    /// Create missing parents, each in its own transaction.
+    #[arg(long, short)]
+    pub(crate) parents: bool,
+    #[command(flatten)]
+    pub(crate) guards: Guards,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Delete {
+    /// Path of the node.
+    pub(crate) path: String,
+    /// Also delete everything below the node, in several transactions if there is much. Refuses /,
+    /// /folkmoot and mounts.
+    #[arg(long, short, short_alias = 'R')]
+    pub(crate) recursive: bool,
+    /// Fail unless the node has this version.
+    #[arg(long, value_name = "VERSION")]
+    pub(crate) expect: Option<u64>,
+    #[command(flatten)]
+    pub(crate) guards: Guards,
+}
+
+fn ttl(text: &str) -> Result<Duration, String> {
+    let ttl = parse_duration(text, Unit::Seconds).map_err(|error| error.to_string())?;
+    match (1..=TTL_MS_MAX.into()).contains(&ttl.as_millis()) {
+        true => Ok(ttl),
+        false => Err("expected 1 ms to 34 years".to_owned()),
+    }
 }

@@ -7,6 +7,7 @@ use folkmoot_client::{CallError, CancelOutcome, Refusal, Session};
 use serde_json::Value;
 
 use crate::args::{Format, json_error};
+use crate::commands::mount::operations;
 use crate::commands::plugin::standard;
 use crate::connect::retry_transient;
 use crate::failure::{Code, Failure};
@@ -44,6 +45,21 @@ impl Call {
     /// Returns the reply, or `None` if the call waited too long and was cancelled. At an unused
     /// standard path, this mounts the recipe, which does not count as waiting.
     pub(crate) async fn reply(&self, session: &Session) -> Result<Option<Vec<u8>>, CallError> {
+        let mut reply = self.reply_of_mounted(session).await;
+        if let Err(CallError::Rejected { code, message, .. }) = &mut reply
+            && code == Code::UnknownOperation.name()
+        {
+            let known = operations::names(session, &self.mount).await;
+            // Some plugins name their operations themselves.
+            let others = message.replacen(&self.operation, "", 1);
+            if !known.iter().all(|name| others.contains(name)) {
+                *message += &format!(": {} has {}", self.mount, known.join(", "));
+            }
+        }
+        reply
+    }
+
+    async fn reply_of_mounted(&self, session: &Session) -> Result<Option<Vec<u8>>, CallError> {
         let reply = self.attempt(session).await;
         if matches!(&reply, Err(CallError::Rejected { code, .. }) if code == "bad-arguments")
             && !self.payload.is_empty()

@@ -1,33 +1,57 @@
-//! The commands `get`, `set`, `create`, `delete`, `ls`, `stat`, `watch`, `import` and `call`.
+//! The commands for nodes, and `call`.
 
 pub(crate) mod args;
 pub(crate) mod call;
+mod delete;
+mod export;
 mod import;
+mod input;
+mod load;
 mod progress;
+mod subtree;
+mod txn;
 mod watch;
+mod write;
 
-use std::io::Read;
+use std::time::Duration;
 
 use folkmoot_admin::nodes::{Children, Content, Metadata};
-use folkmoot_client::{
-    NodeKind, ReadError, ReadRefusal, Refusal, Session, SessionState, Stat, WriteError,
-};
+use folkmoot_client::{ReadError, ReadRefusal, Session, Stat, WallTime};
+use serde::Serialize;
 
 use crate::args::{Format, Global, for_plugin};
+use crate::commands::session::time;
 use crate::connect::{self, Interrupts, with_session};
-use crate::failure::{Code, Failure, NO_CLUSTER};
-use crate::ui::{At, Changed, Output, note};
-use args::{Create, Guards, Node, ReadOptions};
+use crate::failure::Failure;
+use crate::ui::{At, Changed, Output};
+use args::{Guards, Node, ReadOptions};
 use call::Call;
 
 pub(crate) async fn run(global: &Global, command: Node, out: Output) -> Result<(), Failure> {
-    let input = input(&command)?;
+    // Input is read before a session is opened, so that you can take your time to type it, and can
+    // interrupt.
+    let input = match &command {
+        Node::Txn { file, guards } => return txn::run(global, file, guards, out).await,
+        Node::Import(import::Import {
+            file: Some(file),
+            load,
+            ..
+        }) => return load::run(global, file, load, out).await,
+        other => input::value(other)?,
+    };
     let interrupts = match &command {
         Node::Import(options) if options.follows() => Interrupts::HandledByCommand,
         _ => Interrupts::End,
     };
     let body = async |session: &Session| match command {
-        Node::Get { path, read } => get(&reader(session, read), &path, out).await,
+        Node::Get {
+            path,
+            recursive,
+            read,
+        } => match recursive {
+            true => subtree::get(&reader(session, read), &path, out).await,
+            false => get(&reader(session, read), &path, out).await,
+        },
         Node::Set {
             path,
             expect,
@@ -39,27 +63,23 @@ pub(crate) async fn run(global: &Global, command: Node, out: Output) -> Result<(
             let text = format!("version {version}");
             out.print_at(&text, written.zxid, Changed::Value { path, version })
         }
-        Node::Create(arguments) => create(session, arguments, input, out).await,
-        Node::Delete {
+        Node::Create(create) => {
+            write::create(&writer(session, &create.guards), &create, &input, out).await
+        }
+        Node::Put(put) => write::put(&writer(session, &put.guards), &put, &input, out).await,
+        Node::Delete(delete) => delete::run(&writer(session, &delete.guards), &delete, out).await,
+        Node::Txn { .. } => unreachable!("it opens its own session"),
+        Node::Ls {
             path,
-            expect,
-            guards,
-        } => {
-            let zxid = writer(session, &guards).delete(&path, expect).await?;
-            let path = &path;
-            out.print_at(&format!("deleted {path}"), zxid, Changed::Node { path })
-        }
-        Node::Ls { path, read } => {
-            let read = reader(session, read).children(&path).await?;
-            let (zxid, path, children) = (read.zxid, &path, &read.names);
-            let facts = Children { path, children };
-            out.print_lines(children, &At { zxid, facts })
-        }
-        Node::Stat { path, read } => match reader(session, read).exists(&path).await? {
-            Some(stat) => out.print_lines(lines(&stat), &Metadata { path: &path, stat }),
-            None => Err(ReadError::Refused(ReadRefusal::NoNode { path }).into()),
+            recursive,
+            read,
+        } => match recursive {
+            true => subtree::list(&reader(session, read), &path, out).await,
+            false => list(&reader(session, read), &path, out).await,
         },
+        Node::Stat { path, read } => stat(&reader(session, read), &path, out).await,
         Node::Watch(arguments) => watch::run(session, arguments, out).await,
+        Node::Export { path, file } => export::run(session, &path, file.as_deref(), out).await,
         Node::Import(options) => import::run(global, session, &options, out).await,
         Node::Call {
             mount,
@@ -89,61 +109,69 @@ async fn get(session: &Session, path: &str, out: Output) -> Result<(), Failure> 
     out.print_at("", node.zxid, Content::new(path, &node.data, node.stat))
 }
 
-fn lines(stat: &Stat) -> [String; 10] {
+async fn list(session: &Session, path: &str, out: Output) -> Result<(), Failure> {
+    let read = session.children(path).await?;
+    let (zxid, children) = (read.zxid, &read.names);
+    let facts = Children { path, children };
+    out.print_lines(children, &At { zxid, facts })
+}
+
+#[derive(Serialize)]
+struct Described<'a> {
+    #[serde(flatten)]
+    metadata: Metadata<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl_ms: Option<u64>,
+}
+
+async fn stat(session: &Session, path: &str, out: Output) -> Result<(), Failure> {
+    // In this order, a node that expires in between is not shown as a permanent one.
+    let ttl = match session.ttl(path).await {
+        // An identity can see the stats of some nodes that it may not read.
+        Err(ReadError::Refused(refusal)) if refusal.is_access_denied() => None,
+        ttl => ttl?,
+    };
+    let stat = session.exists(path).await?.ok_or_else(|| no_node(path))?;
+    let (metadata, ttl_ms) = (Metadata { path, stat }, ttl.map(millis));
+    out.print_lines(lines(&stat, ttl_ms), &Described { metadata, ttl_ms })
+}
+
+fn lines(stat: &Stat, ttl_ms: Option<u64>) -> [String; 11] {
     let owner = stat.ephemeral_owner.map(|owner| owner.to_string());
+    let ttl = ttl_ms.map(|millis| {
+        let end = time(WallTime(stat.mtime.0.saturating_add(millis)));
+        match stat.num_children {
+            0 => format!("{millis} (until {end})"),
+            _ => format!("{millis} (until {end}, and while it has children)"),
+        }
+    });
     [
         format!("czxid            {}", stat.czxid),
         format!("mzxid            {}", stat.mzxid),
         format!("pzxid            {}", stat.pzxid),
-        format!("ctime_ms         {}", stat.ctime),
-        format!("mtime_ms         {}", stat.mtime),
+        format!("ctime_ms         {} ({})", stat.ctime, time(stat.ctime)),
+        format!("mtime_ms         {} ({})", stat.mtime, time(stat.mtime)),
         format!("version          {}", stat.version),
         format!("cversion         {}", stat.cversion),
         format!("ephemeral_owner  {}", owner.as_deref().unwrap_or("none")),
         format!("num_children     {}", stat.num_children),
         format!("data_length      {}", stat.data_length),
+        format!("ttl_ms           {}", ttl.as_deref().unwrap_or("none")),
     ]
 }
 
-async fn create(
-    session: &Session,
-    create: Create,
-    data: Vec<u8>,
-    out: Output,
-) -> Result<(), Failure> {
-    let kind = NodeKind {
-        ephemeral: create.ephemeral,
-        sequential: create.sequential,
-    };
-    if create.parents {
-        create_parents(session, &create.path).await?;
-    }
-    let writer = writer(session, &create.guards);
-    let created = writer.create(&create.path, data, kind).await?;
-    let path = &created.path;
-    out.print_at(path, created.zxid, Changed::Node { path })?;
-    if create.ephemeral {
-        note("the node exists until this command is interrupted");
-        let ended = SessionState::Ended { expired: false };
-        session.state_changes().wait_for(ended).await;
-        let text = format!("the session has ended, and {path} was deleted with it");
-        return Err(Code::SessionEnded.because(text).with_exit(NO_CLUSTER));
-    }
-    Ok(())
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-async fn create_parents(session: &Session, path: &str) -> Result<(), Failure> {
-    for (end, _) in path.match_indices('/').filter(|(end, _)| *end > 0) {
-        let parent = path.get(..end).unwrap_or_default();
-        match session
-            .create(parent, Vec::new(), NodeKind::PERSISTENT)
-            .await
-        {
-            Ok(_) | Err(WriteError::Refused(Refusal::NodeExists { .. })) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(())
+fn no_node(path: &str) -> Failure {
+    let path = path.to_owned();
+    ReadError::Refused(ReadRefusal::NoNode { path }).into()
+}
+
+/// Returns "1 node" or "2 nodes".
+fn nodes(count: usize) -> String {
+    format!("{count} node{}", if count == 1 { "" } else { "s" })
 }
 
 fn reader(session: &Session, options: ReadOptions) -> Session {
@@ -156,25 +184,4 @@ fn reader(session: &Session, options: ReadOptions) -> Session {
 fn writer(session: &Session, options: &Guards) -> Session {
     let guards = options.guards.iter().cloned();
     guards.fold(session.clone(), |session, guard| session.guarded_by(guard))
-}
-
-/// Returns the value or payload of a command. This is read before a session is opened, so that you
-/// can take your time to type it, and can interrupt.
-fn input(command: &Node) -> Result<Vec<u8>, Failure> {
-    let text = match command {
-        Node::Set { value, .. } => match &value.file {
-            Some(file) => return std::fs::read(file).map_err(|error| Failure::file(file, &error)),
-            None => value.value.as_deref().unwrap_or_default(),
-        },
-        Node::Create(create) => &create.value,
-        Node::Call { payload, .. } => payload,
-        _ => "",
-    };
-    if text != "-" {
-        return Ok(text.into());
-    }
-    let mut bytes = Vec::new();
-    let read = std::io::stdin().lock().read_to_end(&mut bytes);
-    read.map_err(|error| Failure::configuration(format!("cannot read stdin: {error}")))?;
-    Ok(bytes)
 }

@@ -31,6 +31,7 @@ use self::target::Target;
 use self::tree::{Tree, shown};
 use self::verify::Difference;
 use crate::args::Global;
+use crate::commands::node::load::Load;
 use crate::commands::node::progress::Progress;
 use crate::connect::{self, interrupt};
 use crate::failure::{Code, Failure};
@@ -44,6 +45,11 @@ const ATTEMPTS_MAX: u32 = 10;
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("source").required(true))]
 pub(crate) struct Import {
+    /// File that `folkmoot export` has written; `-` reads it from stdin.
+    #[arg(group = "source", conflicts_with_all = ["data_log_dir", "auth", "once", "delete", "accept_loss", "verify"])]
+    pub(super) file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) load: Load,
     /// Addresses of the ZooKeeper servers: HOST:PORT, separated by commas.
     #[arg(long, value_name = "HOST:PORT", group = "source")]
     from_zookeeper: Option<String>,

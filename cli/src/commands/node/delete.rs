@@ -1,0 +1,161 @@
+//! `folkmoot delete`.
+//!
+//! A subtree is deleted from its leaves up, so that the rest is a valid tree at every moment.
+
+use folkmoot_client::{Guard, Refusal, Session, SnapshotNode, WriteError, Zxid};
+use folkmoot_core::state::is_within;
+use folkmoot_core::state::kernel_nodes::is_reserved;
+use folkmoot_proto::client::TreeOperation;
+use futures_util::future::join_all;
+use serde::Serialize;
+
+use super::args::Delete;
+use super::progress::Progress;
+use super::subtree::{self, batches, of_operation};
+use super::{nodes, txn};
+use crate::failure::{Code, Failure};
+use crate::ui::{Changed, Output};
+
+/// The number of times that a subtree is read and deleted, while other clients add nodes to it.
+const ROUNDS_MAX: usize = 10;
+
+#[derive(Serialize)]
+struct Deleted<'a> {
+    path: &'a str,
+    deleted: usize,
+}
+
+pub(super) async fn run(session: &Session, delete: &Delete, out: Output) -> Result<(), Failure> {
+    let path = &delete.path;
+    if !delete.recursive {
+        return match session.delete(path, delete.expect).await {
+            Ok(zxid) => out.print_at(&format!("deleted {path}"), zxid, Changed::Node { path }),
+            Err(error @ WriteError::Refused(Refusal::NotEmpty { .. })) => {
+                Err(Code::NotEmpty.because(format!("{error}, or add --recursive")))
+            }
+            Err(error) => Err(error.into()),
+        };
+    }
+    let mut deletion = Deletion {
+        session: &session.linearizable(),
+        delete,
+        deleted: 0,
+        zxid: Zxid::ZERO,
+        progress: Progress::new(),
+    };
+    let result = deletion.run().await;
+    let (deleted, zxid) = (deletion.deleted, deletion.zxid);
+    match result {
+        Err(failure) if deleted > 0 => Err(failure.and(format!(
+            "The command has deleted {}: repeat it for the rest",
+            nodes(deleted)
+        ))),
+        Err(failure) => Err(failure),
+        Ok(()) => {
+            let text = format!("deleted {path}: {}", nodes(deleted));
+            out.print_at(&text, zxid, Deleted { path, deleted })
+        }
+    }
+}
+
+struct Deletion<'a> {
+    session: &'a Session,
+    delete: &'a Delete,
+    deleted: usize,
+    /// The last transaction.
+    zxid: Zxid,
+    progress: Progress,
+}
+
+impl Deletion<'_> {
+    async fn run(&mut self) -> Result<(), Failure> {
+        let (session, path) = (self.session, &self.delete.path);
+        check_deletable(session, path).await?;
+        let mut snapshot = subtree::read_existing(session, path, false).await?;
+        let czxid = |nodes: &[SnapshotNode]| nodes.first().map(|top| top.stat.czxid);
+        let top = czxid(&snapshot.nodes);
+        for _ in 0..ROUNDS_MAX {
+            if self.delete_all(snapshot.nodes).await? {
+                return Ok(());
+            }
+            snapshot = subtree::read(session, path, false).await?;
+            if czxid(&snapshot.nodes) != top {
+                // Another client has deleted the rest.
+                self.zxid = snapshot.zxid;
+                return Ok(());
+            }
+            check_deletable(session, path).await?;
+        }
+        let text = format!("other clients keep creating nodes below {path}: stop them first");
+        Err(Code::NotEmpty.because(text))
+    }
+
+    /// Deletes these nodes, unless they have new children. Returns whether it has deleted the top.
+    async fn delete_all(&mut self, all: Vec<SnapshotNode>) -> Result<bool, Failure> {
+        let total = self.deleted + all.len();
+        let deletion = |node: SnapshotNode| TreeOperation::delete(node.path, None);
+        let operations: Vec<_> = all.into_iter().rev().map(deletion).collect();
+        let mut has_deleted_last = false;
+        for batch in batches(&operations) {
+            let results = match self.attempt(batch).await? {
+                Some(zxid) => vec![Some(zxid); batch.len()],
+                None => {
+                    // These are in flight together, and take effect in their order.
+                    let results = join_all(batch.chunks(1).map(|one| self.attempt(one))).await;
+                    results.into_iter().collect::<Result<_, _>>()?
+                }
+            };
+            has_deleted_last = results.last().is_some_and(Option::is_some);
+            for zxid in results.into_iter().flatten() {
+                (self.deleted, self.zxid) = (self.deleted + 1, zxid);
+            }
+            let deleted = self.deleted;
+            self.progress
+                .show(|| format!("deleted {deleted} of {total} nodes"));
+        }
+        Ok(has_deleted_last)
+    }
+
+    /// Deletes nodes in one transaction. Returns `None` if other clients have changed the tree.
+    async fn attempt(&self, batch: &[TreeOperation]) -> Result<Option<Zxid>, Failure> {
+        let Delete {
+            path,
+            expect,
+            guards,
+            ..
+        } = self.delete;
+        let check = expect.map(|version| TreeOperation::check(path, Some(version)));
+        let operations: Vec<_> = check.into_iter().chain(batch.iter().cloned()).collect();
+        let guards: Vec<Guard> = guards.guards.clone();
+        match txn::execute(self.session, &operations, guards).await {
+            Ok((zxid, _)) => Ok(Some(zxid)),
+            Err(error) => match of_operation(error) {
+                failure if matches!(failure.code, Code::NoNode | Code::NotEmpty) => Ok(None),
+                failure => Err(failure),
+            },
+        }
+    }
+}
+
+/// Refuses the subtrees whose top or whose mounts the cluster would keep, after all else is lost.
+async fn check_deletable(session: &Session, path: &str) -> Result<(), Failure> {
+    if let Err(error) = folkmoot_client::NodePath::check(path) {
+        let path = path.to_owned();
+        return Err(WriteError::Refused(Refusal::BadPath { path, error }).into());
+    }
+    if path == "/" {
+        return Err(Code::Undeletable.because("/ cannot be deleted: name the subtrees one by one"));
+    }
+    if is_reserved(path) {
+        let path = path.to_owned();
+        return Err(WriteError::Refused(Refusal::Reserved { path }).into());
+    }
+    let mounts = session.mounts().await?;
+    let mut mounts = mounts.iter().map(|mount| &mount.path);
+    match mounts.find(|mount| is_within(mount, path) || is_within(path, mount)) {
+        None => Ok(()),
+        Some(mount) => Err(Code::Undeletable.because(format!(
+            "the nodes of {mount} belong to its plugin: run `folkmoot mount remove {mount}` first"
+        ))),
+    }
+}

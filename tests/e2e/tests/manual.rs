@@ -1,0 +1,76 @@
+//! Completions, man pages and errors of usage, which need no cluster.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::process::Command;
+
+use folkmoot_e2e::{Cli, Process};
+
+use crate::support::words;
+
+#[test]
+fn bash_completes_commands_and_options_but_no_hidden_ones() {
+    let home = tempfile::tempdir().unwrap();
+    let cli = Cli::at_home(home.path());
+    for shell in ["zsh", "fish", "elvish", "powershell", "bash"] {
+        let script = cli.text(&["completions", shell]);
+        assert!(script.contains("keep-existing"), "{shell}");
+        assert!(!script.contains("compile-component"), "{shell}");
+        fs::write(home.path().join(shell), script).unwrap();
+    }
+    let complete = |line: &str| {
+        let script = r#"source ./bash; COMP_WORDS=(folkmoot "$@"); COMP_CWORD=$#
+            function=$(complete -p folkmoot); function=${function#*-F }
+            ${function%% *} folkmoot "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"; echo "${COMPREPLY[*]}""#;
+        let mut bash = Command::new("bash");
+        bash.current_dir(home.path()).args(["-c", script, "-"]);
+        let ran = Process::start(bash.args(words(line))).end().succeeded();
+        ran.stdout.trim_end().to_owned()
+    };
+    assert_eq!(complete("comp"), "completions");
+    assert_eq!(complete("mount op"), "operations");
+    assert_eq!(complete("put --tt"), "--ttl");
+    assert_eq!(complete("put --output j"), "json");
+    assert_eq!(complete("init --mem"), "");
+}
+
+#[test]
+fn each_command_has_a_man_page() {
+    let home = tempfile::tempdir().unwrap();
+    let written = Cli::at_home(home.path()).ask(&["man", "man1"]);
+    let files = written["files"].to_string();
+    assert!(files.contains("man1/folkmoot-mount-add.1"), "{files}");
+    assert!(!files.contains("compile-component"), "{files}");
+    let mut groff = Command::new("groff");
+    let groff = groff.args(["-man", "-Tascii", "-P-cbou", "-ww"]);
+    let page = groff.arg(home.path().join("man1/folkmoot-txn.1")).output();
+    let page = match page {
+        Err(error) if error.kind() == ErrorKind::NotFound && std::env::var_os("CI").is_none() => {
+            return;
+        }
+        page => page.expect("groff"),
+    };
+    assert_eq!(String::from_utf8_lossy(&page.stderr), "");
+    let page = String::from_utf8_lossy(&page.stdout);
+    for part in ["folkmoot txn [", "--guard", "{\"operations\": [\n"] {
+        assert!(page.contains(part), "no {part:?} in {page}");
+    }
+}
+
+#[test]
+fn errors_of_usage_are_json_on_request_and_suggest_nothing_hidden() {
+    let home = tempfile::tempdir().unwrap();
+    let cli = Cli::at_home(home.path());
+    let message = |line: &str| {
+        let ran = cli.run(&words(line));
+        ran.failed(2, "configuration", "");
+        ran.error()["message"].as_str().unwrap().to_owned()
+    };
+    assert!(message("get").contains("<PATH>"));
+    assert!(message("completion").contains("'completions'"));
+    assert!(message("get / --recursiv").contains("'--recursive'"));
+    assert!(!message("compile").contains("compile-component"));
+    assert!(!message("member forge").contains("forget"));
+    assert!(!message("init --member").contains("--members"));
+    assert!(cli.run(&["--help"]).succeeded().stdout.contains("Usage:"));
+}
