@@ -116,7 +116,15 @@ fn stat(stat: &client::Stat) -> Stat {
 
 /// An operation of a transaction: its kind, path, value and expected version, and whether a new
 /// node is ephemeral and sequential.
-pub(crate) type Step = (String, String, Vec<u8>, Option<u64>, bool, bool);
+pub(crate) type Step = (
+    String,
+    String,
+    Vec<u8>,
+    Option<u64>,
+    bool,
+    bool,
+    Option<f64>,
+);
 
 fn guard((path, token): (String, u64)) -> Guard {
     let token = Zxid(token);
@@ -128,13 +136,18 @@ pub(crate) fn multi(steps: Vec<Step>, guards: Vec<(String, u64)>) -> PyResult<Mu
         .into_iter()
         .map(guard)
         .fold(Multi::new(), Multi::guard);
-    for (kind, path, data, version, ephemeral, sequential) in steps {
+    for (kind, path, data, version, ephemeral, sequential, ttl) in steps {
+        let ttl = ttl.map(duration).transpose()?;
         let node = NodeKind {
             ephemeral,
             sequential,
         };
         multi = match kind.as_str() {
-            "create" => multi.create(&path, data, node),
+            "create" => match ttl {
+                Some(ttl) => multi.create_with_ttl(&path, data, node, ttl),
+                None => multi.create(&path, data, node),
+            },
+            "set-ttl" => multi.set_with_ttl(&path, data, version, ttl),
             "set" => multi.set(&path, data, version),
             "delete" => multi.delete(&path, version),
             "check" => multi.check(&path, version),
@@ -288,15 +301,40 @@ impl Session {
         data: Vec<u8>,
         ephemeral: bool,
         sequential: bool,
-    ) -> Result<Operation> {
+        ttl: Option<f64>,
+    ) -> PyResult<Operation> {
+        let ttl = ttl.map(duration).transpose()?;
         let kind = NodeKind {
             ephemeral,
             sequential,
         };
-        self.start(|session| async move {
-            let created = session.create(&path, data, kind).await?;
+        Ok(self.start(|session| async move {
+            let created = match ttl {
+                Some(ttl) => session.create_with_ttl(&path, data, kind, ttl).await?,
+                None => session.create(&path, data, kind).await?,
+            };
             Ok((created.path, created.zxid.0))
-        })
+        })?)
+    }
+
+    fn set_ttl(
+        &self,
+        path: String,
+        data: Vec<u8>,
+        version: Option<u64>,
+        ttl: Option<f64>,
+    ) -> PyResult<Operation> {
+        let ttl = ttl.map(duration).transpose()?;
+        Ok(self.start(|session| async move {
+            let set = session.set_with_ttl(&path, data, version, ttl).await?;
+            Ok((set.version, set.zxid.0))
+        })?)
+    }
+
+    fn ttl(&self, path: String) -> Result<Operation> {
+        self.start(
+            |session| async move { Ok(session.ttl(&path).await?.map(|ttl| ttl.as_secs_f64())) },
+        )
     }
 
     fn set(&self, path: String, data: Vec<u8>, version: Option<u64>) -> Result<Operation> {

@@ -187,3 +187,14 @@ def test_a_token_has_the_rights_of_its_identity(tmp_path: Path) -> None:
             assert session.exists("/")
             with pytest.raises(folkmoot.AccessDenied):
                 session.create("/a")
+
+
+def test_times_to_live(session: Session, name: str) -> None:
+    top = f"/{name}"
+    session.create(f"{top}/a", ttl=3600, parents=True)
+    assert (session.ttl(top), session.ttl(f"{top}/a")) == (None, 3600)
+    both = session.transaction().create(f"{top}/b", ttl=60).set_with_ttl(f"{top}/a", "", None)
+    both.commit()
+    assert (session.ttl(f"{top}/a"), session.ttl(f"{top}/b")) == (None, 60)
+    assert session.set_with_ttl(f"{top}/b", "", 0.01).version == 1
+    until(lambda: session.children(top) == ["a"])

@@ -38,7 +38,7 @@ class Transaction(Scoped):
 
     def check(self, path: str, *, version: int | None = None) -> Transaction:
         """Requires that a node exists and, if given, has this version."""
-        return self._add(("check", path, b"", version, False, False))
+        return self._add(("check", path, b"", version, False, False, None))
 
     def create(
         self,
@@ -47,17 +47,24 @@ class Transaction(Scoped):
         *,
         ephemeral: bool = False,
         sequential: bool = False,
+        ttl: float | None = None,
     ) -> Transaction:
         """Creates a node, as `Session.create` does."""
-        return self._add(("create", path, to_bytes(data), None, ephemeral, sequential))
+        return self._add(("create", path, to_bytes(data), None, ephemeral, sequential, ttl))
 
     def set(self, path: str, data: bytes | str, *, version: int | None = None) -> Transaction:
         """Sets a value, as `Session.set` does."""
-        return self._add(("set", path, to_bytes(data), version, False, False))
+        return self._add(("set", path, to_bytes(data), version, False, False, None))
+
+    def set_with_ttl(
+        self, path: str, data: bytes | str, ttl: float | None, *, version: int | None = None
+    ) -> Transaction:
+        """Sets a value and a time to live, as `Session.set_with_ttl` does."""
+        return self._add(("set-ttl", path, to_bytes(data), version, False, False, ttl))
 
     def delete(self, path: str, *, version: int | None = None) -> Transaction:
         """Deletes a node without children."""
-        return self._add(("delete", path, b"", version, False, False))
+        return self._add(("delete", path, b"", version, False, False, None))
 
     def commit(self) -> list[Written]:
         """Executes the operations, and returns their results. You can call this only once.

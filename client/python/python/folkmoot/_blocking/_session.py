@@ -143,6 +143,7 @@ class Session(Scoped):
         ephemeral: bool = False,
         sequential: bool = False,
         parents: bool = False,
+        ttl: float | None = None,
     ) -> Written:
         """Creates a node. Raises `NodeExists` or `NoParent`.
 
@@ -152,8 +153,10 @@ class Session(Scoped):
             ephemeral: Whether the node is deleted with the session.
             sequential: Whether a rising number of 20 digits is appended to the name.
             parents: Whether to create missing parents, which are empty and persistent.
+            ttl: A time to live in seconds. The cluster deletes the node once it has no children,
+                and its value was not set for this time.
         """
-        request = (path, to_bytes(data), ephemeral, sequential)
+        request = (path, to_bytes(data), ephemeral, sequential, ttl)
         try:
             created, zxid = self._wait(self._native.create(*request))
         except NoParent:
@@ -167,6 +170,17 @@ class Session(Scoped):
     def set(self, path: str, data: bytes | str, *, version: int | None = None) -> Written:
         """Sets a node's value. Raises `NoNode`, or `BadVersion` unless it has the given version."""
         return Written(path, *self._wait(self._native.set(path, to_bytes(data), version)))
+
+    def set_with_ttl(
+        self, path: str, data: bytes | str, ttl: float | None, *, version: int | None = None
+    ) -> Written:
+        """Sets a node's value and its time to live in seconds, which `None` removes."""
+        operation = self._native.set_ttl(path, to_bytes(data), version, ttl)
+        return Written(path, *self._wait(operation))
+
+    def ttl(self, path: str) -> float | None:
+        """Returns a node's whole time to live in seconds. Every `set` starts it again."""
+        return self._wait(self._native.ttl(path))
 
     def delete(
         self, path: str, *, version: int | None = None, recursive: bool = False
