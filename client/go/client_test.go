@@ -126,6 +126,21 @@ func TestParentsAndRecursiveDeletes(t *testing.T) {
 	Equal(t, Must(s.Exists(ctx, "/tree")), nil)
 }
 
+func TestTimesToLive(t *testing.T) {
+	s := server(t).Session(t)
+	Is(t, errorOf(s.Create(ctx, "/ttl", nil, WithTTL(0))), ErrBadArguments)
+	short := WithTTL(time.Millisecond)
+	Must(s.Txn(ctx).Then(OpCreate("/ttl-kept", nil, short), OpSet("/ttl-kept", nil, WithoutTTL())).Commit())
+	Must(s.Create(ctx, "/ttl", nil, WithTTL(time.Hour)))
+	Must(s.Set(ctx, "/ttl", nil, short))
+	for end := time.Now().Add(time.Minute); Must(s.Exists(ctx, "/ttl")) != nil; {
+		if time.Now().After(end) {
+			t.Fatal("the node has not expired")
+		}
+	}
+	Must(s.Get(ctx, "/ttl-kept"))
+}
+
 func TestTransactionsAndLongLists(t *testing.T) {
 	s := server(t).Session(t)
 	txn := s.Txn(ctx).Then(OpCreate("/list", nil))

@@ -130,12 +130,12 @@ func (s *Session) Children(ctx context.Context, path string, opts ...Option) ([]
 }
 
 // Create creates a node, whose parent must exist. It has the options [WithEphemeral], [WithSequential],
-// [WithParents] and [WithGuard].
+// [WithParents], [WithTTL] and [WithGuard].
 //
 // If the context of a write ends after the write was sent, the error is [ErrOutcomeUnknown]. The session
 // then completes the write in the background, before its next one.
 func (s *Session) Create(ctx context.Context, path string, data []byte, opts ...Option) (Result, error) {
-	op := newOp("create", path, data, opts, "WithEphemeral", "WithSequential", "WithParents", "WithGuard")
+	op := newOp("create", path, data, opts, "WithEphemeral", "WithSequential", "WithParents", "WithTTL", "WithGuard")
 	result, err := s.writeNode(ctx, "POST", op)
 	if !op.parents || !errors.Is(err, ErrNoParent) {
 		return result, err
@@ -147,9 +147,10 @@ func (s *Session) Create(ctx context.Context, path string, data []byte, opts ...
 	return s.writeNode(ctx, "POST", op)
 }
 
-// Set replaces the value of an existing node. It has the options [WithVersion] and [WithGuard].
+// Set replaces the value of an existing node. It has the options [WithVersion], [WithTTL], [WithoutTTL]
+// and [WithGuard].
 func (s *Session) Set(ctx context.Context, path string, data []byte, opts ...Option) (Result, error) {
-	return s.writeNode(ctx, "PUT", newOp("set", path, data, opts, "WithVersion", "WithGuard"))
+	return s.writeNode(ctx, "PUT", newOp("set", path, data, opts, "WithVersion", "WithTTL", "WithoutTTL", "WithGuard"))
 }
 
 // Delete deletes a node without children. It has the options [WithVersion] and [WithGuard]. With

@@ -20,6 +20,8 @@ type Option struct {
 
 type options struct {
 	version               *uint64
+	ttl                   *time.Duration
+	removeTTL             bool
 	guards                []Guard
 	ephemeral, sequential bool
 	stale, parents        bool
@@ -51,6 +53,13 @@ func WithSequential() Option {
 
 // WithParents first creates the missing parents of a new node, one at a time, with empty values.
 func WithParents() Option { return Option{"WithParents", func(o *options) { o.parents = true }} }
+
+// WithTTL gives a node a time to live, in whole milliseconds. The cluster deletes the node once it has no
+// children, and its value was not set for this time.
+func WithTTL(ttl time.Duration) Option { return Option{"WithTTL", func(o *options) { o.ttl = &ttl }} }
+
+// WithoutTTL removes the time to live of a node, which a set otherwise starts again.
+func WithoutTTL() Option { return Option{"WithoutTTL", func(o *options) { o.removeTTL = true }} }
 
 // WithStale reads one server's own state. That is quicker, but can miss writes, even the session's own.
 func WithStale() Option { return Option{"WithStale", func(o *options) { o.stale = true }} }

@@ -26,6 +26,12 @@ func newOp(kind, path string, data []byte, opts []Option, allowed ...string) Op 
 	if kind == "create" {
 		op.fields["ephemeral"], op.fields["sequential"] = o.ephemeral, o.sequential
 	}
+	if o.ttl != nil {
+		op.fields["ttl_ms"] = max(o.ttl.Milliseconds(), 0)
+	}
+	if o.removeTTL {
+		op.fields["remove_ttl"] = true
+	}
 	if o.version != nil {
 		op.fields["version"] = *o.version
 	}
@@ -35,14 +41,14 @@ func newOp(kind, path string, data []byte, opts []Option, allowed ...string) Op 
 // OpCheck requires that a node exists. It has the option [WithVersion].
 func OpCheck(path string, opts ...Option) Op { return newOp("check", path, nil, opts, "WithVersion") }
 
-// OpCreate creates a node. It has the options [WithEphemeral] and [WithSequential].
+// OpCreate creates a node. It has the options [WithEphemeral], [WithSequential] and [WithTTL].
 func OpCreate(path string, data []byte, opts ...Option) Op {
-	return newOp("create", path, data, opts, "WithEphemeral", "WithSequential")
+	return newOp("create", path, data, opts, "WithEphemeral", "WithSequential", "WithTTL")
 }
 
-// OpSet replaces the value of a node. It has the option [WithVersion].
+// OpSet replaces the value of a node. It has the options [WithVersion], [WithTTL] and [WithoutTTL].
 func OpSet(path string, data []byte, opts ...Option) Op {
-	return newOp("set", path, data, opts, "WithVersion")
+	return newOp("set", path, data, opts, "WithVersion", "WithTTL", "WithoutTTL")
 }
 
 // OpDelete deletes a node. It has the option [WithVersion].
