@@ -3,6 +3,7 @@
 import asyncio
 import os
 import signal
+import socket
 import subprocess
 import sys
 import textwrap
@@ -42,6 +43,20 @@ def paused(server: Server) -> Iterator[None]:
         yield
     finally:
         os.kill(server.pid, signal.SIGCONT)
+
+
+@contextmanager
+def silent_endpoint() -> Iterator[str]:
+    """Reserves a port on which nothing answers, for QUIC and for the fallback to TCP."""
+    while True:
+        with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
+            tcp.bind(("127.0.0.1", 0))
+            try:
+                udp.bind(tcp.getsockname())
+            except OSError:
+                continue
+            yield f"127.0.0.1:{tcp.getsockname()[1]}"
+            return
 
 
 class Child:

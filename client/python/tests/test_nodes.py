@@ -2,7 +2,6 @@
 
 import pickle
 import re
-import socket
 from pathlib import Path
 
 import pytest
@@ -10,7 +9,7 @@ import pytest
 import folkmoot
 from folkmoot import Session, SessionState
 from folkmoot.testing import Server
-from support import PATIENCE, paused, until
+from support import PATIENCE, paused, silent_endpoint, until
 
 
 def test_nodes(session: Session, other: Session, name: str) -> None:
@@ -168,9 +167,8 @@ def test_the_ways_to_connect(
     for name, value in {"endpoints": endpoint, **files}.items():
         monkeypatch.setenv(f"FOLKMOOT_{name.upper()}", str(value))
     folkmoot.connect().close()
-    with socket.socket(type=socket.SOCK_DGRAM) as silent:
-        silent.bind(("127.0.0.1", 0))
-        monkeypatch.setenv("FOLKMOOT_ENDPOINTS", f"127.0.0.1:{silent.getsockname()[1]}")
+    with silent_endpoint() as silent:
+        monkeypatch.setenv("FOLKMOOT_ENDPOINTS", silent)
         with pytest.raises(folkmoot.Unavailable) as unreachable:
             folkmoot.connect()
     assert (unreachable.value.code, unreachable.value.retryable) == ("no-server-reachable", True)
