@@ -76,7 +76,8 @@ pub use folkmoot_proto::client::{
     WatchScope,
 };
 pub use folkmoot_proto::ended::{EndCause, EndedSession, LastConnection};
-pub use folkmoot_proto::group::{MemberRecord, MemberSpec, MemberState};
+pub use folkmoot_proto::group::{GroupConfig, MemberRecord, MemberSpec, MemberState};
+pub use folkmoot_proto::group_call::NewPartition;
 pub use folkmoot_proto::health::{Problem, ServerHealth};
 pub use folkmoot_proto::partition::{
     Layout, MapConfig, MovePhase, MoveReason, PartitionChange, PartitionId, PartitionKey,
@@ -93,8 +94,8 @@ pub use groups::detectors::DetectorInfo;
 pub use groups::group::{Discovery, Group, GroupView, Member, MemberInfo};
 pub use partitions::owner::{PartitionHandler, PartitionOwner, PrepareError};
 pub use partitions::partition_map::{
-    Candidate, Explanation, MapChanges, MapMember, MapView, MoveView, OwnerView, PartitionMap,
-    PartitionView, ReplicaView, StopPermit,
+    Candidate, ChangedPartitions, Explanation, MapChanges, MapMember, MapView, MoveView, OwnerView,
+    PartitionMap, PartitionView, ReplicaView, StopPermit,
 };
 pub use partitions::router::{Route, RouteMember, Router};
 pub use plugins::call::{Call, CancelOutcome};

@@ -158,7 +158,7 @@ impl Group {
     }
 
     /// Returns all members as of one zxid, ordered by id. That includes members that have gone,
-    /// until [`Group::remove_member`]. A group that does not exist has no members.
+    /// until their retention ends ([`Group::configure`]). A group that does not exist has no members.
     ///
     /// # Errors
     ///

@@ -1,4 +1,5 @@
 //! Groups, their members and their failure detectors.
 
+mod config;
 pub(crate) mod detectors;
 pub(crate) mod group;

@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use folkmoot_client_core::{FullMap, SharedCopy};
 use folkmoot_proto::client::Operation;
+use folkmoot_proto::group_call::{
+    AddPartitions, DropPartitions, GroupCall, NewPartition, Partitions,
+};
 use folkmoot_proto::partition::{
     Layout, MapConfig, MapDetail, MapOperation, PartitionChange, PartitionId, PolicyConfig,
 };
@@ -49,6 +52,16 @@ pub struct StopPermit {
     pub until: LogTime,
 }
 
+/// The partitions that a request has added, or has begun to drop.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[non_exhaustive]
+pub struct ChangedPartitions {
+    /// The transaction of the request.
+    pub zxid: Zxid,
+    /// The ids of the partitions, in the order of the request.
+    pub partitions: Vec<PartitionId>,
+}
+
 impl PartitionMap {
     /// Creates a handle. This sends nothing to the cluster.
     #[must_use]
@@ -71,8 +84,9 @@ impl PartitionMap {
         self.ask(MapOperation::Create { config, layout }).await
     }
 
-    /// Replaces the configuration. Moves in progress continue. The configuration of a new policy is
-    /// not checked: call [`Session::check_policy`] first.
+    /// Replaces the configuration. It also applies to moves in progress, whose waits count from
+    /// their beginning. The configuration of a new policy is not checked: call
+    /// [`Session::check_policy`] first.
     ///
     /// # Errors
     ///
@@ -88,6 +102,66 @@ impl PartitionMap {
     /// The group has no map.
     pub async fn remove(&self) -> Result<Zxid, WriteError> {
         self.ask(MapOperation::Remove).await
+    }
+
+    /// Adds up to 4,096 partitions to a map of names: all of them, or none. Each gets a new id, even
+    /// if the map had its name before.
+    ///
+    /// # Errors
+    ///
+    /// - [`Refusal::BadMap`](crate::Refusal::BadMap): the map consists of ranges or has one of the
+    ///   names, or a name or a label is invalid.
+    /// - [`Refusal::PartitionBusy`](crate::Refusal::PartitionBusy): one of the names is being
+    ///   dropped.
+    /// - A rejection `upgrade-needed`: a server has an earlier release.
+    pub async fn add_partitions(
+        &self,
+        partitions: Vec<NewPartition>,
+    ) -> Result<ChangedPartitions, WriteError> {
+        let group = self.group.name().to_owned();
+        self.call(GroupCall::Add(AddPartitions { group, partitions }))
+            .await
+    }
+
+    /// Begins to drop up to 4,096 named partitions: all of them, or none. Each is removed once its
+    /// owner has released it, or has lost its lease (rule R59). This cannot be cancelled.
+    /// [`PartitionMap::until_dropped`] waits for the removal.
+    ///
+    /// # Errors
+    ///
+    /// - A rejection `unknown-partition`: the map lacks one of the names.
+    /// - [`Refusal::BadMap`](crate::Refusal::BadMap): the map consists of ranges.
+    /// - A rejection `upgrade-needed`: a server has an earlier release.
+    pub async fn drop_partitions(
+        &self,
+        names: Vec<String>,
+    ) -> Result<ChangedPartitions, WriteError> {
+        let group = self.group.name().to_owned();
+        self.call(GroupCall::Drop(DropPartitions { group, names }))
+            .await
+    }
+
+    /// Waits until the partitions of [`PartitionMap::drop_partitions`] are removed. Then no member
+    /// acts as their owner, their guards fail, and their names are free. Cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// See [`PartitionMap::watch`] and [`MapChanges::changed`].
+    pub async fn until_dropped(&self, dropped: &ChangedPartitions) -> Result<(), MapError> {
+        let remains = |full: &FullMap| {
+            let next = full.map.as_ref()?.next_partition;
+            Some(dropped.partitions.iter().any(|id| {
+                // An old copy may not have the partition yet, and a later map can have its id.
+                let is_ahead = full.through < dropped.zxid && *id >= next;
+                let record = full.partitions.get(id);
+                is_ahead || record.is_some_and(|record| record.created <= dropped.zxid)
+            }))
+        };
+        let mut changes = self.watch().await?;
+        while changes.read(remains).unwrap_or(false) {
+            changes.changed().await?;
+        }
+        Ok(())
     }
 
     /// Changes properties of partitions: their weights, the cost to move them, the members that can
@@ -250,6 +324,11 @@ impl PartitionMap {
                 group: self.group.name().to_owned(),
                 partition,
             })
+    }
+
+    async fn call(&self, call: GroupCall) -> Result<ChangedPartitions, WriteError> {
+        let (zxid, Partitions { partitions }) = self.group.call(call).await?;
+        Ok(ChangedPartitions { zxid, partitions })
     }
 
     async fn ask(&self, operation: MapOperation) -> Result<Zxid, WriteError> {

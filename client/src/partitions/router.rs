@@ -90,7 +90,7 @@ impl Router {
     ///
     /// In a map of ranges, a key belongs to the range that contains its hash
     /// ([`key_hash`](crate::key_hash)). In a map of names, it belongs to the partition with that
-    /// name.
+    /// name. A partition that is being dropped has a route until it is removed.
     #[must_use]
     pub fn route(&self, key: impl AsRef<[u8]>) -> Option<Route> {
         self.with_map(|map| Some(route(map, map.partition_of(key.as_ref())?)))

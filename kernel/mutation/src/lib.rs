@@ -345,6 +345,20 @@ mutations! {
     RelayKeepsSession = "R58",
     /// An HTTP client extends the leases of partitions that it must release.
     ExtendRelease = "R58",
+    /// A dropped partition is removed immediately, although its owner has a lease.
+    DropWithoutRevoke = "R59",
+    /// A dropped partition is removed while an owner that was taken over has a lease.
+    DropWhileFenced = "R59",
+    /// A name is added again while its former partition still has an owner.
+    AddWhileDropping = "R59",
+    /// The retention of a member that is gone does not wait for its offline delay.
+    RemoveWithinDelay = "R60",
+    /// A member that is gone is removed although partitions name it as their owner or replica.
+    RemoveHolder = "R60",
+    /// A member that is gone is removed although partitions are pinned to it.
+    RemovePinned = "R60",
+    /// A member that is gone is removed although an operator has drained it.
+    RemoveDrained = "R60",
 }
 
 #[cfg(feature = "mutants")]

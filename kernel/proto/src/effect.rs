@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use crate::access::{Access, Credential};
 use crate::ended::EndCause;
+use crate::group_call::NewPartition;
 use crate::import::History;
 use crate::intent::{Announcement, Intent};
 use crate::partition::{
@@ -273,6 +274,18 @@ pub enum Effect {
     ExplainExpiry {
         cause: Box<EndCause>,
     },
+    /// Adds partitions without replicas, which get the map's next ids. The map's layout becomes the
+    /// transaction's zxid. Since feature level 2.
+    AddPartitions {
+        map: MapId,
+        partitions: Vec<NewPartition>,
+    },
+    /// Deletes named partitions (rule R59). The map's layout becomes the transaction's zxid. Since
+    /// feature level 2.
+    RemovePartitions {
+        map: MapId,
+        partitions: Vec<PartitionId>,
+    },
 }
 
 /// How a session ends.
@@ -386,6 +399,8 @@ crate::compact_enum!(Effect {
     42 = Announce { announcement },
     43 = MoveUpload { from, to },
     44 = ExplainExpiry { cause },
+    45 = AddPartitions { map, partitions },
+    46 = RemovePartitions { map, partitions },
 });
 
 crate::compact_enum!(MountEvent {

@@ -6,12 +6,14 @@
 //! - `GROUP/live/ID` is ephemeral, so that it is deleted with the member's session. Its value is
 //!   the [`MemberSpec`], and its `czxid` is the member's *incarnation*.
 //! - `GROUP/members/ID` is persistent. Its value is the [`MemberRecord`].
+//!
+//! The value of `GROUP` itself is the [`GroupConfig`], or empty for the defaults.
 
 use std::collections::BTreeMap;
 
 use crate::limits::{
     GROUP_NAME_BYTES_MAX, MEMBER_CAPACITIES_MAX, MEMBER_META_BYTES_MAX, MEMBER_META_MAX,
-    MEMBER_TEXT_BYTES_MAX,
+    MEMBER_TEXT_BYTES_MAX, RETENTION_MS_MAX,
 };
 use crate::{LogTime, SessionId, SessionSecret, WallTime, Zxid};
 
@@ -52,6 +54,48 @@ fn member_below<'a>(path: &'a str, kind: &str) -> Option<(&'a str, &'a str)> {
     let (group, rest) = below.split_once('/')?;
     let member = rest.strip_prefix(kind)?;
     (!member.contains('/')).then_some((group, member))
+}
+
+/// The configuration of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct GroupConfig {
+    /// The time for which the group keeps the record of a member that is gone, in milliseconds on
+    /// the log clock. It begins at the end of the member's offline delay. `None` keeps all records
+    /// (rule R60).
+    pub retention_ms: Option<u64>,
+}
+
+impl Default for GroupConfig {
+    fn default() -> Self {
+        // An operator who follows an alert still finds the members that have failed.
+        let retention_ms = Some(60 * 60 * 1000);
+        Self { retention_ms }
+    }
+}
+
+impl GroupConfig {
+    /// Decodes the value of a group's node.
+    #[must_use]
+    pub fn of_node(value: &[u8]) -> Self {
+        serde_json::from_slice(value).unwrap_or_default()
+    }
+
+    /// Checks the limits.
+    ///
+    /// # Errors
+    ///
+    /// A value is out of bounds. The error is a message for the user.
+    pub fn check(&self) -> Result<(), String> {
+        match self.retention_ms {
+            Some(millis) if millis > RETENTION_MS_MAX => Err(format!(
+                "retention_ms can be at most {RETENTION_MS_MAX}, not {millis}: choose a shorter \
+                 time, or keep members forever"
+            )),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// The description that a member provides when it joins.
@@ -202,7 +246,7 @@ impl MemberState {
     }
 }
 
-/// The record of a member, which remains after the member has left.
+/// The record of a member, which remains for some time after the member has left.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct MemberRecord {
     pub state: MemberState,

@@ -10,7 +10,7 @@
 //! - [`session`]: sessions as operators see them, and revocations. [`ended`]: why they ended.
 //! - [`access`]: identities, rights and quotas.
 //! - [`intent`]: descriptions of requests, for the audit log.
-//! - [`group`]: members of groups.
+//! - [`group`]: members of groups. [`group_call`]: later operations on groups and their maps.
 //! - [`partition`]: partition maps.
 //! - [`detector`]: the configured failure detectors.
 //! - [`bootstrap`]: the first entry of the log. [`servers`]: the servers since then.
@@ -33,6 +33,7 @@ pub mod ended;
 pub mod entry;
 pub mod frame;
 pub mod group;
+pub mod group_call;
 pub mod handshake;
 pub mod health;
 pub mod ids;

@@ -75,6 +75,8 @@ pub const UPLOAD_IDLE_MS_MAX: u64 = 60_000;
 pub const GROUPS_MAX: usize = 1024;
 /// Members in a group, including those that have left and are not forgotten.
 pub const GROUP_MEMBERS_MAX: usize = 10_000;
+/// The longest time for which a group can keep a member that is gone, in milliseconds: a week.
+pub const RETENTION_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
 /// Bytes in the name of a group, and in the id of a member.
 pub const GROUP_NAME_BYTES_MAX: usize = 128;
 /// Groups that one session can join. The records that its end changes then fit into one transaction

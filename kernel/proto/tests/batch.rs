@@ -333,6 +333,16 @@ fn every_effect() -> Vec<Effect> {
     ]);
     let causes = samples::end_causes().into_iter().map(Box::new);
     effects.extend(causes.map(|cause| Effect::ExplainExpiry { cause }));
+    effects.extend([
+        Effect::AddPartitions {
+            map: folkmoot_proto::MapId(7),
+            partitions: vec![folkmoot_proto::group_call::NewPartition::named("a").with_label("eu")],
+        },
+        Effect::RemovePartitions {
+            map: folkmoot_proto::MapId(7),
+            partitions: vec![folkmoot_proto::partition::PartitionId(300)],
+        },
+    ]);
     effects
 }
 

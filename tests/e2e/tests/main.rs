@@ -7,6 +7,7 @@ mod backups;
 mod bad_input;
 mod calls;
 mod certificates;
+mod changing_maps;
 mod cluster;
 mod detection;
 mod dev;

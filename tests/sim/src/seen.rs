@@ -165,6 +165,13 @@ events! {
     /// A partition lost an owner that had disappeared.
     PartitionRecovered => "partitions recovered",
     PartitionLabelled => "partitions labelled",
+    PartitionAdded => "partitions added",
+    /// A name was added that an earlier partition had.
+    NameAddedAgain => "names added again",
+    /// A dropped partition was removed after its owner had released or lost it.
+    PartitionDropped => "owned partitions dropped",
+    /// The kernel removed a member that was gone.
+    MemberRemoved => "members removed",
     MovedForBalance => "moves for balance",
     /// A policy was called with the loads that owners had measured.
     LoadsShown => "policy calls with loads",

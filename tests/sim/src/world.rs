@@ -380,11 +380,12 @@ impl World {
         if std::mem::take(&mut ctx.claims_changed) {
             let mut claims = Vec::from_iter(clients.iter().flat_map(|client| client.claims(now)));
             claims.extend(http_clients.iter().flat_map(|client| client.claims(now)));
-            for claim in &claims {
-                if let Resource::Partition(partition) = claim.resource
-                    && self.unserved.get(&partition) == Some(&claim.token)
-                {
-                    self.unserved.remove(&partition);
+            for claim in &mut claims {
+                if let Resource::Partition(partition) = &mut claim.resource {
+                    if self.unserved.get(partition) == Some(&claim.token) {
+                        self.unserved.remove(partition);
+                    }
+                    *partition = ctx.checks.first_of(*partition);
                 }
             }
             // Closing a session with its secret gives up its grants, even if another process still

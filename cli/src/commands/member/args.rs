@@ -59,6 +59,12 @@ pub(crate) enum Member {
     /// Remove the record of a member that is gone.
     #[command(alias = "forget")]
     Remove(OneMember),
+    /// Show or set how long a group keeps the records of members that are gone.
+    ///
+    /// The time begins at the end of a member's offline delay. A member stays while it holds
+    /// partitions, while partitions are pinned or restricted to it, or if an operator has drained it.
+    #[command(after_help = "Example: folkmoot member retention workers 10m")]
+    Retention(super::retention::Retention),
     /// Check whether members can be stopped together, and reserve a permit for it.
     ///
     /// They can if each of their partitions keeps a ready replica on another member. Members with a

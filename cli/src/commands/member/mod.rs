@@ -4,6 +4,7 @@ pub(crate) mod args;
 mod join;
 mod lines;
 mod pipes;
+mod retention;
 mod worker;
 
 use std::time::Duration;
@@ -77,6 +78,7 @@ async fn operate(session: &Session, command: args::Member, out: Output) -> Resul
             let zxid = named(&member.group).remove_member(&member.id).await?;
             print_change(&member, "was removed", zxid, out)
         }
+        args::Member::Retention(arguments) => retention::run(session, &arguments, out).await,
         args::Member::SafeToStop { group, ids, ttl } => {
             safe_to_stop(session, &group, ids, ttl, out).await
         }

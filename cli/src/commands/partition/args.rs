@@ -4,9 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use folkmoot_client::PartitionId;
-use folkmoot_proto::limits::MAP_PARTITIONS_MAX;
 
+use super::choice::{Choice, one, several};
 use crate::args::{duration, plugin_text};
 
 #[derive(Debug, Subcommand)]
@@ -14,6 +13,16 @@ pub(crate) enum Partition {
     /// Create the partition map of a group, and the group if it does not exist.
     #[command(after_help = "Example: folkmoot partition create shards --ranges 96 --replicas 2")]
     Create(Create),
+    /// Add partitions to a map of names, while its members run.
+    #[command(after_help = "Example: folkmoot partition add tenants acme globex --label eu")]
+    Add(Add),
+    /// Remove named partitions from a map, once their owners have released them.
+    ///
+    /// An owner that does not answer loses its partition after the map's revoke timeout and the end
+    /// of its lease. A drop cannot be cancelled. When the command returns, no member acts as the
+    /// owner, and the names can be added again.
+    #[command(after_help = "Example: folkmoot partition drop tenants acme globex")]
+    Drop(DropNames),
     /// List the groups that have a partition map.
     #[command(after_help = "Example: folkmoot partition list")]
     List,
@@ -33,8 +42,9 @@ pub(crate) enum Partition {
     Explain {
         /// Name of the group.
         group: String,
-        /// Id of the partition.
-        partition: u32,
+        /// Id or name of the partition. Write name=7 for a name that is also an id.
+        #[arg(value_parser = one)]
+        partition: Choice,
     },
     /// Move a partition to the given members; the first one becomes the owner.
     ///
@@ -43,8 +53,9 @@ pub(crate) enum Partition {
     Move {
         /// Name of the group.
         group: String,
-        /// Id of the partition.
-        partition: u32,
+        /// Id or name of the partition. Write name=7 for a name that is also an id.
+        #[arg(value_parser = one)]
+        partition: Choice,
         /// Ids of the members, the new owner first.
         #[arg(required = true)]
         members: Vec<String>,
@@ -72,9 +83,9 @@ pub(crate) enum Partition {
     Pin {
         /// Name of the group.
         group: String,
-        /// Partitions, as N or N-M.
-        #[arg(required = true, value_name = "PARTITIONS", value_parser = span)]
-        partitions: Vec<Span>,
+        /// Partitions, as N, N-M or NAME.
+        #[arg(required = true, value_name = "PARTITIONS", value_parser = several)]
+        partitions: Vec<Choice>,
         /// Id of the member; without it, the partitions are unpinned.
         #[arg(long, value_name = "MEMBER")]
         to: Option<String>,
@@ -85,6 +96,9 @@ pub(crate) enum Partition {
     )]
     Set(Set),
     /// Change the configuration of a map. Options that are not given keep their values.
+    ///
+    /// The new values also apply to moves that wait. With a new policy, the command reports whether
+    /// its first plan waits for approval.
     #[command(after_help = "Example: folkmoot partition configure shards --policy rendezvous")]
     Configure {
         /// Name of the group.
@@ -92,7 +106,7 @@ pub(crate) enum Partition {
         #[command(flatten)]
         options: Options,
     },
-    /// Remove a partition map. All members of the group must be gone.
+    /// Remove a whole partition map. All members of the group must be gone.
     #[command(after_help = "Example: folkmoot partition remove shards")]
     Remove {
         /// Name of the group.
@@ -130,6 +144,30 @@ pub(crate) struct Create {
     pub(crate) name: Vec<String>,
     #[command(flatten)]
     pub(crate) options: Options,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Add {
+    /// Name of the group.
+    pub(crate) group: String,
+    /// Names of the new partitions; at most 4096.
+    #[arg(required = true)]
+    pub(crate) names: Vec<String>,
+    /// Label of the new partitions, for policies and operators.
+    #[arg(long)]
+    pub(crate) label: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DropNames {
+    /// Name of the group.
+    pub(crate) group: String,
+    /// Names of the partitions, never their ids; at most 4096.
+    #[arg(required = true)]
+    pub(crate) names: Vec<String>,
+    /// Return when the drop has begun, while owners may still serve the partitions.
+    #[arg(long)]
+    pub(crate) no_wait: bool,
 }
 
 #[derive(Debug, Args)]
@@ -205,17 +243,18 @@ pub(crate) struct Map {
 pub(crate) struct OnePartition {
     /// Name of the group.
     pub(crate) group: String,
-    /// Id of the partition.
-    pub(crate) partition: u32,
+    /// Id or name of the partition. Write name=7 for a name that is also an id.
+    #[arg(value_parser = one)]
+    pub(crate) partition: Choice,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct MapOrPartitions {
     /// Name of the group.
     pub(crate) group: String,
-    /// Partitions, as N or N-M. [default: the whole map]
-    #[arg(value_name = "PARTITIONS", value_parser = span)]
-    pub(crate) partitions: Vec<Span>,
+    /// Partitions, as N, N-M or NAME. [default: the whole map]
+    #[arg(value_name = "PARTITIONS", value_parser = several)]
+    pub(crate) partitions: Vec<Choice>,
 }
 
 #[derive(Debug, Args)]
@@ -224,9 +263,9 @@ pub(crate) struct MapOrPartitions {
 pub(crate) struct Set {
     /// Name of the group.
     pub(crate) group: String,
-    /// Partitions, as N or N-M.
-    #[arg(required = true, value_name = "PARTITIONS", value_parser = span)]
-    pub(crate) partitions: Vec<Span>,
+    /// Partitions, as N, N-M or NAME.
+    #[arg(required = true, value_name = "PARTITIONS", value_parser = several)]
+    pub(crate) partitions: Vec<Choice>,
     /// Weight of each replica: up to four dimensions, separated by commas.
     #[arg(long, value_delimiter = ',', group = "what")]
     pub(crate) weight: Vec<u64>,
@@ -242,30 +281,6 @@ pub(crate) struct Set {
     /// Allow all members to hold the partitions.
     #[arg(long, conflicts_with = "allow", group = "what")]
     pub(crate) allow_all: bool,
-}
-
-/// A range of partition ids, both ends included.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Span {
-    first: u32,
-    last: u32,
-}
-
-fn span(text: &str) -> Result<Span, String> {
-    let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let number = |text: &str| text.parse::<u32>().ok();
-    let most = u32::try_from(MAP_PARTITIONS_MAX).unwrap_or(u32::MAX);
-    number(first)
-        .zip(number(last))
-        .filter(|(first, last)| first <= last && last - first < most)
-        .map(|(first, last)| Span { first, last })
-        .ok_or_else(|| format!("{text:?} is not of the form N, or N-M with N <= M"))
-}
-
-/// Returns the partitions of all spans, in the given order.
-pub(crate) fn partitions(spans: &[Span]) -> Vec<PartitionId> {
-    let each = spans.iter().flat_map(|span| span.first..=span.last);
-    each.map(PartitionId).collect()
 }
 
 #[derive(Debug, Args)]
@@ -298,19 +313,4 @@ fn number<const MOST: usize>(text: &str) -> Result<usize, String> {
     let number = text.parse().ok();
     let number = number.filter(|number| (1..=MOST).contains(number));
     number.ok_or_else(|| format!("{text:?} is not a number between 1 and {MOST}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_span_is_one_partition_or_a_range() {
-        let spans = [span("7").unwrap(), span("0-2").unwrap()];
-        let ids: Vec<u32> = partitions(&spans).iter().map(|id| id.0).collect();
-        assert_eq!(ids, [7, 0, 1, 2]);
-        for text in ["", "-", "x", "3-1", "1-", "-1", "0-4294967295"] {
-            assert!(span(text).is_err(), "{text}");
-        }
-    }
 }

@@ -1,19 +1,24 @@
 //! `folkmoot partition`: which member of a group owns which partition.
 
 pub(crate) mod args;
+mod choice;
+mod names;
 mod picture;
 mod show;
 mod simulate;
 mod svg;
 mod terminal;
+mod waits;
 
 use std::time::Duration;
 
-use folkmoot_admin::inspect::maps::{Routed, key};
+use folkmoot_admin::inspect::maps::{FullMap, Routed, key};
 use folkmoot_client::{
-    Digest, Explanation, Group, Layout, MapConfig, PartitionChange, PartitionId, PartitionMap,
+    Digest, Explanation, Group, Layout, MapConfig, MapError, PartitionChange, PartitionMap,
     PartitionView, PolicyConfig, Session, Zxid,
 };
+use folkmoot_proto::partition::MapRecord;
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::args::Global;
@@ -23,7 +28,12 @@ use crate::failure::{Code, Failure};
 use crate::renamed::with_former_key;
 use crate::ui::{Changed, Output};
 use args::{Create, OnePartition, Options, Partition, Policy, Set};
+use choice::Choice;
 pub(crate) use show::maps;
+use waits::Wait;
+
+/// The time for which `configure` waits for the first plan of a new policy.
+const FIRST_PLAN: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(global: &Global, command: Partition, out: Output) -> Result<(), Failure> {
     if let Partition::Simulate(arguments) = &command {
@@ -35,28 +45,29 @@ pub(crate) async fn run(global: &Global, command: Partition, out: Output) -> Res
 
 async fn operate(session: &Session, command: Partition, out: Output) -> Result<(), Failure> {
     let map = |group: &str| PartitionMap::new(session, group);
+    let id = async |group: &str, chosen| choice::id(&map(group).view().await?, chosen);
     match command {
         Partition::Create(arguments) => create(session, arguments, out).await,
+        Partition::Add(arguments) => names::add(session, arguments, out).await,
+        Partition::Drop(arguments) => names::drop(session, arguments, out).await,
         Partition::List => show::list(session, out).await,
         Partition::Map(arguments) => show::map(session, &arguments, out).await,
         Partition::Plan { group, policy } => plan(session, &group, policy, out).await,
-        Partition::Explain { group, partition } => {
-            let explained = map(&group).explain(PartitionId(partition)).await?;
-            let document = with_former_key(&explained, "reasons_against", "not");
-            out.print_lines(explanation(&group, &explained), &document)
-        }
+        Partition::Explain { group, partition } => explain(session, &group, partition, out).await,
         Partition::Move {
             group,
             partition,
             members,
         } => {
             let to = members.join(", ");
-            let zxid = map(&group).move_to(PartitionId(partition), members).await?;
+            let partition = id(&group, partition).await?;
+            let zxid = map(&group).move_to(partition, members).await?;
             let text = format!("moving partition {partition} to {to}");
             print_change(&group, &text, zxid, out)
         }
         Partition::Cancel(OnePartition { group, partition }) => {
-            let zxid = map(&group).cancel_move(PartitionId(partition)).await?;
+            let partition = id(&group, partition).await?;
+            let zxid = map(&group).cancel_move(partition).await?;
             let text = format!("cancelled the move of partition {partition}");
             print_change(&group, &text, zxid, out)
         }
@@ -67,7 +78,8 @@ async fn operate(session: &Session, command: Partition, out: Output) -> Result<(
             print_change(&group, "approved the plans of the policy", zxid, out)
         }
         Partition::Split(OnePartition { group, partition }) => {
-            let zxid = map(&group).split(PartitionId(partition)).await?;
+            let partition = id(&group, partition).await?;
+            let zxid = map(&group).split(partition).await?;
             print_change(&group, &format!("split partition {partition}"), zxid, out)
         }
         Partition::Pin {
@@ -83,23 +95,12 @@ async fn operate(session: &Session, command: Partition, out: Output) -> Result<(
                 pin: Some(to),
                 ..PartitionChange::default()
             };
-            let partitions = args::partitions(&partitions);
+            let partitions = choice::ids(&map(&group), &partitions).await?;
             let zxid = map(&group).change(partitions, change).await?;
             print_change(&group, &text, zxid, out)
         }
         Partition::Set(arguments) => set(session, arguments, out).await,
-        Partition::Configure { group, options } => {
-            let map = map(&group);
-            let before = map.view().await?.config;
-            let config = configured(session, before.clone(), options).await?;
-            if let Some(choice) = &config.policy
-                && config.policy != before.policy
-            {
-                session.check_policy(choice.clone()).await?;
-            }
-            let zxid = map.configure(config).await?;
-            print_change(&group, "changed the configuration", zxid, out)
-        }
+        Partition::Configure { group, options } => configure(session, &group, options, out).await,
         Partition::Remove { group } => {
             let zxid = map(&group).remove().await?;
             print_change(&group, "removed the partition map", zxid, out)
@@ -125,6 +126,68 @@ async fn create(session: &Session, arguments: Create, out: Output) -> Result<(),
     let zxid = map.create(config, layout).await?;
     let text = format!("{group}: created a map of {partitions} partitions");
     out.print_at(&text, zxid, Changed::Map { group, partitions })
+}
+
+#[derive(Serialize)]
+struct Configured<'a> {
+    group: &'a str,
+    /// Why the policy is stopped.
+    breaker: Option<String>,
+}
+
+async fn configure(
+    session: &Session,
+    group: &str,
+    options: Options,
+    out: Output,
+) -> Result<(), Failure> {
+    let map = PartitionMap::new(session, group);
+    let mut changes = map.watch().await?;
+    let before = changes.read(|full| Some(full.map.as_ref()?.config.clone()))?;
+    let config = configured(session, before.clone(), options).await?;
+    if let Some(choice) = &config.policy
+        && config.policy != before.policy
+    {
+        session.check_policy(choice.clone()).await?;
+    }
+    let plans_again =
+        config.policy != before.policy || config.approval_percent != before.approval_percent;
+    let zxid = map.configure(config).await?;
+    let awaits_plan = |full: &FullMap| {
+        let record = full.map.as_ref()?;
+        let mut partitions = full.partitions.values();
+        let is_asked = plans_again
+            && record.config.policy.is_some()
+            && partitions.any(|partition| !partition.assignment.is_dropping());
+        Some(record.changed < zxid || (is_asked && !record.approved && record.breaker.is_none()))
+    };
+    // The change has succeeded, so a failure to observe its effect is not the command's.
+    let planned = tokio::time::timeout(FIRST_PLAN, async {
+        while changes.read(awaits_plan)? {
+            changes.changed().await?;
+        }
+        changes.read(|full| Some(full.map.as_ref()?.breaker.clone()))
+    });
+    let breaker = planned.await.ok().and_then(Result::ok);
+    let (plan, approve) = (
+        format!("`folkmoot partition plan {group}`"),
+        format!("`folkmoot partition approve {group}`"),
+    );
+    let remark = match &breaker {
+        Some(None) => String::new(),
+        Some(Some(reason)) if reason.starts_with(MapRecord::AWAITS_APPROVAL) => {
+            let moves = reason.split(':').next().unwrap_or(reason);
+            format!("; the policy waits for approval, because {moves}: see {plan}, then {approve}")
+        }
+        Some(Some(reason)) => format!("; the policy is stopped until {approve}: {reason}"),
+        None => format!(
+            "; the policy has no plan yet: `folkmoot partition map {group}` shows whether it needs \
+             approval"
+        ),
+    };
+    let text = format!("{group}: changed the configuration{remark}");
+    let breaker = breaker.flatten();
+    out.print_at(&text, zxid, Configured { group, breaker })
 }
 
 /// Returns the configuration with the given options applied.
@@ -195,8 +258,8 @@ async fn freeze(
             frozen: Some(frozen),
             ..PartitionChange::default()
         };
-        map.change(args::partitions(&chosen.partitions), change)
-            .await?
+        let partitions = choice::ids(&map, &chosen.partitions).await?;
+        map.change(partitions, change).await?
     };
     let text = if frozen { "frozen" } else { "unfrozen" };
     print_change(&chosen.group, text, zxid, out)
@@ -210,8 +273,8 @@ async fn set(session: &Session, arguments: Set, out: Output) -> Result<(), Failu
         allowed: (arguments.allow_all || !allow.is_empty()).then_some(allow),
         ..PartitionChange::default()
     };
-    let partitions = args::partitions(&arguments.partitions);
     let map = PartitionMap::new(session, &arguments.group);
+    let partitions = choice::ids(&map, &arguments.partitions).await?;
     let mut zxid = Zxid::ZERO;
     if let Some(label) = arguments.label {
         zxid = map.label(partitions.clone(), label).await?;
@@ -278,8 +341,39 @@ fn plan_text(plan: &Value) -> Vec<String> {
     lines
 }
 
-fn explanation(group: &str, explained: &Explanation) -> Vec<String> {
-    let (partition, members) = (&explained.partition, &explained.members);
+#[derive(Serialize)]
+struct Explained {
+    #[serde(flatten)]
+    explanation: Explanation,
+    /// What the partition waits for, and the options that limit the wait.
+    waits: Vec<String>,
+}
+
+async fn explain(
+    session: &Session,
+    group: &str,
+    chosen: Choice,
+    out: Output,
+) -> Result<(), Failure> {
+    let view = PartitionMap::new(session, group).view().await?;
+    let partition = choice::id(&view, chosen)?;
+    let members = Group::new(session, group).members().await?;
+    let explanation = view.explain(partition, &members).ok_or_else(|| {
+        let group = group.to_owned();
+        MapError::NoPartition { group, partition }
+    })?;
+    let waits = match Wait::of(&explanation.partition, &waits::absent(&members)) {
+        Some(wait) => vec![format!("for {}", wait.text()), wait.limit(&view)],
+        None if explanation.partition.live_owner().is_some() => Vec::new(),
+        None => Vec::from_iter(waits::reached_limit(&view)),
+    };
+    let explained = Explained { explanation, waits };
+    let document = with_former_key(&explained, "reasons_against", "not");
+    out.print_lines(explanation_text(group, &explained), &document)
+}
+
+fn explanation_text(group: &str, Explained { explanation, waits }: &Explained) -> Vec<String> {
+    let (partition, members) = (&explanation.partition, &explanation.members);
     let (id, key) = (partition.partition, key(&partition.key));
     let mut lines = vec![format!("partition {id} of {group}: {key}")];
     lines.push(format!("owner     {}", owner(partition)));
@@ -295,8 +389,13 @@ fn explanation(group: &str, explained: &Explanation) -> Vec<String> {
     lines.push(format!("replicas  {replicas}"));
     if let Some(movement) = &partition.movement {
         let (to, status) = (movement.target.join(", "), picture::status(movement));
-        lines.push(format!("moving    to {to}: {status}"));
+        lines.push(match partition.is_dropping() {
+            true => format!("dropping  {status}"),
+            false => format!("moving    to {to}: {status}"),
+        });
     }
+    let headings = ["waits", ""].into_iter().zip(waits);
+    lines.extend(headings.map(|(heading, wait)| format!("{heading:10}{wait}")));
     let weights: Vec<String> = partition.weights.iter().map(u64::to_string).collect();
     let (weights, cost) = (weights.join(","), partition.move_cost);
     lines.push(format!("weight    {weights}, move cost {cost}"));

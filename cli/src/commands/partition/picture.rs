@@ -1,11 +1,12 @@
 //! The layout of a drawn map, for the terminal and for SVG: a row for each member, by zone, and a
 //! column for each partition.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use folkmoot_client::{MapView, MemberInfo, MovePhase, MoveView, PartitionId, PartitionView};
 
+use super::waits::{self, Wait};
 use crate::commands::member::state;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -17,6 +18,8 @@ pub(super) struct Picture {
     pub(super) rows: Vec<Row>,
     /// The first and the last partition of each column.
     pub(super) columns: Vec<(PartitionId, PartitionId)>,
+    /// The ids and names of the partitions, several in a line.
+    pub(super) names: Vec<String>,
     /// The partitions with each label.
     pub(super) labels: Vec<String>,
     /// The moves in progress.
@@ -71,7 +74,10 @@ impl Moving {
     pub(super) fn line(&self) -> String {
         let from = self.from.as_deref().unwrap_or("none");
         let (partition, to) = (self.partition, self.to.join(", "));
-        format!("partition {partition} from {from} to {to}: {}", self.status)
+        match self.to.is_empty() {
+            true => format!("partition {partition} is being dropped: {}", self.status),
+            false => format!("partition {partition} from {from} to {to}: {}", self.status),
+        }
     }
 }
 
@@ -119,7 +125,8 @@ impl Picture {
         }
         Self {
             title: title(view, policy, age),
-            notes: notes(view),
+            notes: [notes(view), waits::notes(view, &waits::absent(members))].concat(),
+            names: names(view),
             labels: labels(view),
             moves: moves(&rows, &columns),
             columns: columns.iter().filter_map(|column| ends(column)).collect(),
@@ -218,6 +225,17 @@ fn notes(view: &MapView) -> Vec<String> {
     notes
 }
 
+fn names(view: &MapView) -> Vec<String> {
+    const PER_LINE: usize = 6;
+    let partitions = view.partitions.iter();
+    let names = partitions.filter_map(|it| Some(format!("{} {}", it.partition, it.name()?)));
+    let names: Vec<String> = names.collect();
+    let lines = names.chunks(PER_LINE);
+    lines
+        .map(|line| format!("names: {}", line.join(", ")))
+        .collect()
+}
+
 fn labels(view: &MapView) -> Vec<String> {
     let mut labelled: BTreeMap<&str, Vec<PartitionId>> = BTreeMap::new();
     for partition in &view.partitions {
@@ -273,11 +291,13 @@ fn moves(rows: &[Row], columns: &[&[PartitionView]]) -> Vec<Moving> {
                 .as_deref()
                 .and_then(row_of)
                 .zip(to.and_then(|to| row_of(to)));
+            let wait = Wait::of(partition, &BTreeSet::new());
+            let wait = wait.map_or_else(String::new, |wait| format!("; waits for {}", wait.text()));
             moves.push(Moving {
                 partition: partition.partition,
                 from,
                 to: movement.target.clone(),
-                status: status(movement),
+                status: status(movement) + &wait,
                 arrow: arrow
                     .filter(|(from, to)| from != to)
                     .map(|(from, to)| (from, to, column)),
@@ -288,7 +308,7 @@ fn moves(rows: &[Row], columns: &[&[PartitionView]]) -> Vec<Moving> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use folkmoot_client::{
         LogTime, MapConfig, MapMember, MemberRecord, MemberSpec, MoveReason, OwnerView,
         PartitionKey, ReplicaView, SessionId, WallTime, Zxid,
@@ -297,7 +317,11 @@ mod tests {
     use super::super::{svg, terminal};
     use super::*;
 
-    fn partition(id: u32, owner: Option<(&str, bool)>, replicas: &[(&str, bool)]) -> PartitionView {
+    pub(in super::super) fn partition(
+        id: u32,
+        owner: Option<(&str, bool)>,
+        replicas: &[(&str, bool)],
+    ) -> PartitionView {
         let replica = |(member, ready): &(&str, bool)| ReplicaView {
             member: (*member).to_owned(),
             ready: *ready,
@@ -325,7 +349,7 @@ mod tests {
         }
     }
 
-    fn view(partitions: Vec<PartitionView>) -> (MapView, Vec<MemberInfo>) {
+    pub(in super::super) fn view(partitions: Vec<PartitionView>) -> (MapView, Vec<MemberInfo>) {
         let info = |id: &str, zone: &str| {
             let mut spec = MemberSpec::at("a:1");
             spec.zone = zone.to_owned();
@@ -394,15 +418,38 @@ mod tests {
 g<1>: 3 partitions, p, version 40, 1.5 s old
   frozen: partitions are moved only if they have no owner
   partitions without an owner: 1 (1)
+  an owner that does not release a partition loses it after 10 s (--revoke-timeout), once its lease has ended
   ZONE  MEMBER  STATE    OWNS  READY  PARTITIONS 0 TO 2
         pinned  unknown     0      0  ···
   a     w2      alive       0      1  ▒×░
   b     w1      alive       2      0  █·▓
   █ owns   ▓ releasing   ▒ ready   ░ catching up   × gone   · nothing
+  names: 0 p0, 1 p1, 2 p2
   label eu: 0 2
   label us: 1
-  partition 2 from w1 to w2: revoking, balance, move 30";
+  partition 2 from w1 to w2: revoking, balance, move 30; waits for w1 to release it";
         assert_eq!(drawn, expected);
+    }
+
+    #[test]
+    fn each_kind_of_wait_names_its_option() {
+        let (mut view, mut members) = moving();
+        view.partitions[2].movement.as_mut().unwrap().phase = MovePhase::Preparing;
+        members[1]
+            .record
+            .end("session-expired", LogTime(9), WallTime(4));
+        let mut options = |change: fn(&mut MapConfig)| {
+            change(&mut view.config);
+            let notes = waits::notes(&view, &waits::absent(&members)).join(" ");
+            let words = notes.split([' ', '(', ')']);
+            Vec::from_iter(words.filter(|word| word.starts_with("--"))).join(" ")
+        };
+        let waits = "--prepare-timeout --readiness --offline-delay";
+        assert_eq!(options(|_| ()), waits);
+        let of_member = options(|config| config.member_moves_in_flight_max = 1);
+        assert_eq!(of_member, format!("{waits} --max-moves-per-member"));
+        let of_map = options(|config| config.moves_in_flight_max = 1);
+        assert_eq!(of_map, format!("{waits} --max-moves"));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use super::picture::{Cell, Moving, Picture, Row};
 
 /// Maximum number of columns, so that a line fits a wide terminal.
 pub(super) const COLUMNS: usize = 96;
-/// Maximum number of moves, and of labels, that are listed.
+/// Maximum number of lines with moves, with labels, and with names.
 const LISTED: usize = 24;
 
 pub(super) fn draw(picture: &Picture) -> Vec<String> {
@@ -14,6 +14,7 @@ pub(super) fn draw(picture: &Picture) -> Vec<String> {
     lines.extend(picture.notes.iter().map(|note| format!("  {note}")));
     if picture.rows.is_empty() {
         lines.push("  no member has joined the group".to_owned());
+        list(&mut lines, &picture.names);
         return lines;
     }
     let mut cells: Vec<[String; 6]> = vec![[
@@ -41,6 +42,7 @@ pub(super) fn draw(picture: &Picture) -> Vec<String> {
     }
     lines.extend(aligned(&cells));
     lines.push(legend(picture));
+    list(&mut lines, &picture.names);
     list(&mut lines, &picture.labels);
     let moves: Vec<String> = picture.moves.iter().map(Moving::line).collect();
     list(&mut lines, &moves);

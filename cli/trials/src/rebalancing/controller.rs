@@ -7,7 +7,8 @@ use folkmoot_core::policy::PolicyWorld;
 use folkmoot_core::state::View;
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{ClientFrame, Operation};
-use folkmoot_proto::group::{GroupOperation, MemberSpec};
+use folkmoot_proto::group::{GroupConfig, GroupOperation, MemberSpec};
+use folkmoot_proto::group_call::{ConfigureGroup, GroupCall};
 use folkmoot_proto::limits::{Limits, MAP_NAMED_MAX, MOVES_IN_FLIGHT_MAX};
 use folkmoot_proto::partition::{
     Assignment, Layout, MapConfig, MapOperation, MemberIndex, MovePhase, MoveReason,
@@ -137,6 +138,7 @@ impl<'a, 'p> Cluster<'a, 'p> {
             config: config.clone(),
             layout: Layout::Ranges(self.trace.weights.len() as u32),
         });
+        self.keep_members();
         self.describe_partitions();
         for zone in &self.trace.zones {
             self.join(zone);
@@ -447,6 +449,14 @@ impl<'a, 'p> Cluster<'a, 'p> {
     /// Returns the name of a member. It contains the seed, because the member's key depends on it.
     fn name(&self, member: usize) -> String {
         format!("m{member}.{}", self.trace.seed)
+    }
+
+    /// Keeps members that are gone, so that no other member gets their numbers.
+    fn keep_members(&mut self) {
+        let (group, mut config) = (self.group.clone(), GroupConfig::default());
+        config.retention_ms = None;
+        let call = GroupCall::Configure(ConfigureGroup { group, config });
+        execute(&mut self.server, &mut self.operator, call.into());
     }
 
     fn operate(&mut self, operation: MapOperation) {

@@ -105,7 +105,9 @@ mod tests {
 
     #[test]
     fn lines_stay_apart_in_a_note() {
-        let failure = Failure::configuration("two faults:").and("  one").and("two");
+        let failure = Failure::configuration("two faults:")
+            .and("  one")
+            .and("two");
         assert_eq!(failure.to_string(), "two faults: one; two");
     }
 }

@@ -138,6 +138,9 @@ fn why_moving(map: &MapView, partition: &PartitionView) -> Vec<String> {
             seconds(map.config.revoke_timeout_ms)
         ),
     };
+    if partition.is_dropping() {
+        return vec!["It is being dropped.".to_owned(), waits];
+    }
     let (to, why) = (movement.target.join(", "), because(movement.reason));
     vec![format!("It moves to {to}, because {why}."), waits]
 }

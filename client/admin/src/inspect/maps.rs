@@ -85,7 +85,7 @@ pub fn shares(full: &FullMap) -> BTreeMap<String, Share> {
         if let Some(owner) = owner {
             let share = shares.entry(owner).or_default();
             share.owned += 1;
-            share.leaving += usize::from(successor.is_some());
+            share.leaving += usize::from(successor.is_some() || record.assignment.is_dropping());
         }
         if let Some(successor) = successor {
             shares.entry(successor).or_default().arriving += 1;

@@ -19,7 +19,7 @@ pub struct MapView {
     pub group: String,
     /// The last transaction that the view reflects.
     pub zxid: Zxid,
-    /// The zxid of the layout, which changes with each split.
+    /// The zxid of the layout, which changes when partitions are split, added or removed.
     pub layout: Zxid,
     /// The configuration of the map.
     pub config: MapConfig,
@@ -27,7 +27,7 @@ pub struct MapView {
     pub frozen: bool,
     /// The reason the policy was disabled, until an operator approves it or chooses another.
     pub breaker: Option<String>,
-    /// All members, ordered by id, including those that have gone.
+    /// All members, ordered by id, including those that have gone and are not yet removed.
     pub members: Vec<MapMember>,
     /// All partitions, ordered by id.
     pub partitions: Vec<PartitionView>,
@@ -108,7 +108,8 @@ pub struct MoveView {
     pub id: Zxid,
     /// The phase of the move.
     pub phase: MovePhase,
-    /// The members that will have the partition. The first becomes the owner.
+    /// The members that will have the partition. The first becomes the owner. Empty if the
+    /// partition is being dropped.
     pub target: Vec<String>,
     /// The reason for the move.
     pub reason: MoveReason,
@@ -180,6 +181,13 @@ impl MapView {
             .partitions
             .binary_search_by_key(&partition, |view| view.partition);
         self.partitions.get(place.ok()?)
+    }
+
+    /// Returns a partition by its name.
+    #[must_use]
+    pub fn named(&self, name: &str) -> Option<&PartitionView> {
+        let mut partitions = self.partitions.iter();
+        partitions.find(|view| view.name() == Some(name))
     }
 
     /// Explains the location of a partition. `members` are those of the group.
@@ -262,6 +270,22 @@ impl PartitionView {
         }
     }
 
+    /// Returns the name, unless the partition is a range.
+    #[must_use]
+    pub fn name(&self) -> Option<&str> {
+        match &self.key {
+            PartitionKey::Name(name) => Some(name),
+            PartitionKey::Range { .. } => None,
+        }
+    }
+
+    /// Returns whether the partition is removed once its owner has lost it.
+    #[must_use]
+    pub fn is_dropping(&self) -> bool {
+        let movement = self.movement.as_ref();
+        movement.is_some_and(|movement| movement.target.is_empty())
+    }
+
     /// Returns the owner, if it is alive.
     #[must_use]
     pub fn live_owner(&self) -> Option<&OwnerView> {
@@ -294,6 +318,9 @@ fn candidate(partition: &PartitionView, member: &MemberInfo) -> Candidate {
     }
     if !record.healthy && record.state != MemberState::Gone {
         reasons_against.push("it reports that it is unhealthy".to_owned());
+    }
+    if partition.is_dropping() && !owns {
+        reasons_against.push("the partition is being dropped".to_owned());
     }
     if let Some(pin) = partition.pin.as_ref().filter(|pin| *pin != id) {
         reasons_against.push(format!("the partition is pinned to {pin}"));

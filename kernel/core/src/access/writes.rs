@@ -6,6 +6,7 @@ use folkmoot_proto::client::{
 };
 use folkmoot_proto::detector::group_of_node;
 use folkmoot_proto::group::{GroupOperation, check_name, live_path};
+use folkmoot_proto::group_call::GroupCall;
 use folkmoot_proto::import::{ADVANCE, COMPARE, COPY, CopiedNode, REMOVE, decode_items};
 use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::reply::Refusal;
@@ -312,6 +313,10 @@ impl<V: View> Writer<'_, V> {
 
     /// Arguments that cannot be decoded need no right, because the operation refuses them.
     fn kernel(&self, operation: &str, payload: &[u8]) -> Result<(), Refusal> {
+        if let Some(call) = GroupCall::parse(operation, payload) {
+            let manages = |call: GroupCall| self.needs(Right::Manage, Target::Group(call.group()));
+            return call.map_or(Ok(()), manages);
+        }
         let on = |right, path: &str| self.needs(right, Target::Path(path));
         let nodes = || {
             decode_items::<CopiedNode>(payload)

@@ -3,6 +3,7 @@
 use folkmoot_proto::access::{ClusterPart, SET_ACCESS, Target};
 use folkmoot_proto::client::{Operation, TreeOperation, WriteMode};
 use folkmoot_proto::group::GroupOperation;
+use folkmoot_proto::group_call::{CONFIGURE_GROUP, GroupCall};
 use folkmoot_proto::intent::Intent;
 use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::reply::{Outcome, Reply, TreeOutcome};
@@ -100,6 +101,15 @@ pub(crate) fn describe(request: &Operation, intent: &mut Intent) {
 }
 
 fn describe_kernel_call(operation: &str, payload: &[u8], intent: &mut Intent) {
+    // The check of rights decodes these arguments too, whatever their size.
+    if let Some(Ok(call)) = GroupCall::parse(operation, payload) {
+        let (operation, name) = match call {
+            GroupCall::Add(_) => ("partitions", "add"),
+            GroupCall::Drop(_) => ("partitions", "drop"),
+            GroupCall::Configure(_) => (CONFIGURE_GROUP, ""),
+        };
+        return intent.set(operation, name, [&*group_target(call.group())]);
+    }
     match operation {
         SET_ACCESS => {
             let document = Target::Cluster(ClusterPart::Access).text();

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use folkmoot_proto::access::Credential;
 use folkmoot_proto::batch::Txn;
 use folkmoot_proto::effect::Effect;
+use folkmoot_proto::group::member_of_record_path;
 use folkmoot_proto::intent::Intent;
 use folkmoot_proto::reply::{ACCESS_DENIED, Outcome, Refusal, Reply, TreeOutcome};
 use folkmoot_proto::zookeeper::Written;
@@ -94,6 +95,9 @@ fn of_kernel(zxid: Zxid, effects: &[Effect]) -> (&'static str, Option<SessionId>
             Effect::BeginSessionEnd { session, end } => (ending(end.expired), Some(session)),
             Effect::CloseSession { session, expired } => (ending(expired), Some(session)),
             Effect::CancelTimer { .. } => ("timer", None),
+            Effect::DeleteNode { ref path, .. } if member_of_record_path(path).is_some() => {
+                ("remove-members", None)
+            }
             _ => return None,
         })
     };
@@ -122,6 +126,8 @@ const fn map_of(effect: &Effect) -> Option<MapId> {
         | Effect::PutLedger { map, .. }
         | Effect::PutPartition { map, .. }
         | Effect::Assign { map, .. }
+        | Effect::AddPartitions { map, .. }
+        | Effect::RemovePartitions { map, .. }
         | Effect::SplitPartition { map, .. } => Some(map),
         _ => None,
     }

@@ -2,6 +2,7 @@
 
 use folkmoot_proto::client::{Operation, TreeOperation};
 use folkmoot_proto::group::GroupOperation;
+use folkmoot_proto::group_call::{ADD_PARTITIONS, CONFIGURE_GROUP, DROP_PARTITIONS};
 use folkmoot_proto::import::COPY;
 use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::session::KERNEL;
@@ -40,7 +41,9 @@ pub(in crate::execution) fn takes_room(operation: &Operation) -> bool {
         | Operation::RemoveComponent { .. } => false,
         Operation::Invoke {
             mount, operation, ..
-        } => mount != KERNEL || operation == COPY,
+        } => {
+            mount != KERNEL || [COPY, ADD_PARTITIONS, CONFIGURE_GROUP].contains(&operation.as_str())
+        }
         Operation::Group { operation, .. } => {
             !matches!(operation, GroupOperation::Leave | GroupOperation::Forget)
         }
@@ -50,6 +53,12 @@ pub(in crate::execution) fn takes_room(operation: &Operation) -> bool {
         ),
         _ => true,
     }
+}
+
+/// Returns whether an operation adds or drops partitions.
+pub(in crate::execution) fn changes_layout(operation: &Operation) -> bool {
+    matches!(operation, Operation::Invoke { mount, operation, .. }
+        if mount == KERNEL && [ADD_PARTITIONS, DROP_PARTITIONS].contains(&operation.as_str()))
 }
 
 /// Returns the growth of the state that is known beforehand, for an operation whose mere execution

@@ -1,6 +1,6 @@
 //! Questions about the assignment of a partition, which steps and plans share.
 
-use folkmoot_proto::partition::{Assignment, MemberIndex, Move, MovePhase, Replica};
+use folkmoot_proto::partition::{Assignment, MapConfig, MemberIndex, Move, MovePhase, Replica};
 
 /// Returns the replica on a member.
 pub(super) fn replica_on(assignment: &Assignment, member: MemberIndex) -> Option<&Replica> {
@@ -19,4 +19,12 @@ pub(super) fn owner_first(assignment: &Assignment) -> Vec<MemberIndex> {
     let replicas = assignment.replicas.iter().map(|replica| replica.member);
     let others = replicas.filter(|member| Some(*member) != owner);
     owner.into_iter().chain(others).collect()
+}
+
+/// Returns the time that a phase of a move can take.
+pub(super) fn timeout_ms(config: &MapConfig, phase: MovePhase) -> u64 {
+    match phase {
+        MovePhase::Preparing => config.prepare_timeout_ms,
+        MovePhase::Revoking => config.revoke_timeout_ms,
+    }
 }

@@ -11,7 +11,8 @@
 //! - [`invariants`]: what every plan must keep.
 //! - `fallback`: the kernel's own plan, which finds owners for partitions that have none.
 //! - `operations`: requests of clients; `settings`: those that describe partitions; `permits`:
-//!   permission to stop members.
+//!   permission to stop members; [`names`]: named partitions that are added and dropped.
+//! - `retention`: the removal of members that are gone, in groups with and without a map.
 //!
 //! All of it is in the memory of one leader, and only determines when something is done.
 //! Assignments, moves, budgets and permits are replicated.
@@ -21,12 +22,14 @@ mod comparison;
 mod fallback;
 pub mod invariants;
 mod loads;
+pub(crate) mod names;
 mod operations;
 mod permits;
 mod plan;
 mod plan_check;
 mod plan_input;
 mod preview;
+mod retention;
 mod roster;
 mod run;
 mod settings;
@@ -43,6 +46,7 @@ use self::loads::Loads;
 pub(crate) use self::operations::execute;
 use self::plan::{Planner, Target};
 pub(crate) use self::preview::Preview;
+pub(crate) use self::retention::Retention;
 use crate::policy::{PolicyAnswer, PolicyCallId};
 use crate::state::{AppliedTxn, Notice, View};
 use crate::turn::Turn;

@@ -10,7 +10,7 @@ use folkmoot_proto::partition::{
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{MapId, RequestId, SessionId, Zxid};
 
-use super::assignment::revoking;
+use super::assignment::{revoking, timeout_ms};
 use super::permits;
 use super::preview;
 use super::roster::{MemberCache, MemberView};
@@ -19,10 +19,10 @@ use super::settings;
 use super::steps::Next;
 use crate::mutation::{self, Mutation};
 use crate::policy::PolicyWorld;
-use crate::state::View;
+use crate::state::{LEVEL_OF_GROUP_CHANGES, View};
 use crate::transaction::TransactionBuilder;
 use crate::transaction::components;
-use crate::transaction::groups::make_group;
+use crate::transaction::groups::{change_offline_delay, make_group, shifted};
 use crate::transaction::maps::{number, put_map};
 use crate::transaction::policies;
 use crate::transaction::tree::{check_count, check_limit};
@@ -43,14 +43,7 @@ pub(crate) fn execute(
     if let MapOperation::Create { config, layout } = operation {
         return create(draft, group, config, layout);
     }
-    let map = draft.view().map_of(group);
-    let Some((map, record)) = map.map(|(map, record)| (map, record.clone())) else {
-        return Err(Refusal::UnknownMap {
-            group: group.to_owned(),
-        });
-    };
-    // The record was copied, including a name for each member.
-    draft.charge(record.members.len());
+    let (map, record) = known_map(draft, group)?;
     match operation {
         MapOperation::Create { .. } => {}
         MapOperation::Configure { config } => configure(draft, map, record, config)?,
@@ -89,6 +82,20 @@ pub(crate) fn execute(
         }
     }
     Ok(Outcome::MapChanged)
+}
+
+pub(super) fn known_map(
+    draft: &TransactionBuilder,
+    group: &str,
+) -> Result<(MapId, MapRecord), Refusal> {
+    let Some((map, record)) = draft.view().map_of(group) else {
+        return Err(Refusal::UnknownMap {
+            group: group.to_owned(),
+        });
+    };
+    // The record is copied, including a name for each member.
+    draft.charge(record.members.len());
+    Ok((map, record.clone()))
 }
 
 fn create(
@@ -133,7 +140,7 @@ fn create(
 
 /// Checks that all maps together can have this many more partitions: each server keeps them in
 /// memory.
-fn check_partitions(draft: &TransactionBuilder, more: usize) -> Result<(), Refusal> {
+pub(super) fn check_partitions(draft: &TransactionBuilder, more: usize) -> Result<(), Refusal> {
     let (limit, actual) = (
         PARTITIONS_MAX as u64,
         draft.view().counters().partitions + more as u64,
@@ -164,17 +171,57 @@ fn configure(
 ) -> Result<(), Refusal> {
     check_config(draft, &config)?;
     let swapped = config.policy != record.config.policy;
+    let applies_to_waits = draft.view().feature_level() >= LEVEL_OF_GROUP_CHANGES;
+    let before = record.config.clone();
+    // A plan that waits for approval is made again, and compared with the new percentage.
+    let is_plan_outdated = |reason: &String| {
+        applies_to_waits
+            && reason.starts_with(MapRecord::AWAITS_APPROVAL)
+            && config.approval_percent > before.approval_percent
+    };
+    let breaker = record.breaker.clone();
     let record = MapRecord {
         approved: record.approved && !swapped,
-        breaker: if swapped {
-            None
-        } else {
-            record.breaker.clone()
-        },
+        breaker: breaker.filter(|reason| !swapped && !is_plan_outdated(reason)),
         config,
         ..record
     };
-    put_map(draft, map, record)
+    put_map(draft, map, record.clone())?;
+    if applies_to_waits {
+        shift_deadlines(draft, (map, &record), &before);
+    }
+    Ok(())
+}
+
+/// Applies changed timeouts and delays to the waits in progress, each from its beginning. If the
+/// transaction is full, steps only shorten the remaining waits of moves to the new timeout.
+fn shift_deadlines(
+    draft: &mut TransactionBuilder,
+    (map, record): (MapId, &MapRecord),
+    before: &MapConfig,
+) {
+    let config = &record.config;
+    let delays = (before.offline_delay_ms, config.offline_delay_ms);
+    if delays.0 != delays.1 {
+        change_offline_delay(draft, &record.group, delays);
+    }
+    let moving = draft.view().moving(map);
+    let _ = draft.as_far_as_fits(moving, |draft, partition| {
+        let mut assignment = known_partition(draft, (map, record), partition)?.assignment;
+        let Some(movement) = &mut assignment.movement else {
+            return Ok(());
+        };
+        let timeouts = [before, config].map(|config| timeout_ms(config, movement.phase));
+        let deadline = shifted(movement.deadline, timeouts.into());
+        if core::mem::replace(&mut movement.deadline, deadline) == deadline {
+            return Ok(());
+        }
+        draft.effect(Effect::Assign {
+            map,
+            partition,
+            assignment: Box::new(assignment),
+        })
+    });
 }
 
 /// Removes a map. No member can be alive, because owners may rely on their leases.
@@ -212,7 +259,11 @@ pub(super) fn known_partition(
     })
 }
 
-fn busy(record: &MapRecord, partition: PartitionId, reason: impl Into<String>) -> Refusal {
+pub(super) fn busy(
+    record: &MapRecord,
+    partition: PartitionId,
+    reason: impl Into<String>,
+) -> Refusal {
     Refusal::PartitionBusy {
         group: record.group.clone(),
         partition: partition.0,
@@ -220,7 +271,7 @@ fn busy(record: &MapRecord, partition: PartitionId, reason: impl Into<String>) -
     }
 }
 
-fn run(draft: &TransactionBuilder, map: MapId) -> Run {
+pub(super) fn run(draft: &TransactionBuilder, map: MapId) -> Run {
     let Some(run) = Run::new(draft, map, 0) else {
         panic!("map {map} does not exist");
     };
@@ -234,6 +285,9 @@ fn move_partition(
     members: &[String],
 ) -> Result<(), Refusal> {
     let before = known_partition(draft, (map, record), partition)?;
+    if before.assignment.is_dropping() {
+        return Err(busy(record, partition, "it is being dropped"));
+    }
     if before.assignment.movement.is_some() {
         return Err(busy(record, partition, "it is already moving"));
     }
@@ -295,6 +349,10 @@ fn cancel(
     let Some(movement) = &before.movement else {
         return Err(busy(record, partition, "it is not moving"));
     };
+    if before.is_dropping() {
+        let reason = "it is being dropped, which cannot be cancelled: add it again when it is gone";
+        return Err(busy(record, partition, reason));
+    }
     if movement.phase == MovePhase::Revoking && !mutation::is_on(Mutation::CancelRevoking) {
         let reason = "its owner is already releasing it, so the move can no longer be cancelled";
         return Err(busy(record, partition, reason));
@@ -366,7 +424,8 @@ fn preview(
     (map, record): (MapId, &MapRecord),
     policy: Option<PolicyConfig>,
 ) -> Result<Outcome, Refusal> {
-    let Some(choice) = policy.or_else(|| record.config.policy.clone()) else {
+    let choice = policy.or_else(|| record.config.policy.clone());
+    let Some(choice) = choice.filter(|_| record.partitions > 0) else {
         let what = "partitions of a map without a policy in a preview";
         check_count(what, record.partitions as usize, OWN_PLAN_PARTITIONS_MAX)?;
         // Planning a partition and describing the plan cost more than reading it.
@@ -468,6 +527,10 @@ fn released(
     let is_revoked = revoking(&before).is_some() && before.owner == Some(owner);
     if !is_revoked || !is_of(&before, movement) {
         return Ok(false);
+    }
+    if before.is_dropping() {
+        run.remove(partition);
+        return Ok(true);
     }
     let after = run.steps(draft).released(&before);
     run.assign(draft, partition, &before, after)?;

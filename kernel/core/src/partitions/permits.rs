@@ -79,7 +79,8 @@ fn reasons(
     for member in asked {
         let name = roster.of(view, record, *member).name.clone();
         for partition in view.held_by(map, *member) {
-            let Some(held) = view.partition(map, partition) else {
+            let held = view.partition(map, partition);
+            let Some(held) = held.filter(|held| !held.assignment.is_dropping()) else {
                 continue;
             };
             let mut stays = |member: MemberIndex| {

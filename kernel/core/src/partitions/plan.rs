@@ -369,6 +369,11 @@ impl Controller {
             gathering
                 .question
                 .finish(record.config.replicas, gathering.trigger, turn.log_time());
+        if rows.partitions.is_empty() {
+            // Policies need not handle a map whose partitions were all dropped.
+            self.loads.asked(turn.tick());
+            return true;
+        }
         self.loads.add_to(&mut tables, &rows, turn.active());
         self.planner.trigger = Some(gathering.trigger);
         let verifies = gathering.verifies && !self.loads.are_new();
@@ -536,7 +541,8 @@ fn approve_first(turn: &mut impl Turn, (map, record): (MapId, &MapRecord), mut p
     if moved * 100 > most {
         plan.retain(|it| it.target.reason == MoveReason::Recovery);
         let reason = format!(
-            "its first plan moves {moved} of {} partitions: approve it, or choose another policy",
+            "{} {moved} of {} partitions: approve it, or choose another policy",
+            MapRecord::AWAITS_APPROVAL,
             record.partitions
         );
         open_breaker(turn, map, reason);

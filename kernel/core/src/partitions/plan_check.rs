@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use folkmoot_proto::partition::{
-    MapRecord, MemberIndex, MoveReason, Owner, PartitionId, PartitionSpec,
+    MapRecord, MemberIndex, MoveReason, Owner, PartitionId, PartitionRecord, PartitionSpec,
 };
 use folkmoot_proto::{LogTime, MapId, Zxid};
 
@@ -177,11 +177,20 @@ impl<V: View> Placement for InState<'_, V> {
     }
 
     fn held_by(&self, member: MemberIndex) -> Vec<PartitionId> {
-        self.view.held_by(self.map, member)
+        // A policy does not see dropped partitions, so it cannot leave room for them.
+        let mut held = self.view.held_by(self.map, member);
+        held.retain(|partition| self.planned(*partition).is_some());
+        held
     }
 }
 
-impl<V: View> InState<'_, V> {
+impl<'a, V: View> InState<'a, V> {
+    /// Returns a partition that exists, and is not being dropped.
+    fn planned(&self, partition: PartitionId) -> Option<&'a PartitionRecord> {
+        let record = self.view.partition(self.map, partition);
+        record.filter(|record| !record.assignment.is_dropping())
+    }
+
     fn facts(&mut self, member: MemberIndex) -> &MemberView {
         self.roster.of(self.view, self.record, member)
     }
@@ -223,7 +232,7 @@ impl<'a, V: View> Checks<'a, V> {
         seen: Vec<(MemberIndex, Option<Zxid>)>,
     ) -> Result<Option<Target>, String> {
         let state = &mut self.state;
-        let Some(record) = state.view.partition(state.map, partition) else {
+        let Some(record) = state.planned(partition) else {
             return Ok(None);
         };
         let assignment = &record.assignment;

@@ -118,7 +118,9 @@ impl PlanInput {
                 return ControlFlow::Break(());
             }
             left -= 1;
-            self.add(id, record);
+            if !record.assignment.is_dropping() {
+                self.add(id, record);
+            }
             ControlFlow::Continue(())
         });
         self.next.is_none()

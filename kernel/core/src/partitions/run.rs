@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::limits::MOVES_IN_FLIGHT_MAX;
 use folkmoot_proto::partition::{
-    Assignment, Bucket, MapLedger, MapRecord, MemberIndex, MoveReason, PartitionId,
+    Assignment, Bucket, MapLedger, MapRecord, MemberIndex, Move, MoveReason, PartitionId,
 };
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{LogTime, MapId, Tick};
@@ -118,6 +118,8 @@ pub(super) struct Run {
     in_flight: usize,
     elsewhere: usize,
     by_member: BTreeMap<MemberIndex, u32>,
+    /// Dropped partitions. They are removed together, because each removal changes the layout.
+    removed: BTreeSet<PartitionId>,
 }
 
 impl Run {
@@ -146,6 +148,7 @@ impl Run {
             in_flight,
             elsewhere,
             by_member,
+            removed: BTreeSet::new(),
         })
     }
 
@@ -181,6 +184,7 @@ impl Run {
                 }
                 Next::Unowned => controller.planner.unowned(),
                 Next::Assign(after) => self.assign(draft, partition, &before, after)?,
+                Next::Remove => self.remove(partition),
             }
         }
         // An owner is late, but may still hold its lease.
@@ -408,8 +412,19 @@ impl Run {
         })
     }
 
-    /// Writes the budget and the last revoke, if they have changed.
+    /// Removes a dropped partition at the end of the transaction.
+    pub(super) fn remove(&mut self, partition: PartitionId) {
+        self.removed.insert(partition);
+    }
+
+    /// Writes the removals, and the budget and the last revoke if they have changed.
     pub(super) fn finish(self, draft: &mut TransactionBuilder) -> Result<(), Refusal> {
+        if !self.removed.is_empty() {
+            draft.effect(Effect::RemovePartitions {
+                map: self.map,
+                partitions: self.removed.into_iter().collect(),
+            })?;
+        }
         if self.ledger == self.before {
             return Ok(());
         }
@@ -425,7 +440,7 @@ impl Run {
         partition: PartitionId,
     ) -> Option<Assignment> {
         let record = draft.view().partition(self.map, partition)?;
-        Some(record.assignment.clone())
+        (!self.removed.contains(&partition)).then(|| record.assignment.clone())
     }
 
     pub(super) fn roster(&mut self) -> &mut MemberCache {
@@ -465,17 +480,20 @@ fn filled(bucket: Bucket, per_minute: u32, now: LogTime) -> u64 {
     (bucket.left + more).min(most)
 }
 
-/// Returns the number of moves that count against the limits. A member that returns and catches up
-/// with its former partitions does not count, as it must not delay finding owners for others.
-fn counted(assignment: &Assignment) -> usize {
+/// Returns the move if it counts against the limits. Drops do not, and neither does a member that
+/// returns and catches up with its former partitions: they must not delay finding owners for others.
+fn limited(assignment: &Assignment) -> Option<&Move> {
     let movement = assignment.movement.as_ref();
-    usize::from(movement.is_some_and(|movement| movement.reason != MoveReason::Rejoin))
+    movement.filter(|movement| movement.reason != MoveReason::Rejoin && !assignment.is_dropping())
+}
+
+fn counted(assignment: &Assignment) -> usize {
+    usize::from(limited(assignment).is_some())
 }
 
 /// Returns the members that a move counts for: the owner, and all that are to get the partition.
 fn concerned(assignment: &Assignment) -> BTreeSet<MemberIndex> {
-    let movement = assignment.movement.as_ref();
-    let Some(movement) = movement.filter(|movement| movement.reason != MoveReason::Rejoin) else {
+    let Some(movement) = limited(assignment) else {
         return BTreeSet::new();
     };
     let catches_up = assignment.replicas.iter().filter(|replica| !replica.ready);

@@ -1,4 +1,5 @@
-//! The steps of an assignment: what happens next to one partition (rules R35, R36, R38, R40).
+//! The steps of an assignment: what happens next to one partition (rules R35, R36, R38, R40,
+//! R59).
 //!
 //! A step is a function of the state that a transaction sees, and is taken in that same
 //! transaction. Therefore, an owner is removed and its successor promoted at the same time, and a
@@ -9,10 +10,10 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::{LogTime, Zxid};
 
-use super::assignment::{owner_first, replica_on};
+use super::assignment::{owner_first, replica_on, revoking, timeout_ms};
 use super::roster::{MemberCache, MemberView};
 use crate::mutation::{self, Mutation};
-use crate::state::{Stamp, View};
+use crate::state::{LEVEL_OF_GROUP_CHANGES, Stamp, View};
 
 /// The next step of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +29,8 @@ pub(super) enum Next {
     Unowned,
     /// The assignment changes to this one.
     Assign(Assignment),
+    /// The partition was dropped, and its owner has lost it.
+    Remove,
 }
 
 /// The state on which steps are based.
@@ -49,7 +52,7 @@ impl<V: View> Steps<'_, V> {
             Some(movement) if movement.phase == MovePhase::Preparing => self.prepare(&mut after),
             Some(_) => self.revoke(&mut after, lease_over),
         };
-        if after == *before {
+        if after == *before || waits == Next::Remove {
             waits
         } else {
             Next::Assign(after)
@@ -84,6 +87,31 @@ impl<V: View> Steps<'_, V> {
         self.cancel(&mut after);
         self.settle(&mut after);
         after
+    }
+
+    /// Begins to drop a partition. Returns none if no owner can rely on it, so that it can be
+    /// removed immediately (rule R59).
+    pub(super) fn dropped(&mut self, before: &Assignment) -> Option<Assignment> {
+        let is_fenced = self.fenced_until(before.owner).is_some()
+            && !mutation::is_on(Mutation::DropWhileFenced);
+        let is_held = self.owns(before.owner) && !mutation::is_on(Mutation::DropWithoutRevoke);
+        let owner = before.owner.filter(|_| is_held || is_fenced)?;
+        let mut after = before.clone();
+        after.replicas.retain(|replica| {
+            (replica.member, replica.incarnation) == (owner.member, owner.incarnation)
+        });
+        // An owner that is already releasing the partition reports the id of that move.
+        let timeout_ms = self.map.config.revoke_timeout_ms;
+        let begun = (self.stamp.zxid, self.stamp.log_time.plus_millis(timeout_ms));
+        let (id, deadline) = revoking(before).map_or(begun, |it| (it.id, it.deadline));
+        after.movement = Some(Move {
+            id,
+            phase: MovePhase::Revoking,
+            target: Vec::new(),
+            reason: MoveReason::Request,
+            deadline,
+        });
+        Some(after)
     }
 
     fn facts(&mut self, member: MemberIndex) -> &MemberView {
@@ -122,19 +150,31 @@ impl<V: View> Steps<'_, V> {
         replica_on(assignment, member).is_some_and(|replica| self.is_ready(replica))
     }
 
-    /// Updates the replicas of a moving partition: a member that returned in another incarnation
-    /// must catch up again (rule R40).
+    /// Updates a moving partition: a member that returned in another incarnation must catch up
+    /// again (rule R40), and the move waits only as far as the configuration demands.
     fn refresh(&mut self, after: &mut Assignment) {
-        if after.movement.is_none() {
+        let Some(movement) = &mut after.movement else {
+            return;
+        };
+        let config = &self.map.config;
+        let follows_config = self.view.feature_level() >= LEVEL_OF_GROUP_CHANGES;
+        if follows_config {
+            let timeout_ms = timeout_ms(config, movement.phase);
+            let latest = self.stamp.log_time.plus_millis(timeout_ms);
+            movement.deadline = movement.deadline.min(latest);
+        }
+        if after.is_dropping() {
             return;
         }
         for replica in &mut after.replicas {
-            if let Some(incarnation) = self.incarnation(replica.member)
-                && incarnation != replica.incarnation
-            {
+            let Some(incarnation) = self.incarnation(replica.member) else {
+                continue;
+            };
+            if incarnation != replica.incarnation {
                 replica.incarnation = incarnation;
-                replica.ready = !self.map.config.readiness;
+                replica.ready = !config.readiness;
             }
+            replica.ready |= follows_config && !config.readiness;
         }
     }
 
@@ -319,6 +359,9 @@ impl<V: View> Steps<'_, V> {
             return Next::Wait(until);
         }
         if !self.owns(after.owner) || forced {
+            if after.is_dropping() {
+                return Next::Remove;
+            }
             self.promote_successor(after);
             return Next::Nothing;
         }

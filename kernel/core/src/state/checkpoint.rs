@@ -25,6 +25,9 @@ pub(crate) const LEVEL_OF_IMPORTS: u32 = 2;
 pub(crate) const LEVEL_OF_NODE_WRITES: u32 = 2;
 /// The level from which sessions have identities, and the cluster can have an access document.
 pub(crate) const LEVEL_OF_ACCESS: u32 = 2;
+/// The level from which maps gain and lose partitions, a configuration applies to moves in
+/// progress, and members that are gone are removed.
+pub(crate) const LEVEL_OF_GROUP_CHANGES: u32 = 2;
 
 /// The changes that one step of a checkpoint writes in one atomic batch.
 #[derive(Clone, Debug, PartialEq, Eq)]

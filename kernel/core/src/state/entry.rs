@@ -233,6 +233,8 @@ fn notice_of(stamp: Stamp, effect: &Effect) -> Option<Notice> {
         Effect::PutMap { map, .. }
         | Effect::PutWholeMap { map, .. }
         | Effect::RemoveMap { map }
+        | Effect::AddPartitions { map, .. }
+        | Effect::RemovePartitions { map, .. }
         | Effect::SplitPartition { map, .. } => Notice::MapChanged { map },
         _ => return None,
     })

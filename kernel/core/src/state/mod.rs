@@ -34,8 +34,8 @@ pub use applied::{AppliedTxn, ChangedAcls, NodeChange, Notice, SharedAcl};
 pub use apply::{ApplyError, NodeProblem, Stamp, ephemeral_bytes};
 pub use checkpoint::{Delta, FEATURE_LEVEL};
 pub(crate) use checkpoint::{
-    LEVEL_OF_ACCESS, LEVEL_OF_IMPORTS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_NODE_WRITES,
-    LEVEL_OF_REVOCATIONS,
+    LEVEL_OF_ACCESS, LEVEL_OF_GROUP_CHANGES, LEVEL_OF_IMPORTS, LEVEL_OF_LARGE_WRITES,
+    LEVEL_OF_NODE_WRITES, LEVEL_OF_REVOCATIONS,
 };
 pub use committed::{Position, State};
 pub use description::NodeLayout;

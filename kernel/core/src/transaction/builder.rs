@@ -416,6 +416,8 @@ fn effect_bytes(effect: &Effect) -> usize {
         Effect::PutPartition { record, .. } => compact_bytes(record),
         Effect::Assign { assignment, .. } => compact_bytes(assignment),
         Effect::SplitPartition { parts, .. } => compact_bytes(parts),
+        Effect::AddPartitions { partitions, .. } => compact_bytes(partitions),
+        Effect::RemovePartitions { partitions, .. } => compact_bytes(partitions),
         Effect::SetHistory { path, history } => path.len() + size_of_val(&**history),
         Effect::NameOpener { process } => compact_bytes(process),
         Effect::IdentifySession { credential, .. } => compact_bytes(credential),

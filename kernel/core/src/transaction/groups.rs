@@ -5,15 +5,15 @@
 //! them.
 
 use folkmoot_proto::group::{
-    GROUPS, GroupOperation, MemberRecord, MemberSpec, check_name, group_path, live_path,
-    member_of_live_path, members_path,
+    GROUPS, GroupConfig, GroupOperation, MemberRecord, MemberSpec, check_name, group_path,
+    live_path, member_of_live_path, members_path,
 };
 use folkmoot_proto::limits::{
     GROUP_MEMBERS_MAX, GROUPS_MAX, MEMBER_RECORD_BYTES_MAX, RESTART_DELAY_MS_MAX,
     SESSION_MEMBERSHIPS_MAX,
 };
 use folkmoot_proto::reply::{Outcome, Refusal};
-use folkmoot_proto::{SessionId, SessionSecret};
+use folkmoot_proto::{LogTime, SessionId, SessionSecret};
 
 use super::TransactionBuilder;
 use super::maps::{member_forgotten, member_joined};
@@ -21,7 +21,7 @@ use super::sessions::end_session;
 use super::tree::{
     check_children, check_count, check_limit, check_owner, check_value, delete_unchecked, put,
 };
-use crate::state::View;
+use crate::state::{LEVEL_OF_GROUP_CHANGES, View};
 
 /// Default time for which the partitions of an offline member wait for it, in milliseconds. A
 /// process that is restarted returns within it.
@@ -42,7 +42,7 @@ pub(crate) fn execute(
             member.join(draft, session, &spec, predecessor)?
         }
         GroupOperation::Leave => member.leave(draft, session)?,
-        GroupOperation::Drain { drain } => member.drain(draft, drain)?,
+        GroupOperation::Drain { drain } => member.drain(draft, session, drain)?,
         GroupOperation::Report {
             healthy,
             restart_delay_ms,
@@ -50,6 +50,73 @@ pub(crate) fn execute(
         GroupOperation::Forget => member.forget(draft)?,
     }
     Ok(Outcome::GroupChanged)
+}
+
+/// Replaces the configuration of a group, which is created if it does not exist.
+pub(crate) fn configure(
+    draft: &mut TransactionBuilder,
+    group: &str,
+    config: GroupConfig,
+) -> Result<(), Refusal> {
+    config.check().map_err(bad_member)?;
+    make_group(draft, group)?;
+    put(draft, &group_path(group), json(&config), None)
+}
+
+/// Applies another offline delay to the members that are within the former one, except those that
+/// have announced their own. If the transaction is full, the remaining ones keep their deadlines.
+pub(crate) fn change_offline_delay(
+    draft: &mut TransactionBuilder,
+    group: &str,
+    (former_ms, delay_ms): (u64, u64),
+) {
+    let now = draft.stamp().log_time;
+    let ids = draft
+        .view()
+        .children(&members_path(group), None, usize::MAX);
+    let _ = draft.as_far_as_fits(ids, |draft, id| {
+        let member = Member::new(group, &id);
+        let mut record = member.known(draft)?;
+        let until = record.offline_until.filter(|until| *until > now);
+        let Some(until) = until.filter(|_| record.restart_delay_ms.is_none()) else {
+            return Ok(());
+        };
+        record.offline_until = Some(shifted(until, (former_ms, delay_ms)));
+        member.put_record(draft, &record)
+    });
+}
+
+/// Returns the deadline of a wait whose length has changed.
+pub(crate) fn shifted(deadline: LogTime, (former_ms, length_ms): (u64, u64)) -> LogTime {
+    LogTime(deadline.plus_millis(length_ms).0.saturating_sub(former_ms))
+}
+
+/// The value of a member's persistent node. Clients ignore what it adds to the record.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(crate) struct StoredMember {
+    #[serde(flatten)]
+    pub(crate) record: MemberRecord,
+    /// Whether the member has drained itself, and no operator has.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) own_drain: bool,
+}
+
+impl StoredMember {
+    pub(crate) fn at(view: &impl View, path: &str) -> Option<Self> {
+        match serde_json::from_slice(view.node(path)?.data) {
+            Ok(stored) => Some(stored),
+            Err(error) => panic!("cannot decode {path}, which only the kernel writes: {error}"),
+        }
+    }
+}
+
+/// Deletes the record of a member that is gone. The caller frees its number in the group's map.
+pub(crate) fn remove_record(
+    draft: &mut TransactionBuilder,
+    group: &str,
+    member: &str,
+) -> Result<(), Refusal> {
+    delete_unchecked(draft, &Member::new(group, member).record)
 }
 
 /// Records that a member is offline, if this path was its live node.
@@ -205,12 +272,23 @@ impl<'a> Member<'a> {
         self.put_record(draft, &record)
     }
 
-    fn drain(&self, draft: &mut TransactionBuilder, drain: bool) -> Result<(), Refusal> {
-        let mut record = self.known(draft)?;
-        record.draining = drain;
+    fn drain(
+        &self,
+        draft: &mut TransactionBuilder,
+        session: SessionId,
+        drain: bool,
+    ) -> Result<(), Refusal> {
+        let stored = StoredMember::at(draft.view(), &self.record);
+        let mut stored = stored.ok_or_else(|| self.unknown())?;
+        let is_of_operator = stored.record.draining && !stored.own_drain;
+        stored.own_drain = drain
+            && !is_of_operator
+            && self.lives_with(draft) == Some(session)
+            && draft.view().feature_level() >= LEVEL_OF_GROUP_CHANGES;
+        stored.record.draining = drain;
         let why = if drain { "drained" } else { "undrained" };
-        record.update_state(why, draft.stamp().wall_time);
-        self.put_record(draft, &record)
+        stored.record.update_state(why, draft.stamp().wall_time);
+        self.store(draft, &stored)
     }
 
     fn report(
@@ -283,14 +361,7 @@ impl<'a> Member<'a> {
     }
 
     fn record(&self, draft: &TransactionBuilder) -> Option<MemberRecord> {
-        let node = draft.view().node(&self.record)?;
-        match serde_json::from_slice(node.data) {
-            Ok(record) => Some(record),
-            Err(error) => panic!(
-                "cannot decode {}, which only the kernel writes: {error}",
-                self.record
-            ),
-        }
+        StoredMember::at(draft.view(), &self.record).map(|stored| stored.record)
     }
 
     /// The spec comes from the client, so the limit for values applies.
@@ -310,10 +381,18 @@ impl<'a> Member<'a> {
         draft: &mut TransactionBuilder,
         record: &MemberRecord,
     ) -> Result<(), Refusal> {
-        let bytes = json(record);
+        let own_drain = record.draining
+            && StoredMember::at(draft.view(), &self.record).is_some_and(|it| it.own_drain);
+        let record = record.clone();
+        self.store(draft, &StoredMember { record, own_drain })
+    }
+
+    fn store(&self, draft: &mut TransactionBuilder, stored: &StoredMember) -> Result<(), Refusal> {
+        let bytes = json(stored);
         assert!(
             bytes.len() <= MEMBER_RECORD_BYTES_MAX,
-            "{record:?} takes {} bytes",
+            "{:?} takes {} bytes",
+            stored.record,
             bytes.len()
         );
         put(draft, &self.record, bytes, None)

@@ -1,12 +1,15 @@
 //! The record of a partition map, and the numbers that it gives to the members of its group.
 
+use core::ops::ControlFlow;
+use std::collections::BTreeSet;
+
 use folkmoot_proto::MapId;
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::partition::{MapRecord, MemberIndex};
+use folkmoot_proto::partition::{MapRecord, MemberIndex, PartitionId, PartitionRecord};
 use folkmoot_proto::reply::Refusal;
 
 use super::TransactionBuilder;
-use crate::state::View;
+use crate::state::{Key, Value, View};
 
 /// Writes a map's record, with only those member names that have changed.
 pub(crate) fn put_map(
@@ -90,12 +93,7 @@ pub(super) fn member_forgotten(
     let Ok(number) = number(record, member) else {
         return Ok(());
     };
-    let mut partitions = view.partitions(map).into_iter();
-    let names_it = |partition| {
-        let spec = view.partition(map, partition).map(|record| &record.spec);
-        spec.is_some_and(|spec| spec.pin == Some(number) || spec.allowed.contains(&number))
-    };
-    if !view.held_by(map, number).is_empty() || partitions.any(names_it) {
+    if !view.held_by(map, number).is_empty() || chosen_members(view, map).contains(&number) {
         return Ok(());
     }
     let mut record = record.clone();
@@ -103,4 +101,29 @@ pub(super) fn member_forgotten(
         name.clear();
     }
     put_map(draft, map, record)
+}
+
+/// Returns the members to which partitions are pinned or restricted.
+pub(crate) fn chosen_members(view: &impl View, map: MapId) -> BTreeSet<MemberIndex> {
+    let mut chosen = BTreeSet::new();
+    visit_partitions(view, map, |_, record| {
+        chosen.extend(record.spec.pin.iter().chain(&record.spec.allowed));
+    });
+    chosen
+}
+
+/// Visits the partitions of a map in ascending order.
+pub(crate) fn visit_partitions<'a>(
+    view: &'a impl View,
+    map: MapId,
+    mut visit: impl FnMut(PartitionId, &'a PartitionRecord),
+) {
+    let from = Key::Partition(map, PartitionId(0));
+    view.scan(&from, &mut |key, value| match (key, value) {
+        (&Key::Partition(within, id), Value::Partition(record)) if within == map => {
+            visit(id, record);
+            ControlFlow::Continue(())
+        }
+        _ => ControlFlow::Break(()),
+    });
 }

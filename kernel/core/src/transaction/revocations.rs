@@ -146,21 +146,23 @@ fn node_of(view: &impl View, session: SessionId) -> Option<String> {
 }
 
 fn arguments<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Refusal> {
-    serde_json::from_slice(payload).map_err(|error| {
-        // The error can repeat a text of any length.
-        let message = error.to_string().chars().take(200).collect();
-        rejected("bad-arguments", message)
-    })
+    serde_json::from_slice(payload).map_err(|error| bad_arguments(&error))
 }
 
-pub(super) fn check_level(view: &impl View, level: u32) -> Result<(), Refusal> {
+pub(crate) fn bad_arguments(error: &serde_json::Error) -> Refusal {
+    // The error can repeat a text of any length.
+    let message = error.to_string().chars().take(200).collect();
+    rejected("bad-arguments", message)
+}
+
+pub(crate) fn check_level(view: &impl View, level: u32) -> Result<(), Refusal> {
     if view.feature_level() >= level {
         return Ok(());
     }
     Err(Refusal::upgrade_needed())
 }
 
-pub(super) fn rejected(code: &str, message: String) -> Refusal {
+pub(crate) fn rejected(code: &str, message: String) -> Refusal {
     Refusal::Rejected {
         code: code.to_owned(),
         message,

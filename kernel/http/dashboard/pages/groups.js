@@ -284,10 +284,10 @@ const span = ({ partitions, total }) =>
  * @param {string[]} target
  */
 const change = (from, [to, ...replicas]) => [
-  from === to
+  to && from === to
     ? faint('stays ')
     : [from ? name(from) : faint('none'), h('span.to', { role: 'img', 'aria-label': 'to' }, icon('moving'))],
-  name(to),
+  to ? name(to) : faint('dropped'),
   replicas.length > 0 && faint([', with replicas on ', name(replicas.join(', '))]),
 ];
 

@@ -41,6 +41,7 @@ export function partition(group, id) {
 function verdict({ partition, owner, movement }) {
   const [subject, next] = [`Partition ${partition}`, movement?.target[0]];
   if (!owner?.lives) return { tone: 'bad', title: `${subject} has no owner` };
+  if (movement && !next) return { tone: 'moving', title: `${subject} is being dropped` };
   if (next && next !== owner.member)
     return { tone: 'moving', title: [`${subject} is moving from `, name(owner.member), ' to ', name(next)] };
   return { tone: movement ? 'moving' : 'good', title: [`${subject} is on `, name(owner.member)] };
@@ -52,7 +53,7 @@ function verdict({ partition, owner, movement }) {
  */
 function steps({ owner, movement }) {
   const next = movement?.target[0];
-  if (!movement || !owner?.lives || next === owner.member) return null;
+  if (!movement || !next || !owner?.lives || next === owner.member) return null;
   const reached = movement.phase === 'preparing' ? 0 : 1;
   const all = [
     ['Prepare', [name(next), ' catches up.']],

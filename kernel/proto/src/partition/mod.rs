@@ -7,7 +7,8 @@
 //!
 //! A move is identified by the zxid that began it. It first *prepares* new replicas, then *revokes*
 //! the partition from its owner, and ends with a promotion. Once the revoke has begun, the old
-//! token cannot become valid again (rule R36).
+//! token cannot become valid again (rule R36). A move without a target *drops* the partition: it
+//! ends with the partition's removal (rule R59).
 
 mod config;
 mod operation;
@@ -29,7 +30,7 @@ pub use self::update::{
     FullBody, MapDetail, MapUpdate, RoutedMember, RoutedPartition, RoutingBody,
 };
 
-/// The id of a partition within its map, from 0. A split creates new ids, and none is reused.
+/// The id of a partition within its map, from 0. New partitions get new ids, and none is reused.
 #[derive(
     Clone,
     Copy,

@@ -94,7 +94,7 @@ pub struct PartitionLoad {
 pub enum MapOperation {
     /// Creates a map, and the group if it does not exist.
     Create { config: MapConfig, layout: Layout },
-    /// Replaces the configuration. Moves in progress continue.
+    /// Replaces the configuration. Moves in progress continue with the new one.
     Configure { config: MapConfig },
     /// Removes the map. All of its tokens become invalid.
     Remove,

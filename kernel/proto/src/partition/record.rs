@@ -8,7 +8,7 @@ use crate::{LogTime, Zxid};
 pub struct MapRecord {
     pub group: String,
     pub config: MapConfig,
-    /// The zxid of the transaction that created the map or last split a partition.
+    /// The zxid of the transaction that created the map, or last split, added or removed a partition.
     pub layout: Zxid,
     /// The members by number. A forgotten member has an empty name, and its number is reused.
     pub members: Vec<String>,
@@ -25,6 +25,11 @@ pub struct MapRecord {
     pub approved: bool,
     /// The zxid of the last change.
     pub changed: Zxid,
+}
+
+impl MapRecord {
+    /// The beginning of [`MapRecord::breaker`] while a plan waits for approval.
+    pub const AWAITS_APPROVAL: &str = "its first plan moves";
 }
 
 /// The part of a map that often changes.
@@ -83,6 +88,15 @@ pub struct Assignment {
     pub why: MoveReason,
 }
 
+impl Assignment {
+    /// Returns whether the partition is removed once its owner has lost it (rule R59).
+    #[must_use]
+    pub fn is_dropping(&self) -> bool {
+        let movement = self.movement.as_ref();
+        movement.is_some_and(|movement| movement.target.is_empty())
+    }
+}
+
 /// The ownership of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Owner {
@@ -107,7 +121,7 @@ pub struct Move {
     /// The zxid of the transaction that began the move (rule R36).
     pub id: Zxid,
     pub phase: MovePhase,
-    /// The new replicas; the first one becomes the owner.
+    /// The new replicas; the first one becomes the owner. Empty if the partition is being dropped.
     pub target: Vec<MemberIndex>,
     pub reason: MoveReason,
     /// The deadline of the current phase.

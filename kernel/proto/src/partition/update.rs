@@ -73,6 +73,7 @@ pub struct FullBody {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoutedMember {
     pub member: MemberIndex,
+    /// Empty if the member was removed.
     pub id: String,
     /// The incarnation, if the member is alive. An owner in another incarnation owns nothing.
     pub incarnation: Option<Zxid>,

@@ -22,7 +22,7 @@ pub(crate) use self::receive::guard_of;
 use self::session::Session;
 use self::worker::Worker;
 pub(crate) use self::workload::REGISTERS;
-use self::workload::{Workload, map_config};
+use self::workload::Workload;
 use crate::clock::Clock;
 use crate::ctx::{Ctx, Happening};
 use crate::dice::Dice;
@@ -69,11 +69,7 @@ impl Client {
                 .pick(&[15_000, 40_000, 100_000])
                 .copied()
                 .unwrap_or(40_000),
-            workload: Workload::new(
-                id,
-                Dice::new(seed, &format!("workload {}", id.0)),
-                map_config(seed),
-            ),
+            workload: Workload::new(id, Dice::new(seed, &format!("workload {}", id.0)), seed),
             dice,
             quiet: false,
         };

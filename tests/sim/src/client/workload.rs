@@ -21,8 +21,6 @@ use crate::runtime::{Known, installation};
 use crate::seen::Event;
 use crate::wires::ClientId;
 
-pub(super) use maps::map_config;
-
 /// The number of registers that clients read and write.
 pub(crate) const REGISTERS: usize = 6;
 /// The number of names for which clients ask each recipe that grants something.
@@ -47,10 +45,11 @@ pub(super) struct Workload {
     stale_owners: Vec<(PartitionId, Zxid)>,
     /// The configuration of this world's partition map.
     map: MapConfig,
+    layout: Layout,
 }
 
 impl Workload {
-    pub(super) fn new(id: ClientId, dice: Dice, map: MapConfig) -> Self {
+    pub(super) fn new(id: ClientId, dice: Dice, seed: u64) -> Self {
         Self {
             dice,
             id,
@@ -60,7 +59,8 @@ impl Workload {
             stale: Vec::new(),
             deliveries: Vec::new(),
             stale_owners: Vec::new(),
-            map,
+            map: maps::map_config(seed),
+            layout: maps::layout(seed),
         }
     }
 
@@ -111,7 +111,7 @@ impl Workload {
 }
 
 /// Returns the operations that the first client runs before the others can work.
-fn setup(map: &MapConfig) -> Vec<Operation> {
+fn setup(map: &MapConfig, layout: &Layout) -> Vec<Operation> {
     let create = |path: String, data: &[u8]| -> Operation {
         TreeOperation::create(path, data, NodeKind::PERSISTENT).into()
     };
@@ -151,7 +151,7 @@ fn setup(map: &MapConfig) -> Vec<Operation> {
         group: GROUP.to_owned(),
         operation: MapOperation::Create {
             config: map.clone(),
-            layout: Layout::Ranges(PARTITIONS),
+            layout: layout.clone(),
         },
     });
     steps.push(Operation::Map {
@@ -185,6 +185,7 @@ impl Client {
                     54..57 => self.ask_latch(place),
                     57..59 => self.ask_permits(place),
                     59 => self.ask_trial(place),
+                    61..64 => self.ask_change(place),
                     60 if self.dice.chance(150) => self.ask_revocation(ctx, place),
                     _ => self.ask_write(ctx, place),
                 }
@@ -196,7 +197,7 @@ impl Client {
         if self.workload.step_open || !self.sessions[0].is_open() {
             return;
         }
-        if let Some(operation) = setup(&self.workload.map)
+        if let Some(operation) = setup(&self.workload.map, &self.workload.layout)
             .into_iter()
             .nth(self.workload.step)
         {

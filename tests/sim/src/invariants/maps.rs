@@ -1,4 +1,4 @@
-//! Partition maps in the committed log (rules R33–R42): which member may get a partition, and when.
+//! Partition maps in the committed log (rules R33–R42, R59): which member may get a partition, and when.
 //! `locks` checks on the side of the clients that a partition never has two owners.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,6 +68,25 @@ pub(crate) fn logged(
                     }
                 }
             }
+            Effect::AddPartitions { map, partitions } if Some(*map) == known => {
+                for new in partitions {
+                    let former: Vec<_> = oracle.maps.named(&new.name).collect();
+                    if former.iter().any(|id| oracle.maps.now.contains_key(id)) {
+                        return Err(violation(format!("zxid {zxid}: {new:?} exists twice")));
+                    }
+                    look.events.push(match former.is_empty() {
+                        true => Event::PartitionAdded,
+                        false => Event::NameAddedAgain,
+                    });
+                }
+            }
+            Effect::RemovePartitions { map, partitions } if Some(*map) == known => {
+                for partition in partitions {
+                    look.dropped(*partition).map_err(|what| {
+                        violation(format!("zxid {zxid} removes partition {partition}: {what}"))
+                    })?;
+                }
+            }
             Effect::PutLedger { map, ledger } if Some(*map) == known => look.permitted(ledger)?,
             Effect::PutPartition {
                 map,
@@ -107,10 +126,10 @@ fn moving(oracle: &Oracle) -> usize {
 }
 
 /// Returns whether a move counts against the budget. Moves that return partitions to a member that
-/// has rejoined do not.
+/// has rejoined do not, and neither do drops.
 fn counted(of: &Assignment) -> usize {
     let movement = of.movement.as_ref();
-    usize::from(movement.is_some_and(|movement| movement.reason != MoveReason::Rejoin))
+    usize::from(movement.is_some_and(|it| it.reason != MoveReason::Rejoin && !it.target.is_empty()))
 }
 
 struct Look<'a> {
@@ -158,6 +177,9 @@ impl Look<'_> {
         {
             self.removed(partition, before, former)?;
         }
+        if before.is_dropping() && (!after.is_dropping() || after.owner != before.owner) {
+            return Err("a partition that is being dropped gets an owner, or stays".to_owned());
+        }
         let ids = |of: &Assignment| of.movement.as_ref().map(|of| (of.id, of.phase));
         if let Some((id, MovePhase::Revoking)) = ids(before)
             && ids(after) != ids(before)
@@ -174,6 +196,18 @@ impl Look<'_> {
         self.moving += counted(after);
         self.moving -= counted(before);
         Ok(())
+    }
+
+    /// Checks the removal of a partition: its owner loses it as in a move (rule R59).
+    fn dropped(&mut self, partition: PartitionId) -> Result<(), String> {
+        let before = self.oracle.maps.now.get(&partition);
+        let before = before.ok_or("it does not exist")?;
+        if before.is_dropping() {
+            self.events.push(Event::PartitionDropped);
+        }
+        before
+            .owner
+            .map_or(Ok(()), |owner| self.removed(partition, before, owner))
     }
 
     /// Checks a promotion: the new owner is live, gets a token of its own, and was ready (rules
@@ -309,7 +343,7 @@ impl Look<'_> {
             self.events.push(Event::Permitted);
             for (partition, of) in &self.oracle.maps.now {
                 let has = |member: &MemberIndex| of.replicas.iter().any(|it| it.member == *member);
-                if !permit.members.iter().any(has) {
+                if !permit.members.iter().any(has) || of.is_dropping() {
                     continue;
                 }
                 let stays = of.replicas.iter().any(|replica| {

@@ -27,6 +27,7 @@ mod read_barrier;
 mod reads;
 mod real_time;
 pub(crate) mod renewals;
+mod retention;
 pub(crate) mod servers;
 mod shadows;
 mod state_hash;
@@ -321,6 +322,8 @@ impl Checks {
         self.events.extend(shadow);
         let events = maps::logged(&self.oracle, zxid, &txn, request)?;
         self.events.extend(events);
+        self.events
+            .extend(retention::check(&self.oracle, zxid, &txn)?);
         self.oracle.apply(Place { zxid, term }, &txn)?;
         ephemerals::check(&self.oracle, zxid, &txn)?;
         waits::closed(&self.oracle, zxid, &txn)?;
@@ -385,6 +388,11 @@ impl Checks {
     /// Returns the tokens of all owners whose partitions are not moving.
     pub(crate) fn owners(&self) -> BTreeMap<PartitionId, Zxid> {
         maps::owners(&self.oracle)
+    }
+
+    /// Returns the oldest partition with the same keys, so that claims on one name compete.
+    pub(crate) fn first_of(&self, partition: PartitionId) -> PartitionId {
+        self.oracle.maps.first_of(partition)
     }
 
     /// Returns the last committed zxid.

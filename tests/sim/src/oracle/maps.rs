@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group::group_path;
 use folkmoot_proto::partition::{
-    Assignment, MapLedger, MapRecord, MemberIndex, MoveReason, PartitionId,
+    Assignment, MapLedger, MapRecord, MemberIndex, MoveReason, PartitionId, PartitionKey,
 };
 use folkmoot_proto::{MapId, Zxid};
 
@@ -17,6 +17,8 @@ pub(crate) struct Maps {
     pub(crate) ledger: MapLedger,
     /// The current assignment of each partition.
     pub(crate) now: BTreeMap<PartitionId, Assignment>,
+    /// The name of each partition that the map has ever had.
+    names: BTreeMap<PartitionId, String>,
     /// All assignments of each partition, with the transaction that made each. None before and
     /// after the partition's life.
     history: BTreeMap<PartitionId, Vec<(Zxid, Option<Assignment>)>>,
@@ -30,6 +32,19 @@ impl Maps {
     pub(crate) fn name(&self, member: MemberIndex) -> Option<&str> {
         let (_, record) = self.map.as_ref()?;
         record.members.get(member.0 as usize).map(String::as_str)
+    }
+
+    /// Returns all partitions that have ever had this name, oldest first.
+    pub(crate) fn named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = PartitionId> + 'a {
+        let named = self.names.iter().filter(move |(_, other)| *other == name);
+        named.map(|(partition, _)| *partition)
+    }
+
+    /// Returns the oldest partition with the same keys as this one.
+    pub(crate) fn first_of(&self, partition: PartitionId) -> PartitionId {
+        let name = self.names.get(&partition);
+        name.and_then(|name| self.named(name).next())
+            .unwrap_or(partition)
     }
 
     /// Returns the assignments after transaction `zxid`.
@@ -62,7 +77,10 @@ impl Maps {
                 let below = path.strip_prefix(group_path(GROUP).as_str());
                 below.is_some_and(|below| below.starts_with('/'))
             }
-            Effect::PutMap { .. } | Effect::SplitPartition { .. } => true,
+            Effect::PutMap { .. }
+            | Effect::SplitPartition { .. }
+            | Effect::AddPartitions { .. }
+            | Effect::RemovePartitions { .. } => true,
             _ => false,
         };
         if caused {
@@ -91,13 +109,18 @@ impl Maps {
             | Effect::PutLedger { map, .. }
             | Effect::Assign { map, .. }
             | Effect::SplitPartition { map, .. }
+            | Effect::AddPartitions { map, .. }
+            | Effect::RemovePartitions { map, .. }
                 if Some(*map) != known => {}
             Effect::CreateMap { record, layout } => {
                 if self.map.is_some() {
                     return Err("the group already has a map".to_owned());
                 }
                 self.map = Some((MapId(zxid.0), (**record).clone()));
-                for (number, _) in (0..).zip(layout.keys()) {
+                for (number, key) in (0..).zip(layout.keys()) {
+                    if let PartitionKey::Name(name) = key {
+                        self.names.insert(PartitionId(number), name);
+                    }
                     self.put(zxid, PartitionId(number), Some(Assignment::default()));
                 }
             }
@@ -134,6 +157,20 @@ impl Maps {
                 self.put(zxid, *partition, None);
                 for (number, part) in (first..).zip(parts) {
                     self.put(zxid, PartitionId(number), Some(part.assignment.clone()));
+                }
+            }
+            Effect::AddPartitions { partitions, .. } => {
+                let map = self.map.as_mut().ok_or("the map does not exist")?;
+                let first = map.1.next_partition.0;
+                map.1.next_partition = PartitionId(first + partitions.len() as u32);
+                for (partition, new) in (first..).map(PartitionId).zip(partitions) {
+                    self.names.insert(partition, new.name.clone());
+                    self.put(zxid, partition, Some(Assignment::default()));
+                }
+            }
+            Effect::RemovePartitions { partitions, .. } => {
+                for partition in partitions {
+                    self.put(zxid, *partition, None);
                 }
             }
             _ => {}

@@ -3,9 +3,12 @@
 use folkmoot_core::state::View as _;
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{ClientFrame, Operation, ServerFrame};
-use folkmoot_proto::group::{GroupOperation, MemberSpec};
+use folkmoot_proto::group::{GroupConfig, GroupOperation, MemberSpec, members_path};
+use folkmoot_proto::group_call::{
+    AddPartitions, ConfigureGroup, DropPartitions, GroupCall, NewPartition,
+};
 use folkmoot_proto::partition::{
-    Layout, MapConfig, MapDetail, MapOperation, PartitionId, PartitionReport,
+    Layout, MapConfig, MapDetail, MapOperation, PartitionChange, PartitionId, PartitionReport,
 };
 
 use super::leader::{Client, Leader};
@@ -16,7 +19,7 @@ use super::leader::{Client, Leader};
 pub(super) fn a_partition_lease_waits_for_map_updates() -> Result<(), String> {
     let mut leader = Leader::new()?;
     let mut client = leader.open(1)?;
-    create_map(&mut leader, &mut client, 4)?;
+    create_map(&mut leader, &mut client, Layout::Ranges(4))?;
     let watch = ClientFrame::WatchMap {
         group: GROUP.to_owned(),
         detail: MapDetail::Full,
@@ -44,7 +47,7 @@ pub(super) fn a_partition_lease_waits_for_map_updates() -> Result<(), String> {
 pub(super) fn a_release_of_an_older_move_is_ignored() -> Result<(), String> {
     let mut leader = Leader::new()?;
     let mut client = leader.open(1)?;
-    create_map(&mut leader, &mut client, 1)?;
+    create_map(&mut leader, &mut client, Layout::Ranges(1))?;
     join(&mut leader, &mut client, "a")?;
     join(&mut leader, &mut client, "b")?;
     let (partition, members) = (PartitionId(0), vec!["b".to_owned()]);
@@ -78,29 +81,118 @@ pub(super) fn a_release_of_an_older_move_is_ignored() -> Result<(), String> {
     Ok(())
 }
 
+/// A name cannot be added again while its owner may act, even if another process has taken over its
+/// member (rule R59).
+pub(super) fn a_dropped_name_is_taken_while_its_owner_has_a_lease() -> Result<(), String> {
+    for is_taken_over in [false, true] {
+        let (mut leader, mut operator, owner) = owned_name()?;
+        if is_taken_over {
+            let join = GroupOperation::Join {
+                spec: MemberSpec::at("a"),
+                predecessor: Some(owner.secret),
+            };
+            call(&mut leader, &mut operator, of_member("a", join))?;
+        }
+        let (group, names) = (GROUP.to_owned(), vec!["x".to_owned()]);
+        let drop = GroupCall::Drop(DropPartitions { group, names });
+        call(&mut leader, &mut operator, drop.into())?;
+        leader.pass(1_000)?;
+        let (group, partitions) = (GROUP.to_owned(), vec![NewPartition::named("x")]);
+        let add = GroupCall::Add(AddPartitions { group, partitions });
+        if leader.call(&mut operator, add.into())?.is_ok() {
+            return Err("the name is added again while its owner has a lease".to_owned());
+        }
+    }
+    Ok(())
+}
+
+/// Members that are gone stay for their offline delay, their partitions, their pins and an
+/// operator's drain (rule R60).
+pub(super) fn a_member_stays_while_something_refers_to_it() -> Result<(), String> {
+    let (mut leader, mut operator, mut owner) = owned_name()?;
+    let mut worker = leader.open(3)?;
+    for member in ["absent", "drained", "free", "pinned"] {
+        join(&mut leader, &mut worker, member)?;
+    }
+    for member in ["drained", "free", "pinned"] {
+        call(
+            &mut leader,
+            &mut worker,
+            of_member(member, GroupOperation::Leave),
+        )?;
+    }
+    call(&mut leader, &mut worker, Operation::CloseSession)?;
+    call(
+        &mut leader,
+        &mut owner,
+        of_member("a", GroupOperation::Leave),
+    )?;
+    let drain = GroupOperation::Drain { drain: true };
+    call(&mut leader, &mut operator, of_member("drained", drain))?;
+    let change = PartitionChange {
+        pin: Some(Some("pinned".to_owned())),
+        ..PartitionChange::default()
+    };
+    let partitions = vec![PartitionId(0)];
+    map(
+        &mut leader,
+        &mut operator,
+        MapOperation::Change { partitions, change },
+    )?;
+    let (group, mut config) = (GROUP.to_owned(), GroupConfig::default());
+    config.retention_ms = Some(0);
+    let configure = GroupCall::Configure(ConfigureGroup { group, config });
+    call(&mut leader, &mut operator, configure.into())?;
+    leader.pass(2_000)?;
+    let state = leader.execution.state();
+    let members = state.children(&members_path(GROUP), None, usize::MAX);
+    match members == ["a", "absent", "drained", "pinned"] {
+        true => Ok(()),
+        false => Err(format!("the group has the members {members:?}")),
+    }
+}
+
 const GROUP: &str = "shards";
 
+/// Returns a leader at feature level 2, an operator, and the session of the member `a`, which owns
+/// the partition `x`.
+fn owned_name() -> Result<(Leader, Client, Client), String> {
+    let mut leader = Leader::new()?;
+    leader.raise_feature_level()?;
+    let (mut operator, mut owner) = (leader.open(1)?, leader.open(2)?);
+    create_map(
+        &mut leader,
+        &mut operator,
+        Layout::Names(vec!["x".to_owned()]),
+    )?;
+    join(&mut leader, &mut owner, "a")?;
+    Ok((leader, operator, owner))
+}
+
+fn of_member(member: &str, operation: GroupOperation) -> Operation {
+    Operation::Group {
+        group: GROUP.to_owned(),
+        member: member.to_owned(),
+        operation,
+    }
+}
+
 /// Creates a map whose members need not report that they are ready.
-fn create_map(leader: &mut Leader, client: &mut Client, partitions: u32) -> Result<(), String> {
+fn create_map(leader: &mut Leader, client: &mut Client, layout: Layout) -> Result<(), String> {
     let config = MapConfig {
         readiness: false,
         ..MapConfig::default()
     };
-    let layout = Layout::Ranges(partitions);
     map(leader, client, MapOperation::Create { config, layout })
 }
 
 /// Adds a member, and gives the leader time to assign partitions.
 fn join(leader: &mut Leader, client: &mut Client, member: &str) -> Result<(), String> {
-    let join = Operation::Group {
-        group: GROUP.to_owned(),
-        member: member.to_owned(),
-        operation: GroupOperation::Join {
-            spec: MemberSpec::at(member),
-            predecessor: None,
-        },
+    let join = GroupOperation::Join {
+        spec: MemberSpec::at(member),
+        predecessor: None,
     };
-    leader.ask(client, join);
+    leader.ask(client, of_member(member, join));
     leader.pass(1_000)
 }
 
@@ -109,6 +201,10 @@ fn map(leader: &mut Leader, client: &mut Client, operation: MapOperation) -> Res
         group: GROUP.to_owned(),
         operation,
     };
+    call(leader, client, operation)
+}
+
+fn call(leader: &mut Leader, client: &mut Client, operation: Operation) -> Result<(), String> {
     match leader.call(client, operation)? {
         Ok(_) => Ok(()),
         Err(refusal) => Err(format!("{refusal:?}")),

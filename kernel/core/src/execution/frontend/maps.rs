@@ -460,18 +460,25 @@ fn routed(
     routed.collect()
 }
 
-/// Returns the members that were added or have changed after `base`.
+/// Returns the members that were added or have changed after `base`, and the numbers that may have
+/// been freed since.
 fn members(view: &impl View, map: &MapRecord, base: Option<Zxid>) -> Vec<RoutedMember> {
     let (live, records) = (live_path(&map.group), members_path(&map.group));
     let numbers = (0..).map(MemberIndex).zip(&map.members);
     let changed = numbers.filter_map(|(member, id)| {
+        let numbered = base.is_some_and(|base| map.changed > base);
         if id.is_empty() {
-            return None;
+            return numbered.then(|| RoutedMember {
+                member,
+                id: String::new(),
+                incarnation: None,
+                address: String::new(),
+                zone: String::new(),
+            });
         }
         let live = view.node(&format!("{live}/{id}"));
         let record = view.node(&format!("{records}/{id}"));
         let newest = live.iter().chain(&record).map(|node| node.stat.mzxid).max();
-        let numbered = base.is_some_and(|base| map.changed > base);
         let is_new = base.is_none_or(|base| newest.is_some_and(|newest| newest > base));
         let is_a_number_alone = numbered && newest.is_none();
         if !(is_new || is_a_number_alone) {

@@ -56,7 +56,7 @@ use super::context::Context;
 use crate::detection::{self, Arrival, Detection, DetectorStanding};
 use crate::inspection::Shadow;
 use crate::mutation::{self, Mutation};
-use crate::partitions::Maps;
+use crate::partitions::{Maps, Retention};
 use crate::plugin::{CallCost, PluginRuntime};
 use crate::policy::client::{Asker, Question, timeout};
 use crate::policy::{PolicyAnswer, PolicyFailure};
@@ -94,6 +94,7 @@ pub(in crate::execution) struct Leader {
     /// Whether the next guest call is for an event: events and requests take turns.
     events_turn: bool,
     maps: Maps,
+    retention: Retention,
     lives: Lives,
     /// Whether the nodes of the servers may differ from the servers.
     servers_changed: bool,
@@ -139,6 +140,7 @@ impl Leader {
             last_event: MountId::ZERO,
             events_turn: true,
             maps: Maps::default(),
+            retention: Retention::default(),
             lives: Lives::default(),
             servers_changed: true,
             policy_requests: PolicyRequests::default(),
@@ -383,6 +385,7 @@ impl Leader {
         self.policy_requests
             .run(&mut turn, &self.maps, self.shadow.tickets());
         self.maps.run(&mut turn);
+        self.retention.run(&mut turn);
         let live = (&mut self.maps, &mut self.detection);
         self.shadow.run(&mut turn, live, plugins);
         self.answer_recording_read(cx);
@@ -393,7 +396,8 @@ impl Leader {
         self.usage.publish(&self.health, cx.tick());
         let event_ready = self.next_event_mount(cx, plugins).is_some() || self.maps.are_ready();
         let request_ready = !self.queue.is_empty() && self.executor.may_execute_requests(cx);
-        let has_own_work = event_ready || expiry_ready || self.lives.has_work(wall_time);
+        let is_searching = self.lives.has_work(wall_time) || self.retention.is_searching();
+        let has_own_work = event_ready || expiry_ready || is_searching;
         (has_own_work && self.executor.may_execute(cx)) || request_ready
     }
 
@@ -460,6 +464,7 @@ impl Leader {
         self.executor.applied(entry);
         self.servers_changed |= entry.kind == EntryKind::Servers;
         self.maps.applied(cx.state(), txns);
+        self.retention.applied(cx.state(), txns);
         self.lives.applied(cx.state(), txns);
         self.detection.applied(cx.state(), txns);
         for notice in txns.iter().flat_map(|txn| &txn.notices) {
@@ -530,6 +535,7 @@ impl Leader {
         self.rewinds_sent.clear();
         // The controllers may hold state from the overlay: they start over.
         self.maps = Maps::default();
+        self.retention = Retention::default();
         self.lives = Lives::default();
         self.policy_requests = PolicyRequests::default();
         self.servers_changed = true;
@@ -584,6 +590,7 @@ impl Leader {
             self.next_event_due(cx),
             self.maps
                 .timeout(cx.tick(), |time| self.executor.tick_of(time)),
+            (self.retention.due()).and_then(|due| self.executor.tick_of(due)),
             self.policy_requests.timeout(),
             self.shadow.timeout(),
             self.lives

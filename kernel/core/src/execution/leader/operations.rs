@@ -3,13 +3,15 @@
 use folkmoot_proto::access::SET_ACCESS;
 use folkmoot_proto::client::{Guard, Operation, Request};
 use folkmoot_proto::effect::{Effect, SessionEnd, WaitEndCause};
+use folkmoot_proto::group::check_name;
+use folkmoot_proto::group_call::GroupCall;
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::{RequestId, SessionId, Ticket};
 
 use crate::access::Permitted;
 use crate::partitions;
-use crate::state::View;
+use crate::state::{LEVEL_OF_GROUP_CHANGES, View};
 use crate::transaction::sessions::advance_end;
 use crate::transaction::tree::{self, check_count, parse};
 use crate::transaction::{
@@ -44,7 +46,11 @@ pub(super) fn execute(
         } if mount == KERNEL => match import::is_operation(&operation) {
             true => import::call(draft, &operation, &payload),
             false if operation == SET_ACCESS => access::set(draft, session, &payload),
-            false => revocations::call(draft, session, &operation, &payload),
+            false => match GroupCall::parse(&operation, &payload) {
+                Some(Ok(call)) => call_group(draft, call),
+                Some(Err(error)) => Err(revocations::bad_arguments(&error)),
+                None => revocations::call(draft, session, &operation, &payload),
+            },
         },
         Operation::Sync => Ok(Outcome::Synced),
         Operation::CancelWait { request } => cancel_wait(draft, session, request),
@@ -86,6 +92,20 @@ pub(super) fn execute(
         | Operation::CheckMount { .. }
         | Operation::Shadow { .. }) => panic!("{call:?} is not a native operation"),
     }
+}
+
+fn call_group(draft: &mut TransactionBuilder, call: GroupCall) -> Result<Outcome, Refusal> {
+    revocations::check_level(draft.view(), LEVEL_OF_GROUP_CHANGES)?;
+    check_name("group", call.group()).map_err(groups::bad_member)?;
+    let reply = Ok(Outcome::Invoked(match call {
+        GroupCall::Add(call) => groups::json(&partitions::names::add(draft, call)?),
+        GroupCall::Drop(call) => groups::json(&partitions::names::drop(draft, &call)?),
+        GroupCall::Configure(call) => {
+            groups::configure(draft, &call.group, call.config)?;
+            groups::json(&call.config)
+        }
+    }));
+    draft.check_reply(&reply).and(reply)
 }
 
 /// Executes a client's writes to nodes, and notifies the plugins that these belong to.

@@ -15,7 +15,7 @@ use super::{Attempt, Leader, examinations, operations};
 use crate::access;
 use crate::audit::intent;
 use crate::execution::context::Context;
-use crate::execution::request::{least_growth, takes_room};
+use crate::execution::request::{changes_layout, least_growth, takes_room};
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
 use crate::state::{LEVEL_OF_ACCESS, Session, View, usage};
@@ -322,6 +322,9 @@ impl Leader {
         let calls_guest = admitted
             .as_ref()
             .is_ok_and(|request| calls_guest(&request.operation));
+        let changes_layout = admitted
+            .as_ref()
+            .is_ok_and(|request| changes_layout(&request.operation));
         let mut reply = match admitted {
             Err(refusal) => Err(refusal),
             Ok(request) if calls_guest => {
@@ -347,6 +350,7 @@ impl Leader {
             Err(_) => draft.roll_back(mark),
             Ok(Outcome::Waiting(ticket)) => self.policy_requests.began(*ticket),
             Ok(Outcome::MapChanged) => self.maps.replan(),
+            Ok(_) if changes_layout => self.maps.replan(),
             Ok(_) => {}
         }
         let (before, after) = draft.state_bytes();

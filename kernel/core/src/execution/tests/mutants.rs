@@ -1,6 +1,6 @@
 //! Switches off each rule in turn, and checks that its test fails.
 
-use super::partitions::{moves, plans, updates};
+use super::partitions::{moves, names, plans, retention, updates};
 use super::{
     bounds, r01_r09_log as log, r10_r13_waits as waits, r14_r16_sessions as sessions,
     r16_expiry_under_load as load, r28_streams, r43_detectors::verdicts, r53_outages as outages,
@@ -143,6 +143,34 @@ const TESTS: &[(Mutation, fn())] = &[
     (
         Mutation::PermitForgotten,
         moves::r42_two_permits_are_counted_together,
+    ),
+    (
+        Mutation::DropWithoutRevoke,
+        names::r59_a_name_is_taken_until_the_lease_of_its_owner_ends,
+    ),
+    (
+        Mutation::AddWhileDropping,
+        names::r59_a_name_is_taken_until_the_lease_of_its_owner_ends,
+    ),
+    (
+        Mutation::DropWhileFenced,
+        names::r59_a_drop_waits_for_an_owner_that_was_taken_over,
+    ),
+    (
+        Mutation::RemoveWithinDelay,
+        retention::r60_the_retention_begins_after_the_offline_delay,
+    ),
+    (
+        Mutation::RemoveDrained,
+        retention::r60_only_the_drain_of_an_operator_keeps_a_member,
+    ),
+    (
+        Mutation::RemoveHolder,
+        retention::r60_a_member_stays_while_the_map_names_it,
+    ),
+    (
+        Mutation::RemovePinned,
+        retention::r60_a_member_stays_while_the_map_names_it,
     ),
     (
         Mutation::VerdictOfOldTouch,

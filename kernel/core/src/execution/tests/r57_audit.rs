@@ -291,3 +291,30 @@ fn r57_with_a_document_a_recording_begins_after_its_line() {
     let expected = json!({"operation": "record", "paths": ["/lock"], "result": "ok"});
     assert_eq!(last(&cluster), expected);
 }
+
+#[test]
+fn r57_changes_of_partitions_and_removals_of_members_name_their_group() {
+    use super::partitions::{names, retention};
+    let (mut cluster, mut client) = cluster();
+    for (name, operation) in [
+        ("add", names::add("g", &["x"])),
+        ("drop", names::drop("g", &["x"])),
+    ] {
+        assert!(cluster.call(&mut client, operation).is_err());
+        let line = json!({"operation": "partitions", "name": name, "paths": ["group:g"],
+            "result": "unknown-map"});
+        assert_eq!(last(&cluster), line);
+    }
+    cluster.call_ok(&mut client, retention::retain("g", Some(0)));
+    assert_eq!(last(&cluster)["operation"], "configure-group");
+    for operation in [
+        join_at("a", None),
+        folkmoot_proto::group::GroupOperation::Leave,
+    ] {
+        cluster.call_ok(&mut client, of_member("g", "a", operation));
+    }
+    cluster.pass_ms(2_000);
+    let line = lines(&cluster).pop().unwrap();
+    assert_eq!(line.operation, "remove-members");
+    assert_eq!(line.paths, ["/folkmoot/groups/g/members/a"]);
+}

@@ -1,6 +1,7 @@
 //! Effects on partition maps. The checks here hold for every plan and every leader (rules R33, R36,
 //! R39).
 
+use folkmoot_proto::group_call::NewPartition;
 use folkmoot_proto::partition::{
     Assignment, Layout, MapLedger, MapRecord, MemberIndex, PartitionId, PartitionKey,
     PartitionRecord, PartitionSpec,
@@ -237,6 +238,54 @@ pub(super) fn split<S: Store>(
     for (number, part) in (first..).zip(parts) {
         put_partition(store, map, PartitionId(number), part.clone());
     }
+    put_map(store, map, record);
+    Ok(())
+}
+
+pub(super) fn add<S: Store>(
+    store: &mut S,
+    stamp: Stamp,
+    map: MapId,
+    partitions: &[NewPartition],
+) -> Result<(), ApplyError> {
+    let mut record = expect(store, map)?.clone();
+    for new in partitions {
+        let id = record.next_partition;
+        let next = id.0.checked_add(1).ok_or(refused("no id is left"))?;
+        record.next_partition = PartitionId(next);
+        record.partitions += 1;
+        let partition = PartitionRecord {
+            key: PartitionKey::Name(new.name.clone()),
+            spec: PartitionSpec {
+                label: new.label.clone(),
+                ..PartitionSpec::default()
+            },
+            assignment: Assignment::default(),
+            created: stamp.zxid,
+            changed: stamp.zxid,
+        };
+        put_partition(store, map, id, partition);
+    }
+    (record.layout, record.changed) = (stamp.zxid, stamp.zxid);
+    put_map(store, map, record);
+    Ok(())
+}
+
+pub(super) fn remove_named<S: Store>(
+    store: &mut S,
+    stamp: Stamp,
+    map: MapId,
+    partitions: &[PartitionId],
+) -> Result<(), ApplyError> {
+    let mut record = expect(store, map)?.clone();
+    for &partition in partitions {
+        let key = &expect_partition(store, map, partition)?.key;
+        let is_named = matches!(key, PartitionKey::Name(_));
+        check(is_named, "a range cannot be removed")?;
+        record.partitions -= 1;
+        write(store, Key::Partition(map, partition), None);
+    }
+    (record.layout, record.changed) = (stamp.zxid, stamp.zxid);
     put_map(store, map, record);
     Ok(())
 }

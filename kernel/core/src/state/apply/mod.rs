@@ -184,6 +184,10 @@ fn apply_strictly<S: Store>(
             partition,
             parts,
         } => maps::split(store, stamp, (*map, *partition), parts),
+        Effect::AddPartitions { map, partitions } => maps::add(store, stamp, *map, partitions),
+        Effect::RemovePartitions { map, partitions } => {
+            maps::remove_named(store, stamp, *map, partitions)
+        }
         Effect::SetAttributes { path, attributes } => {
             nodes::set_attributes(store, path, attributes)
         }

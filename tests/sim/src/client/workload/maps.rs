@@ -1,9 +1,12 @@
 //! The requests of operators and members that concern the partition map.
 
 use folkmoot_proto::client::Operation;
-use folkmoot_proto::group::GroupOperation;
+use folkmoot_proto::group::{GroupConfig, GroupOperation};
+use folkmoot_proto::group_call::{
+    AddPartitions, ConfigureGroup, DropPartitions, GroupCall, NewPartition,
+};
 use folkmoot_proto::partition::{
-    MapConfig, MapOperation, PartitionId, PartitionReport, PolicyConfig,
+    Layout, MapConfig, MapOperation, PartitionId, PartitionReport, PolicyConfig,
 };
 use folkmoot_proto::{Digest, Zxid};
 
@@ -17,7 +20,7 @@ use crate::seen::Event;
 
 /// Returns the configuration of a world's partition map. Its delays are short, so that all of them
 /// end within the world.
-pub(crate) fn map_config(seed: u64) -> MapConfig {
+pub(super) fn map_config(seed: u64) -> MapConfig {
     let mut dice = Dice::new(seed, "map");
     MapConfig {
         replicas: dice.pick(&[1, 1, 2, 3]).copied().unwrap_or(1),
@@ -32,6 +35,21 @@ pub(crate) fn map_config(seed: u64) -> MapConfig {
         balance_per_minute: dice.pick(&[20, 1_000]).copied().unwrap_or(20),
         ..MapConfig::default()
     }
+}
+
+/// Returns the partitions with which a world's map begins.
+pub(super) fn layout(seed: u64) -> Layout {
+    match Dice::new(seed, "layout").chance(500) {
+        true => Layout::Ranges(PARTITIONS),
+        false => Layout::Names((0..PARTITIONS).map(|name| format!("n{name}")).collect()),
+    }
+}
+
+/// Returns one or two names of partitions, which may not exist.
+fn random_names(dice: &mut Dice) -> Vec<String> {
+    let count = if dice.chance(200) { 2 } else { 1 };
+    let name = |_| format!("n{}", dice.below(u64::from(PARTITIONS) + 2));
+    (0..count).map(name).collect()
 }
 
 fn random_detector(dice: &mut Dice) -> Digest {
@@ -121,6 +139,41 @@ impl Client {
         let operation = Operation::Map {
             group: group.to_owned(),
             operation,
+        };
+        self.sessions[place].ask(operation, Vec::new(), Purpose::Plain);
+    }
+
+    /// Adds or drops partitions, or changes for how long moves wait and members stay.
+    pub(super) fn ask_change(&mut self, place: usize) {
+        let (dice, map) = (&mut self.workload.dice, &mut self.workload.map);
+        let group = GROUP.to_owned();
+        let operation = match dice.below(10) {
+            0..5 => {
+                let names = random_names(dice).into_iter();
+                let partitions = names.map(NewPartition::named).collect();
+                GroupCall::Add(AddPartitions { group, partitions }).into()
+            }
+            5..7 => {
+                let names = random_names(dice);
+                GroupCall::Drop(DropPartitions { group, names }).into()
+            }
+            7 => {
+                map.readiness ^= dice.chance(300);
+                map.prepare_timeout_ms = dice.between(1_500, 3_000);
+                map.revoke_timeout_ms = dice.between(1, 1_500);
+                map.offline_delay_ms = dice.between(0, 3_000);
+                let config = map.clone();
+                let operation = MapOperation::Configure { config };
+                Operation::Map { group, operation }
+            }
+            _ => {
+                let mut config = GroupConfig::default();
+                config.retention_ms = dice
+                    .pick(&[Some(0), Some(0), Some(1_000), None])
+                    .copied()
+                    .flatten();
+                GroupCall::Configure(ConfigureGroup { group, config }).into()
+            }
         };
         self.sessions[place].ask(operation, Vec::new(), Purpose::Plain);
     }

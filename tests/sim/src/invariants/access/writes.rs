@@ -194,6 +194,9 @@ fn permits(oracle: &Oracle, session: SessionId, operation: &Operation) -> bool {
             let arguments: serde_json::Value = serde_json::from_slice(payload).unwrap_or_default();
             match operation.as_str() {
                 REVOKE => has(Right::Write, arguments["path"].as_str().unwrap_or("/")),
+                "add-partitions" | "drop-partitions" | "configure-group" => {
+                    on_group(Right::Manage, arguments["group"].as_str().unwrap_or("?"))
+                }
                 EXPIRE if is_of_same_identity(&arguments["session"]) => true,
                 _ => has(Right::Manage, "cluster:access"),
             }

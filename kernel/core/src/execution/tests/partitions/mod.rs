@@ -4,9 +4,12 @@ mod costs;
 mod golden;
 mod loads;
 pub(super) mod moves;
+pub(super) mod names;
 pub(super) mod plans;
 mod previews;
 mod replanning;
+pub(super) mod retention;
+mod settings;
 mod shadow;
 pub(super) mod updates;
 
@@ -76,6 +79,25 @@ impl Shards {
         let mut shards = Self::new(config, partitions, workers);
         shards.pass(500);
         shards
+    }
+
+    /// Returns a map of names at feature level 2, once its partitions have owners.
+    fn named(config: MapConfig, names: &[&str], workers: usize) -> Self {
+        let mut shards = Self::without_map(workers);
+        shards.cluster.raise_feature_level();
+        let layout = Layout::Names(names.iter().map(|&name| name.to_owned()).collect());
+        let created = shards.ask(MapOperation::Create { config, layout });
+        assert_eq!(created, Ok(Outcome::MapChanged));
+        shards.pass(500);
+        shards
+    }
+
+    #[track_caller]
+    fn configure(&mut self, change: impl FnOnce(&mut MapConfig)) {
+        let mut config = self.map().1.config;
+        change(&mut config);
+        let configured = self.ask(MapOperation::Configure { config });
+        assert_eq!(configured, Ok(Outcome::MapChanged));
     }
 
     fn create(&mut self, config: MapConfig, partitions: u32) {

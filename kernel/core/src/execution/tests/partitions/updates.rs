@@ -15,7 +15,7 @@ use super::{GROUP, Shards, config, move_to, other_than};
 
 const OTHER: &str = "later";
 
-fn watch(shards: &mut Shards, client: &Client, detail: MapDetail, since: Option<Zxid>) {
+pub(super) fn watch(shards: &mut Shards, client: &Client, detail: MapDetail, since: Option<Zxid>) {
     watch_of(shards, client, (GROUP, detail), since);
 }
 
@@ -33,7 +33,7 @@ fn watch_of(
     shards.cluster.tell(client, watch);
 }
 
-fn updates(frames: &[ServerFrame]) -> Vec<MapUpdate> {
+pub(super) fn updates(frames: &[ServerFrame]) -> Vec<MapUpdate> {
     let update = |frame: &ServerFrame| match frame {
         ServerFrame::Map(update) => Some(update.clone()),
         _ => None,
@@ -41,7 +41,7 @@ fn updates(frames: &[ServerFrame]) -> Vec<MapUpdate> {
     frames.iter().filter_map(update).collect()
 }
 
-fn routing(update: &MapUpdate) -> RoutingBody {
+pub(super) fn routing(update: &MapUpdate) -> RoutingBody {
     RoutingBody::from_compact(&update.body).expect("a body")
 }
 

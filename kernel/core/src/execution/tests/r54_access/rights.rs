@@ -280,3 +280,24 @@ fn r54_a_document_needs_the_present_version_and_must_keep_its_caller_in() {
         "invalid-document"
     );
 }
+
+#[test]
+fn r54_partitions_and_the_retention_change_only_with_manage_on_the_group() {
+    use super::super::partitions::{names, retention};
+    let (mut cluster, _) = teams(1);
+    let mut pay = cluster.open_with(server(1), Credential::named("pay/api"));
+    for (group, is_denied) in [("pay", false), ("shop", true)] {
+        // Serde also reads a struct from an array.
+        let array = format!(r#"["{group}", ["x"]]"#).into_bytes();
+        for operation in [
+            names::add(group, &["x"]),
+            names::drop(group, &["x"]),
+            invoke_with(KERNEL, "drop-partitions", array),
+            retention::retain(group, None),
+        ] {
+            let reply = cluster.call(&mut pay, operation);
+            let denied = reply.as_ref().is_err_and(Refusal::is_access_denied);
+            assert_eq!(denied, is_denied, "{reply:?}");
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! What partitions wait for, and the options that limit each wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use folkmoot_client::{MapView, MemberInfo, MemberState, MovePhase, MoveReason, PartitionView};
+
+/// The reason why a partition does not take its next step.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Wait<'a> {
+    /// These members have not reported that their replicas are ready.
+    Ready(Vec<&'a str>),
+    /// The owner has not released the partition.
+    Release(&'a str),
+    /// A process that was taken over may still act as the owner.
+    Lease(&'a str),
+    /// The owner has gone.
+    Return(&'a str),
+}
+
+impl<'a> Wait<'a> {
+    /// `absent` are the members whose partitions may wait for them.
+    pub(super) fn of(partition: &'a PartitionView, absent: &BTreeSet<&str>) -> Option<Self> {
+        let owner = partition.owner.as_ref();
+        let Some(movement) = &partition.movement else {
+            let owner = owner.filter(|owner| absent.contains(owner.member.as_str()))?;
+            return Some(Self::Return(&owner.member));
+        };
+        let is_ready = |id: &&str| {
+            let mut replicas = partition.replicas.iter();
+            replicas.any(|replica| replica.member == *id && replica.ready && replica.lives)
+        };
+        let target = movement.target.iter().map(String::as_str);
+        let unready: Vec<_> = target.filter(|id| !is_ready(id)).collect();
+        if movement.phase == MovePhase::Preparing && !unready.is_empty() {
+            return Some(Self::Ready(unready));
+        }
+        owner.map(|owner| match owner.lives {
+            true => Self::Release(&owner.member),
+            false => Self::Lease(&owner.member),
+        })
+    }
+
+    /// Describes the wait, after the words "waits for".
+    pub(super) fn text(&self) -> String {
+        match self {
+            Self::Ready(members) => format!("{} to report a ready replica", members.join(" and ")),
+            Self::Release(owner) => format!("{owner} to release it"),
+            Self::Lease(owner) => format!("the end of the lease of {owner}'s former process"),
+            Self::Return(owner) => format!("the return of {owner}"),
+        }
+    }
+
+    /// Describes what ends a wait of this kind.
+    pub(super) fn limit(&self, view: &MapView) -> String {
+        let (config, group) = (&view.config, &view.group);
+        let seconds = |millis: u64| millis as f64 / 1000.0;
+        match self {
+            Self::Ready(_) => format!(
+                "a move waits up to {} s for reports of readiness (--prepare-timeout); if the \
+                 members send none, run `folkmoot partition configure {group} --readiness false`",
+                seconds(config.prepare_timeout_ms)
+            ),
+            Self::Release(_) => format!(
+                "an owner that does not release a partition loses it after {} s (--revoke-timeout), \
+                 once its lease has ended",
+                seconds(config.revoke_timeout_ms)
+            ),
+            Self::Lease(_) => {
+                "a member that was taken over has a lease for one session timeout".to_owned()
+            }
+            Self::Return(_) => format!(
+                "partitions wait up to {} s for an absent member (--offline-delay), unless it has \
+                 announced a restart",
+                seconds(config.offline_delay_ms)
+            ),
+        }
+    }
+}
+
+/// Returns the members that have gone without leaving.
+pub(super) fn absent(members: &[MemberInfo]) -> BTreeSet<&str> {
+    let is_absent =
+        |it: &&MemberInfo| it.record.state == MemberState::Gone && it.record.why != "left";
+    let absent = members.iter().filter(is_absent);
+    absent.map(|member| member.id.as_str()).collect()
+}
+
+/// Describes each kind of wait in a map once, and the limits that keep further moves from beginning.
+pub(super) fn notes(view: &MapView, absent: &BTreeSet<&str>) -> Vec<String> {
+    let waits = view.partitions.iter().filter_map(|it| Wait::of(it, absent));
+    let mut waits: Vec<Wait<'_>> = waits.collect();
+    waits.sort();
+    waits.dedup_by_key(|wait| std::mem::discriminant(wait));
+    let limits = waits.iter().map(|wait| wait.limit(view));
+    limits.chain(reached_limit(view)).collect()
+}
+
+/// Describes the limit of moves in progress that the map has reached, counted as the leader does.
+pub(super) fn reached_limit(view: &MapView) -> Option<String> {
+    let (mut moves, mut of_members) = (0, BTreeMap::<&str, u32>::new());
+    for partition in view.partitions.iter().filter(|it| !it.is_dropping()) {
+        let movement = partition.movement.as_ref();
+        let Some(movement) = movement.filter(|it| it.reason != MoveReason::Rejoin) else {
+            continue;
+        };
+        moves += 1;
+        let unready = partition.replicas.iter().filter(|replica| !replica.ready);
+        let members: BTreeSet<&String> = (unready.map(|replica| &replica.member))
+            .chain(partition.owner.iter().map(|owner| &owner.member))
+            .chain(movement.target.first())
+            .collect();
+        for member in members {
+            *of_members.entry(member).or_default() += 1;
+        }
+    }
+    if moves >= view.config.moves_in_flight_max {
+        return Some(format!(
+            "further moves wait until one of {moves} has ended (--max-moves)"
+        ));
+    }
+    let most = view.config.member_moves_in_flight_max;
+    let (member, moves) = of_members.into_iter().find(|(_, moves)| *moves >= most)?;
+    Some(format!(
+        "further moves of {member} wait until one of its {moves} has ended (--max-moves-per-member)"
+    ))
+}

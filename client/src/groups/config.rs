@@ -1,0 +1,62 @@
+//! The configuration of a group, and the calls that need feature level 2.
+
+use folkmoot_proto::Zxid;
+use folkmoot_proto::client::ReadRefusal;
+use folkmoot_proto::group::{GroupConfig, group_path};
+use folkmoot_proto::group_call::{ConfigureGroup, GroupCall};
+use folkmoot_proto::reply::{Outcome, Refusal};
+use serde::de::DeserializeOwned;
+
+use super::group::Group;
+use crate::error::{ReadError, WriteError};
+use crate::session::unexpected_reply;
+
+impl Group {
+    /// Returns the configuration of the group, or `None` if the group does not exist.
+    ///
+    /// # Errors
+    ///
+    /// See [`Session::get`](crate::Session::get).
+    pub async fn config(&self) -> Result<Option<GroupConfig>, ReadError> {
+        match self.session().get(&group_path(self.name())).await {
+            Ok(node) => Ok(Some(GroupConfig::of_node(&node.data))),
+            Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Replaces the configuration. It also applies to members that have already gone. The group is
+    /// created if it does not exist.
+    ///
+    /// # Errors
+    ///
+    /// A value exceeds its limit, or a server has an earlier release (a rejection `upgrade-needed`).
+    pub async fn configure(&self, config: GroupConfig) -> Result<Zxid, WriteError> {
+        let group = self.name().to_owned();
+        let call = GroupCall::Configure(ConfigureGroup { group, config });
+        let (zxid, _) = self.call::<GroupConfig>(call).await?;
+        Ok(zxid)
+    }
+
+    pub(crate) async fn call<T: DeserializeOwned>(
+        &self,
+        call: GroupCall,
+    ) -> Result<(Zxid, T), WriteError> {
+        let (zxid, outcome) = match self.session().request(call.into()).await {
+            // A leader of an earlier release has no operations of its own.
+            Err(WriteError::Refused(Refusal::UnknownMount { .. })) => {
+                return Err(WriteError::Refused(Refusal::Rejected {
+                    code: "upgrade-needed".to_owned(),
+                    message: "the leader has an earlier release: upgrade all servers".to_owned(),
+                    details: Vec::new(),
+                }));
+            }
+            result => result?,
+        };
+        let reply = match &outcome {
+            Outcome::Invoked(reply) => serde_json::from_slice(reply).ok(),
+            _ => None,
+        };
+        Ok((zxid, reply.ok_or_else(|| unexpected_reply(&outcome))?))
+    }
+}
