@@ -167,6 +167,12 @@ impl Table {
         (self.is_live(held, now) && !held.released).then_some(&held.grant)
     }
 
+    /// Returns the same grant as [`Self::owned`], and the end of its lease.
+    pub fn owned_until(&self, partition: PartitionId, now: Tick) -> Option<(&Grant, Tick)> {
+        let end = self.lease_of(self.held.get(&partition)?)?;
+        Some((self.owned(partition, now)?, end))
+    }
+
     /// Returns the grant for the partition that contains a key.
     pub fn owned_key(&self, key: &[u8], now: Tick) -> Option<&Grant> {
         self.owned(self.keys.find(key)?, now)

@@ -254,29 +254,17 @@ impl PartitionOwner {
     /// of a revoked partition (rule R35).
     #[must_use]
     pub fn time_left<'a>(&self, grants: impl IntoIterator<Item = &'a Grant>) -> Option<Duration> {
-        let Tick(now) = self.safe_now()?;
-        let Tick(mut end) = self.inner.lease.borrow().expires_at;
+        let now = self.safe_now()?;
+        let mut end = self.inner.lease.borrow().expires_at;
         let table = self.inner.table.read();
         for grant in grants {
-            let lasts = |at| {
-                let owned = table.owned(grant.partition, Tick(at));
-                owned.is_some_and(|owned| owned.token == grant.token)
-            };
-            if !lasts(now) {
+            let (owned, until) = table.owned_until(grant.partition, now)?;
+            if owned.token != grant.token {
                 return None;
             }
-            // Most grants share one lease, so that few need this search for their end.
-            let mut valid = Some(end.saturating_sub(1))
-                .filter(|at| lasts(*at))
-                .unwrap_or(now);
-            while valid + 1 < end {
-                match valid.midpoint(end) {
-                    middle if lasts(middle) => valid = middle,
-                    middle => end = middle,
-                }
-            }
+            end = end.min(until);
         }
-        Some(Duration::from_micros(end.saturating_sub(now)))
+        Some(Duration::from_micros(end.0.saturating_sub(now.0)))
     }
 
     /// Reports the load of a partition: a whole number in a unit that the group chooses, such as
