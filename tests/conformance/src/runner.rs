@@ -29,14 +29,6 @@ pub(crate) struct Outcome {
     pub(crate) transcript: String,
 }
 
-impl Outcome {
-    fn has_failed(&self) -> bool {
-        self.fault
-            .as_ref()
-            .is_some_and(|fault| fault.kind != Kind::Inconclusive)
-    }
-}
-
 /// Runs the cases, prints the results, and returns whether all passed.
 /// The clients share their clusters, because compiling the plugins costs more than the cases.
 #[must_use]
@@ -53,16 +45,13 @@ pub fn check(languages: &[Language], cases: &[&Case], verbose: bool) -> bool {
         let (name, took) = (trial.case.name, outcome.took.as_secs_f64());
         match &outcome.fault {
             None => println!("ok      {name}: {language:?} ({took:.1} s)"),
-            Some(fault) if !outcome.has_failed() => {
-                println!("unsure  {name}: {language:?} {fault}")
-            }
             Some(fault) => println!("FAILED  {name}: {language:?} {fault}"),
         }
-        if verbose || outcome.has_failed() {
+        if verbose || outcome.fault.is_some() {
             println!("{}", outcome.transcript);
         }
     }
-    !outcomes.iter().any(Outcome::has_failed)
+    outcomes.iter().all(|outcome| outcome.fault.is_none())
 }
 
 /// Returns the outcome of each trial.

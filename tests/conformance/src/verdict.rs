@@ -19,7 +19,7 @@ pub(crate) enum Kind {
     /// A correct client breaks the rule too if the machine stalls it for a part of the session timeout.
     /// The case runs again, and fails if no attempt is left.
     NeedsTime,
-    /// The client broke no rule, but a wrong one could have passed too. The case runs again.
+    /// The client broke no rule, but a wrong one could have passed too. The same follows.
     Inconclusive,
 }
 
