@@ -17,7 +17,7 @@ pub(crate) type Result<T> = std::result::Result<T, Error>;
 /// The facts of an exception. Unlike a `PyErr`, the client's thread can own them.
 #[derive(Debug)]
 pub(crate) struct Error {
-    failure: Failure,
+    failure: Box<Failure>,
     retryable: bool,
     details: Vec<(String, String)>,
     /// The class in `folkmoot.errors`, unless the code has one of its own.
@@ -27,7 +27,7 @@ pub(crate) struct Error {
 impl Error {
     fn new(failure: impl Into<Failure>, retryable: bool) -> Self {
         Self {
-            failure: failure.into(),
+            failure: Box::new(failure.into()),
             retryable,
             details: Vec::new(),
             class: "Refused",
