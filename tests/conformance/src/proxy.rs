@@ -48,25 +48,33 @@ pub(crate) struct Proxy {
     _listeners: JoinSet<()>,
 }
 
+/// Binds a free port for both protocols. A process that another thread has just forked can still have
+/// the socket with which a port was found to be free, so this tries several.
+async fn listen() -> (SocketAddr, UdpSocket, TcpListener) {
+    for port in (0..10).flat_map(|_| free_ports(1)) {
+        let local = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        if let Ok(udp) = UdpSocket::bind(local).await
+            && let Ok(tcp) = TcpListener::bind(local).await
+        {
+            return (local, udp, tcp);
+        }
+    }
+    panic!("no free port could be bound");
+}
+
 impl Proxy {
     /// Listens on one port for each of the servers 1, 2 and so on.
     pub(crate) fn start(runtime: &Handle, servers: &[SocketAddr]) -> Self {
         let (rules, replied) = (watch::Sender::default(), watch::Sender::default());
         let (mut listeners, mut endpoints) = (JoinSet::new(), Vec::new());
-        for ((server, address), port) in (1..).zip(servers).zip(free_ports(servers.len())) {
-            let local = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        for (server, address) in (1..).zip(servers) {
+            let (local, udp, tcp) = runtime.block_on(listen());
             let route = Route {
                 server,
                 address: *address,
                 rules: rules.subscribe(),
                 replied: replied.clone(),
             };
-            let udp = runtime
-                .block_on(UdpSocket::bind(local))
-                .expect("a free port");
-            let tcp = runtime
-                .block_on(TcpListener::bind(local))
-                .expect("a free port");
             listeners.spawn_on(route.clone().serve_udp(udp), runtime);
             listeners.spawn_on(route.serve_tcp(tcp), runtime);
             endpoints.push(local.to_string());
