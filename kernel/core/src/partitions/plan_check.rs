@@ -237,7 +237,11 @@ impl<'a, V: View> Checks<'a, V> {
         };
         let assignment = &record.assignment;
         let mut as_seen = seen.iter();
-        let as_seen = as_seen.all(|(member, seen)| state.facts(*member).incarnation == *seen);
+        let as_seen = as_seen.all(|(member, seen)| {
+            let facts = state.facts(*member);
+            // An offline member can have been removed since.
+            facts.incarnation == *seen && !facts.name.is_empty()
+        });
         if (!as_seen || assignment.owner != owner) && !mutation::is_on(Mutation::StalePlan) {
             self.left_out = true;
             return Ok(None);

@@ -88,6 +88,7 @@ impl MemberCache {
         let group = &map.group;
         self.facts.entry(member).or_insert_with(|| {
             let name = map.members.get(member.0 as usize);
+            let name = name.filter(|name| !name.is_empty());
             name.map_or_else(MemberView::default, |name| look_up(view, group, name))
         })
     }

@@ -153,6 +153,26 @@ pub(in crate::execution::tests) fn r37_a_plan_for_a_state_that_has_changed_moves
     );
 }
 
+#[test]
+fn r37_a_plan_can_name_a_member_that_was_removed_meanwhile() {
+    let mut shards = following(everything_to_the_first, config(), 2, 3);
+    shards.close("b");
+    assert!(
+        shards
+            .group("a", GroupOperation::Drain { drain: true })
+            .is_ok()
+    );
+    shards.pass(200);
+    let (at, id, _) = shards.cluster.questions().pop().expect("a question");
+    assert!(shards.ask_group("b", GroupOperation::Forget).is_ok());
+    assert_eq!(shards.map().1.members, ["a", "", "c"]);
+    let plan = Ok(assign(&[(0, &[1]), (1, &[2])]));
+    shards.cluster.answer(at, id, plan);
+    shards.pass(100);
+    let owners = [0, 1].map(|partition| shards.owner_name(partition));
+    assert_eq!(owners, ["a", "c"].map(|name| Some(name.to_owned())));
+}
+
 /// The partitions of an offline member wait for it. Neither a policy that ignores this nor an
 /// earlier plan can move them.
 #[test]
