@@ -30,6 +30,8 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
     catch_quietly();
     let mut world = World::new(seed, options);
     let result = catch_unwind(AssertUnwindSafe(|| world.run()));
+    // A later panic on this thread, such as that of a test, must be printed.
+    IN_WORLD.set(false);
     let violation = match result {
         Ok(Ok(())) => None,
         Ok(Err(violation)) => Some(violation),
