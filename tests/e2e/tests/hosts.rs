@@ -100,7 +100,12 @@ fn a_leader_that_cannot_run_a_plugin_hands_over() {
     cluster.leader_of(3);
     wait_until(
         "the first plugin's code",
-        || fs::read_dir(&compiled).unwrap().next().map(drop),
+        || {
+            let mut files = fs::read_dir(&compiled).unwrap().flatten();
+            // The checksum is written last.
+            let has_sum = files.any(|file| file.path().extension() == Some("sum".as_ref()));
+            has_sum.then_some(())
+        },
         String::new,
     );
     fs::rename(&compiled, compiled.with_extension("gone")).unwrap();

@@ -340,8 +340,8 @@ fn invalid_partition_commands_are_refused_with_a_code() {
     for usage in [
         "create g",
         "set g 0",
-        "pin g 3-1",
-        "explain g x",
+        "pin g a/b",
+        "explain g a/b",
         "map g --count 1",
     ] {
         let ran = cli.run(&words(&format!("partition {usage}")));
