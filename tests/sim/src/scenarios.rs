@@ -93,6 +93,7 @@ pub const ALL: &[Scenario] = scenarios! {
     "R30" => watches::a_watch_resumes_where_history_begins,
     "R35" => maps::a_partition_lease_waits_for_map_updates,
     "R36" => maps::a_release_of_an_older_move_is_ignored,
+    "R42" => maps::two_permits_are_counted_together,
     "R59" => maps::a_dropped_name_is_taken_while_its_owner_has_a_lease,
     "R60" => maps::a_member_stays_while_something_refers_to_it,
     "R43" => detection::no_hold_goes_past_the_ceiling,

@@ -81,6 +81,39 @@ pub(super) fn a_release_of_an_older_move_is_ignored() -> Result<(), String> {
     Ok(())
 }
 
+/// Of two members with the only replicas of a partition, one may stop at a time (rule R42).
+pub(super) fn two_permits_are_counted_together() -> Result<(), String> {
+    let mut leader = Leader::new()?;
+    let mut client = leader.open(1)?;
+    join(&mut leader, &mut client, "a")?;
+    join(&mut leader, &mut client, "b")?;
+    let config = MapConfig {
+        readiness: false,
+        replicas: 2,
+        ..MapConfig::default()
+    };
+    let layout = Layout::Ranges(1);
+    map(
+        &mut leader,
+        &mut client,
+        MapOperation::Create { config, layout },
+    )?;
+    leader.pass(10_000)?;
+    let mut permit = |member: &str| {
+        let (members, ttl_ms) = (vec![member.to_owned()], 5_000);
+        map(
+            &mut leader,
+            &mut client,
+            MapOperation::Permit { members, ttl_ms },
+        )
+    };
+    permit("a")?;
+    match permit("b") {
+        Ok(()) => Err("both replicas may stop at the same time".to_owned()),
+        Err(_) => Ok(()),
+    }
+}
+
 /// A name cannot be added again while its owner may act, even if another process has taken over its
 /// member (rule R59).
 pub(super) fn a_dropped_name_is_taken_while_its_owner_has_a_lease() -> Result<(), String> {
