@@ -16,7 +16,7 @@ use crate::tls::{self, Identity, Modified};
 use crate::transport;
 
 /// The time between two looks at the files.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The number of days before a certificate expires from which the server warns, once a day.

@@ -63,6 +63,19 @@ fn a_certificate_admits_and_identifies_a_client() {
         }
     }
 
+    // New connections get a renewed certificate, without a restart.
+    let shown = || {
+        let mut stream = connect(config(Some(&cluster), &TLS13));
+        assert!(Connection::open(&mut stream, NEW).is_some());
+        stream.conn.peer_certificates().unwrap()[0].clone()
+    };
+    let first = shown();
+    let authority = cluster.folder().to_string_lossy().into_owned();
+    let rotate = ["cluster", "rotate-certificates", "--authority", &authority];
+    cluster.cli().run_ok(&rotate);
+    let is_new = || (shown() != first).then_some(());
+    folkmoot_e2e::wait_until("another certificate", is_new, String::new);
+
     // The key of such a certificate can be revoked (rule R54).
     let (cli, document) = (cluster.cli(), cluster.folder().join("access.toml"));
     std::fs::write(&document, cli.text(&["auth", "export"])).unwrap();

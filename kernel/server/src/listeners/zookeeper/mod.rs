@@ -32,7 +32,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
-use tokio_rustls::{Accept, TlsAcceptor};
+use tokio_rustls::Accept;
 
 use crate::RunError;
 use crate::config::ZooKeeper;
@@ -286,6 +286,9 @@ impl ZooKeeperThread {
             let Ok(socket) = TcpListener::from_std(socket) else {
                 return fatal.ended(RunError::Socket { what: "zookeeper" });
             };
+            if let Some(certificates) = tls.clone() {
+                fatal.spawn(certificates.renew(shared.services.problems.clone()));
+            }
             fatal.spawn(shared.clone().accept(socket, tls));
         }
         loop {
@@ -320,7 +323,7 @@ impl Shared {
         lock(&self.state)
     }
 
-    async fn accept(self: Arc<Self>, socket: TcpListener, tls: Option<TlsAcceptor>) {
+    async fn accept(self: Arc<Self>, socket: TcpListener, tls: Option<tls::Certificates>) {
         loop {
             match socket.accept().await {
                 Ok((stream, address)) => {
@@ -331,7 +334,8 @@ impl Shared {
                     }
                     // Replies are small, and each client waits for its own.
                     let _ = stream.set_nodelay(true);
-                    let (shared, tls) = (self.clone(), tls.clone());
+                    let (shared, tls) =
+                        (self.clone(), tls.as_ref().map(tls::Certificates::acceptor));
                     self.services.fatal.spawn(async move {
                         match tls {
                             // Otherwise, connections without TLS would need the same memory.

@@ -2,14 +2,12 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr, TcpListener};
-use std::sync::Arc;
 
 use folkmoot_zookeeper::sasl::Sasl;
 use rustix::process::{Resource, getrlimit};
 use socket2::SockRef;
-use tokio_rustls::TlsAcceptor;
 
-use super::tls;
+use super::tls::Certificates;
 use crate::StartError;
 use crate::config::{ZooKeeper, ZooKeeperSasl};
 
@@ -22,7 +20,7 @@ const OTHER_FILES: u64 = 512;
 pub(super) const BACKLOG: i32 = 4096;
 
 /// A listening socket, with TLS or without.
-pub(super) type Socket = (TcpListener, Option<TlsAcceptor>);
+pub(super) type Socket = (TcpListener, Option<Certificates>);
 
 /// The listener before its start.
 pub(crate) struct Bound {
@@ -42,8 +40,8 @@ pub(crate) fn bind(config: Option<ZooKeeper>) -> Result<Option<Bound>, StartErro
         sockets.push((listen("zookeeper", address)?, None));
     }
     if let Some(secure) = &config.tls {
-        let acceptor = TlsAcceptor::from(Arc::new(tls::server(secure)?));
-        sockets.push((listen("zookeeper.tls", secure.listen)?, Some(acceptor)));
+        let certificates = Certificates::load(secure)?;
+        sockets.push((listen("zookeeper.tls", secure.listen)?, Some(certificates)));
     }
     Ok((!sockets.is_empty()).then_some(Bound {
         config,

@@ -1,15 +1,80 @@
 //! TLS for ZooKeeper's clients, whose certificates are not those of the cluster.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use tokio_rustls::TlsAcceptor;
 
 use crate::config::ZooKeeperTls;
-use crate::tls::{CertificateError, provider, read_certificates, read_key, roots};
+use crate::problems::{ProblemKind, Problems};
+use crate::threads::lock;
+use crate::tls::{CertificateError, Modified, provider, read_certificates, read_key, roots};
+use crate::transport::certificates::LOOK_EVERY;
+
+/// The certificates for new connections.
+#[derive(Clone)]
+pub(super) struct Certificates {
+    files: ZooKeeperTls,
+    /// The times of the files before they were first read.
+    modified: Modified,
+    acceptor: Arc<Mutex<TlsAcceptor>>,
+}
+
+impl Certificates {
+    pub(super) fn load(files: &ZooKeeperTls) -> Result<Self, CertificateError> {
+        Ok(Self {
+            files: files.clone(),
+            modified: modified(files),
+            acceptor: Arc::new(Mutex::new(Arc::new(server(files)?).into())),
+        })
+    }
+
+    pub(super) fn acceptor(&self) -> TlsAcceptor {
+        lock(&self.acceptor).clone()
+    }
+
+    /// Reads the files again whenever they have changed.
+    pub(super) async fn renew(self, problems: Problems) {
+        let mut seen = self.modified;
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            let (files, known) = (self.files.clone(), seen.clone());
+            // The files can be on a disk that does not answer.
+            let look = tokio::task::spawn_blocking(move || {
+                let modified = modified(&files);
+                (modified != known).then(|| (modified, server(&files)))
+            });
+            let Ok(Some((modified, read))) = look.await else {
+                continue;
+            };
+            seen = modified;
+            match read {
+                Ok(config) => {
+                    *lock(&self.acceptor) = Arc::new(config).into();
+                    tracing::info!(
+                        "new connections of ZooKeeper's clients use the new certificates"
+                    );
+                    problems.end(ProblemKind::Certificate, "zookeeper");
+                }
+                Err(error) => {
+                    let message = format!("the former certificates remain in use: {error}");
+                    tracing::warn!("{message}");
+                    problems.begin(ProblemKind::Certificate, "zookeeper", message);
+                }
+            }
+        }
+    }
+}
+
+fn modified(tls: &ZooKeeperTls) -> Modified {
+    let files = [&tls.certificate, &tls.key].into_iter().chain(&tls.ca);
+    let times = files.map(|file| file.metadata().and_then(|meta| meta.modified()).ok());
+    times.collect()
+}
 
 /// Returns the configuration of accepted connections.
-pub(super) fn server(tls: &ZooKeeperTls) -> Result<rustls::ServerConfig, CertificateError> {
+fn server(tls: &ZooKeeperTls) -> Result<rustls::ServerConfig, CertificateError> {
     let key_error = |error: rustls::Error| CertificateError::Key {
         path: tls.key.clone(),
         reason: error.to_string(),
