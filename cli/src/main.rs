@@ -1,6 +1,7 @@
 //! The `folkmoot` command: it runs servers, and is the client of operators and plugin authors.
 
 mod args;
+mod auto;
 mod commands;
 mod connect;
 mod failure;

@@ -66,9 +66,8 @@ pub(crate) enum Command {
     Init(Init),
     /// Run a server.
     Server {
-        /// Configuration of the server: the server.toml that `folkmoot init` created.
-        #[arg(long, value_name = "FILE")]
-        config: PathBuf,
+        #[command(flatten)]
+        config: server::config::ConfigFile,
         /// Servers of a new cluster that have never started: its first start does not wait for
         /// them. The only server of a new cluster starts two seconds sooner with its own id.
         #[arg(long, value_delimiter = ',', value_name = "ID")]
@@ -78,9 +77,8 @@ pub(crate) enum Command {
     Join(join::JoinCluster),
     /// Set the data of a stopped server aside, and start it: it gets new data from the others.
     Rebuild {
-        /// Configuration of the server.
-        #[arg(long, value_name = "FILE")]
-        config: PathBuf,
+        #[command(flatten)]
+        config: server::config::ConfigFile,
         /// Do not start the server, for example because systemd does.
         #[arg(long)]
         only_files: bool,

@@ -82,7 +82,7 @@ impl Addresses {
 }
 
 /// Checks that the servers of a new cluster can all listen, and reach each other.
-pub(crate) fn check_together(servers: &[ServerSpec]) -> Result<(), Failure> {
+pub fn check_together(servers: &[ServerSpec]) -> Result<(), Failure> {
     let mut taken: Vec<(String, ServerId)> = Vec::new();
     for ServerSpec { id, addresses } in servers {
         for address in [addresses.peer(), addresses.client()] {

@@ -135,7 +135,7 @@ fn write_all(plan: &Plan, directory: &Path) -> Result<ClusterId, Failure> {
         None => Authority::generate()?,
     };
     let ca = &authority.credentials.certificate;
-    let bootstrap = bootstrap(plan, ca);
+    let bootstrap = bootstrap(plan, unique_id(ca));
     let bytes = bootstrap.to_bytes();
     write(&directory.join("bootstrap.json"), &bytes, PUBLIC)?;
     let own = &authority.credentials;
@@ -161,20 +161,27 @@ fn write_all(plan: &Plan, directory: &Path) -> Result<ClusterId, Failure> {
     Ok(bootstrap.cluster)
 }
 
-fn bootstrap(plan: &Plan, ca: &str) -> Bootstrap {
+/// A digest of the authority and the time serves as a random id.
+fn unique_id(ca: &str) -> ClusterId {
+    let Digest(unique) = Digest::of(format!("{ca}{}", now().0).as_bytes());
+    ClusterId(unique.first_chunk().copied().unwrap_or_default())
+}
+
+fn now() -> WallTime {
     let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    let created = u64::try_from(since.as_millis()).unwrap_or(u64::MAX);
-    // A digest of the authority and the time serves as a random id.
-    let Digest(unique) = Digest::of(format!("{ca}{created}").as_bytes());
-    let cluster = unique.first_chunk().copied().unwrap_or_default();
+    WallTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// Returns the content of the bootstrap file.
+pub fn bootstrap(plan: &Plan, cluster: ClusterId) -> Bootstrap {
     let servers = plan.servers.iter().map(|server| BootstrapServer {
         id: server.id,
         peer_address: server.addresses.peer(),
         client_address: server.addresses.client(),
     });
     Bootstrap {
-        cluster: ClusterId(cluster),
-        created: WallTime(created),
+        cluster,
+        created: now(),
         servers: servers.collect(),
         limits: plan.limits.clone(),
         restored: plan.restored,

@@ -299,7 +299,7 @@ impl ServerConfig {
     ///
     /// Fails if the text is invalid.
     pub fn from_toml(text: &str, path: &Path) -> Result<Self, ConfigError> {
-        let mut config: Self = toml::from_str(text).map_err(|error| {
+        let config: Self = toml::from_str(text).map_err(|error| {
             // A missing key has no place in the file.
             let span = error.span().filter(|span| span.end > 0);
             ConfigError::Malformed {
@@ -307,12 +307,30 @@ impl ServerConfig {
                 reason: text::error_at(text, span.map(|span| span.start), error.message()),
             }
         })?;
-        if config.id == ServerId::ZERO {
+        config.checked(path)
+    }
+
+    /// The same for the parsed content of the file.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the content is invalid.
+    pub fn from_table(table: toml::Table, path: &Path) -> Result<Self, ConfigError> {
+        let config = table.try_into::<Self>();
+        let config = config.map_err(|error| ConfigError::Malformed {
+            path: path.to_owned(),
+            reason: error.to_string().trim().replace('\n', " "),
+        })?;
+        config.checked(path)
+    }
+
+    fn checked(mut self, path: &Path) -> Result<Self, ConfigError> {
+        if self.id == ServerId::ZERO {
             return Err(ConfigError::ServerZero {
                 path: path.to_owned(),
             });
         }
-        let actual = config.log.segment_bytes;
+        let actual = self.log.segment_bytes;
         if !(SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX).contains(&actual)
             || !actual.is_multiple_of(BLOCK_BYTES as u64)
         {
@@ -321,7 +339,7 @@ impl ServerConfig {
                 actual,
             });
         }
-        if let Some(actual) = config.protocol
+        if let Some(actual) = self.protocol
             && Version::from_number(actual).is_none()
         {
             return Err(ConfigError::Protocol {
@@ -329,14 +347,14 @@ impl ServerConfig {
                 actual,
             });
         }
-        if let Some(zookeeper) = &config.zookeeper
+        if let Some(zookeeper) = &self.zookeeper
             && !(SESSION_MS_MIN..=zookeeper.timeout_max_ms).contains(&zookeeper.timeout_min_ms)
         {
             return Err(ConfigError::SessionTimeouts {
                 path: path.to_owned(),
             });
         }
-        if let Some(zookeeper) = &config.zookeeper
+        if let Some(zookeeper) = &self.zookeeper
             && let Some(actual) = zookeeper.request_bytes_max
             && !REQUEST_BYTES.contains(&actual)
         {
@@ -345,7 +363,7 @@ impl ServerConfig {
                 actual,
             });
         }
-        if let Some(zookeeper) = &config.zookeeper
+        if let Some(zookeeper) = &self.zookeeper
             && !zookeeper.insecure
             && let Some(address) = zookeeper.open_to_others()
         {
@@ -354,18 +372,18 @@ impl ServerConfig {
                 address,
             });
         }
-        if config.peer.tcp.is_some() {
+        if self.peer.tcp.is_some() {
             return Err(ConfigError::Malformed {
                 path: path.to_owned(),
                 reason: "servers connect to each other only over UDP: remove peer.tcp".to_owned(),
             });
         }
-        if let Some(Err(reason)) = config.http.as_ref().map(Http::check) {
+        if let Some(Err(reason)) = self.http.as_ref().map(Http::check) {
             let path = path.to_owned();
             return Err(ConfigError::Malformed { path, reason });
         }
-        config.resolve(path.parent().unwrap_or(Path::new("")));
-        Ok(config)
+        self.resolve(path.parent().unwrap_or(Path::new("")));
+        Ok(self)
     }
 
     /// Reads the bootstrap file, and returns the payload of the bootstrap entry.

@@ -36,7 +36,7 @@ pub use backups::file::{
 pub use backups::rescue::{Rescued, rescue};
 pub use backups::restored::restored_path;
 pub use config::{ConfigError, ServerConfig};
-pub use data::directory::set_data_aside;
+pub use data::directory::{set_data_aside, write_durably};
 pub use data::servers_file::servers_path;
 pub use error::{RunError, StartError};
 pub use folkmoot_host::Compiler;

@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 mod audit;
+mod auto;
 mod backups;
 mod bad_input;
 mod calls;

@@ -12,11 +12,12 @@ use folkmoot_admin::backups::{Rescue, Summary};
 use folkmoot_client::back_up;
 use folkmoot_core::state::{State, View as _};
 use folkmoot_server::{
-    Archives, BackupError, BackupFile, BackupWriter, Place, Progress, Rescued, ServerConfig,
-    load_backup, load_backup_from,
+    Archives, BackupError, BackupFile, BackupWriter, Place, Progress, Rescued, load_backup,
+    load_backup_from,
 };
 
 use crate::args::Global;
+use crate::commands::server::config::ConfigFile;
 use crate::connect;
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
@@ -42,9 +43,8 @@ pub(crate) enum Backup {
     /// Copy the state from the data of a stopped server, which is only read. Only for clusters that
     /// have lost their majority: the latest writes can be missing.
     Rescue {
-        /// Configuration of the server.
-        #[arg(long, value_name = "FILE")]
-        config: PathBuf,
+        #[command(flatten)]
+        config: ConfigFile,
         /// File to write.
         file: PathBuf,
     },
@@ -115,8 +115,8 @@ async fn verify(location: &Path) -> Result<State, BackupError> {
     Ok(archives.verify().await?.state)
 }
 
-fn rescue(config: &Path, file: &Path) -> Result<Summary, Failure> {
-    let config = ServerConfig::from_file(config).map_err(Failure::configuration)?;
+fn rescue(config: &ConfigFile, file: &Path) -> Result<Summary, Failure> {
+    let config = config.read_used()?;
     let Some(path) = Place::local_path(file) else {
         let text = format!("{} is a URL: rescue to a local file", file.display());
         return Err(Failure::configuration(text));
@@ -197,7 +197,7 @@ fn summary(file: &Path, state: &State) -> Summary {
     }
 }
 
-fn failed(error: impl Into<BackupError>) -> Failure {
+pub(crate) fn failed(error: impl Into<BackupError>) -> Failure {
     match error.into() {
         error @ (BackupError::NotABackup { .. }
         | BackupError::NoData { .. }

@@ -1,18 +1,18 @@
 //! `folkmoot cluster add | replace` and `folkmoot rebuild`: new servers in a running cluster.
 
-use std::path::Path;
 use std::time::Duration;
 
 use folkmoot_admin::servers::{Changed, NewServer};
 use folkmoot_client::{Context, ServerId};
 use folkmoot_proto::bootstrap::Bootstrap;
-use folkmoot_server::{ServerConfig, set_data_aside};
+use folkmoot_server::set_data_aside;
 
 use super::admin;
 use super::args;
 use super::certificate::authority_directory;
 use crate::args::Global;
 use crate::commands::server;
+use crate::commands::server::config::ConfigFile;
 use crate::connect;
 use crate::failure::{CONFIGURATION, Failure};
 use crate::ui::{Output, note};
@@ -61,8 +61,12 @@ pub(crate) async fn add(
 }
 
 /// Starts a server with an empty data directory, if the cluster works without its data.
-pub(crate) async fn rebuild(global: &Global, file: &Path, only_files: bool) -> Result<(), Failure> {
-    let config = ServerConfig::from_file(file).map_err(Failure::configuration)?;
+pub(crate) async fn rebuild(
+    global: &Global,
+    file: &ConfigFile,
+    only_files: bool,
+) -> Result<(), Failure> {
+    let config = file.read_used()?;
     let bytes = config
         .read_bootstrap()
         .map_err(|error| Failure::file(&config.bootstrap, &error))?;

@@ -47,6 +47,6 @@ pub(crate) async fn run(global: &Global, options: JoinCluster) -> Result<(), Fai
     note(format!("  folkmoot server --config {}", config.display()));
     match options.only_files {
         true => Ok(()),
-        false => server::run(&config, Vec::new()).await,
+        false => server::run(&server::config::ConfigFile::at(&config), Vec::new()).await,
     }
 }

@@ -1,5 +1,6 @@
 //! `folkmoot server`: runs a server.
 
+pub(crate) mod config;
 pub(crate) mod dev;
 pub(crate) mod join;
 
@@ -8,7 +9,7 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::pin;
 
 use folkmoot_http::{Http, Listeners, Monitor};
@@ -19,6 +20,8 @@ use folkmoot_server::{
 };
 use tokio::signal::unix::{SignalKind, signal};
 
+use self::config::ConfigFile;
+use crate::auto;
 use crate::connect::interrupt;
 use crate::failure::{CONFIGURATION, Code, Failure, REFUSED};
 use crate::ui::{log, note};
@@ -29,12 +32,20 @@ const IGNORED_SIGNALS: [i32; 4] = [libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2, l
 /// This program, even after an upgrade has replaced or removed its file.
 const OWN_PROGRAM: &str = "/proc/self/exe";
 
-pub(crate) async fn run(config: &Path, never_started: Vec<u64>) -> Result<(), Failure> {
+pub(crate) async fn run(file: &ConfigFile, never_started: Vec<u64>) -> Result<(), Failure> {
     IGNORED_SIGNALS.into_iter().for_each(ignore);
     let mut interrupted = pin!(interrupt());
     let starting = async {
-        let config = ServerConfig::from_file(config).map_err(Failure::configuration)?;
-        start(config, never_started.into_iter().map(ServerId).collect()).await
+        let (mut config, settings) = file.read()?;
+        let port = match &settings {
+            Some(settings) => Some(auto::find_cluster(&mut config, settings).await?),
+            None => None,
+        };
+        let started = start(config, never_started.into_iter().map(ServerId).collect()).await?;
+        if let Some(port) = port {
+            port.serve(started.0.entrance());
+        }
+        Ok::<_, Failure>(started)
     };
     // The handlers come first: process 1 of a container receives no signal without one. The data
     // directory survives an end at any moment of the start.

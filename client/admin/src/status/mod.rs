@@ -175,7 +175,28 @@ impl ClusterStatus {
         let text = "none of the reachable servers is the leader, so writes are not possible: start \
                     the missing servers, and delete no data. If a majority has lost its data, use \
                     `folkmoot backup rescue`";
-        self.leader().ok_or_else(|| Code::NoLeader.because(text))
+        self.leader()
+            .ok_or_else(|| Code::NoLeader.because(text).and_all(self.lost_majority()))
+    }
+
+    /// Describes a cluster in which too few servers can vote, even if all others return.
+    fn lost_majority(&self) -> Option<String> {
+        let best = self.servers().max_by_key(|server| server.last_index)?;
+        let recovering = self
+            .servers()
+            .filter(|own| own.role == ConsensusRole::Recovering);
+        let lost = recovering.filter(|own| best.voters.contains(&own.server));
+        let lost: Vec<_> = lost.map(|own| own.server.to_string()).collect();
+        let has_begun = best.role != ConsensusRole::Recovering;
+        (has_begun && 2 * lost.len() >= best.voters.len()).then(|| {
+            format!(
+                "servers {} have no vote: unless the cluster is just starting, a majority has lost \
+                 its data, and waiting does not help. If the servers have [auto], as in the Helm \
+                 chart, set `replace` to {}, and restart them all",
+                lost.join(", "),
+                best.cluster
+            )
+        })
     }
 
     /// Checks that a further server may stop. Each has to apply the `expected` entry, which was

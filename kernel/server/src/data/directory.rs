@@ -407,7 +407,11 @@ fn mark_path(bootstrap: &Path, server: ServerId) -> PathBuf {
 }
 
 /// Writes a file atomically and durably: after a crash it is complete, or unchanged.
-pub(crate) fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
+///
+/// # Errors
+///
+/// The file or its directory cannot be written.
+pub fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut draft = path.as_os_str().to_owned();
     draft.push(".draft");
     let mut file = OpenOptions::new()

@@ -157,7 +157,7 @@ fn open_endpoints(
     clients: UdpSocket,
 ) -> Result<Certificates, StartError> {
     let identity = &parts.identity;
-    let first_keys = transport::first_reset_keys(identity);
+    let first_keys = transport::first_reset_keys(identity, parts.config.id);
     let keys = parts.data.directory.reset_keys(first_keys);
     let clients = quinn::TokioRuntime.wrap_udp_socket(clients);
     let clients = clients.map_err(EndpointError::from)?;

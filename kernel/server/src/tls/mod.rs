@@ -8,6 +8,7 @@
 
 pub(crate) mod clients;
 pub(crate) mod http;
+pub mod servers;
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -167,6 +168,24 @@ impl Identity {
         server: ServerId,
         protocol: Version,
     ) -> Result<Self, CertificateError> {
+        let identity = Self::load_any(tls, protocol)?;
+        let name = server_name(server);
+        match identity
+            .chain
+            .first()
+            .is_some_and(|own| has_name(own, &name))
+        {
+            true => Ok(identity),
+            false => Err(CertificateError::NotThisServer {
+                path: tls.certificate.clone(),
+                server,
+                name,
+            }),
+        }
+    }
+
+    /// The same for the certificate of any server.
+    fn load_any(tls: &config::Tls, protocol: Version) -> Result<Self, CertificateError> {
         let modified = modified(tls);
         let provider = Arc::new(provider());
         let (authorities, chain) = (
@@ -192,7 +211,7 @@ impl Identity {
             protocol,
             modified,
         };
-        identity.check(tls, server)?;
+        identity.check(tls)?;
         Ok(identity)
     }
 
@@ -203,7 +222,7 @@ impl Identity {
         self.expiry.clone()
     }
 
-    fn check(&self, tls: &config::Tls, server: ServerId) -> Result<(), CertificateError> {
+    fn check(&self, tls: &config::Tls) -> Result<(), CertificateError> {
         let not_trusted = |reason: String| CertificateError::NotTrusted {
             path: tls.certificate.clone(),
             reason,
@@ -218,13 +237,6 @@ impl Identity {
         ServerVerifier::new(self.roots.clone(), self.provider.clone())
             .and_then(|verifier| verifier.check(&self.chain, UnixTime::now()))
             .map_err(|error| not_trusted(error.to_string()))?;
-        if !has_name(own, &server_name(server)) {
-            return Err(CertificateError::NotThisServer {
-                path: tls.certificate.clone(),
-                server,
-                name: server_name(server),
-            });
-        }
         self.peer_client().map(drop)
     }
 

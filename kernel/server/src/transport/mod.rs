@@ -10,6 +10,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
+use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::{Protocol, Version};
 use quinn::congestion::CubicConfig;
 use quinn::crypto::rustls::{
@@ -197,13 +198,14 @@ pub(crate) fn serving(
 pub(crate) type ResetKeys = [[u8; 32]; 2];
 
 /// Returns the keys for a new data directory. They are those of a former one with the same private
-/// key.
-pub(crate) fn first_reset_keys(identity: &Identity) -> ResetKeys {
+/// key and id.
+pub(crate) fn first_reset_keys(identity: &Identity, server: ServerId) -> ResetKeys {
     let purposes = [
         "folkmoot stateless reset of clients",
         "folkmoot stateless reset of peers",
     ];
-    purposes.map(|purpose| identity.secret(purpose))
+    // Servers can share a key. One of them would otherwise reset the connections of the others.
+    purposes.map(|purpose| identity.secret(&format!("{purpose} by server {server}")))
 }
 
 /// Returns an endpoint configuration with stable reset tokens. After a process was killed, the next

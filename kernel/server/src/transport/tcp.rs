@@ -93,7 +93,7 @@ fn covers(wide: SocketAddr, address: SocketAddr) -> bool {
     wide.port() == address.port() && (ip == other || is_any)
 }
 
-fn listen(address: SocketAddr, only_v6: bool) -> io::Result<TcpListener> {
+pub(crate) fn listen(address: SocketAddr, only_v6: bool) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     if address.ip() == Ipv6Addr::UNSPECIFIED {
         socket.set_only_v6(only_v6)?;

@@ -23,10 +23,11 @@ const FIRST_ZXID_MAX: u64 = 1 << 62;
 /// predecessor. Returns none if too few zxids are left.
 #[must_use]
 pub fn first_zxid(known: Zxid, now: SystemTime) -> Option<Zxid> {
-    let since = now.duration_since(SystemTime::UNIX_EPOCH);
-    let seconds =
-        Some(since.unwrap_or_default().as_secs()).filter(|seconds| *seconds < SECONDS_MAX);
-    let by_clock = seconds.unwrap_or_default() << ZXIDS_PER_SECOND_LOG;
+    let since = now.duration_since(SystemTime::UNIX_EPOCH).ok();
+    let since = since.filter(|since| since.as_secs() < SECONDS_MAX);
+    let since = since.unwrap_or_default();
+    // A predecessor can have begun within the same second.
+    let by_clock = (since.as_secs() << ZXIDS_PER_SECOND_LOG) + u64::from(since.subsec_micros());
     let first = by_clock.max(known.0.saturating_add(UNKNOWN_ZXIDS_MAX));
     (first <= FIRST_ZXID_MAX).then_some(Zxid(first))
 }
@@ -69,6 +70,8 @@ mod tests {
         let today = 1_800_000_000;
         let first = first_zxid(Zxid(7), at(today)).unwrap();
         assert_eq!(first, Zxid(today << 20));
+        let soon = at(today) + Duration::from_millis(1);
+        assert_eq!(first_zxid(Zxid(7), soon), Some(Zxid(first.0 + 1000)));
         let before_1970 = SystemTime::UNIX_EPOCH - Duration::from_secs(1);
         for now in [before_1970, at(0), at(today - 600), at(today), at(1 << 40)] {
             assert_eq!(first_zxid(first, now), Some(Zxid(first.0 + (1 << 36))));

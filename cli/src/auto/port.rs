@@ -1,0 +1,246 @@
+//! The questions between servers, over TCP at their address for peers. A connection has one line of
+//! JSON in each direction, and then possibly a file.
+
+use std::io::{self, Write as _};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use folkmoot_admin::addresses::Addresses;
+use folkmoot_client::FrameStream;
+use folkmoot_proto::access::ROOT;
+use folkmoot_proto::client::{ControlReply, ControlRequest};
+use folkmoot_proto::servers::ServerChange;
+use folkmoot_server::config::Tls;
+use folkmoot_server::tls::servers::{ServerStream, ServerTls};
+use folkmoot_server::{BackupFile, Entrance, Presented, ServerConfig};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+
+use super::files::{Description, Empty, Files, Record};
+use crate::commands::backup::progress;
+use crate::commands::server::not_started;
+use crate::failure::Failure;
+
+const PROTOCOL: &str = "folkmoot-auto/1";
+/// The time for a handshake with its question or answer, and for each piece of a file.
+const STEP_TIMEOUT: Duration = Duration::from_secs(3);
+const LINE_BYTES_MAX: u64 = 1 << 20;
+const PIECE_BYTES: usize = 256 * 1024;
+/// Two for each server that a cluster can have.
+const CONNECTIONS_MAX: usize = 64;
+
+type Stream = BufReader<ServerStream>;
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Request {
+    /// The name can still lead to an IP address that another server has by now.
+    to: String,
+    question: Question,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Question {
+    Cluster,
+    /// Makes a server a voter. Only the leader can do this.
+    Add(Addresses),
+    /// Requests the first state of the cluster.
+    FirstState,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Answer {
+    Empty(Empty),
+    Cluster(Description),
+    Added,
+    /// A file of this size follows.
+    File(u64),
+}
+
+/// This server's side of the questions, in both directions.
+#[derive(Debug)]
+pub(crate) struct Port {
+    /// The address that this server advertises to its peers.
+    pub(super) own: String,
+    tls: Tls,
+    files: Files,
+    entrance: OnceLock<Entrance>,
+}
+
+impl Port {
+    /// Checks the certificates, and takes the port.
+    pub(super) fn bind(config: &ServerConfig) -> Result<TcpListener, Failure> {
+        ServerTls::load(&config.tls, PROTOCOL).map_err(|error| not_started(error.into()))?;
+        ServerTls::listen(config.peer.listen).map_err(not_started)
+    }
+
+    /// Begins to answer, for the rest of the process.
+    pub(super) fn open(config: &ServerConfig, listener: TcpListener) -> Arc<Self> {
+        let port = Arc::new(Self {
+            own: config.peer.advertise.clone(),
+            tls: config.tls.clone(),
+            files: Files::of(config),
+            entrance: OnceLock::new(),
+        });
+        tokio::spawn(port.clone().accept(listener));
+        port
+    }
+
+    /// Lets other servers join through the server that has started.
+    pub(crate) fn serve(&self, entrance: Entrance) {
+        self.entrance.get_or_init(|| entrance);
+    }
+
+    pub(super) async fn ask(&self, to: &str, question: Question) -> io::Result<Answer> {
+        Ok(self.send(to, question).await?.0)
+    }
+
+    /// Copies the first state of the cluster from another server, and verifies it.
+    pub(super) async fn fetch_state(&self, from: &str, path: &Path) -> io::Result<()> {
+        let (Answer::File(bytes), stream) = self.send(from, Question::FirstState).await? else {
+            return Err(io::Error::other("it has sent no file"));
+        };
+        let mut file = BackupFile::create(path).map_err(io::Error::other)?;
+        let (mut stream, mut piece) = (stream.take(bytes), vec![0; PIECE_BYTES]);
+        let received = progress("received");
+        while let count @ 1.. = in_time(stream.read(&mut piece)).await? {
+            file.content().write_all(piece.split_at(count).0)?;
+            received(count);
+        }
+        let verified = file.load(&progress("verified")).map(drop);
+        verified
+            .and_then(|()| file.publish())
+            .map_err(io::Error::other)
+    }
+
+    async fn send(&self, to: &str, question: Question) -> io::Result<(Answer, Stream)> {
+        in_time(async {
+            let mut stream = BufReader::new(self.tls().await?.connect(to).await?);
+            let to = to.to_owned();
+            write_line(&mut stream, &Request { to, question }).await?;
+            let answer: Result<Answer, String> = read_line(&mut stream).await?;
+            Ok((answer.map_err(io::Error::other)?, stream))
+        })
+        .await
+    }
+
+    /// Reads the certificates, which can have been renewed since the last connection.
+    async fn tls(&self) -> io::Result<ServerTls> {
+        let files = self.tls.clone();
+        let load = tokio::task::spawn_blocking(move || ServerTls::load(&files, PROTOCOL));
+        load.await?.map_err(io::Error::other)
+    }
+
+    async fn accept(self: Arc<Self>, listener: TcpListener) {
+        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        while let Ok(place) = places.clone().acquire_owned().await {
+            let Ok((stream, from)) = listener.accept().await else {
+                // Usually, the process has too many open files.
+                tokio::time::sleep(super::PAUSE).await;
+                continue;
+            };
+            let port = self.clone();
+            tokio::spawn(async move {
+                if let Err(error) = port.converse(stream, from).await {
+                    tracing::debug!(%from, %error, "could not answer another server");
+                }
+                drop(place);
+            });
+        }
+    }
+
+    async fn converse(&self, stream: TcpStream, from: SocketAddr) -> io::Result<()> {
+        let (answer, mut stream) = in_time(async {
+            let mut stream = BufReader::new(self.tls().await?.accept(stream).await?);
+            let answer = self.answer(read_line(&mut stream).await?, from).await;
+            write_line(&mut stream, &answer).await?;
+            Ok((answer, stream))
+        })
+        .await?;
+        if let Ok(Answer::File(_)) = answer {
+            let mut file = tokio::fs::File::open(self.files.restored()).await?;
+            let mut piece = vec![0; PIECE_BYTES];
+            while let count @ 1.. = file.read(&mut piece).await? {
+                in_time(stream.write_all(piece.split_at(count).0)).await?;
+            }
+        }
+        in_time(stream.shutdown()).await
+    }
+
+    async fn answer(&self, request: Request, from: SocketAddr) -> Result<Answer, String> {
+        if request.to != self.own {
+            return Err(format!("its name leads to {}", self.own));
+        }
+        let files = self.files.clone();
+        let read = match request.question {
+            Question::Add(server) => return self.add(&server, from).await.map(|()| Answer::Added),
+            Question::Cluster => tokio::task::spawn_blocking(move || match files.record()? {
+                Some(Record::Empty(empty)) => Ok(Answer::Empty(empty)),
+                Some(Record::Settled { founders, .. }) => {
+                    files.describe(founders).map(Answer::Cluster)
+                }
+                None => Err(Failure::configuration("its files were deleted: restart it")),
+            }),
+            Question::FirstState => tokio::task::spawn_blocking(move || {
+                let path = files.restored();
+                let file = path.metadata().map(|file| Answer::File(file.len()));
+                file.map_err(|error| Failure::file(&path, &error))
+            }),
+        };
+        let answer = read.await.map_err(|error| error.to_string())?;
+        answer.map_err(|failure| failure.message)
+    }
+
+    /// Adds a server as `root`: with a server's key, it could already write any entry of the log.
+    async fn add(&self, server: &Addresses, from: SocketAddr) -> Result<(), String> {
+        let entrance = self.entrance.get().ok_or("it is still starting")?;
+        let admitted = entrance.admit(Presented::Nothing(ROOT), from);
+        let connection = entrance.connect(&admitted.map_err(|refusal| refusal.message)?);
+        let change = ServerChange::Add {
+            peer_address: server.peer(),
+            client_address: server.client(),
+            votes: true,
+            replaces: None,
+        };
+        let mut control = FrameStream::open(&connection);
+        for request in [
+            ControlRequest::Hello { cluster: None },
+            ControlRequest::ChangeServers(Box::new(change)),
+        ] {
+            control.queue(&request).map_err(|error| error.to_string())?;
+        }
+        loop {
+            let reply = control.next().await.map_err(|error| error.to_string())?;
+            if let ControlReply::ServersChanged { result } = reply {
+                return result.map(drop).map_err(|refused| refused.to_string());
+            }
+        }
+    }
+}
+
+async fn in_time<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let done = tokio::time::timeout(STEP_TIMEOUT, step).await;
+    done.unwrap_or_else(|_| Err(io::Error::other("no answer")))
+}
+
+async fn write_line(stream: &mut Stream, value: &impl Serialize) -> io::Result<()> {
+    let mut line = serde_json::to_vec(value)?;
+    line.push(b'\n');
+    stream.write_all(&line).await?;
+    stream.flush().await
+}
+
+async fn read_line<T: DeserializeOwned>(stream: &mut Stream) -> io::Result<T> {
+    let mut line = Vec::new();
+    stream
+        .take(LINE_BYTES_MAX)
+        .read_until(b'\n', &mut line)
+        .await?;
+    Ok(serde_json::from_slice(&line)?)
+}

@@ -1,0 +1,80 @@
+//! TLS over TCP between the servers of one authority, for a process that has no server id yet.
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+
+use folkmoot_proto::handshake::{SERVER_NAME, Version};
+use rustls::pki_types::ServerName;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+
+use super::{CertificateError, Identity};
+use crate::{StartError, config, transport};
+
+/// An encrypted connection whose other end has the certificate of a server.
+pub type ServerStream = TlsStream<TcpStream>;
+
+/// The certificates of a server, as they were when they were read.
+#[derive(Clone, Debug)]
+pub struct ServerTls {
+    accepting: Arc<rustls::ServerConfig>,
+    connecting: Arc<rustls::ClientConfig>,
+}
+
+impl ServerTls {
+    /// Reads the files. Both ends of a connection must name the same `protocol`.
+    ///
+    /// # Errors
+    ///
+    /// A file is unusable, or the certificate is not that of a server.
+    pub fn load(tls: &config::Tls, protocol: &str) -> Result<Self, CertificateError> {
+        let identity = Identity::load_any(tls, Version::NEWEST)?;
+        let (mut accepting, mut connecting) = (identity.peer_server()?, identity.peer_client()?);
+        accepting.alpn_protocols = vec![protocol.into()];
+        connecting.alpn_protocols = vec![protocol.into()];
+        Ok(Self {
+            accepting: Arc::new(accepting),
+            connecting: Arc::new(connecting),
+        })
+    }
+
+    /// Listens on TCP at the address for other servers. It must be called within a runtime.
+    ///
+    /// # Errors
+    ///
+    /// The address is in use, or is not one of this machine.
+    pub fn listen(address: SocketAddr) -> Result<TcpListener, StartError> {
+        let mut listener = transport::tcp::listen(address, false);
+        let is_taken = |error: &io::Error| error.kind() == io::ErrorKind::AddrInUse;
+        // The machine can lack IPv6.
+        if address.ip() == Ipv6Addr::UNSPECIFIED && listener.as_ref().is_err_and(|e| !is_taken(e)) {
+            listener =
+                transport::tcp::listen((Ipv4Addr::UNSPECIFIED, address.port()).into(), false);
+        }
+        let listener = listener.and_then(TcpListener::from_std);
+        listener.map_err(|error| StartError::listening("peer", address, error))
+    }
+
+    /// Performs the handshake of an accepted connection.
+    ///
+    /// # Errors
+    ///
+    /// The connection has failed, or its other end is not a server of this authority.
+    pub async fn accept(&self, stream: TcpStream) -> io::Result<ServerStream> {
+        let acceptor = TlsAcceptor::from(self.accepting.clone());
+        Ok(acceptor.accept(stream).await?.into())
+    }
+
+    /// Connects to `HOST:PORT`.
+    ///
+    /// # Errors
+    ///
+    /// The connection has failed, or its other end is not a server of this authority.
+    pub async fn connect(&self, address: &str) -> io::Result<ServerStream> {
+        let stream = TcpStream::connect(address).await?;
+        let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
+        let connector = TlsConnector::from(self.connecting.clone());
+        Ok(connector.connect(name, stream).await?.into())
+    }
+}

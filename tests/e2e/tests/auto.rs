@@ -1,0 +1,252 @@
+//! Servers with `[auto]` create, join and replace their cluster by themselves (rule R61).
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
+
+use folkmoot_e2e::{Address, Cli, Cluster, Process, wait_until};
+use serde_json::Value;
+
+use crate::support::{wait_for_archive, words};
+
+const WAITS: &str = "this server has no cluster yet";
+
+/// Five machines, whose servers share one configuration.
+struct Fleet {
+    running: BTreeMap<usize, Process>,
+    addresses: Vec<Address>,
+    /// The number of machines in `auto.servers`.
+    listed: usize,
+    /// Only its certificates are used.
+    authority: Cluster,
+}
+
+impl Fleet {
+    fn new(listed: usize) -> Self {
+        let addresses: Vec<_> = (0..5).map(|_| Address::free()).collect();
+        let authority = Cluster::init_at(tempfile::tempdir().unwrap(), &addresses, &[]);
+        let shared = "tls.ca = 'ca.pem'\nlog.segment_bytes = '8MiB'\nbackups.directory = 'backups'";
+        fs::write(authority.folder().join("shared.toml"), shared).unwrap();
+        Self {
+            running: BTreeMap::new(),
+            addresses,
+            listed,
+            authority,
+        }
+    }
+
+    fn volume(&self, machine: usize) -> PathBuf {
+        self.authority.folder().join(format!("volume-{machine}"))
+    }
+
+    fn start(&mut self, machines: &[usize], more: &[&str]) {
+        let listed = self.addresses[..self.listed].iter();
+        let listed: Vec<_> = listed.map(Address::to_string).collect();
+        for &machine in machines {
+            let Address { peer, client, .. } = self.addresses[machine - 1];
+            let settings = format!(
+                "data=volume-{machine}/data bootstrap=volume-{machine}/bootstrap.json \
+                 tls.certificate=server-{machine}/server.pem tls.key=server-{machine}/server.key \
+                 peer.listen=127.0.0.1:{peer} peer.advertise=127.0.0.1:{peer} \
+                 client.listen=127.0.0.1:{client} client.advertise=127.0.0.1:{client}"
+            );
+            let servers = format!("auto.servers={listed:?}");
+            let settings = [&words(&settings)[..], &[&servers], more].concat();
+            let mut arguments = vec!["server", "--config", "shared.toml"];
+            arguments.extend(settings.iter().flat_map(|setting| ["--set", setting]));
+            let process = Cli::at_home(&self.authority.folder()).start(&arguments);
+            self.running.insert(machine, process);
+        }
+    }
+
+    fn stop(&mut self, machines: &[usize]) {
+        for machine in machines {
+            let _ = self.running.remove(machine).unwrap().kill();
+        }
+    }
+
+    fn lose(&mut self, machines: &[usize]) {
+        self.stop(machines);
+        for machine in machines {
+            fs::remove_dir_all(self.volume(*machine)).unwrap();
+        }
+    }
+
+    fn cli(&self) -> Cli {
+        self.authority
+            .cli_of(*self.running.keys().next().unwrap() as u64)
+    }
+
+    /// Waits until the status lines satisfy `is`, and returns the first one with the command's notes.
+    fn status(&self, what: &str, is: impl Fn(&[Value]) -> bool) -> (Value, String) {
+        let ask = || self.cli().run(&words("cluster status --timeout 1"));
+        let look = || {
+            let ran = ask();
+            let lines: Vec<Value> = serde_json::from_str(&ran.stdout).ok()?;
+            let known = lines.iter().find(|line| line["cluster"].is_string())?;
+            is(&lines).then(|| (known.clone(), ran.stderr))
+        };
+        let logs = || Vec::from_iter(self.running.values().map(Process::stderr)).join("---\n");
+        wait_until(what, look, || format!("{}\n{}", ask(), logs()))
+    }
+
+    /// Waits until all listed servers vote, and returns the id of their cluster.
+    fn healthy(&self) -> String {
+        let survived = self.listed / 2;
+        let (line, _) = self.status("redundancy", |lines| {
+            let votes = |line: &&Value| line["role"] == "leader" || line["role"] == "follower";
+            lines
+                .iter()
+                .any(|line| line["failures_survived"] == survived)
+                && lines.iter().filter(votes).count() == self.listed
+        });
+        line["cluster"].as_str().unwrap().to_owned()
+    }
+
+    /// Waits until these servers answer without a vote. Returns the notes of the status.
+    fn recovering(&self, count: usize) -> (Value, String) {
+        self.status("servers without a vote", |lines| {
+            let lost = lines.iter().filter(|line| line["role"] == "recovering");
+            lost.count() == count
+        })
+    }
+
+    fn write(&self, path: &str) -> u64 {
+        let created = self.cli().ask(&["create", path, "kept"]);
+        created["zxid"].as_u64().unwrap()
+    }
+}
+
+#[test]
+fn servers_found_a_cluster_heal_it_and_grow_it() {
+    let mut fleet = Fleet::new(3);
+    fleet.start(&[1, 2], &[]);
+    let missing = fleet.addresses[2].peer.to_string();
+    fleet.running[&1].note("the reason", |line| {
+        line.contains(WAITS) && line.contains(&missing)
+    });
+    fleet.start(&[3], &[]);
+    let cluster = fleet.healthy();
+    fleet.write("/first");
+
+    fleet.lose(&[1]);
+    fleet.start(&[1], &[]);
+    assert_eq!(fleet.healthy(), cluster);
+
+    // Joining needs no client's rights.
+    let (cli, document) = (fleet.cli(), fleet.authority.folder().join("access.toml"));
+    fs::write(&document, cli.text(&["auth", "export"])).unwrap();
+    cli.run_ok(&["auth", "apply", &document.to_string_lossy()]);
+    fleet.listed = 5;
+    // Each has the certificate of one id only.
+    fleet.start(&[4], &[]);
+    fleet.running[&4].note("its start", |line| line.contains("server 4 serves"));
+    fleet.start(&[5], &[]);
+    assert_eq!(fleet.healthy(), cluster);
+
+    // The first voters must not begin again while later ones may have the data.
+    fleet.lose(&[1, 2, 3]);
+    fleet.stop(&[4, 5]);
+    fleet.start(&[1, 2, 3], &[]);
+    let answered = fleet.addresses[..3].iter().map(|one| one.peer.to_string());
+    let answered: Vec<_> = answered.collect();
+    fleet.running[&1].note("a wait for the others alone", |line| {
+        line.contains(WAITS)
+            && !answered
+                .iter()
+                .any(|port| line.contains(&format!(":{port}:")))
+    });
+    fleet.start(&[4, 5], &[]);
+    let (line, _) = fleet.recovering(3);
+    assert_eq!(line["cluster"], cluster);
+}
+
+#[test]
+fn a_survivor_replaces_a_cluster_that_has_lost_its_majority() {
+    let mut fleet = Fleet::new(3);
+    fleet.start(&[1, 2, 3], &[]);
+    let cluster = fleet.healthy();
+    let zxid = fleet.write("/first");
+    fleet.status("the write everywhere", |lines| {
+        lines
+            .iter()
+            .all(|line| line["applied_zxid"].as_u64() >= Some(zxid))
+    });
+    fleet.lose(&[1, 2]);
+    fleet.start(&[1, 2], &[]);
+    fleet.status("no leader", |lines| {
+        let count = |role: &str| lines.iter().filter(|line| line["role"] == role).count();
+        (count("recovering"), count("leader")) == (2, 0)
+    });
+    let (_, advice) = fleet.recovering(2);
+    assert!(
+        advice.contains(&format!("set `replace` to {cluster}")),
+        "{advice}"
+    );
+
+    let replace = format!("auto.replace='{cluster}'");
+    fleet.stop(&[1, 2]);
+    fleet.start(&[1, 2], &[&replace]);
+    fleet.running[&1].note("the reason", |line| {
+        line.contains("still belongs to the cluster")
+    });
+    fleet.stop(&[3]);
+    fleet.start(&[3], &[&replace]);
+    let second = fleet.healthy();
+    assert_ne!(second, cluster);
+    assert_eq!(fleet.cli().value("/first"), "kept");
+    assert!(fleet.write("/second") > zxid);
+
+    // The setting names the former cluster, so it can stay.
+    fleet.stop(&[1, 2, 3]);
+    fleet.start(&[1, 2, 3], &[&replace]);
+    assert_eq!(fleet.healthy(), second);
+    assert_eq!(fleet.cli().value("/second"), "kept");
+}
+
+#[test]
+fn r61_a_cluster_that_loses_all_disks_repeats_no_zxid() {
+    let mut fleet = Fleet::new(3);
+    fleet.start(&[1, 2, 3], &[]);
+    let first = fleet.healthy();
+    let zxid = fleet.write("/first");
+    let backups = fleet.authority.folder().join("backups").join(&first);
+    wait_for_archive(&fleet.cli(), &backups.to_string_lossy(), zxid);
+
+    // The last disk is lost after it has described the cluster, and before any server has started.
+    fleet.lose(&[1, 2]);
+    fleet.stop(&[3]);
+    fs::remove_dir_all(fleet.volume(3).join("data")).unwrap();
+    fleet.start(&[1, 2, 3], &[]);
+    for machine in [1, 2] {
+        fleet.running[&machine].note("its loss", |line| {
+            line.contains("data of this server was lost")
+        });
+    }
+    assert_eq!(fleet.recovering(3).0["cluster"], first);
+
+    fleet.lose(&[1, 2, 3]);
+    fleet.start(&[1, 2, 3], &[]);
+    let second = fleet.healthy();
+    assert_ne!(second, first);
+    let later = fleet.write("/first");
+    assert!(later > zxid, "{later} after {zxid}");
+
+    fleet.stop(&[1, 2, 3]);
+    let (replace, from) = (
+        format!("auto.replace='{second}'"),
+        format!("auto.restore.from=backups/{first}"),
+    );
+    fleet.start(&[1, 2, 3], &[&replace, &from]);
+    assert!(![first, second].contains(&fleet.healthy()));
+    assert_eq!(fleet.cli().ask(&["stat", "/first"])["czxid"], zxid);
+    assert!(fleet.write("/third") > later);
+}
+
+#[test]
+fn the_files_of_init_are_not_replaced() {
+    let mut fleet = Fleet::new(1);
+    fleet.start(&[1], &["bootstrap=bootstrap.json"]);
+    let ended = fleet.running.remove(&1).unwrap().end();
+    ended.failed(2, "configuration", "belongs to a server without [auto]");
+}
