@@ -1,0 +1,108 @@
+{{/* The name of the stateful set, and of the Service for clients. It leaves room for suffixes. */}}
+{{- define "folkmoot.name" -}}
+{{- ternary .Release.Name (printf "%s-folkmoot" .Release.Name) (contains "folkmoot" .Release.Name) | trunc 52 | trimSuffix "-" -}}
+{{- end }}
+
+{{- define "folkmoot.domain" -}}
+{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* The domain in which each pod has its name. */}}
+{{- define "folkmoot.podDomain" -}}
+{{ include "folkmoot.name" . }}-pods.{{ include "folkmoot.domain" . }}
+{{- end }}
+
+{{- define "folkmoot.selector" -}}
+app.kubernetes.io/name: folkmoot
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/component: server
+{{- end }}
+
+{{- define "folkmoot.labels" -}}
+app.kubernetes.io/name: folkmoot
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end }}
+
+{{/* The name, namespace and labels of an object. The argument is a list: the context, and a suffix. */}}
+{{- define "folkmoot.metadata" -}}
+{{- $ := first . -}}
+name: {{ include "folkmoot.name" $ }}{{ last . }}
+namespace: {{ $.Release.Namespace | quote }}
+labels:
+  {{- include "folkmoot.labels" $ | nindent 2 }}
+{{- end }}
+
+{{- define "folkmoot.serverSecret" -}}
+{{ .Values.tls.serverSecret | default (printf "%s-server" (include "folkmoot.name" .)) }}
+{{- end }}
+
+{{- define "folkmoot.clientSecret" -}}
+{{ .Values.tls.clientSecret | default (printf "%s-client" (include "folkmoot.name" .)) }}
+{{- end }}
+
+{{/* The names in the servers' certificate: their role, each id that a pod can get, and hosts for HTTP. */}}
+{{- define "folkmoot.serverNames" -}}
+- server.folkmoot.internal
+{{- range untilStep 1 65 1 }}
+- server-{{ . }}.folkmoot.internal
+{{- end }}
+- localhost
+- {{ include "folkmoot.name" . }}
+- {{ include "folkmoot.name" . }}.{{ .Release.Namespace }}.svc
+- {{ include "folkmoot.name" . }}.{{ include "folkmoot.domain" . }}
+- "*.{{ include "folkmoot.podDomain" . }}"
+{{- end }}
+
+{{/* The part of a pod that the servers and the job share. */}}
+{{- define "folkmoot.pod" -}}
+automountServiceAccountToken: false
+# A Service called folkmoot would set variables that the program reads.
+enableServiceLinks: false
+securityContext: {{ toJson .Values.podSecurityContext }}
+imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
+{{- end }}
+
+{{- define "folkmoot.container" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{- define "folkmoot.clientVariables" -}}
+- {name: FOLKMOOT_CA, value: /etc/folkmoot/client/ca.crt}
+- {name: FOLKMOOT_CERTIFICATE, value: /etc/folkmoot/client/tls.crt}
+- {name: FOLKMOOT_KEY, value: /etc/folkmoot/client/tls.key}
+{{- end }}
+
+{{/* The part of server.toml whose change restarts the servers. */}}
+{{- define "folkmoot.config" -}}
+{{- $listen := .Values.listenAddress -}}
+data = "/var/lib/folkmoot/data"
+bootstrap = "/var/lib/folkmoot/bootstrap.json"
+peer.listen = "{{ $listen }}:7101"
+client.listen = "{{ $listen }}:7201"
+monitor.listen = "{{ $listen }}:7301"
+tls = { ca = "/etc/folkmoot/server/ca.crt", certificate = "/etc/folkmoot/server/tls.crt", key = "/etc/folkmoot/server/tls.key" }
+{{- if .Values.http.enabled }}
+http.tls.listen = "{{ $listen }}:7201"
+{{- end }}
+{{- if and .Values.zookeeper.enabled .Values.zookeeper.tls }}
+zookeeper.tls = { listen = "{{ $listen }}:2281", ca = "/etc/folkmoot/server/ca.crt", certificate = "/etc/folkmoot/server/tls.crt", key = "/etc/folkmoot/server/tls.key" }
+{{- else if .Values.zookeeper.enabled }}
+zookeeper = { listen = "{{ $listen }}:2181", insecure = true }
+{{- end }}
+{{- with .Values.backups }}
+{{- if and .claim .url }}{{ fail "set only one of backups.claim and backups.url" }}{{ end }}
+{{- if or .claim .url }}
+backups = { directory = {{ .url | default "/backups" | toJson }}, every_minutes = {{ int .everyMinutes }}, keep = {{ int .keep }} }
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,111 @@
+# The manual of this chart is docs/operate/kubernetes.md.
+
+# The number of servers: 1, 3, 5 or 7. New ones join by themselves.
+replicas: 3
+
+image:
+  # No registry has the image. Build it with `cargo xtask package`, and copy it to yours.
+  repository: localhost/folkmoot
+  # The default is the version of the chart's program.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# A server refuses writes before its state exceeds the limit of memory. A limit of processor time
+# would delay heartbeats.
+resources:
+  requests: {cpu: 250m, memory: 1Gi}
+  limits: {memory: 1Gi}
+
+storage:
+  size: 8Gi
+  # The default is the default class.
+  className: ""
+
+# `required` puts each server on another node. `preferred` permits fewer nodes, as for a trial.
+spread: preferred
+
+# Whether `helm install` installs and mounts the standard plugins.
+standardPlugins: true
+
+# Without an issuer or Secrets, Helm creates the certificates. That does not work with
+# `helm template` or Argo CD, which would create another authority each time.
+tls:
+  certManager:
+    enabled: false
+    # An issuer that only this cluster uses, and that sets `ca.crt`, such as {name: x, kind: Issuer}.
+    # Without one, the chart creates an authority.
+    issuerRef: {}
+    duration: 2160h
+    # The servers warn in the last 30 days.
+    renewBefore: 960h
+  # The names of existing Secrets with `ca.crt`, `tls.crt` and `tls.key`.
+  serverSecret: ""
+  clientSecret: ""
+
+# Each server writes backups if one of `claim` and `url` is set.
+backups:
+  # An existing claim that all pods can mount, at /backups.
+  claim: ""
+  # s3://BUCKET/DIRECTORY
+  url: ""
+  # A Secret with variables such as AWS_ACCESS_KEY_ID.
+  secret: ""
+  everyMinutes: 60
+  keep: 24
+
+# The id of a cluster to give up. Its servers then create a new one, from `restore` or else from the
+# most recent data that they have.
+replace: ""
+
+# The state with which a new cluster begins. It has no effect while the servers have a cluster.
+restore:
+  # A backup, or the directory of one cluster's backups, such as /backups/CLUSTER.
+  from: ""
+  # The moment, such as 2026-12-24T18:00:00Z. The default is the last transaction.
+  toTime: ""
+  acceptLoss: false
+
+# The HTTP API and the dashboard, with TLS on the port of clients.
+http:
+  enabled: true
+
+zookeeper:
+  enabled: false
+  # With TLS, clients use port 2281 and a certificate. Without it, any pod can connect to port 2181.
+  tls: true
+
+monitoring:
+  # These two need the Prometheus Operator.
+  podMonitor: false
+  rules: false
+  # A ConfigMap for Grafana's sidecar.
+  board: false
+  # Labels by which Prometheus selects the objects.
+  labels: {}
+
+# Further keys of server.toml, such as {audit.directory: /backups/audit}.
+settings: {}
+
+clusterDomain: cluster.local
+# Use "[::]" if the pods have IPv6 addresses.
+listenAddress: 0.0.0.0
+
+serviceAccount:
+  annotations: {}
+
+# Set the three ids to null on OpenShift, which chooses them.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+env: []
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
