@@ -41,7 +41,12 @@ tests:
       - {series: 'up{job="j", instance="b"}', values: 1 1 0 0 stale}
       - {series: 'folkmoot_live{job="j", instance="b", cluster_id="former", server_id="2"}', values: 1 1 stale}
     promql_expr_test:
-      - {eval_time: 6m, expr: *firing, exp_samples: []}
+      - {eval_time: 3m, expr: 'ALERTS{alertname="FolkmootClusterReplaced"}', exp_samples: []}
+      - eval_time: 6m
+        expr: ALERTS{alertstate="firing"}
+        exp_samples:
+          - labels: ALERTS{alertname="FolkmootClusterReplaced", alertstate="firing", severity="critical", job="j", cluster_id="former"}
+            value: 1
 
   - name: servers are down, stale and not scraped; a rolling restart of three servers raises nothing
     interval: 1m

@@ -47,6 +47,16 @@ groups:
           summary: Cluster {{ $labels.cluster_id }} has lost writes, and repeats fencing tokens.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootzxidwentback
 
+      # Within the last hour, a cluster has left the targets of a job, and a new one has appeared.
+      - alert: FolkmootClusterReplaced
+        expr: |
+          (group by (job, cluster_id) (max_over_time(folkmoot_live[1h])) unless on (job, cluster_id) folkmoot:up)
+          and on (job) (folkmoot_live unless on (job, cluster_id) max_over_time(folkmoot_live[1h] offset 1h))
+        labels: {severity: critical}
+        annotations:
+          summary: A new cluster has taken the place of cluster {{ $labels.cluster_id }}.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootclusterreplaced
+
       # Each checkpoint makes room for a moment.
       - alert: FolkmootDiskFull
         expr: max_over_time(folkmoot_disk_full[1m]) == 1 or folkmoot_disk_free_bytes < 1024 * 1024
