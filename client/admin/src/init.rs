@@ -18,6 +18,9 @@ use crate::pki::Authority;
 /// The default size of a log segment.
 pub const SEGMENT_BYTES: u64 = 64 * 1024 * 1024;
 
+/// The directory inside the new one, in which its files are prepared.
+const PARTIAL: &str = "partial";
+
 /// A cluster to create.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Plan {
@@ -49,6 +52,24 @@ impl Plan {
     fn endpoints(&self) -> Vec<String> {
         let servers = self.servers.iter();
         servers.map(|server| server.addresses.client()).collect()
+    }
+
+    fn founders(&self) -> Vec<BootstrapServer> {
+        let servers = self.servers.iter().map(|server| BootstrapServer {
+            id: server.id,
+            peer_address: server.addresses.peer(),
+            client_address: server.addresses.client(),
+        });
+        servers.collect()
+    }
+
+    fn created(&self, cluster: ClusterId, directory: &Path) -> Created {
+        Created {
+            cluster,
+            directory: directory.to_owned(),
+            endpoints: self.endpoints(),
+            folder: directory.to_owned(),
+        }
     }
 }
 
@@ -82,7 +103,7 @@ pub fn create(
     let is_new = !out.exists();
     create_directory(out)?;
     // Of two commands at the same time, only one creates it while it is the only entry.
-    let partial = out.join("partial");
+    let partial = out.join(PARTIAL);
     fs::create_dir(&partial).map_err(failed)?;
     let fill = || {
         if files::entries(out).map_err(failed)? > 1 {
@@ -91,14 +112,36 @@ pub fn create(
         let cluster = write_all(plan, &partial)?;
         complete(&partial)?;
         files::move_files(&partial, out).map_err(failed)?;
-        Ok(Created {
-            cluster,
-            directory: out.to_owned(),
-            endpoints: plan.endpoints(),
-            folder: out.to_owned(),
-        })
+        Ok(plan.created(cluster, out))
     };
     fill().inspect_err(|_| files::discard(&partial, is_new))
+}
+
+/// Returns the cluster that [`create`] has written to the directory, if any. Fails if that cluster
+/// began with other servers than the plan's, or if its creation was interrupted.
+pub fn existing(plan: &Plan, out: &Path) -> Result<Option<Created>, Failure> {
+    check(plan)?;
+    let refused = |reason: &str| Failure::configuration(format!("{} {reason}", out.display()));
+    if out.join(PARTIAL).exists() {
+        return Err(refused(
+            "has the files of an unfinished `folkmoot init`: unless that still runs, delete them",
+        ));
+    }
+    let file = out.join("bootstrap.json");
+    let bytes = match fs::read(&file) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        bytes => bytes.map_err(|error| Failure::file(&file, &error))?,
+    };
+    let bootstrap = Bootstrap::from_bytes(&bytes)
+        .map_err(|error| Failure::configuration(format!("{}: {error}", file.display())))?;
+    let (found, planned) = (&bootstrap.servers, plan.founders());
+    if found.len() != planned.len() || !planned.iter().all(|server| found.contains(server)) {
+        return Err(refused(
+            "has a cluster that began with other servers: name those, and change them with \
+             `folkmoot cluster`",
+        ));
+    }
+    Ok(Some(plan.created(bootstrap.cluster, out)))
 }
 
 fn check(plan: &Plan) -> Result<(), Failure> {
@@ -174,15 +217,10 @@ fn now() -> WallTime {
 
 /// Returns the content of the bootstrap file.
 pub fn bootstrap(plan: &Plan, cluster: ClusterId) -> Bootstrap {
-    let servers = plan.servers.iter().map(|server| BootstrapServer {
-        id: server.id,
-        peer_address: server.addresses.peer(),
-        client_address: server.addresses.client(),
-    });
     Bootstrap {
         cluster,
         created: now(),
-        servers: servers.collect(),
+        servers: plan.founders(),
         limits: plan.limits.clone(),
         restored: plan.restored,
     }
@@ -253,6 +291,29 @@ mod tests {
         let again = create(&plan, &directory, |_| Ok(())).unwrap_err();
         assert!(again.message.contains("is not empty"), "{again:?}");
         assert_eq!(bytes, fs::read(directory.join("bootstrap.json")).unwrap());
+    }
+
+    #[test]
+    fn only_a_complete_cluster_of_the_same_servers_is_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let out = directory.path();
+        let plan = |servers: &str| {
+            let servers = servers.split(',').map(|text| text.parse().unwrap());
+            Plan::new(&servers.collect::<Vec<_>>(), SEGMENT_BYTES_MIN)
+        };
+        let same = plan("1=a:1/2,2=b:1/2,3=c:1/2");
+        assert!(existing(&same, out).unwrap().is_none());
+        let cluster = create(&same, out, |_| Ok(())).unwrap().cluster;
+
+        let reordered = plan("3=c:1/2,1=a:1/2,2=b:1/2");
+        assert_eq!(existing(&reordered, out).unwrap().unwrap().cluster, cluster);
+        for other in ["1=a:1/2", "1=a:1/2,2=b:1/2,3=c:1/3"] {
+            let error = existing(&plan(other), out).unwrap_err();
+            assert!(error.message.contains("other servers"), "{error:?}");
+        }
+        fs::create_dir(out.join(PARTIAL)).unwrap();
+        let error = existing(&same, out).unwrap_err();
+        assert!(error.message.contains("unfinished"), "{error:?}");
     }
 
     #[test]

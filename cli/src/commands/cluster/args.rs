@@ -46,6 +46,9 @@ pub(crate) struct Init {
     /// Size of a log segment, in bytes or such as 64MiB.
     #[arg(long, value_name = "BYTES", default_value_t = SEGMENT_BYTES, value_parser = size::<u64>)]
     pub(crate) segment_bytes: u64,
+    /// Succeed without a change if the directory already has a cluster of these servers.
+    #[arg(long)]
+    pub(crate) keep_existing: bool,
 }
 
 #[derive(Debug, Args)]

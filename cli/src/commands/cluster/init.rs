@@ -1,7 +1,7 @@
 //! `folkmoot init`: creates the files of a new cluster.
 
 use folkmoot_admin::addresses::ServerSpec;
-use folkmoot_admin::init::{Plan, create};
+use folkmoot_admin::init::{Plan, create, existing};
 
 use super::args;
 use crate::failure::Failure;
@@ -16,6 +16,12 @@ pub(crate) fn run(init: &args::Init, output: Output) -> Result<(), Failure> {
         audit: init.new.audit.clone(),
         ..Plan::new(servers, init.segment_bytes)
     };
+    if init.keep_existing
+        && let Some(kept) = existing(&plan, &init.new.out)?
+    {
+        let (cluster, out) = (kept.cluster, kept.directory.display());
+        return output.print_lines(vec![format!("Kept cluster {cluster} in {out}.")], &kept);
+    }
     let created = create(&plan, &init.new.out, |directory| {
         crate::renamed::use_former_files(directory, &init.members)
     })?;
