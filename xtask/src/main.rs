@@ -1,6 +1,7 @@
 //! The commands for developing this project, run as `cargo xtask COMMAND`.
 
 mod dashboard;
+mod package;
 mod release;
 mod test;
 
@@ -41,6 +42,10 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
                          in `docs/reference/performance.md`
   bench [ARGUMENTS]      Measure Folkmoot alone, like `compare --alone`
   release                Build the fastest `folkmoot`: profile servers under load, and optimise for that
+  package [PARTS]        Build one optimised `folkmoot`, or take --program FILE, and write the packages to
+                         `target/package`: tarball, deb, wheel, image, chart, client
+  package --check [PARTS]
+                         Install each of these packages in a temporary place, and take a lock with it
   guests                 Build the plugins as components in `target/guests`
 ";
 
@@ -139,6 +144,7 @@ fn execute(arguments: &[String]) -> Result<()> {
             println!("{}", release::build_optimised()?.display());
             return Ok(());
         }
+        "package" => return package::execute(arguments),
         "guests" => {
             println!("{}", build_guests(|_| true)?.display());
             return Ok(());
