@@ -29,12 +29,15 @@ services:
   server-1:
     <<: *server
     command: [server, --config, server-1/server.toml]
+    ports: ["127.0.0.1:7201:7201/udp", "127.0.0.1:7201:7201/tcp"]
   server-2:
     <<: *server
     command: [server, --config, server-2/server.toml]
+    ports: ["127.0.0.1:7202:7202/udp", "127.0.0.1:7202:7202/tcp"]
   server-3:
     <<: *server
     command: [server, --config, server-3/server.toml]
+    ports: ["127.0.0.1:7203:7203/udp", "127.0.0.1:7203:7203/tcp"]
 
   plugins:
     <<: *folkmoot

@@ -5,6 +5,7 @@
 mod conventions;
 mod documents;
 mod monitoring;
+mod packages;
 
 use std::fs;
 

@@ -29,7 +29,7 @@ pub(super) fn deb(directories: &Directories) -> Result<()> {
         copy(&input(script), &directories.work.join(script))?;
     }
     let mut deb = in_wrapper("cargo-deb", directories)?;
-    deb.args(["--no-build", "--no-strip", "--output"]);
+    deb.args(["--no-build", "--no-strip", "--compress-system", "--output"]);
     run(deb.arg(&directories.out))
 }
 
@@ -45,8 +45,9 @@ pub(super) fn wheel(directories: &Directories) -> Result<()> {
 fn in_wrapper(tool: &str, Directories { work, .. }: &Directories) -> Result<Command> {
     let manifest = fs::read_to_string(input("wrapper/manifest.toml"))?;
     let (license, repository) = (env!("CARGO_PKG_LICENSE"), env!("CARGO_PKG_REPOSITORY"));
-    let inherited =
-        format!("version = {VERSION:?}\nlicense = {license:?}\nrepository = {repository:?}");
+    let inherited = format!(
+        "version = {VERSION:?}\nlicense = {license:?}\nrepository = {repository:?}\nhomepage = {repository:?}"
+    );
     write(
         &work.join("Cargo.toml"),
         format!("{manifest}\n[workspace.package]\n{inherited}\n"),
