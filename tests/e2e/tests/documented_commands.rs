@@ -101,6 +101,10 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ),
     ("docs/operate/deploy.md", "folkmoot server", SERVERS),
     ("docs/operate/deploy.md", "folkmoot cluster", SERVERS),
+    ("docs/operate/deploy.md", "sudo ", PACKAGES),
+    ("docs/operate/deploy.md", "docker compose ", PACKAGES),
+    ("docs/operate/deploy.md", "export FOLKMOOT_", PACKAGES),
+    ("docs/start/install.md", "podman ", PACKAGES),
     (
         "docs/operate/servers.md",
         "folkmoot cluster replace",
@@ -123,6 +127,7 @@ const PROJECTS: &str = "it builds the template, which `tests/projects.rs` does";
 const ZOOKEEPER: &str = "it needs a client of ZooKeeper, as `tests/zookeeper` has";
 const BUILT: &str = "it needs a plugin that an earlier command has built";
 const SERVERS: &str = "it needs three machines, which `tests/cluster.rs` simulates";
+const PACKAGES: &str = "it needs a package, which `cargo xtask package --check` installs";
 const CHANGES: &str =
     "it needs a stopped server, which `tests/servers.rs` and `tests/backups.rs` have";
 
