@@ -85,8 +85,6 @@ pub(super) fn a_release_of_an_older_move_is_ignored() -> Result<(), String> {
 pub(super) fn two_permits_are_counted_together() -> Result<(), String> {
     let mut leader = Leader::new()?;
     let mut client = leader.open(1)?;
-    join(&mut leader, &mut client, "a")?;
-    join(&mut leader, &mut client, "b")?;
     let config = MapConfig {
         readiness: false,
         replicas: 2,
@@ -98,7 +96,8 @@ pub(super) fn two_permits_are_counted_together() -> Result<(), String> {
         &mut client,
         MapOperation::Create { config, layout },
     )?;
-    leader.pass(10_000)?;
+    join(&mut leader, &mut client, "a")?;
+    join(&mut leader, &mut client, "b")?;
     let mut permit = |member: &str| {
         let (members, ttl_ms) = (vec![member.to_owned()], 5_000);
         map(
