@@ -90,7 +90,7 @@ impl Files {
                 file.display()
             )));
         }
-        create_directory(&self.bootstrap.with_file_name("."))?;
+        create_directory(self.bootstrap.parent().unwrap_or(Path::new("")))?;
         self.begin_empty(None)
     }
 
