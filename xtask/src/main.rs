@@ -46,6 +46,8 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
                          `target/package`: tarball, deb, wheel, image, chart, client
   package --check [PARTS]
                          Install each of these packages in a temporary place, and take a lock with it
+  kubernetes             Install the image and the chart on a real node, and lose pods and volumes under load.
+                         It needs root, and takes --program FILE like `package`
   guests                 Build the plugins as components in `target/guests`
 ";
 
@@ -145,6 +147,15 @@ fn execute(arguments: &[String]) -> Result<()> {
             return Ok(());
         }
         "package" => return package::execute(arguments),
+        "kubernetes" => {
+            package::execute(&[arguments, &["image".to_owned(), "chart".to_owned()]].concat())?;
+            run(&mut build(&["chaos"]))?;
+            arguments = &[];
+            let mut chaos = program("chaos");
+            chaos.arg("--kubernetes");
+            chaos.arg(target_directory().join("package"));
+            chaos
+        }
         "guests" => {
             println!("{}", build_guests(|_| true)?.display());
             return Ok(());

@@ -2,10 +2,11 @@
 //! locks and watch all of it.
 
 use std::cell::Cell;
+use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use folkmoot_client::{
@@ -60,6 +61,16 @@ struct Shared {
     each: Vec<State>,
     /// The last value that was written to a register. Each value is written only once.
     value: AtomicU64,
+    trouble: Mutex<Trouble>,
+}
+
+/// The disturbances that the clients have noticed.
+#[derive(Debug, Default)]
+pub(crate) struct Trouble {
+    /// The errors of requests, and the ends of sessions.
+    pub(crate) failures: Vec<String>,
+    /// The longest time between two replies to the same client.
+    pub(crate) longest_pause: Duration,
 }
 
 /// The state of one client.
@@ -68,6 +79,8 @@ struct State {
     pause: AtomicU64,
     /// The number of its requests that succeeded.
     replies: AtomicU64,
+    /// The time of its last reply.
+    replied_at: Mutex<Instant>,
     /// Whether it has replies to all of its writes.
     is_idle: AtomicBool,
     /// What its watch has reported.
@@ -80,6 +93,7 @@ impl State {
         Self {
             pause: AtomicU64::new(0),
             replies: AtomicU64::new(0),
+            replied_at: Mutex::new(Instant::now()),
             is_idle: AtomicBool::new(false),
             watched: Mutex::new(Watched::from_versions(Zxid::ZERO, versions.collect())),
         }
@@ -127,6 +141,7 @@ impl Clients {
             phase: AtomicU8::new(Phase::Run as u8),
             each: hosts.iter().map(|_| State::new()).collect(),
             value: AtomicU64::new(0),
+            trouble: Mutex::default(),
         });
         let threads = hosts.iter().enumerate().map(|(number, host)| {
             let worker = Worker {
@@ -150,6 +165,11 @@ impl Clients {
 
     pub(crate) fn record(&self) -> MutexGuard<'_, Record> {
         self.shared.record()
+    }
+
+    /// Returns the disturbances since the last call.
+    pub(crate) fn take_trouble(&self) -> Trouble {
+        std::mem::take(&mut lock(&self.shared.trouble))
     }
 
     /// Stops a client for a time, as if its process were paused.
@@ -275,6 +295,9 @@ impl Worker {
                     self.state().is_idle.store(true, Ordering::SeqCst);
                 };
                 tokio::join!(write, self.watch(&session, &mut position));
+                if matches!(session.state(), SessionState::Ended { .. }) {
+                    self.failed("a session has ended");
+                }
                 // The session may have expired.
                 let _ = session.close().await;
             }
@@ -293,7 +316,20 @@ impl Worker {
     }
 
     fn replied(&self) {
+        let before = std::mem::replace(&mut *lock(&self.state().replied_at), Instant::now());
+        let mut trouble = lock(&self.shared.trouble);
+        trouble.longest_pause = trouble.longest_pause.max(before.elapsed());
         self.state().replies.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn failed(&self, error: impl Display) {
+        let failure = format!("client {}: {error}", self.number);
+        lock(&self.shared.trouble).failures.push(failure);
+    }
+
+    /// Records the error of a request.
+    fn noted<T, E: Display>(&self, result: Result<T, E>) -> Result<T, E> {
+        result.inspect_err(|error| self.failed(error))
     }
 
     async fn use_registers(&self, session: &Session, dice: &mut Dice) {
@@ -310,7 +346,7 @@ impl Worker {
                 let value = self.shared.value.fetch_add(1, Ordering::Relaxed) + 1;
                 let place = begin(Act::Write(value));
                 let written = session.set(&path, value.to_string(), None).await;
-                if let Ok(set) = written {
+                if let Ok(set) = self.noted(written) {
                     let mut record = self.shared.record();
                     let now = record.replied();
                     let value = value.to_string().into_bytes();
@@ -320,7 +356,7 @@ impl Worker {
                 }
             } else {
                 let place = begin(Act::Read(0));
-                if let Ok(node) = session.get(&path).await {
+                if let Ok(node) = self.noted(session.get(&path).await) {
                     let value = value(&node.data);
                     let mut record = self.shared.record();
                     let now = record.replied();
@@ -338,7 +374,7 @@ impl Worker {
         let counter = Counter::new(session, COUNTER);
         while self.load.with_recipes && self.continues(session, Phase::OnlyWatch) {
             let sent = self.shared.record().now();
-            match counter.add(1).await {
+            match self.noted(counter.add(1).await) {
                 Ok(sum) => {
                     self.shared.record().added(sent, Some(sum));
                     self.replied();
@@ -357,7 +393,7 @@ impl Worker {
         while self.load.with_recipes && self.continues(session, Phase::OnlyWatch) {
             let number = dice.below(LOCKS);
             let name = number.to_string();
-            if let Ok(guard) = Lock::new(session, "/locks", &name).acquire().await {
+            if let Ok(guard) = self.noted(Lock::new(session, "/locks", &name).acquire().await) {
                 let received = self.shared.record().replied();
                 self.replied();
                 let token = guard.token();
@@ -381,7 +417,8 @@ impl Worker {
                         // A write with a lock that was lost is refused. The watches show whether it
                         // was.
                         let value = token.0.to_string();
-                        let _ = guard.session().set(&guarded(number), value, None).await;
+                        let _ =
+                            self.noted(guard.session().set(&guarded(number), value, None).await);
                     }
                 };
                 tokio::select! {
@@ -392,7 +429,7 @@ impl Worker {
                     self.shared.record().held(&name, token, received, until);
                 }
                 // An error means that the lock was lost.
-                let _ = guard.release().await;
+                let _ = self.noted(guard.release().await);
             }
             tokio::time::sleep(self.load.pause).await;
         }

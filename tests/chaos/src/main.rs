@@ -16,6 +16,7 @@ mod alerts;
 mod clients;
 mod failover;
 mod faults;
+mod kubernetes;
 mod names;
 mod network;
 mod prometheus;
@@ -39,6 +40,7 @@ use clients::{COUNTER, Clients, Load, PAUSE, REGISTERS, ROOT, nodes, value};
 use faults::{ALL, Servers, address};
 use names::NameServer;
 use network::{Host, Network, run};
+use record::{Record, Violations};
 
 const SERVERS: [Host; 3] = [Host(1), Host(2), Host(3)];
 const CLIENTS: [Host; 6] = [Host(11), Host(12), Host(13), Host(14), Host(15), Host(16)];
@@ -84,6 +86,9 @@ struct Arguments {
     /// Number of clusters that --alerts runs at a time.
     #[arg(long, default_value = "6", requires = "alerts")]
     parallel: NonZero<usize>,
+    /// Run `cargo xtask kubernetes` instead, with the packages in this directory.
+    #[arg(long, value_name = "DIR", hide = true)]
+    kubernetes: Option<PathBuf>,
     /// Program of the servers. [default: the one that was just built]
     #[arg(long, value_name = "FILE")]
     folkmoot: Option<PathBuf>,
@@ -100,6 +105,11 @@ fn main() -> Result<()> {
         let found = program.metadata();
         found.with_context(|| format!("cannot use {} as --folkmoot", program.display()))?;
         use_folkmoot(program);
+    }
+    match &arguments.kubernetes {
+        Some(packages) if arguments.isolated => return kubernetes::check(packages, seed),
+        Some(packages) => return kubernetes::isolate(packages, seed),
+        None => {}
     }
     if arguments.isolated {
         return run_once(seed, &arguments);
@@ -189,11 +199,7 @@ fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
     let clients = Clients::start(&config, &CLIENTS, created, seed, Load::FULL);
     clients.wait_for_progress();
     let pauses = cause_faults(&mut servers, &clients, seed, time)?;
-    clients.wait_for_progress();
-    clients.stop_writing();
-    let last = runtime.block_on(read_all(servers.config()?))?;
-    clients.wait_for_watches(&last.versions);
-    let mut record = clients.end()?;
+    let (record, violations) = judge(clients, servers.config()?)?;
     let (zxid, _) = servers.cluster.wait_for_agreement();
     servers.check_processes();
 
@@ -202,8 +208,6 @@ fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
         "{}, and {zxid} as the last zxid of all servers",
         record.summary()
     );
-    record.read_finally(&last.registers);
-    let violations = record.check(last.counter);
     // A panic also prints the logs of the servers.
     assert!(
         violations.is_empty(),
@@ -212,6 +216,18 @@ fn run_once(seed: u64, arguments: &Arguments) -> Result<()> {
     );
     println!("seed {seed}: no violation");
     Ok(())
+}
+
+/// Ends the clients, and checks their histories against the cluster's last state.
+fn judge(clients: Clients, config: ClientConfig) -> Result<(Record, Violations)> {
+    clients.wait_for_progress();
+    clients.stop_writing();
+    let last = runtime()?.block_on(read_all(config))?;
+    clients.wait_for_watches(&last.versions);
+    let mut record = clients.end()?;
+    record.read_finally(&last.registers);
+    let violations = record.check(last.counter);
+    Ok((record, violations))
 }
 
 /// Causes one fault after another, all kinds in random order, and returns a table of them.

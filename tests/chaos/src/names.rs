@@ -29,8 +29,8 @@ impl NameServer {
         Ok(Path::new("/etc/resolv.conf").canonicalize()?)
     }
 
-    /// Starts the server, and makes it the only source of names.
-    pub(crate) fn start(configuration: &Path) -> Result<Self> {
+    /// Makes the operator's host the only source of names.
+    pub(crate) fn redirect(configuration: &Path) -> Result<()> {
         if configuration.starts_with("/run") {
             create_dir_all(configuration.parent().expect("it is below a directory"))?;
             File::create(configuration)?;
@@ -44,6 +44,12 @@ impl NameServer {
                 run(&format!("mount --bind {own} {}", file.display()), "")?;
             }
         }
+        Ok(())
+    }
+
+    /// Starts the server, and makes it the only source of names.
+    pub(crate) fn start(configuration: &Path) -> Result<Self> {
+        Self::redirect(configuration)?;
         let socket = UdpSocket::bind((OPERATOR.address(), 53))?;
         let is_silent = Arc::new(AtomicBool::new(false));
         let server = Self {

@@ -63,6 +63,11 @@ impl Network {
             ip(&format!("-n {name} addr add {address}/24 dev uplink"))?;
             ip(&format!("-n {name} link set uplink mtu {MTU} up"))?;
             ip(&format!("-n {name} link set lo up"))?;
+            // For the virtual addresses of Kubernetes.
+            ip(&format!(
+                "-n {name} route add 10.78.0.0/24 via {}",
+                OPERATOR.address()
+            ))?;
         }
         let hosts = hosts.iter().map(|host| (*host, Incoming::default()));
         Ok(Self {

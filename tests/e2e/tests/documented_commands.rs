@@ -106,6 +106,11 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ("docs/operate/deploy.md", "export FOLKMOOT_", PACKAGES),
     ("docs/start/install.md", "podman ", PACKAGES),
     (
+        "docs/operate/kubernetes.md",
+        "",
+        "`cargo xtask kubernetes` runs it",
+    ),
+    (
         "docs/operate/servers.md",
         "folkmoot cluster replace",
         CHANGES,

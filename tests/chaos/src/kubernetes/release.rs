@@ -1,0 +1,89 @@
+//! The installed chart, as its operator sees it.
+
+use anyhow::{Context as _, Result, ensure};
+use folkmoot_client::ClientConfig;
+use serde_json::Value;
+
+use super::node::{Node, eventually};
+
+const MANUAL: &str = include_str!("../../../../docs/operate/kubernetes.md");
+const SERVERS: &str = "--selector app.kubernetes.io/component=server";
+
+pub(super) struct Release {
+    pub(super) node: Node,
+}
+
+impl Release {
+    /// Runs the manual's commands below a heading, and returns their output.
+    pub(super) fn follow(&self, heading: &str) -> Result<String> {
+        self.node.shell(&commands(heading).join("\n"))
+    }
+
+    /// Returns the configuration of a client that knows only the Service.
+    pub(super) fn client(&self) -> Result<ClientConfig> {
+        let [ca, certificate, key] = ["ca.crt", "tls.crt", "tls.key"].map(|it| self.node.file(it));
+        let service = ["folkmoot.default.svc.cluster.local:7201"];
+        Ok(ClientConfig::from_files(service, &ca, &certificate, &key)?)
+    }
+
+    /// Runs `folkmoot` in the first pod.
+    pub(super) fn folkmoot(&self, arguments: &str) -> Result<String> {
+        let command = format!("kubectl exec folkmoot-1 -- folkmoot {arguments}");
+        self.node.shell(&command)
+    }
+
+    /// Returns a line for each server, even without a leader.
+    pub(super) fn status(&self) -> Result<Vec<Value>> {
+        let printed = self.folkmoot("cluster status --json 2>/dev/null || true")?;
+        Ok(serde_json::from_str(&printed)?)
+    }
+
+    /// Waits until this number of pods is ready and votes. Returns the id of their cluster.
+    pub(super) fn voters(&self, count: usize) -> Result<String> {
+        self.node
+            .shell("kubectl rollout status statefulset/folkmoot")?;
+        eventually(&format!("{count} voters"), || {
+            let lines = self.status()?;
+            let votes = |line: &&Value| line["role"] == "leader" || line["role"] == "follower";
+            let is_redundant = |line: &Value| line["failures_survived"] == count / 2;
+            ensure!(
+                lines.iter().filter(votes).count() == count && lines.iter().any(is_redundant),
+                "the status is {lines:?}"
+            );
+            Ok(lines[0]["cluster"].as_str().context("an id")?.to_owned())
+        })
+    }
+
+    /// Returns a text for each pod that changes if its process is replaced.
+    pub(super) fn processes(&self) -> Result<Vec<String>> {
+        let ids = "{.items[*].status.containerStatuses[0].containerID}";
+        let ids = format!("kubectl get pods {SERVERS} --output 'jsonpath={ids}'");
+        let ids = self.node.shell(&ids)?;
+        Ok(ids.split_whitespace().map(str::to_owned).collect())
+    }
+
+    pub(super) fn metric(&self, pod: usize, name: &str) -> Result<f64> {
+        let path = format!("/api/v1/namespaces/default/pods/folkmoot-{pod}:7301/proxy/metrics");
+        let metrics = self.node.shell(&format!("kubectl get --raw {path}"))?;
+        let line = metrics.lines().find(|line| line.starts_with(name));
+        let value = line.and_then(|line| line.rsplit(' ').next());
+        Ok(value.with_context(|| format!("no {name}"))?.parse()?)
+    }
+
+    /// Deletes the volumes of these pods. A claim ends with the pod that uses it.
+    pub(super) fn delete_volumes(&self, pods: &str) -> Result<()> {
+        let claims = format!("kubectl delete --wait=false pvc data-folkmoot-{pods}");
+        let script = format!("{claims}; kubectl delete pod folkmoot-{pods}");
+        self.node.shell(&script).map(drop)
+    }
+}
+
+fn commands(heading: &str) -> Vec<&'static str> {
+    let is_heading = |line: &&str| line.starts_with("##");
+    let lines = MANUAL.lines();
+    let section = lines.skip_while(|line| !(is_heading(line) && line.ends_with(heading)));
+    let section = section.skip(1).take_while(|line| !is_heading(line));
+    let commands: Vec<_> = section.filter_map(|line| line.strip_prefix("$ ")).collect();
+    assert!(!commands.is_empty(), "the manual has no steps in {heading}");
+    commands
+}
