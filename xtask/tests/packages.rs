@@ -33,6 +33,14 @@ fn wrong_arguments_are_named() {
 }
 
 #[test]
+fn the_chart_has_the_present_version() {
+    let version = env!("CARGO_PKG_VERSION");
+    let (_, chart) = files("cli/package/chart/", "Chart.yaml").pop().unwrap();
+    let expected = format!("\nversion: {version}\nappVersion: {version}\n");
+    assert!(chart.contains(&expected), "{chart}");
+}
+
+#[test]
 fn the_image_is_named_with_the_present_version() {
     let version = env!("CARGO_PKG_VERSION");
     let (mut named, mut outdated) = (0, Vec::new());
