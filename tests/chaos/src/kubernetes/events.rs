@@ -181,7 +181,7 @@ fn delete_two_volumes(release: &mut Release) -> Result<String> {
     release.follow("A majority is lost")?;
     let second = release.voters(3)?;
     ensure!(release.folkmoot("get /kept")?.trim() == "value");
-    former.is_fenced_by(&Holder::new(release)?)?;
+    former.check_fenced_by(&Holder::new(release)?)?;
     release.folkmoot("put /kept later")?;
     eventually("a backup", || {
         release.folkmoot(&format!("backup list /backups/{second}"))
@@ -197,7 +197,7 @@ fn delete_all_volumes(release: &mut Release) -> Result<String> {
     let install = "helm install folkmoot $CHART --wait --set backups.claim=backups";
     release.node.shell(install)?;
     ensure!(release.voters(3)? != cluster, "the id is the same");
-    former.is_fenced_by(&Holder::new(release)?)?;
+    former.check_fenced_by(&Holder::new(release)?)?;
     Ok("a new id and larger tokens; the former client has lost its lock".to_owned())
 }
 
@@ -215,7 +215,7 @@ fn restore(release: &mut Release) -> Result<String> {
     release.follow("Restore a backup")?;
     release.voters(5)?;
     ensure!(release.folkmoot("get /kept")?.trim() == "later");
-    former.is_fenced_by(&Holder::new(release)?)?;
+    former.check_fenced_by(&Holder::new(release)?)?;
     Ok("the last write of the lost cluster, and larger tokens".to_owned())
 }
 
@@ -256,7 +256,7 @@ impl Holder {
 
     /// Checks that this client has noticed the end of its cluster, and that a later one's token is
     /// larger.
-    fn is_fenced_by(self, later: &Self) -> Result<()> {
+    fn check_fenced_by(self, later: &Self) -> Result<()> {
         let (own, other) = (self.token(), later.token());
         ensure!(other > own, "the token {other} follows {own}");
         ensure!(!self.guard.is_safe(), "a former client relies on its lock");

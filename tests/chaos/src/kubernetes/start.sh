@@ -29,7 +29,8 @@ kubectl config set-cluster test --server https://127.0.0.1:6443 --certificate-au
 kubectl config set-credentials admin --token "$token"
 kubectl config set-context test --cluster test --user admin
 kubectl config use-context test
-start etcd --data-dir /run/etcd
+start etcd --data-dir /run/etcd --listen-peer-urls http://127.0.0.1:2380 \
+    --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379
 start kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address 127.0.0.1 \
     --advertise-address $node --endpoint-reconciler-type none --service-cluster-ip-range 10.78.0.0/24 \
     --tls-cert-file api.pem --tls-private-key-file api.key --token-auth-file tokens.csv \
