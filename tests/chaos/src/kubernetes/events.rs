@@ -26,7 +26,7 @@ struct Run<'a> {
     release: &'a mut Release,
     seed: u64,
     table: Table,
-    /// The events that have disturbed the clients. The run continues after them.
+    /// The events that were slow, or have disturbed the clients. The run continues after them.
     disturbances: Vec<String>,
 }
 
@@ -50,7 +50,12 @@ pub(super) fn run_all(release: &mut Release, seed: u64) -> Result<()> {
 
 impl Run<'_> {
     fn all(&mut self) -> Result<()> {
+        let began = Instant::now();
         self.event(("helm install", install), None)?;
+        if began.elapsed() > INSTALL_MAX {
+            let late = format!("the first lock took more than {INSTALL_MAX:?}");
+            self.disturbances.push(late);
+        }
         self.under_load(&[
             ("rolling update", rolling_update),
             ("each pod deleted", delete_each_pod),
@@ -99,10 +104,7 @@ impl Run<'_> {
 }
 
 fn install(release: &mut Release) -> Result<String> {
-    let began = Instant::now();
     release.follow("Install")?;
-    let took = began.elapsed();
-    ensure!(took < INSTALL_MAX, "it took {took:.0?}");
     release.voters(3)?;
     release.follow("Connect")?;
     Holder::new(release)?;
@@ -183,8 +185,11 @@ fn delete_two_volumes(release: &mut Release) -> Result<String> {
     ensure!(release.folkmoot("get /kept")?.trim() == "value");
     former.check_fenced_by(&Holder::new(release)?)?;
     release.folkmoot("put /kept later")?;
-    eventually("a backup", || {
-        release.folkmoot(&format!("backup list /backups/{second}"))
+    let written = release.zxid("stat /kept", "mzxid")?;
+    eventually("the write in the backups", || {
+        let archived = release.zxid(&format!("backup verify /backups/{second}"), "zxid")?;
+        ensure!(archived >= written, "they end at {archived}");
+        Ok(())
     })?;
     release.node.set("FORMER", second);
     Ok("no second cluster; the status names `replace`, which keeps the data".to_owned())

@@ -32,9 +32,16 @@ impl Release {
         self.node.shell(&command)
     }
 
+    /// Returns a zxid in the result of a command.
+    pub(super) fn zxid(&self, arguments: &str, key: &str) -> Result<u64> {
+        let printed = self.folkmoot(&format!("{arguments} --output json"))?;
+        let zxid = serde_json::from_str::<Value>(&printed)?[key].as_u64();
+        zxid.with_context(|| format!("no {key} in {printed}"))
+    }
+
     /// Returns a line for each server, even without a leader.
     pub(super) fn status(&self) -> Result<Vec<Value>> {
-        let printed = self.folkmoot("cluster status --json 2>/dev/null || true")?;
+        let printed = self.folkmoot("cluster status --output json 2>/dev/null || true")?;
         Ok(serde_json::from_str(&printed)?)
     }
 
