@@ -20,6 +20,7 @@ while read -r _ path _ options _; do
     mount -t cgroup -o "$options" cgroup "$path"
 done <<<"$(awk '$3 == "cgroup"' /proc/mounts)" || true
 echo 1 >/proc/sys/net/ipv4/ip_forward
+ip route add 10.78.0.0/24 dev bridge
 
 openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=node -addext subjectAltName=IP:127.0.0.1 \
     -keyout api.key -out api.pem
