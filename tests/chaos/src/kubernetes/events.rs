@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
-use folkmoot_client::{Client, GrantGuard, Lock, Session, SessionState, Zxid};
+use folkmoot_client::{Client, GrantGuard, Lock, Session, Zxid};
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
@@ -228,7 +228,7 @@ fn restore(release: &mut Release) -> Result<String> {
 struct Holder {
     guard: GrantGuard,
     session: Session,
-    client: Client,
+    _client: Client,
     runtime: Arc<Runtime>,
     /// While this exists, a thread sends the heartbeats.
     _running: oneshot::Sender<()>,
@@ -249,7 +249,7 @@ impl Holder {
         Ok(Self {
             guard,
             session,
-            client,
+            _client: client,
             runtime,
             _running: running,
         })
@@ -265,13 +265,8 @@ impl Holder {
         let (own, other) = (self.token(), later.token());
         ensure!(other > own, "the token {other} follows {own}");
         ensure!(!self.guard.is_safe(), "a former client relies on its lock");
-        eventually("the end of a former session", || {
-            match self.session.state() {
-                SessionState::Ended { .. } => Ok(()),
-                state => bail!("it is {state:?}"),
-            }
-        })?;
-        match self.runtime.block_on(self.client.open_session()) {
+        // Only its own cluster could end the session, so it stays in jeopardy.
+        match self.runtime.block_on(self.session.get("/locks")) {
             Ok(_) => bail!("a former client has continued with the new cluster"),
             Err(error) => println!("  token {own}, then {other}; the former client: {error}"),
         }
