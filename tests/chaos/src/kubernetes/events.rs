@@ -235,7 +235,12 @@ struct Holder {
 }
 
 impl Holder {
+    /// A restored cluster can have a leader before it has compiled the plugins.
     fn new(release: &Release) -> Result<Self> {
+        eventually("a lock", || Self::acquire(release))
+    }
+
+    fn acquire(release: &Release) -> Result<Self> {
         let runtime = Arc::new(crate::runtime()?);
         let ((running, ended), driver) = (oneshot::channel(), Arc::clone(&runtime));
         std::thread::spawn(move || driver.block_on(ended));
