@@ -177,8 +177,11 @@ pub enum AttemptError {
         /// The error that the server sent.
         reason: String,
     },
-    /// The server belongs to another cluster. Correct the endpoints.
-    #[error("the server belongs to cluster {actual}, not to {expected}: correct the endpoints")]
+    /// The server belongs to another cluster. Correct the endpoints. If the cluster was replaced,
+    /// drop everything that was read from it, and connect a new client.
+    #[error(
+        "the server belongs to cluster {actual}, not to {expected}: correct the endpoints, or restart this client if its cluster was replaced"
+    )]
     OtherCluster {
         /// The cluster to which this client was connected first.
         expected: ClusterId,

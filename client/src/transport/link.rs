@@ -117,7 +117,7 @@ impl Greeted {
             }),
             _ => None,
         });
-        let welcome = welcome.await?;
+        let welcome = welcome.await.map_err(recognise_other_cluster)?;
         let actual = welcome.cluster;
         if let Some(expected) = cluster.filter(|expected| *expected != actual) {
             return Err(AttemptError::OtherCluster { expected, actual });
@@ -222,6 +222,20 @@ impl Link {
     /// Removes this attachment of the session from the heartbeats.
     pub(crate) fn unregister(&self, session: SessionId, epoch: ConnEpoch) {
         let _ = self.control.send(Control::Unregister { session, epoch });
+    }
+}
+
+/// Gives its own error to the refusal of a server that belongs to another cluster.
+fn recognise_other_cluster(error: AttemptError) -> AttemptError {
+    let recognise = |reason: &str| {
+        let ids = reason.strip_prefix("this server belongs to cluster ")?;
+        let (actual, expected) = ids.split_once(", not to ")?;
+        let (actual, expected) = (actual.parse().ok()?, expected.parse().ok()?);
+        Some(AttemptError::OtherCluster { expected, actual })
+    };
+    match &error {
+        AttemptError::Failed { reason } => recognise(reason).unwrap_or(error),
+        _ => error,
     }
 }
 

@@ -6,6 +6,8 @@ use std::time::Duration;
 use crate::support::certificates::{Authority, Issued};
 use crate::support::client::{Frames, close_reason, endpoint, endpoint_with, eventually, within};
 use crate::support::cluster::Cluster;
+use folkmoot_client::{AttemptError, Client, ClientConfig, ConnectError, SessionState};
+use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::client::{ClientFrame, ControlRequest, Query, Read};
 use folkmoot_proto::handshake::{Protocol, SERVER_NAME, Version, server_name};
 use folkmoot_proto::{ClusterId, ReadId, RequestId, ServerId, frame};
@@ -137,6 +139,36 @@ async fn a_client_that_floods_its_control_stream_is_disconnected() {
 
 fn frame_limit() -> u32 {
     u32::try_from(folkmoot_proto::limits::FRAME_BYTES_MAX).expect("32 bits")
+}
+
+#[tokio::test]
+async fn the_sessions_of_a_replaced_cluster_end_and_their_client_names_the_new_one() {
+    let mut cluster = Cluster::started(1);
+    let (own, ca) = (cluster.authority.client(), cluster.authority.pem());
+    let endpoints = [cluster.client_address(0).to_string()];
+    let config = ClientConfig::new(endpoints, ca, &*own.certificate, &*own.key);
+    let config = config.session_timeout(Duration::from_secs(2));
+    let client = within(Client::connect(config)).await.expect("a connection");
+    let session = within(client.open_session()).await.expect("a session");
+
+    cluster.stop(0);
+    cluster.rebuild(0);
+    let path = &cluster.configs[0].bootstrap;
+    let bytes = std::fs::read(path).expect("readable");
+    let mut bootstrap = Bootstrap::from_bytes(&bytes).expect("valid");
+    let actual = ClusterId([9; 16]);
+    let expected = std::mem::replace(&mut bootstrap.cluster, actual);
+    std::fs::write(path, bootstrap.to_bytes()).expect("writable");
+    cluster.restart(0);
+
+    let ended = SessionState::Ended { expired: true };
+    eventually(async || session.state() == ended).await;
+    let refused = within(client.open_session()).await;
+    let Err(ConnectError::NoServerReachable { attempts }) = refused else {
+        panic!("the new cluster has given {refused:?}");
+    };
+    let other = AttemptError::OtherCluster { expected, actual };
+    assert_eq!(attempts[0].error, other);
 }
 
 #[tokio::test]

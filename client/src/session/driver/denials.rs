@@ -1,4 +1,5 @@
-//! Ends a session that the servers refuse for lack of a role or a right (rule R54).
+//! Ends a session that the servers refuse: for lack of a role or a right (rule R54), or because they
+//! belong to another cluster.
 //!
 //! Such a session is never told of its end, because it gets no stream. But a refused attachment can
 //! also come from a server that has not applied the latest document, and a renewed certificate can
@@ -39,6 +40,12 @@ impl Denials {
 impl Driver {
     /// Handles an attempt in which no server has accepted a connection.
     pub(super) fn handle_unreachable(&mut self, error: &ConnectError) {
+        if let Some(other) = replacement(error, &self.links.config().endpoints)
+            && self.has_lease_expired()
+        {
+            tracing::warn!("the session has ended: {other}");
+            return self.core.give_up();
+        }
         // While servers are missing, the others can lack a leader and the latest document for long.
         if error.is_retryable() {
             self.denials.since = None;
@@ -66,10 +73,14 @@ impl Driver {
         }
         if denials.is_certain || lasted >= self.links.config().session_timeout {
             self.end_watches();
-            if self.lease.borrow().state_at(clock::now()) >= SessionState::LeaseExpired {
+            if self.has_lease_expired() {
                 self.core.give_up();
             }
         }
+    }
+
+    fn has_lease_expired(&self) -> bool {
+        self.lease.borrow().state_at(clock::now()) >= SessionState::LeaseExpired
     }
 
     fn refuse_opening(&mut self, endpoint: String, denial: &str) {
@@ -89,5 +100,45 @@ impl Driver {
             sink.deliver(WatchEvent::Ended(denied));
             self.core.end_watch(id);
         }
+    }
+}
+
+/// Returns a server's refusal, if all `configured` endpoints belong to another cluster. With fewer,
+/// one of them may be wrong, and the session's own cluster can return.
+fn replacement<'a>(error: &'a ConnectError, configured: &[String]) -> Option<&'a AttemptError> {
+    let ConnectError::NoServerReachable { attempts } = error else {
+        return None;
+    };
+    let refusal = |endpoint: &String| {
+        let attempt = attempts.iter().find(|own| own.endpoint == *endpoint)?;
+        matches!(attempt.error, AttemptError::OtherCluster { .. }).then_some(&attempt.error)
+    };
+    let refusals: Option<Vec<_>> = configured.iter().map(refusal).collect();
+    refusals?.pop()
+}
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_proto::ClusterId;
+
+    use super::*;
+
+    #[test]
+    fn a_cluster_counts_as_replaced_only_at_all_configured_endpoints() {
+        let (expected, actual) = (ClusterId([1; 16]), ClusterId([2; 16]));
+        let other = AttemptError::OtherCluster { expected, actual };
+        let after = std::time::Duration::ZERO;
+        let errors = [
+            ("a", other.clone()),
+            ("b", AttemptError::NoAnswer { after }),
+        ];
+        let attempts = errors.map(|(endpoint, error)| Attempt {
+            endpoint: endpoint.to_owned(),
+            error,
+        });
+        let attempts = attempts.to_vec();
+        let error = ConnectError::NoServerReachable { attempts };
+        assert_eq!(replacement(&error, &["a".into()]), Some(&other));
+        assert_eq!(replacement(&error, &["a".into(), "b".into()]), None);
     }
 }
