@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use folkmoot_proto::handshake::{SERVER_NAME, Version};
 use rustls::pki_types::ServerName;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::task::JoinSet;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::{CertificateError, Identity};
@@ -72,9 +73,44 @@ impl ServerTls {
     ///
     /// The connection has failed, or its other end is not a server of this authority.
     pub async fn connect(&self, address: &str) -> io::Result<ServerStream> {
-        let stream = TcpStream::connect(address).await?;
+        let stream = connect_any(lookup_host(address).await?).await?;
         let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
         let connector = TlsConnector::from(self.connecting.clone());
         Ok(connector.connect(name, stream).await?.into())
+    }
+}
+
+/// Tries all addresses at once, so that a silent one does not hide the others.
+async fn connect_any(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
+    let mut attempts: JoinSet<_> = addresses.map(TcpStream::connect).collect();
+    let mut failure = io::Error::other("the name has no address");
+    while let Some(attempt) = attempts.join_next().await {
+        match attempt? {
+            Ok(stream) => return Ok(stream),
+            Err(error) => failure = error,
+        }
+    }
+    Err(failure)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_silent_address_does_not_hide_the_next() {
+        let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        // A listener with a full queue ignores further connections.
+        let full = tokio::net::TcpSocket::new_v4().unwrap();
+        full.bind(any).unwrap();
+        let full = full.listen(0).unwrap();
+        let _queued = TcpStream::connect(full.local_addr().unwrap()).await;
+        let open = TcpListener::bind(any).await.unwrap();
+        let addresses = [&full, &open].map(|listener| listener.local_addr().unwrap());
+        let connected = connect_any(addresses.into_iter());
+        let stream = tokio::time::timeout(Duration::from_secs(10), connected).await;
+        assert_eq!(stream.unwrap().unwrap().peer_addr().unwrap(), addresses[1]);
     }
 }
