@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
-use folkmoot_client::{Client, GrantGuard, Lock, Session, Zxid};
+use folkmoot_client::{Client, ClientConfig, GrantGuard, Lock, Session, SessionState, Zxid};
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
@@ -65,8 +65,10 @@ impl Run<'_> {
         // These end all sessions, and can lose writes, so no history spans them.
         self.event(("two volumes deleted", delete_two_volumes), None)?;
         self.event(("all volumes deleted", delete_all_volumes), None)?;
-        self.under_load(&[("from 3 to 5 replicas", grow)])?;
-        self.event(("restore", restore), None)
+        self.under_load(&[("from 3 to 5 replicas", grow), ("back to 3", shrink)])?;
+        self.event(("restore", restore), None)?;
+        self.event(("install from a backup", install_from_backup), None)?;
+        self.event(("other ways in", use_other_ports), None)
     }
 
     fn event(&mut self, (name, event): Event, clients: Option<&Clients>) -> Result<()> {
@@ -128,8 +130,7 @@ fn rolling_update(release: &mut Release) -> Result<String> {
 
 fn delete_each_pod(release: &mut Release) -> Result<String> {
     for pod in 1..=3 {
-        let delete = format!("kubectl delete pod folkmoot-{pod}");
-        release.node.shell(&delete)?;
+        release.delete_pods(&pod.to_string())?;
         release.voters(3)?;
     }
     Ok("three voters".to_owned())
@@ -203,7 +204,7 @@ fn delete_all_volumes(release: &mut Release) -> Result<String> {
     release.node.shell(install)?;
     ensure!(release.voters(3)? != cluster, "the id is the same");
     former.check_fenced_by(&Holder::new(release)?)?;
-    Ok("a new id and larger tokens; the former client has lost its lock".to_owned())
+    Ok("a new id and larger tokens; the former session has ended".to_owned())
 }
 
 fn grow(release: &mut Release) -> Result<String> {
@@ -215,20 +216,60 @@ fn grow(release: &mut Release) -> Result<String> {
 }
 
 fn restore(release: &mut Release) -> Result<String> {
-    let (running, former) = (release.voters(5)?, Holder::new(release)?);
+    let (running, former) = (release.voters(3)?, Holder::new(release)?);
     release.node.set("RUNNING", running);
     release.follow("Restore a backup")?;
-    release.voters(5)?;
+    release.voters(3)?;
     ensure!(release.folkmoot("get /kept")?.trim() == "later");
     former.check_fenced_by(&Holder::new(release)?)?;
     Ok("the last write of the lost cluster, and larger tokens".to_owned())
+}
+
+fn shrink(release: &mut Release) -> Result<String> {
+    let cluster = release.voters(5)?;
+    release.follow("Remove servers")?;
+    ensure!(release.voters(3)? == cluster, "there is a second cluster");
+    Ok("three voters".to_owned())
+}
+
+fn install_from_backup(release: &mut Release) -> Result<String> {
+    let delete = "helm uninstall folkmoot --wait; kubectl delete pvc data-folkmoot-{1,2,3}";
+    release.node.shell(delete)?;
+    release.node.shell(
+        "helm install folkmoot $CHART --wait --set backups.claim=backups \
+         --set restore.from=/backups/$FORMER --set zookeeper.enabled=true",
+    )?;
+    release.voters(3)?;
+    ensure!(release.folkmoot("get /kept")?.trim() == "later");
+    Ok("the last write of the lost cluster".to_owned())
+}
+
+fn use_other_ports(release: &mut Release) -> Result<String> {
+    let zookeeper = release.node.shell(
+        "echo srvr | openssl s_client -quiet -verify_return_error -CAfile ca.crt -cert tls.crt \
+         -key tls.key -connect folkmoot.default.svc.cluster.local:2281 || true",
+    )?;
+    ensure!(
+        zookeeper.contains("Mode: "),
+        "ZooKeeper's port says {zookeeper:?}"
+    );
+    // It ends with its pod.
+    let forward = "kubectl port-forward folkmoot-2 7201 >forward.log 2>&1 &";
+    release.node.shell(forward)?;
+    let mut config = release.client()?;
+    config.endpoints = vec!["127.0.0.1:7201".to_owned()];
+    config.learn_servers = false;
+    eventually("a lock through the port", || {
+        Holder::acquire(config.clone())
+    })?;
+    Ok("ZooKeeper's port answers, and a lock through `port-forward`".to_owned())
 }
 
 /// A client that holds a lock.
 struct Holder {
     guard: GrantGuard,
     session: Session,
-    _client: Client,
+    client: Client,
     runtime: Arc<Runtime>,
     /// While this exists, a thread sends the heartbeats.
     _running: oneshot::Sender<()>,
@@ -237,15 +278,15 @@ struct Holder {
 impl Holder {
     /// A restored cluster can have a leader before it has compiled the plugins.
     fn new(release: &Release) -> Result<Self> {
-        eventually("a lock", || Self::acquire(release))
+        eventually("a lock", || Self::acquire(release.client()?))
     }
 
-    fn acquire(release: &Release) -> Result<Self> {
+    fn acquire(config: ClientConfig) -> Result<Self> {
         let runtime = Arc::new(crate::runtime()?);
         let ((running, ended), driver) = (oneshot::channel(), Arc::clone(&runtime));
         std::thread::spawn(move || driver.block_on(ended));
         let (client, session, guard) = runtime.block_on(async {
-            let client = Client::connect(release.client()?).await?;
+            let client = Client::connect(config).await?;
             let session = client.open_session().await?;
             let name = format!("held-by-{}", session.id());
             let guard = Lock::new(&session, "/locks", &name).acquire().await?;
@@ -254,7 +295,7 @@ impl Holder {
         Ok(Self {
             guard,
             session,
-            _client: client,
+            client,
             runtime,
             _running: running,
         })
@@ -270,11 +311,20 @@ impl Holder {
         let (own, other) = (self.token(), later.token());
         ensure!(other > own, "the token {other} follows {own}");
         ensure!(!self.guard.is_safe(), "a former client relies on its lock");
-        // Only its own cluster could end the session, so it stays in jeopardy.
-        match self.runtime.block_on(self.session.get("/locks")) {
-            Ok(_) => bail!("a former client has continued with the new cluster"),
-            Err(error) => println!("  token {own}, then {other}; the former client: {error}"),
-        }
+        eventually("the end of the former session", || {
+            let state = self.session.state();
+            ensure!(
+                matches!(state, SessionState::Ended { .. }),
+                "it is {state:?}"
+            );
+            Ok(())
+        })?;
+        let Err(error) = self.runtime.block_on(self.client.open_session()) else {
+            bail!("a former client has continued with the new cluster");
+        };
+        let error = error.to_string();
+        ensure!(error.contains("its cluster was replaced"), "{error}");
+        println!("  token {own}, then {other}");
         Ok(())
     }
 }

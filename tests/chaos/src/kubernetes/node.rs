@@ -16,7 +16,7 @@ use crate::network::{Host, Network, run};
 /// The time for any condition. A busy machine starts pods slowly.
 const PATIENCE: Duration = Duration::from_secs(240);
 /// More than all events use: the volume of a deleted claim is not used again.
-const VOLUMES: usize = 20;
+const VOLUMES: usize = 24;
 /// Loads the images, and starts the programs of Kubernetes.
 const START: &str = include_str!("start.sh");
 

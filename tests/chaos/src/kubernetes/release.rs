@@ -77,11 +77,26 @@ impl Release {
         Ok(value.with_context(|| format!("no {name}"))?.parse()?)
     }
 
+    /// Deletes pods, and waits for their successors. `kubectl` itself can miss the end of a pod
+    /// whose successor has the same name.
+    pub(super) fn delete_pods(&self, pods: &str) -> Result<()> {
+        let pods = format!("pod folkmoot-{pods}");
+        let ids = format!("kubectl get {pods} --no-headers --output custom-columns=:metadata.uid");
+        let former = self.node.shell(&ids)?;
+        self.node
+            .shell(&format!("kubectl delete --wait=false {pods}"))?;
+        eventually("new pods", || {
+            let present = self.node.shell(&ids)?;
+            ensure!(!former.lines().any(|id| present.contains(id)), "one is old");
+            Ok(())
+        })
+    }
+
     /// Deletes the volumes of these pods. A claim ends with the pod that uses it.
     pub(super) fn delete_volumes(&self, pods: &str) -> Result<()> {
         let claims = format!("kubectl delete --wait=false pvc data-folkmoot-{pods}");
-        let script = format!("{claims}; kubectl delete pod folkmoot-{pods}");
-        self.node.shell(&script).map(drop)
+        self.node.shell(&claims)?;
+        self.delete_pods(pods)
     }
 }
 

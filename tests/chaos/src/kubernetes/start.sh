@@ -15,10 +15,10 @@ for setting in vm/overcommit_memory=1 kernel/panic=10 kernel/panic_on_oops=1; do
     mount --bind "$file" "/proc/sys/${setting%=*}"
 done
 # With control groups of version 1, the containers stay within the limits of this process.
-while read -r _ path _ options _; do
-    umount "$path"
-    mount -t cgroup -o "$options" cgroup "$path"
-done <<<"$(awk '$3 == "cgroup"' /proc/mounts)" || true
+for group in $(awk '$3 == "cgroup" { print $2 ":" $4 }' /proc/mounts); do
+    umount "${group%:*}"
+    mount -t cgroup -o "${group#*:}" cgroup "${group%:*}"
+done
 echo 1 >/proc/sys/net/ipv4/ip_forward
 ip route add 10.78.0.0/24 dev bridge
 
