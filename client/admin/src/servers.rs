@@ -4,8 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use folkmoot_client::{
-    ChangeError, ChangeRefused, ClusterId, Context, ServerChange, ServerId, change_servers,
-    transfer_leadership,
+    ChangeError, ClusterId, Context, ServerChange, ServerId, change_servers, transfer_leadership,
 };
 use folkmoot_io::text;
 use serde::{Deserialize, Serialize};
@@ -94,13 +93,7 @@ impl Admin<'_> {
             accept_fewer_failures,
         };
         let mut config = self.config.clone();
-        let changed = change_servers(config.clone(), change).await;
-        changed.map_err(|error| match error {
-            ChangeError::Refused {
-                refused: ChangeRefused::FewerFailures { .. },
-            } => Failure::from(error).and("Add a server first, or pass --accept-fewer-failures"),
-            error => error.into(),
-        })?;
+        change_servers(config.clone(), change).await?;
         let leader = self
             .committed(|leader| leader.listed(server).is_none())
             .await?;
