@@ -73,6 +73,11 @@ start kube-scheduler --kubeconfig kubeconfig --secure-port 0 --leader-elect=fals
 cat >Corefile <<END
 .:53 {
     bind $node
+    # containerd forwards ports to this name.
+    hosts /dev/null {
+        127.0.0.1 localhost
+        fallthrough
+    }
     kubernetes cluster.local {
         kubeconfig kubeconfig test
     }
