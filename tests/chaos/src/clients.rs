@@ -13,10 +13,10 @@ use folkmoot_client::{
     Client, ClientConfig, Counter, Lock, Session, SessionState, Watch, WatchError, WatchOptions,
     Zxid,
 };
+use folkmoot_e2e::network::{Host, enter};
 use folkmoot_e2e::wait_until;
 use folkmoot_sim::{Act, Dice};
 
-use crate::network::{Host, enter};
 use crate::record::{GUARDED, Record, Watched};
 
 pub(crate) const REGISTERS: usize = 8;

@@ -7,11 +7,11 @@ use anyhow::Result;
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use folkmoot_client::{Client, ClientConfig};
+use folkmoot_e2e::network::{Host, enter};
 use folkmoot_e2e::wait_until;
 
 use crate::clients::register;
 use crate::faults::Servers;
-use crate::network::{Host, enter};
 
 /// The replies that each client receives before a fault, and after it.
 const REPLIES: u64 = 200;

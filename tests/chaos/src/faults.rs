@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use folkmoot_client::{Client, ClientConfig, ContextChoice, NodeKind, Refusal};
+use folkmoot_e2e::network::{Host, Network, run};
 use folkmoot_e2e::{Address, Cluster, Signal};
 use folkmoot_sim::Dice;
 
 use crate::clients::{Clients, SESSION_TIMEOUT};
 use crate::names::{NameServer, name_of};
-use crate::network::{Host, Network, run};
 
 /// The size of a server's disk.
 const DISK: &str = "256m";

@@ -18,13 +18,11 @@ mod failover;
 mod faults;
 mod kubernetes;
 mod names;
-mod network;
 mod prometheus;
 mod record;
 
 use std::num::NonZero;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
@@ -32,6 +30,7 @@ use clap::Parser;
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use folkmoot_client::{Client, ClientConfig, Counter, NodeKind, Zxid};
+use folkmoot_e2e::network::{Host, Network, isolated, run};
 use folkmoot_e2e::{Cluster, use_folkmoot};
 use folkmoot_sim::Dice;
 
@@ -39,26 +38,10 @@ use alerts::Case;
 use clients::{COUNTER, Clients, Load, PAUSE, REGISTERS, ROOT, nodes, value};
 use faults::{ALL, Servers, address};
 use names::NameServer;
-use network::{Host, Network, run};
 use record::{Record, Violations};
 
 const SERVERS: [Host; 3] = [Host(1), Host(2), Host(3)];
 const CLIENTS: [Host; 6] = [Host(11), Host(12), Host(13), Host(14), Host(15), Host(16)];
-/// Runs a program with its own network, mounts and processes, which all end with this process.
-const ISOLATED: [&str; 12] = [
-    "setpriv",
-    "--pdeathsig",
-    "KILL",
-    "unshare",
-    "--user",
-    "--map-root-user",
-    "--net",
-    "--mount",
-    "--pid",
-    "--fork",
-    "--kill-child",
-    "--mount-proc",
-];
 
 /// Run real servers under faults of processes, disks and the network, and check the histories of
 /// their clients.
@@ -119,7 +102,7 @@ fn main() -> Result<()> {
     let missing = match probe {
         Ok(output) if output.status.success() => None,
         Ok(output) => Some(String::from_utf8_lossy(&output.stderr).into_owned()),
-        Err(error) => Some(format!("`{}` did not start: {error}", ISOLATED[0])),
+        Err(error) => Some(format!("`setpriv` did not start: {error}")),
     };
     if let Some(missing) = missing {
         anyhow::bail!(
@@ -153,12 +136,6 @@ fn main() -> Result<()> {
         ensure!(status.success(), "the run with seed {seed} failed");
     }
     Ok(())
-}
-
-fn isolated() -> Command {
-    let mut command = Command::new(ISOLATED[0]);
-    command.args(&ISOLATED[1..]);
-    command
 }
 
 /// Runs a cluster with faults for a time, and checks the histories of its clients.

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Result;
-
-use crate::network::{Host, OPERATOR, run};
+use folkmoot_e2e::network::{Host, OPERATOR, run};
 
 /// The names of the hosts 1, 2 and 3.
 const NAMES: [&str; 3] = ["1.hosts.test", "2.hosts.test", "3.hosts.test"];

@@ -14,6 +14,7 @@
 mod cli;
 mod cluster;
 pub mod monitor;
+pub mod network;
 mod process;
 pub mod projects;
 pub mod zookeeper;

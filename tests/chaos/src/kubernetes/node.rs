@@ -8,10 +8,10 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use folkmoot_e2e::network::{Host, Network, run};
 use serde_json::json;
 
 use crate::names::NameServer;
-use crate::network::{Host, Network, run};
 
 /// The time for any condition. A busy machine starts pods slowly.
 const PATIENCE: Duration = Duration::from_secs(240);

@@ -14,16 +14,17 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 /// A host of the network, which has the address `10.77.0.HOST`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Host(pub(crate) u8);
+pub struct Host(pub u8);
 
 /// The host of the operator: the namespace of this process, which is never cut off.
-pub(crate) const OPERATOR: Host = Host(254);
+pub const OPERATOR: Host = Host(254);
 
 /// The smallest that IPv6 permits, as on some tunnels.
 const MTU: u16 = 1280;
 
 impl Host {
-    pub(crate) fn address(self) -> IpAddr {
+    #[must_use]
+    pub fn address(self) -> IpAddr {
         Ipv4Addr::new(10, 77, 0, self.0).into()
     }
 
@@ -33,7 +34,7 @@ impl Host {
 }
 
 #[derive(Debug)]
-pub(crate) struct Network {
+pub struct Network {
     hosts: BTreeMap<Host, Incoming>,
     unplugged: Vec<Host>,
 }
@@ -48,7 +49,7 @@ struct Incoming {
 
 impl Network {
     /// Creates the hosts. This process must have its own namespaces for networks and mounts.
-    pub(crate) fn create(hosts: &[Host]) -> Result<Self> {
+    pub fn create(hosts: &[Host]) -> Result<Self> {
         ip("link set lo up")?;
         ip("link add name bridge type bridge")?;
         ip("link set bridge up")?;
@@ -77,7 +78,7 @@ impl Network {
     }
 
     /// Runs `work` on a host. Processes and sockets that it creates stay there.
-    pub(crate) fn on<T: Send>(host: Host, work: impl FnOnce() -> T + Send) -> T {
+    pub fn on<T: Send>(host: Host, work: impl FnOnce() -> T + Send) -> T {
         std::thread::scope(|scope| {
             let work = scope.spawn(|| {
                 enter(host).expect("a host of this network");
@@ -89,14 +90,14 @@ impl Network {
     }
 
     /// Drops all packets from `from` to `to`, but none in the other direction.
-    pub(crate) fn block(&mut self, from: Host, to: Host) {
+    pub fn block(&mut self, from: Host, to: Host) {
         let incoming = self.hosts.get_mut(&to).expect("a host of this network");
         incoming.blocked.insert(from);
         apply(to, incoming);
     }
 
     /// Drops all packets between two sets of hosts.
-    pub(crate) fn split(&mut self, one: &[Host], other: &[Host]) {
+    pub fn split(&mut self, one: &[Host], other: &[Host]) {
         for (one, other) in one
             .iter()
             .flat_map(|one| other.iter().map(move |of| (*one, *of)))
@@ -107,13 +108,13 @@ impl Network {
     }
 
     /// Drops all packets from and to a host at the same moment, until [`Network::heal`].
-    pub(crate) fn unplug(&mut self, host: Host) {
+    pub fn unplug(&mut self, host: Host) {
         ip(&format!("link set {} nomaster", host.name())).expect("a host of this network");
         self.unplugged.push(host);
     }
 
     /// Drops a random part of all packets.
-    pub(crate) fn lose(&mut self, percent: u8) {
+    pub fn lose(&mut self, percent: u8) {
         for (host, incoming) in &mut self.hosts {
             incoming.lost_percent = percent;
             apply(*host, incoming);
@@ -121,7 +122,7 @@ impl Network {
     }
 
     /// Delivers all packets again.
-    pub(crate) fn heal(&mut self) {
+    pub fn heal(&mut self) {
         for host in self.unplugged.drain(..) {
             ip(&format!("link set {} master bridge", host.name())).expect("a host of this network");
         }
@@ -132,8 +133,25 @@ impl Network {
     }
 }
 
+/// Returns a command that runs its arguments with their own network, mounts and processes, which
+/// all end with this process.
+#[must_use]
+pub fn isolated() -> Command {
+    let mut command = Command::new("setpriv");
+    command.args([
+        "--pdeathsig",
+        "KILL",
+        "unshare",
+        "--user",
+        "--map-root-user",
+    ]);
+    command.args(["--net", "--mount", "--pid"]);
+    command.args(["--fork", "--kill-child", "--mount-proc"]);
+    command
+}
+
 /// Moves this thread to a host.
-pub(crate) fn enter(host: Host) -> Result<()> {
+pub fn enter(host: Host) -> Result<()> {
     let file = File::open(format!("/run/netns/{}", host.name()))?;
     move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))?;
     Ok(())
@@ -162,7 +180,7 @@ fn ip(arguments: &str) -> Result<()> {
 }
 
 /// Runs a command line without quotes, with this input.
-pub(crate) fn run(line: &str, input: &str) -> Result<()> {
+pub fn run(line: &str, input: &str) -> Result<()> {
     let mut words = line.split_whitespace();
     let program = words.next().context("a command")?;
     let mut child = Command::new(program)
