@@ -1,5 +1,5 @@
 //! The closed loop, in which each lane waits for the result of an operation before it begins the
-//! next one.
+//! next one. With enough lanes, it can keep a fixed rate instead.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -23,6 +23,8 @@ pub struct ClosedLoop {
 struct Shared {
     measured: RefCell<Measured>,
     is_ending: Cell<bool>,
+    /// At a fixed rate: the time of the next operation, and the time between two.
+    schedule: Cell<Option<(Instant, Duration)>>,
 }
 
 impl ClosedLoop {
@@ -31,13 +33,20 @@ impl ClosedLoop {
         let shared = Rc::clone(&self.shared);
         self.lanes.spawn_local(async move {
             for number in (0..).take_while(|_| !shared.is_ending.get()) {
-                let began = Instant::now();
+                let began = shared.begin().await;
                 match operation(number).await {
                     Ok(()) => shared.measured.borrow_mut().succeeded(began.elapsed()),
                     Err(error) => shared.failed(error).await,
                 }
             }
         });
+    }
+
+    /// Makes all lanes together begin this many operations per second. The time for which one waits
+    /// for a free lane counts as its latency, so that a pause shows in all that it delays.
+    pub fn fix_rate(&self, per_second: u32) {
+        let interval = Duration::from_secs(1) / per_second.max(1);
+        self.shared.schedule.set(Some((Instant::now(), interval)));
     }
 
     /// Repeats an operation for which the measured ones wait, until they have ended. Only its errors
@@ -67,6 +76,19 @@ impl ClosedLoop {
 }
 
 impl Shared {
+    /// Waits until the next operation is due. Returns the time from which its latency counts.
+    async fn begin(&self) -> Instant {
+        if let Some((due, interval)) = self.schedule.get() {
+            self.schedule.set(Some((due + interval, interval)));
+            if due <= Instant::now() {
+                return due;
+            }
+            // The timer is up to 2 ms late, which is no latency of the servers.
+            tokio::time::sleep_until(due.into()).await;
+        }
+        Instant::now()
+    }
+
     async fn failed(&self, error: anyhow::Error) {
         self.measured.borrow_mut().failed(error);
         // An operation that fails without waiting would keep all other tasks from running.
@@ -163,6 +185,19 @@ impl fmt::Display for Latency {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn at_a_fixed_rate_a_delayed_operation_counts_from_its_planned_time() {
+        let (shared, interval) = (Shared::default(), Duration::from_millis(1));
+        let first = Instant::now() - 1000 * interval;
+        shared.schedule.set(Some((first, interval)));
+        let begun = crate::block_on(async { [shared.begin().await, shared.begin().await] });
+        assert_eq!(begun.unwrap(), [first, first + interval]);
+
+        let later = Instant::now() + 5 * interval;
+        shared.schedule.set(Some((later, interval)));
+        assert!(crate::block_on(shared.begin()).unwrap() >= later);
+    }
 
     #[test]
     fn a_loop_continues_after_errors_and_finishes_its_last_operation() {

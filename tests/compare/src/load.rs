@@ -11,7 +11,9 @@ use procfs_core::{ExplicitSystemInfo, FromReadSI as _, KernelStats};
 use tokio::time::sleep;
 
 use crate::clients::{Dial, close, connect, new_node, replicated};
-use crate::report::{BYTES, CPU, Figure, OTHERS, P50, P99, RATE, REQUESTS, STOLEN};
+use crate::report::{
+    BYTES, CLIENT_CPU, CPU, Figure, OTHERS, P50, P99, P999, RATE, REQUESTS, STOLEN, number,
+};
 use crate::servers::Servers;
 
 /// The time before a measurement in which the clients run already.
@@ -21,43 +23,54 @@ const VALUE: usize = 128;
 /// The number of nodes that are read and written.
 const NODES: usize = 10_000;
 
-/// The operation that is counted, its workload, the number of clients, and the number of requests
-/// that each keeps outstanding.
+/// The operation that is counted, its workload, the number of clients, the number of requests that
+/// each can have outstanding, and the operations per second if these are fixed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Load(pub(crate) &'static str, pub(crate) Workload, usize, usize);
+pub(crate) struct Load(
+    pub(crate) &'static str,
+    pub(crate) Workload,
+    usize,
+    usize,
+    pub(crate) Option<u32>,
+);
 
-pub(crate) const WRITES: Load = Load("write", Workload::Write, 8, 32);
+pub(crate) const WRITES: Load = Load("write", Workload::Write, 8, 32, None);
 
 /// Everything that is measured.
 #[rustfmt::skip]
-pub(crate) const LOADS: [Load; 19] = [
-    Load("write", Workload::Write, 1, 1),
-    Load("write", Workload::Write, 64, 1),
+pub(crate) const LOADS: [Load; 23] = [
+    Load("write", Workload::Write, 1, 1, None),
+    Load("write", Workload::Write, 64, 1, None),
     WRITES,
-    Load("create a node", Workload::Create, 8, 32),
-    Load("linearizable read", Workload::Read, 8, 1),
-    Load("linearizable read", Workload::Read, 8, 32),
-    Load("local read", Workload::LocalRead, 8, 32),
-    Load("90 % linearizable reads, 10 % writes", Workload::Mixed, 8, 32),
-    Load("acquire and release one lock", Workload::Lock, 1, 1),
-    Load("acquire and release one lock", Workload::Lock, 8, 1),
-    Load("acquire and release one lock", Workload::Lock, 64, 1),
-    Load("acquire and release one of 4 permits", Workload::Semaphore, 16, 1),
-    Load("win one election, and resign", Workload::Election, 8, 1),
-    Load("item through one queue", Workload::Queue, 32, 1),
-    Load("item through one queue, up to 10 at a time", Workload::QueueBatches, 32, 1),
-    Load("round of a double barrier", Workload::Barrier, 8, 1),
-    Load("round of a latch", Workload::Latch, 8, 1),
-    Load("permit of one rate limit", Workload::RateLimit, 16, 1),
-    Load("add 1 to one number", Workload::Counter, 64, 1),
+    Load("create a node", Workload::Create, 8, 32, None),
+    Load("linearizable read", Workload::Read, 8, 1, None),
+    Load("linearizable read", Workload::Read, 8, 32, None),
+    Load("local read", Workload::LocalRead, 64, 1, None),
+    Load("local read", Workload::LocalRead, 8, 32, None),
+    Load("90 % linearizable reads, 10 % writes", Workload::Mixed, 8, 32, None),
+    Load("acquire and release one lock", Workload::Lock, 1, 1, None),
+    Load("acquire and release one lock", Workload::Lock, 8, 1, None),
+    Load("acquire and release one lock", Workload::Lock, 64, 1, None),
+    Load("acquire and release one of 4 permits", Workload::Semaphore, 16, 1, None),
+    Load("win one election, and resign", Workload::Election, 8, 1, None),
+    Load("item through one queue", Workload::Queue, 32, 1, None),
+    Load("item through one queue, up to 10 at a time", Workload::QueueBatches, 32, 1, None),
+    Load("round of a double barrier", Workload::Barrier, 8, 1, None),
+    Load("round of a latch", Workload::Latch, 8, 1, None),
+    Load("permit of one rate limit", Workload::RateLimit, 16, 1, None),
+    Load("add 1 to one number", Workload::Counter, 64, 1, None),
+    Load("write", Workload::Write, 64, 16, Some(2_000)),
+    Load("linearizable read", Workload::Read, 64, 16, Some(2_000)),
+    Load("local read", Workload::LocalRead, 64, 16, Some(5_000)),
 ];
 
 impl Load {
     /// Returns the clients and their outstanding requests.
     pub(crate) fn size(self) -> String {
-        let Self(_, workload, clients, depth) = self;
-        match workload {
-            Workload::Queue | Workload::QueueBatches => format!("{0} + {0}", clients / 2),
+        let Self(_, workload, clients, depth, rate) = self;
+        match (workload, rate) {
+            (_, Some(rate)) => format!("{clients}, for {}/s", number(rate.into())),
+            (Workload::Queue | Workload::QueueBatches, _) => format!("{0} + {0}", clients / 2),
             _ => format!("{clients} × {depth}"),
         }
     }
@@ -68,6 +81,11 @@ impl Load {
         !matches!(self.1, Barrier | Latch | Semaphore)
     }
 
+    /// Returns whether this is also measured between zones, unless `--only` chooses.
+    pub(crate) fn is_in_zones(self) -> bool {
+        matches!(self.1, Workload::Write | Workload::Read | Workload::Lock)
+    }
+
     /// Measures a cluster, with clients on the leader or on all servers.
     pub(crate) async fn measure<C: Dial>(
         self,
@@ -75,7 +93,7 @@ impl Load {
         duration: Duration,
         on_leader: bool,
     ) -> Result<Vec<Figure>> {
-        let Self(_, workload, clients, depth) = self;
+        let Self(_, workload, clients, depth, rate) = self;
         let mut endpoints = cluster.endpoints();
         let leader = endpoints.remove(cluster.leader());
         if on_leader {
@@ -84,7 +102,11 @@ impl Load {
         // The leader comes last, so that a single client uses a follower in each system.
         endpoints.push(leader);
         let clients = prepare::<C>(workload, connect(&endpoints, clients).await?, depth).await?;
-        let mut figures = meter(clients.start(workload), &cluster.processes(), duration).await;
+        let running = clients.start(workload);
+        if let Some(per_second) = rate {
+            running.fix_rate(per_second);
+        }
+        let mut figures = meter(running, &cluster.processes(), duration).await;
         close(&clients.connections).await;
         if let (Workload::QueueBatches, Ok(figures)) = (workload, &mut figures) {
             // Most items are at their worker already, so their latency is none of the system.
@@ -150,8 +172,10 @@ async fn meter(running: ClosedLoop, servers: &[u32], duration: Duration) -> Resu
         (RATE, measured.per_second()),
         (P50, millis(measured.latency().map(|latency| latency.p50))),
         (P99, millis(measured.latency().map(|latency| latency.p99))),
+        (P999, millis(measured.latency().map(|latency| latency.p999))),
         (REQUESTS, sent as f64 / operations),
         (CPU, servers.cpu * 1000.0 / operations),
+        (CLIENT_CPU, clients.cpu * 1000.0 / operations),
         (BYTES, servers.written as f64 / operations),
         (
             OTHERS,

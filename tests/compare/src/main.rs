@@ -20,15 +20,17 @@ mod overhead;
 mod report;
 mod servers;
 mod situation;
+mod zones;
 mod zookeeper;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Parser, ValueEnum};
 use folkmoot_bench::{Folkmoot, Workload, machine};
+use folkmoot_e2e::network::isolated;
 use folkmoot_e2e::use_folkmoot;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
@@ -39,7 +41,11 @@ use other::{Other, Program};
 use report::{Figure, Report, SYNCS, Sample};
 use servers::{Own, Servers, System};
 use situation::Situation;
+use zones::Layout;
 use zookeeper::ZooKeeper;
+
+/// The shortest measurement for the page. In less, one pause of the machine decides a figure.
+const SECONDS_MIN: u64 = 3;
 
 /// Measure Folkmoot, ZooKeeper and etcd beside each other, and update the tables in
 /// `docs/reference/performance.md`.
@@ -59,8 +65,17 @@ struct Arguments {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     repeats: u32,
     /// Duration of a measurement in seconds.
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = SECONDS_MIN)]
     seconds: u64,
+    /// Measure only with each server in a network namespace, and 1 ms between them and back.
+    #[arg(long, conflicts_with_all = ["gateway", "answers"])]
+    zones: bool,
+    /// This process has the namespaces for zones.
+    #[arg(long, hide = true)]
+    isolated: bool,
+    /// Number of clients that watch one node.
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
+    watchers: u32,
     /// Number of nodes for measuring memory, restarts, backups and replacements; 0 skips these.
     #[arg(long, default_value_t = 1_000_000)]
     nodes: usize,
@@ -113,11 +128,26 @@ impl Arguments {
         self.only.is_empty() && !self.alone
     }
 
+    fn layout(&self) -> Layout {
+        match self.isolated {
+            true => Layout::Zones,
+            false => Layout::Loopback,
+        }
+    }
+
+    fn measures(&self, load: Load) -> bool {
+        match self.layout() {
+            Layout::Zones if self.only.is_empty() => load.is_in_zones(),
+            _ => self.selects(&load.1),
+        }
+    }
+
     /// Returns how often a situation is measured.
     fn repeats_of(&self, situation: Situation) -> u32 {
         use Situation::{Access, Backup, Failover, Monitor, Neighbours, Nodes, Replacement, Watch};
         match situation {
             _ if !self.selects(&situation) => 0,
+            _ if self.isolated && self.only.is_empty() && situation != Watch => 0,
             Nodes | Backup | Replacement if self.nodes == 0 => 0,
             // The other systems have no such figures.
             Access | Monitor | Backup | Replacement | Neighbours if self.updates_page() => 0,
@@ -137,6 +167,33 @@ impl Arguments {
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
+    ensure!(
+        arguments.seconds >= SECONDS_MIN
+            || !arguments.updates_page()
+            || arguments.answers.is_some(),
+        "the page needs --seconds {SECONDS_MIN} or more: pass --only or --alone for a shorter run"
+    );
+    if arguments.isolated {
+        zones::create()?;
+        return run(&arguments);
+    }
+    if !arguments.zones {
+        run(&arguments)?;
+    }
+    if arguments.zones || (arguments.updates_page() && arguments.answers.is_none()) {
+        eprintln!("measuring between zones");
+        let mut again = isolated();
+        again.arg(std::env::current_exe()?).arg("--isolated");
+        let status = again.args(std::env::args_os().skip(1)).status();
+        ensure!(
+            status.is_ok_and(|status| status.success()),
+            "the run between zones has failed: it needs network namespaces, /dev/net/tun and `iproute2`"
+        );
+    }
+    Ok(())
+}
+
+fn run(arguments: &Arguments) -> Result<()> {
     folkmoot_bench::block_on(async {
         let mut terminated = signal(SignalKind::terminate())?;
         // Returning stops the servers, and deletes their data.
@@ -144,7 +201,7 @@ fn main() -> Result<()> {
             biased;
             _ = tokio::signal::ctrl_c() => bail!("interrupted"),
             _ = terminated.recv() => bail!("terminated"),
-            result = compare(&arguments) => result,
+            result = compare(arguments) => result,
         }
     })?
 }
@@ -157,12 +214,15 @@ async fn compare(arguments: &Arguments) -> Result<()> {
     let disk = arguments.directory.as_deref().or(this.parent());
     let disk = disk.context("a program is in a directory")?;
     if let Some(requests) = arguments.answers {
-        let program = Program::zookeeper(arguments.zookeeper.as_deref())?;
+        let program = Program::zookeeper(arguments.zookeeper.as_deref(), false)?;
         return answers::compare(program, disk, requests, arguments.seed);
     }
     // They all run until the end, so that the systems can be measured in turn.
     let mut clusters = start(arguments, disk)?;
-    let versions: Vec<_> = clusters.iter().map(|cluster| cluster.version()).collect();
+    let plain = clusters
+        .iter()
+        .filter(|cluster| cluster.system() != System::ZooKeeperTls);
+    let versions: Vec<_> = plain.map(|cluster| cluster.version()).collect();
     let (repeats, seconds) = (arguments.repeats, arguments.seconds);
     let settings = [
         ("versions", versions.join(", ")),
@@ -170,12 +230,20 @@ async fn compare(arguments: &Arguments) -> Result<()> {
             "figures",
             format!("median (range) of {repeats} × {seconds} s"),
         ),
-        (
-            "nodes, for memory and restarts",
-            report::number(arguments.nodes as f64),
-        ),
+        ("watchers", report::number(arguments.watchers.into())),
+        match arguments.layout() {
+            Layout::Loopback => (
+                "nodes, for memory and restarts",
+                report::number(arguments.nodes as f64),
+            ),
+            Layout::Zones => (
+                "added round trip between servers",
+                format!("{:?}", zones::ROUND_TRIP),
+            ),
+        },
     ];
     let mut report = Report {
+        layout: arguments.layout(),
         systems: clusters.iter().map(|cluster| cluster.system()).collect(),
         settings: settings
             .map(|(name, value)| [name.to_owned(), value])
@@ -210,16 +278,21 @@ fn start(arguments: &Arguments, disk: &Path) -> Result<Vec<Box<dyn Servers>>> {
     setrlimit(Resource::Nofile, files)?;
 
     eprintln!("starting Folkmoot");
-    let own = Own::start_all(disk, |plugin| arguments.needs(plugin), arguments.gateway)?;
+    let place = (disk, arguments.layout());
+    let own = Own::start_all(place, |plugin| arguments.needs(plugin), arguments.gateway)?;
     let mut clusters: Vec<Box<dyn Servers>> = vec![Box::new(own)];
-    let zookeeper = Program::zookeeper(arguments.zookeeper.as_deref());
+    let zookeeper = |has_tls| Program::zookeeper(arguments.zookeeper.as_deref(), has_tls);
     let etcd = Program::etcd(arguments.etcd.as_deref());
-    for (system, program) in [(System::ZooKeeper, zookeeper), (System::Etcd, etcd)] {
+    for (system, program) in [
+        (System::ZooKeeper, zookeeper(false)),
+        (System::ZooKeeperTls, zookeeper(true)),
+        (System::Etcd, etcd),
+    ] {
         match program {
-            _ if arguments.alone || (arguments.gateway && system == System::Etcd) => {}
+            _ if arguments.alone || (arguments.gateway && system != System::ZooKeeper) => {}
             Ok(program) => {
                 eprintln!("starting {}", system.name());
-                clusters.push(Box::new(Other::start_all(program, disk)?));
+                clusters.push(Box::new(Other::start_all(program, place)?));
             }
             Err(error) => eprintln!("skipping {}: {error:#}", system.name()),
         }
@@ -232,7 +305,7 @@ fn start(arguments: &Arguments, disk: &Path) -> Result<Vec<Box<dyn Servers>>> {
 fn tasks(arguments: &Arguments) -> Vec<(u32, Task)> {
     let mut tasks = Vec::new();
     for round in u32::from(arguments.alone)..=arguments.repeats {
-        let loads = LOADS.into_iter().filter(|load| arguments.selects(&load.1));
+        let loads = LOADS.into_iter().filter(|load| arguments.measures(*load));
         tasks.extend(loads.map(|load| (round, Task::Load(load))));
     }
     for &situation in Situation::value_variants() {
@@ -307,7 +380,7 @@ impl Task {
                 monitor::cost(disk, arguments.repeats, duration).await
             }
             Self::Situation(situation) => {
-                situation::observe::<C>(situation, cluster, disk, (arguments.nodes, duration)).await
+                situation::observe::<C>(situation, cluster, disk, arguments).await
             }
         }
     }

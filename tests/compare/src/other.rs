@@ -1,7 +1,7 @@
 //! Clusters of ZooKeeper and etcd.
 
 use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -11,6 +11,8 @@ use folkmoot_e2e::{Process, free_ports, wait_until};
 use tempfile::TempDir;
 
 use crate::servers::{SERVERS, Servers, System, directory};
+use crate::zones::Layout;
+use crate::zookeeper::tls;
 
 /// The heap of a ZooKeeper server. It is committed at the start, so that it never grows during a
 /// measurement.
@@ -18,12 +20,18 @@ const HEAP: &str = "1g";
 
 /// The jars of Debian's ZooKeeper that a server needs.
 const DEBIAN_JARS: &str = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-log4j12.jar:\
-                           /usr/share/java/log4j-1.2.jar";
+                           /usr/share/java/log4j-1.2.jar:/usr/share/java/netty-codec.jar:\
+                           /usr/share/java/netty-resolver.jar:\
+                           /usr/share/java/netty-transport-native-unix-common.jar";
+
+/// The address of a server, and its ports: for clients, for the others, for elections, and for
+/// clients with TLS.
+type Place = (IpAddr, [u16; 4]);
 
 /// How to run another system.
 #[derive(Clone, Debug)]
 pub(crate) enum Program {
-    ZooKeeper { classpath: String },
+    ZooKeeper { classpath: String, has_tls: bool },
     Etcd { binary: PathBuf },
 }
 
@@ -40,7 +48,7 @@ struct Dialect {
 
 impl Program {
     /// Finds ZooKeeper in a directory of jars, or in Debian's package.
-    pub(crate) fn zookeeper(jars: Option<&Path>) -> Result<Self> {
+    pub(crate) fn zookeeper(jars: Option<&Path>, has_tls: bool) -> Result<Self> {
         if Command::new("java").arg("-version").output().is_err() {
             bail!("there is no `java`: run `apt install default-jre-headless`");
         }
@@ -48,7 +56,7 @@ impl Program {
             let jars = jars.canonicalize().context("the directory of ZooKeeper")?;
             let jars = jars.display();
             let classpath = format!("{jars}/*:{jars}/lib/*");
-            return Ok(Self::ZooKeeper { classpath });
+            return Ok(Self::ZooKeeper { classpath, has_tls });
         }
         let installed = DEBIAN_JARS.split(':').all(|jar| Path::new(jar).is_file());
         if !installed {
@@ -58,6 +66,7 @@ impl Program {
         }
         Ok(Self::ZooKeeper {
             classpath: DEBIAN_JARS.to_owned(),
+            has_tls,
         })
     }
 
@@ -94,21 +103,25 @@ impl Program {
     }
 
     /// Returns the command for a server, after creating its files.
-    fn command(&self, server: usize, ports: &[[u16; 3]], home: &Path) -> Result<Command> {
-        let [client, peer, _] = ports[server];
+    fn command(&self, server: usize, places: &[Place], home: &Path) -> Result<Command> {
+        let (host, [client, peer, _, secure]) = places[server];
         match self {
-            Self::ZooKeeper { classpath } => {
+            Self::ZooKeeper { classpath, has_tls } => {
                 std::fs::create_dir_all(home.join("data"))?;
                 std::fs::write(home.join("data/myid"), (server + 1).to_string())?;
                 let data = home.join("data");
                 let mut config = format!(
                     "tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientCnxns=0\n\
                      admin.enableServer=false\n4lw.commands.whitelist=srvr\n\
-                     clientPortAddress=127.0.0.1\nclientPort={client}\ndataDir={}\n",
+                     clientPortAddress={host}\nclientPort={client}\ndataDir={}\n",
                     data.display()
                 );
-                for (server, [_, peer, election]) in (1..).zip(ports) {
-                    config += &format!("server.{server}=127.0.0.1:{peer}:{election}\n");
+                for (server, (host, [_, peer, election, _])) in (1..).zip(places) {
+                    config += &format!("server.{server}={host}:{peer}:{election}\n");
+                }
+                if *has_tls {
+                    config += &format!("secureClientPortAddress={host}\n");
+                    config += &tls::configure(server, secure, home)?;
                 }
                 std::fs::write(home.join("zoo.cfg"), config)?;
                 // The logging libraries of old and new versions. Without a file, Logback logs
@@ -127,10 +140,11 @@ impl Program {
                 Ok(java)
             }
             Self::Etcd { binary } => {
-                let url = |port: u16| format!("http://127.0.0.1:{port}");
-                let cluster = ports.iter().enumerate();
-                let cluster =
-                    cluster.map(|(server, [_, peer, _])| format!("{server}={}", url(*peer)));
+                let url = |port: u16| format!("http://{host}:{port}");
+                let cluster = places.iter().enumerate();
+                let cluster = cluster.map(|(server, (host, [_, peer, ..]))| {
+                    format!("{server}=http://{host}:{peer}")
+                });
                 let cluster = cluster.collect::<Vec<_>>().join(",");
                 let mut etcd = Command::new(binary);
                 etcd.args(["--name", &server.to_string(), "--log-level", "error"]);
@@ -152,40 +166,49 @@ impl Program {
 pub(crate) struct Other {
     program: Program,
     servers: Vec<Server>,
+    layout: Layout,
     _directory: TempDir,
 }
 
 struct Server {
-    client_port: u16,
+    place: Place,
     command: Command,
     process: Option<Process>,
 }
 
 impl Server {
-    fn endpoint(&self) -> String {
-        format!("127.0.0.1:{}", self.client_port)
+    fn without_tls(&self) -> SocketAddr {
+        let (host, [client, ..]) = self.place;
+        SocketAddr::new(host, client)
+    }
+
+    fn with_tls(&self) -> String {
+        let (host, [.., secure]) = self.place;
+        format!("{}{host}:{secure}", tls::SCHEME)
     }
 }
 
 impl Other {
     /// Starts a cluster, and waits until all servers follow a leader.
-    pub(crate) fn start_all(program: Program, disk: &Path) -> Result<Self> {
+    pub(crate) fn start_all(program: Program, (disk, layout): (&Path, Layout)) -> Result<Self> {
         let directory = directory(disk)?;
-        let ports = free_ports(3 * SERVERS);
-        let ports: Vec<[u16; 3]> = ports.as_chunks().0.to_vec();
+        let ports = free_ports(4 * SERVERS);
+        let places: [Place; SERVERS] =
+            std::array::from_fn(|server| (layout.address(server), ports.as_chunks().0[server]));
         let mut servers = Vec::new();
-        for (server, [client_port, ..]) in ports.iter().enumerate() {
+        for (server, place) in places.into_iter().enumerate() {
             let home = directory.path().join(server.to_string());
-            let mut command = program.command(server, &ports, &home)?;
+            let mut command = program.command(server, &places, &home)?;
             servers.push(Server {
-                client_port: *client_port,
-                process: Some(Process::start(&mut command)),
+                place,
+                process: Some(layout.on(server, || Process::start(&mut command))),
                 command,
             });
         }
         let mut cluster = Self {
             program,
             servers,
+            layout,
             _directory: directory,
         };
         cluster.wait_for_all();
@@ -214,7 +237,7 @@ impl Other {
     /// Asks a server for its state. Returns none if it does not answer.
     fn status(&self, server: usize) -> Option<String> {
         let patience = Some(Duration::from_secs(1));
-        let mut stream = TcpStream::connect(self.servers[server].endpoint()).ok()?;
+        let mut stream = TcpStream::connect(self.servers[server].without_tls()).ok()?;
         stream.set_read_timeout(patience).ok()?;
         let question = self.program.dialect().question;
         stream.write_all(question.as_bytes()).ok()?;
@@ -227,6 +250,7 @@ impl Other {
 impl Servers for Other {
     fn system(&self) -> System {
         match self.program {
+            Program::ZooKeeper { has_tls: true, .. } => System::ZooKeeperTls,
             Program::ZooKeeper { .. } => System::ZooKeeper,
             Program::Etcd { .. } => System::Etcd,
         }
@@ -242,7 +266,11 @@ impl Servers for Other {
     }
 
     fn endpoints(&self) -> Vec<String> {
-        self.servers.iter().map(Server::endpoint).collect()
+        let endpoint = |server: &Server| match self.system() {
+            System::ZooKeeperTls => server.with_tls(),
+            _ => server.without_tls().to_string(),
+        };
+        self.servers.iter().map(endpoint).collect()
     }
 
     fn processes(&mut self) -> Vec<u32> {
@@ -259,8 +287,8 @@ impl Servers for Other {
     }
 
     fn start(&mut self, server: usize) {
-        let server = &mut self.servers[server];
-        server.process = Some(Process::start(&mut server.command));
+        let own = &mut self.servers[server];
+        own.process = Some(self.layout.on(server, || Process::start(&mut own.command)));
         self.wait_for_all();
     }
 

@@ -5,6 +5,7 @@ use procfs_core::{CpuInfo, FromRead as _};
 
 use crate::load::{LOADS, Load};
 use crate::servers::System;
+use crate::zones::Layout;
 
 /// A figure and its name with the unit.
 pub(crate) type Figure = (&'static str, f64);
@@ -13,15 +14,22 @@ pub(crate) type Figure = (&'static str, f64);
 pub(crate) const RATE: &str = "per second";
 pub(crate) const P50: &str = "p50, ms";
 pub(crate) const P99: &str = "p99, ms";
+pub(crate) const P999: &str = "p99.9, ms";
 pub(crate) const REQUESTS: &str = "requests";
 pub(crate) const CPU: &str = "processor time, ms";
+pub(crate) const CLIENT_CPU: &str = "processor time of clients, ms";
 pub(crate) const BYTES: &str = "bytes to disk";
 pub(crate) const SYNCS: &str = "`fdatasync` calls per second, without a cluster";
 pub(crate) const OTHERS: &str = "% of a processor that other programs used, with the idle servers";
 pub(crate) const STOLEN: &str = "% of a processor that other virtual machines used";
 
-/// The lines of the page between which the tables stand.
-const MARKERS: [&str; 2] = ["<!-- compare -->\n", "<!-- /compare -->\n"];
+/// Returns the lines of the page between which the tables of a layout stand.
+fn markers(layout: Layout) -> [&'static str; 2] {
+    match layout {
+        Layout::Loopback => ["<!-- compare -->\n", "<!-- /compare -->\n"],
+        Layout::Zones => ["<!-- zones -->\n", "<!-- /zones -->\n"],
+    }
+}
 
 /// One measurement of one system.
 pub(crate) struct Sample {
@@ -33,6 +41,7 @@ pub(crate) struct Sample {
 }
 
 pub(crate) struct Report {
+    pub(crate) layout: Layout,
     pub(crate) systems: Vec<System>,
     /// The names and values of the settings.
     pub(crate) settings: Vec<[String; 2]>,
@@ -42,12 +51,18 @@ pub(crate) struct Report {
 impl Report {
     /// Returns the conditions, the rates and the situations.
     pub(crate) fn tables(&self) -> String {
-        [self.conditions(), self.rates(), self.situations()].concat()
+        [
+            self.conditions(),
+            self.rates(),
+            self.latencies(),
+            self.situations(),
+        ]
+        .concat()
     }
 
     /// Returns the page with these tables in place of its own.
     pub(crate) fn update(&self, page: &str) -> Result<String> {
-        let [begin, end] = MARKERS;
+        let [begin, end] = markers(self.layout);
         let (before, rest) = page.split_once(begin).context("the page has no marker")?;
         let (_, after) = rest
             .split_once(end)
@@ -57,8 +72,16 @@ impl Report {
 
     /// Returns the table of the figures for which the page has no room.
     pub(crate) fn details(&self) -> String {
-        let figures = [P50, REQUESTS, BYTES];
-        self.loads(&figures, |load| {
+        let figures = [P50, REQUESTS, BYTES, CLIENT_CPU];
+        self.loads(false, &figures, |load| {
+            figures.map(|name| self.medians(load, name)).into()
+        })
+    }
+
+    /// Returns the table of the loads at a fixed rate.
+    fn latencies(&self) -> String {
+        let figures = [RATE, P50, P99, P999];
+        self.loads(true, &figures, |load| {
             figures.map(|name| self.medians(load, name)).into()
         })
     }
@@ -79,7 +102,7 @@ impl Report {
 
     fn rates(&self) -> String {
         let headings = [self.names(), vec!["Folkmoot : ZooKeeper", P99, CPU]];
-        self.loads(&headings.concat(), |load| {
+        self.loads(false, &headings.concat(), |load| {
             let rate = |system| values(self.samples(system, load), RATE);
             let cell = |system: &System| {
                 let mut samples = self.samples(*system, load);
@@ -112,11 +135,19 @@ impl Report {
         table(&[vec![""], self.names()].concat(), rows)
     }
 
-    /// Returns a table with a row for each load that was measured.
-    fn loads(&self, headings: &[&str], cells: impl Fn(Option<Load>) -> Vec<String>) -> String {
+    /// Returns a table with a row for each measured load whose rate `is_fixed`, or is not.
+    fn loads(
+        &self,
+        is_fixed: bool,
+        headings: &[&str],
+        cells: impl Fn(Option<Load>) -> Vec<String>,
+    ) -> String {
         let measured = |load: &Load| self.samples.iter().any(|sample| sample.load == Some(*load));
         let row = |load: Load| [vec![load.0.to_owned(), load.size()], cells(Some(load))].concat();
-        let rows = LOADS.into_iter().filter(measured).map(row);
+        let loads = LOADS
+            .into_iter()
+            .filter(|load| load.4.is_some() == is_fixed);
+        let rows = loads.filter(measured).map(row);
         table(
             &[&["operation", "clients"], headings].concat(),
             rows.collect(),
@@ -231,6 +262,7 @@ mod tests {
     fn only_the_tables_of_the_page_are_replaced() {
         let page = include_str!("../../../docs/reference/performance.md");
         let report = Report {
+            layout: Layout::Loopback,
             systems: vec![System::Folkmoot],
             settings: Vec::new(),
             samples: vec![Sample {
@@ -240,7 +272,7 @@ mod tests {
             }],
         };
         let updated = report.update(page).unwrap();
-        let (before, after) = (page.find(MARKERS[0]), page.find(MARKERS[1]));
+        let [before, after] = markers(report.layout).map(|marker| page.find(marker));
         assert!(updated.starts_with(&page[..before.unwrap()]));
         let end = format!("| s of a test | 7.00 |\n\n{}", &page[after.unwrap()..]);
         assert!(updated.ends_with(&end) && !updated.contains(LOADS[3].0));

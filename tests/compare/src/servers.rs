@@ -1,14 +1,16 @@
-//! Clusters of three servers on loopback, all on the same disk and with fsync on.
+//! Clusters of three servers, all on the same disk and with fsync on.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use folkmoot_bench::connection::PERMITS;
-use folkmoot_e2e::Cluster;
+use folkmoot_e2e::{Address, Cluster};
 use tempfile::TempDir;
 
 use crate::clients::use_context;
+use crate::zones::Layout;
+use crate::zookeeper::tls;
 
 /// The number of servers of each cluster.
 pub(crate) const SERVERS: usize = 3;
@@ -19,6 +21,7 @@ const IDS: RangeInclusive<u64> = 1..=SERVERS as u64;
 pub(crate) enum System {
     Folkmoot,
     ZooKeeper,
+    ZooKeeperTls,
     Etcd,
 }
 
@@ -46,6 +49,7 @@ impl System {
         match self {
             Self::Folkmoot => "Folkmoot",
             Self::ZooKeeper => "ZooKeeper",
+            Self::ZooKeeperTls => "ZooKeeper with TLS",
             Self::Etcd => "etcd",
         }
     }
@@ -55,28 +59,42 @@ impl System {
 pub(crate) struct Own {
     cluster: Cluster,
     endpoints: Vec<String>,
+    layout: Layout,
 }
 
 impl Own {
     /// Takes a running cluster.
     pub(crate) fn of(cluster: Cluster) -> Self {
         let endpoints = IDS.map(|server| cluster.endpoint(server)).collect();
-        Self { cluster, endpoints }
+        let layout = Layout::Loopback;
+        Self {
+            cluster,
+            endpoints,
+            layout,
+        }
     }
 
     /// Starts a cluster with some of the standard recipes. `for_zookeeper` makes clients use the
     /// gateway.
     pub(crate) fn start_all(
-        disk: &Path,
+        (disk, layout): (&Path, Layout),
         needs: impl Fn(&str) -> bool,
         for_zookeeper: bool,
     ) -> Result<Self> {
-        let mut cluster = Cluster::init_in(directory(disk)?, SERVERS, &[]);
+        let addresses: [_; SERVERS] = std::array::from_fn(|server| Address {
+            host: layout.address(server),
+            ..Address::free()
+        });
+        let mut cluster = Cluster::init_at(directory(disk)?, &addresses, &[]);
         let endpoints = match for_zookeeper {
             true => cluster.serve_zookeeper(),
             false => IDS.map(|server| cluster.endpoint(server)).collect(),
         };
-        let cluster = cluster.start_all();
+        for (server, id) in IDS.enumerate() {
+            layout.on(server, || cluster.start_server(id));
+        }
+        cluster.leader_of(SERVERS);
+        tls::use_certificates(&cluster.folder())?;
         use_context(cluster.folder().join("context.toml"));
         let mounts = [
             ("lock", "/locks", ""),
@@ -98,7 +116,11 @@ impl Own {
             cli.install(plugin);
             cli.run_ok(&["mount", "add", mount, plugin, "--config", config]);
         }
-        Ok(Self { cluster, endpoints })
+        Ok(Self {
+            cluster,
+            endpoints,
+            layout,
+        })
     }
 }
 
@@ -128,7 +150,8 @@ impl Servers for Own {
     }
 
     fn start(&mut self, server: usize) {
-        self.cluster.start_server(server as u64 + 1);
+        let cluster = &mut self.cluster;
+        (self.layout).on(server, || cluster.start_server(server as u64 + 1));
         self.cluster.leader_of(SERVERS);
     }
 

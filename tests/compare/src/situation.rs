@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use crate::clients::{Dial, close, connect, new_node, new_path};
 use crate::report::{Figure, Values};
 use crate::servers::{SERVERS, Servers, System};
-use crate::{maintenance, neighbours};
+use crate::{Arguments, maintenance, neighbours};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Situation {
@@ -31,9 +31,7 @@ pub(crate) enum Situation {
     Monitor,
 }
 
-/// The number of clients that watch one node.
-const WATCHERS: usize = 1000;
-/// The number of changes that they see.
+/// The number of changes that watchers see.
 const CHANGES: usize = 11;
 /// The number of idle clients.
 const CLIENTS: usize = 2000;
@@ -49,15 +47,18 @@ const PROBE_EVERY: Duration = Duration::from_millis(10);
 const LOADERS: usize = 4;
 const SIBLINGS: usize = 1000;
 
-/// Measures one situation. `nodes` is the number of nodes to create, and `duration` that of a load.
+/// Measures one situation.
 pub(crate) async fn observe<C: Dial>(
     situation: Situation,
     cluster: &mut dyn Servers,
     disk: &Path,
-    (nodes, duration): (usize, Duration),
+    arguments: &Arguments,
 ) -> Result<Vec<Figure>> {
+    let (nodes, duration) = (arguments.nodes, Duration::from_secs(arguments.seconds));
     match (situation, cluster.system()) {
-        (Situation::Watch, _) => watch::<C>(cluster).await,
+        (Situation::Watch, _) => watch::<C>(cluster, arguments.watchers).await,
+        // The figures of the plain one stand for both.
+        (_, System::ZooKeeperTls) => Ok(Vec::new()),
         (Situation::Failover, _) => failover::<C>(cluster).await,
         (Situation::Idle, _) => {
             let name = "% of a processor without clients, all servers";
@@ -91,10 +92,10 @@ fn resident_kib(processes: &[u32]) -> f64 {
 }
 
 /// Measures the time from sending a write until the last watch has reported it.
-async fn watch<C: Dial>(cluster: &dyn Servers) -> Result<Vec<Figure>> {
-    let connections = connect::<C>(&cluster.endpoints(), WATCHERS).await?;
+async fn watch<C: Dial>(cluster: &dyn Servers, watchers: u32) -> Result<Vec<Figure>> {
+    let connections = connect::<C>(&cluster.endpoints(), watchers as usize).await?;
     let path = new_node(&connections).await?;
-    let mut watches = Vec::with_capacity(WATCHERS);
+    let mut watches = Vec::with_capacity(connections.len());
     for connection in &connections {
         watches.push(connection.watch(&path).await?);
     }
@@ -112,7 +113,7 @@ async fn watch<C: Dial>(cluster: &dyn Servers) -> Result<Vec<Figure>> {
     }
     drop(watches);
     close(&connections).await;
-    let name = "ms from a write until 1,000 clients are notified";
+    let name = "ms from a write until all watchers are notified";
     Ok(vec![(name, Values::of(times).median)])
 }
 

@@ -1,5 +1,5 @@
 # Starts a Kubernetes node in the present directory, with the OCI archive $IMAGE. It needs namespaces
-# of its own, and the bridge of `network.rs`.
+# of its own, and the bridge of `folkmoot_e2e::network`.
 node=10.77.0.254
 hostname node
 start() { "$@" >"$1.log" 2>&1 & }

@@ -331,7 +331,7 @@ fn excerpt(text: &str, skipped: usize) -> String {
 
 /// Compares the answers to `requests` random requests.
 pub(crate) fn compare(program: Program, disk: &Path, requests: usize, seed: u64) -> Result<()> {
-    let zookeeper = Other::start_all(program, disk)?;
+    let zookeeper = Other::start_all(program, (disk, crate::zones::Layout::Loopback))?;
     let mut cluster = Cluster::init_in(directory(disk)?, 1, &[]);
     let gateways = cluster.serve_zookeeper();
     let _cluster = cluster.start_all();

@@ -2,6 +2,7 @@
 
 mod pipeline;
 mod recipes;
+pub(crate) mod tls;
 
 use std::rc::Rc;
 

@@ -9,11 +9,12 @@ use anyhow::{Context as _, Result, ensure};
 use bytes::{Buf as _, Bytes, BytesMut};
 use folkmoot_bench::connection::{SESSION_TIMEOUT, count_request};
 use folkmoot_e2e::zookeeper::{Body, CONNECTION_LOSS, EVENT_ID, Hello, NEW, PING, PING_ID};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
+
+use super::tls;
 
 /// An error of ZooKeeper's `KeeperException.Code`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -47,22 +48,35 @@ struct State {
 
 impl Pipeline {
     pub(super) async fn connect(endpoint: &str) -> Result<Self> {
-        let mut socket = TcpStream::connect(endpoint).await?;
+        let secure = endpoint.strip_prefix(tls::SCHEME);
+        let socket = TcpStream::connect(secure.unwrap_or(endpoint)).await?;
         socket.set_nodelay(true)?;
+        match secure {
+            None => Self::open(socket.into_split()).await,
+            Some(_) => Self::open(tokio::io::split(tls::connect(socket).await?)).await,
+        }
+    }
+
+    async fn open(
+        (mut reader, mut writer): (
+            impl AsyncRead + Unpin + 'static,
+            impl AsyncWrite + Unpin + 'static,
+        ),
+    ) -> Result<Self> {
         let hello = Hello {
             timeout_ms: SESSION_TIMEOUT.as_millis().try_into()?,
             read_only: Some(false),
             ..NEW
         };
-        socket.write_all(&hello.to_frame().0).await?;
-        let length = socket.read_u32().await.context("no session")?;
+        writer.write_all(&hello.to_frame().0).await?;
+        writer.flush().await?;
+        let length = reader.read_u32().await.context("no session")?;
         let mut answer = vec![0; length as usize];
-        socket.read_exact(&mut answer).await?;
+        reader.read_exact(&mut answer).await?;
         let hello = Hello::from_answer(&answer);
         ensure!(hello.timeout_ms > 0, "ZooKeeper has refused the session");
         let ping_every = Duration::from_millis(hello.timeout_ms.try_into()?) / 3;
 
-        let (reader, writer) = socket.into_split();
         let shared = Rc::new(Shared::default());
         let mut loops = JoinSet::new();
         loops.spawn_local(Rc::clone(&shared).receive(reader));
@@ -116,7 +130,7 @@ impl State {
 
 impl Shared {
     /// Sends what has accumulated since the last write, and heartbeats.
-    async fn send(self: Rc<Self>, mut socket: OwnedWriteHalf, ping_every: Duration) {
+    async fn send(self: Rc<Self>, mut socket: impl AsyncWrite + Unpin, ping_every: Duration) {
         let mut pings = tokio::time::interval(ping_every);
         pings.tick().await;
         // Two buffers take turns, so that no request allocates.
@@ -131,13 +145,13 @@ impl Shared {
             }
             sending.0.clear();
             std::mem::swap(&mut sending, &mut self.state.borrow_mut().unsent);
-            if socket.write_all(&sending.0).await.is_err() {
+            if socket.write_all(&sending.0).await.is_err() || socket.flush().await.is_err() {
                 return self.close();
             }
         }
     }
 
-    async fn receive(self: Rc<Self>, mut socket: OwnedReadHalf) {
+    async fn receive(self: Rc<Self>, mut socket: impl AsyncRead + Unpin) {
         let mut received = BytesMut::with_capacity(1 << 14);
         while let Ok(1..) = socket.read_buf(&mut received).await {
             while let Some(length) = received.first_chunk().copied().map(u32::from_be_bytes) {

@@ -1,0 +1,60 @@
+//! ZooKeeper with TLS between all its processes, and with the certificates of Folkmoot's cluster.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use anyhow::{Context as _, Result};
+use folkmoot_proto::handshake::SERVER_NAME;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+/// The beginning of an endpoint that needs TLS.
+pub(crate) const SCHEME: &str = "tls://";
+
+/// The directory of `folkmoot init`, and the settings of clients with its files.
+static CERTIFICATES: OnceLock<(PathBuf, TlsConnector)> = OnceLock::new();
+
+/// Makes servers and clients use the certificates in a directory of `folkmoot init`.
+pub(crate) fn use_certificates(folder: &Path) -> Result<()> {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(folder.join("ca.pem"))?)?;
+    let chain = vec![CertificateDer::from_pem_file(folder.join("client.pem"))?];
+    let key = PrivateKeyDer::from_pem_file(folder.join("client.key"))?;
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots)
+        .with_client_auth_cert(chain, key)?;
+    CERTIFICATES.get_or_init(|| (folder.to_owned(), Arc::new(config).into()));
+    Ok(())
+}
+
+/// Writes the keys of a server to its `home`, and returns the lines for its `zoo.cfg`.
+pub(crate) fn configure(server: usize, port: u16, home: &Path) -> Result<String> {
+    let (folder, _) = CERTIFICATES.get().context("no certificates")?;
+    let own = folder.join(format!("server-{}", server + 1));
+    let read = |name| std::fs::read_to_string(own.join(name));
+    let keys = home.join("keys.pem");
+    std::fs::write(&keys, read("server.key")? + &read("server.pem")?)?;
+    let mut lines = format!(
+        "secureClientPort={port}\nsslQuorum=true\n\
+         serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\n"
+    );
+    for prefix in ["ssl", "ssl.quorum"] {
+        lines += &format!(
+            "{prefix}.keyStore.location={}\n{prefix}.trustStore.location={}\n\
+             {prefix}.hostnameVerification=false\n",
+            keys.display(),
+            folder.join("ca.pem").display()
+        );
+    }
+    Ok(lines)
+}
+
+pub(super) async fn connect(socket: TcpStream) -> Result<TlsStream<TcpStream>> {
+    let (_, connector) = CERTIFICATES.get().context("no certificates")?;
+    Ok(connector.connect(SERVER_NAME.try_into()?, socket).await?)
+}
