@@ -31,6 +31,7 @@ use crate::session::clock;
 use crate::session::pending::{FollowUp, PendingRequest};
 use crate::transport::link::{Link, Notice};
 use crate::transport::links::Links;
+use crate::transport::silence::Arrivals;
 use crate::transport::stream::{FrameStream, StreamLost};
 
 /// The maximum number of requests and reads without a reply. Handles hold back further ones.
@@ -77,6 +78,7 @@ struct Attachment {
     stream: FrameStream,
     registered: Option<(SessionId, ConnEpoch)>,
     since: Instant,
+    arrivals: Arrivals,
 }
 
 type Connecting =
@@ -266,6 +268,7 @@ impl Driver {
                     stream,
                     registered: None,
                     since,
+                    arrivals: Arrivals::default(),
                 });
             }
             Err(error) => {
@@ -289,11 +292,11 @@ impl Driver {
             let lost = match attachment.stream.take::<ServerFrame>() {
                 Ok(None) => return,
                 Ok(Some(frame)) => {
-                    // Idle watches get this frame regularly.
-                    if !matches!(frame, ServerFrame::Progress { .. }) {
+                    let now = clock::now();
+                    if attachment.arrivals.is_use(now, &frame) {
                         attachment.link.note_use();
                     }
-                    match self.core.handle_frame(clock::now(), server, frame) {
+                    match self.core.handle_frame(now, server, frame) {
                         Ok(()) => {
                             self.carry_out();
                             continue;

@@ -9,6 +9,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use folkmoot_proto::Tick;
+use folkmoot_proto::client::ServerFrame;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -21,6 +23,27 @@ const IDLE: Duration = Duration::from_millis(450);
 /// The time for the answer to a probe, in addition to three round trips. QUIC repeats a lost probe
 /// twice within it.
 const PATIENCE: Duration = Duration::from_millis(90);
+
+/// Decides which frames from the server mean that a connection is in use.
+#[derive(Default)]
+pub(crate) struct Arrivals {
+    last_change: Option<Tick>,
+}
+
+impl Arrivals {
+    pub(crate) fn is_use(&mut self, now: Tick, frame: &ServerFrame) -> bool {
+        match frame {
+            // Idle watches get this frame regularly.
+            ServerFrame::Progress { .. } => false,
+            // Silence after a single change is normal. All its watchers would probe at once.
+            ServerFrame::Events { .. } | ServerFrame::Map(_) => {
+                let last = self.last_change.replace(now);
+                last.is_some_and(|last| Duration::from_micros(now.0.saturating_sub(last.0)) < QUIET)
+            }
+            _ => true,
+        }
+    }
+}
 
 pub(crate) struct Silence {
     pub(crate) wire: Wire,
@@ -110,5 +133,25 @@ impl Silence {
             Wire::Tcp(connection) => connection.activity().reads(),
             Wire::Pipes(_) => 0,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_proto::{WatchId, Zxid};
+
+    use super::*;
+
+    #[test]
+    fn only_changes_in_quick_succession_lead_to_a_probe() {
+        let change = ServerFrame::Events {
+            watch: WatchId(1),
+            zxid: Zxid(1),
+            changes: Vec::new(),
+            last: true,
+        };
+        let mut arrivals = Arrivals::default();
+        let uses = [0, 100, 110, 200].map(|millis| arrivals.is_use(Tick(millis * 1000), &change));
+        assert_eq!(uses, [false, false, true, false]);
     }
 }
