@@ -57,7 +57,7 @@ pub(crate) async fn observe<C: Dial>(
     let (nodes, duration) = (arguments.nodes, Duration::from_secs(arguments.seconds));
     match (situation, cluster.system()) {
         (Situation::Watch, _) => watch::<C>(cluster, arguments.watchers).await,
-        // The figures of the plain one stand for both.
+        // The other situations take minutes, and are measured only without TLS.
         (_, System::ZooKeeperTls) => Ok(Vec::new()),
         (Situation::Failover, _) => failover::<C>(cluster).await,
         (Situation::Idle, _) => {
