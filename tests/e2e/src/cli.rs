@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::{Process, Ran, program, wait_until};
+use crate::{Process, Ran, once_loaded, program};
 
 /// A user with a home directory and environment variables.
 #[derive(Clone, Debug)]
@@ -66,12 +66,9 @@ impl Cli {
     }
 
     /// Runs `folkmoot --output json ARGUMENTS` until it exits, and again while its plugin is loading.
-    /// Servers compile with a low priority, so that takes long beside other tests.
     #[must_use]
     pub fn run(&self, arguments: &[&str]) -> Ran {
-        let is_loaded = |ran: &Ran| !ran.stderr.contains(r#""error":"plugin-loading""#);
-        let run = || Some(self.start(arguments).end()).filter(is_loaded);
-        wait_until("a plugin that is loaded", run, || arguments.join(" "))
+        once_loaded(&arguments.join(" "), || self.start(arguments))
     }
 
     /// Runs `folkmoot ARGUMENTS`, which must succeed, and returns its output for people.

@@ -31,6 +31,10 @@ pub use rustix::process::Signal;
 /// The time limit for each condition that a caller waits for, generous enough for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
+/// The time limit for loading all plugins of a server. It compiles one after the other with a low
+/// priority, and so gets a twentieth of a core beside a build.
+pub const LOADING: Duration = Duration::from_secs(600);
+
 /// The time between two checks of a condition.
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
@@ -38,10 +42,26 @@ const POLL_EVERY: Duration = Duration::from_millis(20);
 /// that `describe` returns.
 pub fn wait_until<T>(
     what: &str,
+    look: impl FnMut() -> Option<T>,
+    describe: impl FnOnce() -> String,
+) -> T {
+    wait_within(PATIENCE, what, look, describe)
+}
+
+/// Runs a command with JSON output, and again while its plugin is loading.
+pub fn once_loaded(command: &str, mut start: impl FnMut() -> Process) -> Ran {
+    let is_loaded = |ran: &Ran| !ran.stderr.contains(r#""error":"plugin-loading""#);
+    let run = || Some(start().end()).filter(is_loaded);
+    wait_within(LOADING, "a loaded plugin", run, || command.to_owned())
+}
+
+fn wait_within<T>(
+    limit: Duration,
+    what: &str,
     mut look: impl FnMut() -> Option<T>,
     describe: impl FnOnce() -> String,
 ) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + limit;
     loop {
         if let Some(found) = look() {
             return found;
@@ -49,7 +69,7 @@ pub fn wait_until<T>(
         if Instant::now() > deadline {
             panic!(
                 "timed out after {} s waiting for {what}; {}",
-                PATIENCE.as_secs(),
+                limit.as_secs(),
                 describe()
             );
         }

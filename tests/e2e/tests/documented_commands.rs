@@ -5,7 +5,8 @@
 //!
 //! - numbers of two or more digits, and hashes, stand for any others;
 //! - in the output of [`READS`], so do all numbers, the names of workers and the patterns of maps;
-//! - the line `...` stands for any lines.
+//! - the line `...` stands for any lines;
+//! - notes on the progress of a slow step are left out.
 //!
 //! A block of TOML or shell with a comment such as `# access/teams.toml` is written to that file.
 //!
@@ -21,7 +22,9 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use folkmoot_e2e::projects::{BUILD, attempt, author, share_sdk};
-use folkmoot_e2e::{Cli, PATIENCE, Process, Signal, free_ports, guest, program, wait_until};
+use folkmoot_e2e::{
+    Cli, LOADING, PATIENCE, Process, Signal, free_ports, guest, program, wait_until,
+};
 
 /// The commands that are not run: documents, beginnings of commands, and reasons. An empty document
 /// stands for all of them.
@@ -260,7 +263,8 @@ fn normalised(line: &str, is_read: bool) -> String {
 /// documented as `...`.
 fn matches(command: &Command, output: &str) -> bool {
     let normalised = |line: &str| normalised(line, command.is_read());
-    let mut lines: Vec<_> = output.lines().map(normalised).collect();
+    let lines = output.lines().filter(|line| !line.contains(" so far"));
+    let mut lines: Vec<_> = lines.map(normalised).collect();
     let mut documented = command.output.iter().filter(|line| *line != "...");
     let has_all = documented.all(|line| {
         let place = lines.iter().position(|other| *other == normalised(line));
@@ -403,7 +407,7 @@ fn run(document: &str, commands: &mut [Command], home: &Path) -> Vec<String> {
             .output
             .iter()
             .any(|line| line.starts_with("folkmoot: ") || line.starts_with("no: "));
-        let deadline = Instant::now() + PATIENCE;
+        let began = Instant::now();
         loop {
             let (printed, succeeded) = project.run(command, &mut shell, &cli, home);
             let is_right = command.output.is_empty() || matches(command, &printed);
@@ -411,8 +415,11 @@ fn run(document: &str, commands: &mut [Command], home: &Path) -> Vec<String> {
                 break;
             }
             // After its restart, the server loads its plugins in the background.
-            let may_repeat = command.is_read() || printed.contains("is still loading: try again");
-            if !may_repeat || Instant::now() > deadline {
+            let may_repeat = match printed.contains("is still loading: try again") {
+                true => began.elapsed() < LOADING,
+                false => command.is_read() && began.elapsed() < PATIENCE,
+            };
+            if !may_repeat {
                 let (line, text, output) = (command.line, &command.text, command.output.join("\n"));
                 problems.push(format!(
                     "{document}:{line}: $ {text}\n--- documented\n{output}\n--- printed\n{printed}\n"
@@ -507,6 +514,14 @@ fn the_commands_for_plugin_authors_work() {
 #[test]
 fn all_other_commands_work() {
     check(|name| !name.starts_with(EXTEND));
+}
+
+#[test]
+fn only_notes_on_progress_may_be_missing_from_a_document() {
+    let command = &commands("```console\n$ folkmoot mount upgrade\nupgraded /a\n```")[0];
+    let note = "installing a (90 kB): 5 s so far, most of it for compiling";
+    assert!(matches(command, &format!("{note}\nupgraded /a")));
+    assert!(!matches(command, "another note\nupgraded /a"));
 }
 
 #[test]

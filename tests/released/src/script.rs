@@ -15,7 +15,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use folkmoot_e2e::{Cli, Process};
+use folkmoot_e2e::{Cli, Process, once_loaded};
 use serde_json::Value;
 
 /// A command, and what it printed.
@@ -96,7 +96,8 @@ fn run(line: &str, cli: &Cli, background: &mut Vec<Process>) -> Result<Vec<Strin
         background.push(Process::start_waiting(shell.arg(format!("exec {line}"))));
         return Ok(Vec::new());
     }
-    let ran = Process::start(shell.arg(line)).end();
+    shell.arg(&line);
+    let ran = once_loaded(&line, || Process::start(&mut shell));
     let errors = ran.stderr.lines().filter(|line| line.starts_with('{'));
     let printed = ran.stdout.lines().chain(errors).map(str::to_owned);
     let code = ran.code.with_context(|| ran.to_string())?;
