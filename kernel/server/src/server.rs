@@ -59,8 +59,7 @@ pub struct CheckpointPolicy {
 }
 
 impl Default for CheckpointPolicy {
-    /// With these values, a restart reads at most 64 MiB of log, which takes about a second. Copying
-    /// the changed state delays all writes, and takes some 10 ms per MiB.
+    /// With these values, a restart reads at most 64 MiB of log, which takes about a second.
     fn default() -> Self {
         Self {
             log_bytes: 64 * 1024 * 1024,

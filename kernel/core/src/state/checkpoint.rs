@@ -1,14 +1,13 @@
-//! The state as records: the changes since the last checkpoint, and restoring (rule R26).
+//! The state as records: its hash, and restoring (rule R26).
 
 use bytes::Bytes;
 use folkmoot_proto::bootstrap::Bootstrap;
-use folkmoot_proto::record::{RecordChange, StateMeta};
+use folkmoot_proto::record::StateMeta;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::committed::{Position, State};
-use super::key::{Key, encode_node_key};
-use super::record::{RestoreError, encode_node, encode_value};
-use super::view::View;
+use super::key::Key;
+use super::record::RestoreError;
 
 /// The latest feature level that this version supports. The level of a state stands for what its
 /// records can contain, and is equal on all servers.
@@ -28,15 +27,6 @@ pub(crate) const LEVEL_OF_ACCESS: u32 = 2;
 /// The level from which maps gain and lose partitions, a configuration applies to moves in
 /// progress, and members that are gone are removed.
 pub(crate) const LEVEL_OF_GROUP_CHANGES: u32 = 2;
-
-/// The changes that one step of a checkpoint writes in one atomic batch.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Delta {
-    /// The position and hash of the state with these changes.
-    pub meta: StateMeta,
-    /// The records that changed since the last delta, in ascending order of their keys.
-    pub changes: Vec<RecordChange>,
-}
 
 impl State {
     /// Returns the state's position and hash.
@@ -78,47 +68,6 @@ impl State {
             bytes => xxh3_64(bytes),
         };
         xxh3_64_with_seed(&meta, self.records_hash().wrapping_add(servers))
-    }
-
-    /// Returns the approximate size of the next delta in bytes.
-    #[must_use]
-    pub fn dirty_bytes(&self) -> usize {
-        self.dirty_bytes
-    }
-
-    /// Returns all changes since the last delta, or since the state was created or restored. Call
-    /// it between two entries.
-    #[must_use]
-    pub fn take_delta(&mut self) -> Delta {
-        self.dirty_bytes = 0;
-        let mut changes = Vec::new();
-        for id in self.tree.take_dirty() {
-            let (mut key, mut value) = (Vec::new(), Vec::new());
-            encode_node_key(&self.tree.path(id), &mut key);
-            encode_node(&self.tree.node(id), &mut value);
-            changes.push(change(key, Some(value)));
-        }
-        let records = core::mem::take(&mut self.dirty).into_keys();
-        for key in records.chain(self.replies.take_unwritten()) {
-            if let Key::Node(path) = &key
-                && self.tree.find(path.as_str()).is_some()
-            {
-                continue;
-            }
-            let mut bytes = Vec::new();
-            key.encode(&mut bytes);
-            let value = self.value(&key).map(|value| {
-                let mut bytes = Vec::new();
-                encode_value(value, &mut bytes);
-                bytes
-            });
-            changes.push(change(bytes, value));
-        }
-        changes.sort_unstable_by(|a, b| a.key.cmp(&b.key));
-        Delta {
-            meta: self.meta(),
-            changes,
-        }
     }
 
     /// Restores a state from its records, which must be in ascending order of their keys.
@@ -182,12 +131,5 @@ impl State {
         state.add_missing_servers();
         super::usage::count_anew(&mut state, None);
         Ok(state)
-    }
-}
-
-fn change(key: Vec<u8>, value: Option<Vec<u8>>) -> RecordChange {
-    RecordChange {
-        key: key.into(),
-        value: value.map(Bytes::from),
     }
 }

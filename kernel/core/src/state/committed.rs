@@ -13,6 +13,7 @@ use folkmoot_proto::{LogIndex, LogTime, RequestId, SessionId, Term, Zxid};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::apply::Stamp;
+use super::delta::Copying;
 use super::kernel_nodes;
 use super::key::{Key, PathKey, encode_node_key};
 use super::record::{
@@ -55,6 +56,7 @@ pub struct State {
     /// deleted ones: their own tables mark those that changed.
     pub(super) dirty: BTreeMap<Key, Dirty>,
     pub(super) dirty_bytes: usize,
+    pub(super) copying: Option<Copying>,
     pub(super) views: Views,
     buffer: Vec<u8>,
 }
@@ -221,6 +223,7 @@ impl State {
             unhashed: BTreeSet::new(),
             dirty: BTreeMap::new(),
             dirty_bytes: 0,
+            copying: None,
             buffer: Vec::new(),
         }
     }
@@ -313,13 +316,16 @@ impl State {
         id
     }
 
-    /// Subtracts a node from the hash, and keeps it for open views, before it changes.
+    /// Subtracts a node from the hash, and keeps it for a delta and for views, before it changes.
     fn before_node(&mut self, path: &str, id: NodeId) {
         if self.unhashed.remove(path) {
             return;
         }
         let hash = self.hash_node(path, id);
         self.records_hash = self.records_hash.wrapping_sub(hash);
+        if let Some(copying) = &mut self.copying {
+            copying.keep_node(&mut self.tree, id);
+        }
         if self.views.any_open() {
             let node = self.tree.node(id);
             let before = || Some(Value::Node(Box::new(node.to_record())));
@@ -439,6 +445,9 @@ impl Store for State {
             {
                 let hash = hash_record(key, before, &mut self.buffer);
                 self.records_hash = self.records_hash.wrapping_sub(hash);
+            }
+            if let Some(copying) = &mut self.copying {
+                copying.keep(key, before);
             }
             if self.views.any_open() {
                 let before = || before.cloned();

@@ -9,6 +9,7 @@ mod applied;
 mod apply;
 mod checkpoint;
 mod committed;
+mod delta;
 mod description;
 mod ended;
 mod entry;
@@ -32,12 +33,13 @@ mod views;
 
 pub use applied::{AppliedTxn, ChangedAcls, NodeChange, Notice, SharedAcl};
 pub use apply::{ApplyError, NodeProblem, Stamp, ephemeral_bytes};
-pub use checkpoint::{Delta, FEATURE_LEVEL};
+pub use checkpoint::FEATURE_LEVEL;
 pub(crate) use checkpoint::{
     LEVEL_OF_ACCESS, LEVEL_OF_GROUP_CHANGES, LEVEL_OF_IMPORTS, LEVEL_OF_LARGE_WRITES,
     LEVEL_OF_NODE_WRITES, LEVEL_OF_REVOCATIONS,
 };
 pub use committed::{Position, State};
+pub use delta::{Delta, UnsortedDelta};
 pub use description::NodeLayout;
 pub(crate) use key::common_prefix;
 pub use key::{BadKey, Due, Key, PathKey, compare_paths, is_within};

@@ -9,7 +9,7 @@ mod watches;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use folkmoot_core::state::{Due, Key, PathKey, Span, State, View};
+use folkmoot_core::state::{Delta, Due, Key, PathKey, Span, State, View};
 use folkmoot_proto::record::RecordChange;
 use leader::{Leader, Step, new_state};
 use model::Model;
@@ -160,6 +160,35 @@ proptest! {
         prop_assert_eq!(stored, records(leader.state.base_mut()));
     }
 
+    /// A delta in steps is that of its beginning, whatever changes meanwhile, and the next one has
+    /// the rest (rule R26).
+    #[test]
+    fn a_delta_in_steps_is_that_of_its_beginning(rounds in vec((steps(), steps()), 1..4)) {
+        let mut leader = Leader::new();
+        let mut stored = BTreeMap::new();
+        let apply = |leader: &mut Leader, steps: &[Step]| {
+            for &step in steps {
+                leader.execute(step);
+            }
+            leader.cut();
+            leader.apply_all();
+        };
+        for (before, during) in rounds {
+            apply(&mut leader, &before);
+            let state = leader.state.base_mut();
+            let expected = (state.meta(), records(state));
+            let mut during = during.chunks(9);
+            let mut copied = state.copy_delta(0);
+            prop_assert!(copied.is_none());
+            while copied.is_none() {
+                apply(&mut leader, during.next().unwrap_or_default());
+                copied = leader.state.base_mut().copy_delta(1);
+            }
+            let meta = store_delta(&mut stored, copied.expect("a delta").sort());
+            prop_assert_eq!((meta, stored.clone()), expected);
+        }
+    }
+
     /// A checkpoint with a missing or changed record is rejected when it is loaded.
     #[test]
     fn a_damaged_checkpoint_is_refused(
@@ -264,7 +293,14 @@ fn store(
     stored: &mut BTreeMap<Bytes, Bytes>,
     state: &mut State,
 ) -> folkmoot_proto::record::StateMeta {
-    let delta = state.take_delta();
+    store_delta(stored, state.take_delta())
+}
+
+fn store_delta(
+    stored: &mut BTreeMap<Bytes, Bytes>,
+    delta: Delta,
+) -> folkmoot_proto::record::StateMeta {
+    assert!(delta.changes.is_sorted_by(|a, b| a.key < b.key));
     for RecordChange { key, value } in delta.changes {
         match value {
             Some(value) => stored.insert(key, value),

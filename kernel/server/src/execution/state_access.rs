@@ -4,7 +4,7 @@
 
 use folkmoot_core::audit::Auditor;
 use folkmoot_core::execution::Execution;
-use folkmoot_core::state::{Delta, Span, State, View as _, ViewId, ViewRecords};
+use folkmoot_core::state::{Delta, Span, State, UnsortedDelta, View as _, ViewId, ViewRecords};
 use folkmoot_proto::LogIndex;
 use folkmoot_proto::limits::CHUNK_BYTES_MAX;
 use folkmoot_proto::record::{RecordChange, StateMeta};
@@ -14,11 +14,14 @@ use tokio::sync::oneshot;
 use crate::execution::{ExecutionQueue, ToExecution};
 use crate::host::clock;
 
+/// The part of a delta that is copied between two turns, in about a millisecond.
+const DELTA_STEP_BYTES: usize = 512 * 1024;
+
 /// A request to the execution thread. If the sender has stopped waiting, the answer is dropped.
 #[derive(Debug)]
 pub(crate) enum StateRequest {
-    /// Take the changes since the last delta.
-    TakeDelta(oneshot::Sender<Delta>),
+    /// Copy some of the changes since the last delta. The answer is none until all are copied.
+    CopyDelta(oneshot::Sender<Option<UnsortedDelta>>),
     /// Open a consistent view of the whole state. The answer is none if too many views are open.
     OpenView(oneshot::Sender<Option<(OpenViewId, StateMeta)>>),
     /// Read the view's next records, in key order; an empty answer means that none are left. There
@@ -47,10 +50,10 @@ impl StateRequest {
         let state = execution.state_mut();
         match self {
             Self::Replace(next) => execution.replace_state(clock::now(), *next),
-            Self::TakeDelta(answer) => {
+            Self::CopyDelta(answer) => {
                 // A delta that is dropped would be missing in the next checkpoint.
                 if !answer.is_closed() {
-                    let _ = answer.send(state.take_delta());
+                    let _ = answer.send(state.copy_delta(DELTA_STEP_BYTES));
                 }
             }
             Self::OpenView(answer) => {
@@ -132,9 +135,13 @@ impl StateAccess {
 
     /// Takes the changes since the last delta. Blocks. Returns none if the server stops.
     pub(crate) fn take_delta(&self) -> Option<Delta> {
-        let (answer, answered) = oneshot::channel();
-        self.ask(StateRequest::TakeDelta(answer));
-        answered.blocking_recv().ok()
+        loop {
+            let (answer, answered) = oneshot::channel();
+            self.ask(StateRequest::CopyDelta(answer));
+            if let Some(delta) = answered.blocking_recv().ok()? {
+                return Some(delta.sort());
+            }
+        }
     }
 
     /// Returns an auditor for the entries after the applied ones; none if the server stops.

@@ -5,6 +5,7 @@
 //! and name in hash tables that are never iterated; each directory keeps its children sorted.
 
 mod children;
+mod dirty;
 mod index;
 
 use core::hint::black_box;
@@ -14,6 +15,7 @@ use folkmoot_proto::import::History;
 use folkmoot_proto::{SessionId, WallTime, Zxid, split_last};
 
 use self::children::Children;
+use self::dirty::Mark;
 use self::index::Index;
 use super::apply::Stamp;
 use super::value::{Directory, Node, NodeFixed, NodeRecord};
@@ -48,6 +50,8 @@ pub(super) struct Tree {
     recent: Option<(String, NodeId)>,
     /// The nodes that the next checkpoint writes.
     dirty: Vec<NodeId>,
+    /// The mark of these nodes.
+    mark: Mark,
 }
 
 #[derive(Debug)]
@@ -63,8 +67,8 @@ struct Slot {
     /// The row in the side table, or [`NO_EXTRA`].
     extra: u32,
     name_len: u16,
-    /// Whether the next checkpoint writes this node.
-    dirty: bool,
+    /// The delta that lacks this node.
+    dirty: Option<Mark>,
     /// Whether a checkpoint has this node, so that its removal must be written, too.
     is_stored: bool,
     /// Whether the node has a record of attributes. Few have one, and each write looks for it.
@@ -400,7 +404,7 @@ impl Tree {
         slot.bytes = Box::default();
         slot.name_len = 0;
         slot.extra = NO_EXTRA;
-        slot.dirty = false;
+        slot.dirty = None;
         self.free_slots.push(id);
         self.nodes -= 1;
     }
@@ -485,32 +489,6 @@ impl Tree {
         }
     }
 
-    /// Marks a node to be written by the next checkpoint. Returns false if it was already marked.
-    pub(super) fn mark_dirty(&mut self, id: NodeId) -> bool {
-        let was_dirty = core::mem::replace(&mut self.slot_mut(id).dirty, true);
-        if !was_dirty {
-            self.dirty.push(id);
-        }
-        !was_dirty
-    }
-
-    /// Returns the marked nodes that still exist, in no particular order, and unmarks them.
-    pub(super) fn take_dirty(&mut self) -> Vec<NodeId> {
-        let mut dirty = core::mem::take(&mut self.dirty);
-        // Freed slots are not dirty, and a reused slot can be listed twice.
-        dirty.retain(|&id| {
-            let slot = self.slot_mut(id);
-            slot.is_stored = true;
-            core::mem::take(&mut slot.dirty)
-        });
-        dirty
-    }
-
-    /// Returns whether a checkpoint has the node.
-    pub(super) fn is_stored(&self, id: NodeId) -> bool {
-        self.slot(id).is_stored
-    }
-
     pub(super) fn has_attributes(&self, id: NodeId) -> bool {
         self.slot(id).has_attributes
     }
@@ -575,7 +553,7 @@ impl Tree {
             parent,
             extra,
             name_len,
-            dirty: false,
+            dirty: None,
             is_stored: false,
             has_attributes: false,
         };
