@@ -6,7 +6,7 @@ use folkmoot_proto::record::StateMeta;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::committed::{Position, State};
-use super::key::Key;
+use super::key::{Key, NODE_TAG};
 use super::record::RestoreError;
 
 /// The latest feature level that this version supports. The level of a state stands for what its
@@ -96,7 +96,7 @@ impl State {
         }
         let mut last = Bytes::new();
         let mut former_queues = Vec::new();
-        for (key, value) in records {
+        let mut restore = |state: &mut Self, (key, value): (Bytes, Bytes)| {
             if last >= key {
                 let key = Key::decode(&key)?;
                 return Err(RestoreError::OutOfOrder { key });
@@ -106,7 +106,14 @@ impl State {
                 former_queues.push(state.restore_former_queue(&key, &value).ok_or(error)?);
             }
             last = key;
+            Ok(())
+        };
+        let mut records = records.into_iter().peekable();
+        while let Some(node) = records.next_if(|(key, _)| key.first() == Some(&NODE_TAG)) {
+            restore(&mut state, node)?;
         }
+        state.tree.index_restored();
+        records.try_for_each(|record| restore(&mut state, record))?;
         if let Some(id) = state.tree.miscounted() {
             let path = state.tree.path(id);
             return Err(RestoreError::BrokenTree { path });

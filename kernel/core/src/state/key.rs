@@ -39,6 +39,9 @@ use folkmoot_proto::{
     Digest, LogTime, MapId, MountId, RequestId, SecretHash, SessionId, Ticket, Zxid, split_last,
 };
 
+/// The tag of nodes, which come before all other records.
+pub(super) const NODE_TAG: u8 = 1;
+
 /// A path as a key. A node comes before its children, and these are ordered by name, so that a
 /// subtree is one range.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -308,7 +311,7 @@ impl Key {
 }
 
 pub(crate) fn encode_node_key(path: &str, out: &mut Vec<u8>) {
-    encode_path(1, path, out);
+    encode_path(NODE_TAG, path, out);
 }
 
 fn encode_path(tag: u8, path: &str, out: &mut Vec<u8>) {
@@ -332,7 +335,7 @@ fn tagged(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
 fn decode(bytes: &[u8]) -> Option<Key> {
     let (&tag, rest) = bytes.split_first()?;
     Some(match tag {
-        1 => Key::Node(decode_path(rest)?),
+        NODE_TAG => Key::Node(decode_path(rest)?),
         2 => Key::Session(SessionId(one(rest)?)),
         3 => pair(rest).map(|(a, b)| Key::Reply(SessionId(a), RequestId(b)))?,
         4 => pair(rest).map(|(a, b)| Key::Completion(SessionId(a), Ticket(b)))?,

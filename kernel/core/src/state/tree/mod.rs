@@ -245,10 +245,12 @@ impl Tree {
             panic!("the parent of {path} does not exist");
         };
         self.note_recent(parent_path, parent);
-        self.insert_child(parent, name, fixed, data)
+        let id = self.insert_child(parent, name, fixed, data);
+        self.index.insert(id, |id| key_of(&self.chunks, id));
+        id
     }
 
-    /// Adds a child without children. The parent must exist and have no child with this name.
+    /// Adds a child, but not to the index. The parent must exist and have no child with this name.
     fn insert_child(
         &mut self,
         parent: NodeId,
@@ -257,13 +259,6 @@ impl Tree {
         data: &[u8],
     ) -> NodeId {
         let id = self.add_slot(parent, name, fixed, data);
-        let chunks = &self.chunks;
-        let (parents, names) = (
-            |id: NodeId| slot_of(chunks, id).parent,
-            |id: NodeId| slot_of(chunks, id).name(),
-        );
-        self.index
-            .insert(parent, name.as_bytes(), id, parents, names);
         let directory = directory_mut(
             &mut self.chunks,
             &mut self.extras,
@@ -532,6 +527,12 @@ fn slot_of(chunks: &[Vec<Slot>], id: NodeId) -> &Slot {
         panic!("node slot {} does not exist", id.0);
     };
     slot
+}
+
+/// Returns the parent and the name of a node.
+fn key_of(chunks: &[Vec<Slot>], id: NodeId) -> (NodeId, &[u8]) {
+    let slot = slot_of(chunks, id);
+    (slot.parent, slot.name())
 }
 
 fn slot_of_mut(chunks: &mut [Vec<Slot>], id: NodeId) -> &mut Slot {
