@@ -20,6 +20,7 @@ mod forward;
 mod heartbeats;
 mod listings;
 mod loads;
+mod map_updates;
 mod maps;
 mod publish;
 mod reads;
