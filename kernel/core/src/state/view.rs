@@ -517,6 +517,17 @@ pub trait View {
         })
     }
 
+    /// Returns the same with their records, without a search for each.
+    fn partition_records(&self, map: MapId) -> Vec<(PartitionId, &PartitionRecord)> {
+        let from = Key::Partition(map, PartitionId(0));
+        collect(self, &from, |key, value| match (key, value) {
+            (&Key::Partition(of, id), Value::Partition(record)) if of == map => {
+                Some((id, &**record))
+            }
+            _ => None,
+        })
+    }
+
     /// Returns the moving partitions of a map in ascending order.
     fn moving(&self, map: MapId) -> Vec<PartitionId> {
         let from = Key::Moving(map, PartitionId(0));

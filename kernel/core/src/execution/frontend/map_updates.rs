@@ -1,79 +1,99 @@
 //! Encodes the updates of a partition map.
 
+use folkmoot_proto::Zxid;
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::group::{MemberRecord, MemberSpec, live_path, members_path};
 use folkmoot_proto::partition::{
     FullBody, MapDetail, MapRecord, MapUpdate, MemberIndex, PartitionId, PartitionRecord,
     RoutedMember, RoutedPartition, RoutingBody,
 };
-use folkmoot_proto::{MapId, Zxid};
 
 use crate::state::View;
 
 /// Partitions in one update. A map with more is sent in several.
 const PARTITIONS_PER_UPDATE: usize = 4096;
 
-/// Returns the updates for a client that has a group's map as of `since`. Only the last one
-/// advances the client's copy.
-pub(super) fn updates(
-    view: &impl View,
-    group: &str,
+type Partition<'a> = (PartitionId, &'a PartitionRecord);
+
+/// The changes of a map, or all of it.
+pub(super) struct Encoded<'a> {
+    group: &'a str,
     detail: MapDetail,
-    since: Option<Zxid>,
-) -> Vec<MapUpdate> {
-    let through = view.zxid();
-    let map = view.map_of(group);
-    let layout = map.map_or(Zxid::ZERO, |(_, record)| record.layout);
-    // If the map was removed, or has a newer layout than the client's copy, the client gets all of
-    // it.
-    let base = since.filter(|since| map.is_some() && *since >= layout && *since <= through);
-    let from = base.unwrap_or(Zxid::ZERO);
-    let update = |base, through, body| MapUpdate {
-        group: group.to_owned(),
-        detail,
-        base,
-        through,
-        body,
-    };
-    let Some((id, _)) = map else {
-        let body = body(view, None, (detail, base), true, &[]);
-        return vec![update(None, through, body)];
-    };
-    let partitions = match base {
-        Some(base) => view.changed_after(id, base),
-        None => view.partitions(id),
-    };
-    let mut parts: Vec<&[PartitionId]> = partitions.chunks(PARTITIONS_PER_UPDATE).collect();
-    if parts.is_empty() {
-        parts.push(&[]);
+    through: Zxid,
+    is_whole: bool,
+    bodies: Vec<Vec<u8>>,
+}
+
+impl<'a> Encoded<'a> {
+    /// Encodes what a client lacks that has a group's map as of `since`.
+    pub(super) fn new(
+        view: &impl View,
+        group: &'a str,
+        detail: MapDetail,
+        since: Option<Zxid>,
+    ) -> Self {
+        let through = view.zxid();
+        let (id, map) = view.map_of(group).unzip();
+        // If the map was removed, or has a newer layout than the client's copy, the client gets all
+        // of it.
+        let base =
+            since.filter(|since| map.is_some_and(|map| (map.layout..=through).contains(since)));
+        let partitions = match (id, base) {
+            (None, _) => Vec::new(),
+            (Some(id), None) => view.partition_records(id),
+            (Some(id), Some(base)) => {
+                let record = |partition| Some((partition, view.partition(id, partition)?));
+                let changed = view.changed_after(id, base).into_iter();
+                changed.filter_map(record).collect()
+            }
+        };
+        let mut parts = partitions.chunks(PARTITIONS_PER_UPDATE);
+        let first = parts.next().unwrap_or_default();
+        let mut bodies = vec![body(view, map, (detail, base), true, first)];
+        bodies.extend(parts.map(|part| body(view, map, (detail, base), false, part)));
+        Self {
+            group,
+            detail,
+            through,
+            is_whole: base.is_none(),
+            bodies,
+        }
     }
-    let last = parts.len() - 1;
-    let part = |(place, part): (usize, &[PartitionId])| {
-        let body = body(view, map, (detail, base), place == 0, part);
-        let base = if place == 0 { base } else { Some(from) };
-        update(base, if place == last { through } else { from }, body)
-    };
-    parts.into_iter().enumerate().map(part).collect()
+
+    /// Returns the updates for a client whose copy, as of `since`, is at least as recent. Only the
+    /// last one advances the copy.
+    pub(super) fn updates(&self, since: Option<Zxid>) -> impl Iterator<Item = MapUpdate> {
+        let base = since.filter(|_| !self.is_whole);
+        let (from, last) = (base.unwrap_or(Zxid::ZERO), self.bodies.len() - 1);
+        let bodies = self.bodies.iter().enumerate();
+        bodies.map(move |(place, body)| MapUpdate {
+            group: self.group.to_owned(),
+            detail: self.detail,
+            base: if place == 0 { base } else { Some(from) },
+            through: if place == last { self.through } else { from },
+            body: body.clone(),
+        })
+    }
 }
 
 /// Encodes an update. Only the first one contains the map and its members.
 fn body(
     view: &impl View,
-    map: Option<(MapId, &MapRecord)>,
+    map: Option<&MapRecord>,
     (detail, base): (MapDetail, Option<Zxid>),
     is_first: bool,
-    partitions: &[PartitionId],
+    partitions: &[Partition<'_>],
 ) -> Vec<u8> {
-    let layout = map.map_or(Zxid::ZERO, |(_, record)| record.layout);
-    let record = map.map(|(_, record)| record).filter(|_| is_first);
+    let layout = map.map_or(Zxid::ZERO, |record| record.layout);
+    let record = map.filter(|_| is_first);
     let members = record.map_or_else(Vec::new, |record| members(view, record, base));
+    let partitions = partitions.iter().copied();
     match detail {
         MapDetail::Routing => {
-            let routed = |(id, _)| routed(view, id, base.is_none(), partitions);
             let body = RoutingBody {
                 layout,
                 members,
-                partitions: map.map_or_else(Vec::new, routed),
+                partitions: partitions.map(|of| routed(of, base.is_none())).collect(),
             };
             body.to_compact()
         }
@@ -87,44 +107,23 @@ fn body(
                 layout,
                 map: record.filter(changed).map(without_members),
                 members,
-                partitions: map.map_or_else(Vec::new, |(id, _)| full(view, id, partitions)),
+                partitions: partitions.map(|(id, of)| (id, of.clone())).collect(),
             };
             body.to_compact()
         }
     }
 }
 
-fn full(
-    view: &impl View,
-    map: MapId,
-    partitions: &[PartitionId],
-) -> Vec<(PartitionId, PartitionRecord)> {
-    let records = partitions.iter().filter_map(|partition| {
-        let record = view.partition(map, *partition)?;
-        Some((*partition, record.clone()))
-    });
-    records.collect()
-}
-
-fn routed(
-    view: &impl View,
-    map: MapId,
-    with_keys: bool,
-    partitions: &[PartitionId],
-) -> Vec<RoutedPartition> {
-    let routed = partitions.iter().filter_map(|partition| {
-        let record = view.partition(map, *partition)?;
-        let owner = record.assignment.owner.map(|owner| owner.member);
-        let replicas = record.assignment.replicas.iter();
-        let followers = replicas.filter(|it| it.ready && Some(it.member) != owner);
-        Some(RoutedPartition {
-            partition: *partition,
-            key: with_keys.then(|| record.key.clone()),
-            owner,
-            followers: followers.map(|it| it.member).collect(),
-        })
-    });
-    routed.collect()
+fn routed((partition, record): Partition<'_>, with_key: bool) -> RoutedPartition {
+    let owner = record.assignment.owner.map(|owner| owner.member);
+    let replicas = record.assignment.replicas.iter();
+    let followers = replicas.filter(|it| it.ready && Some(it.member) != owner);
+    RoutedPartition {
+        partition,
+        key: with_key.then(|| record.key.clone()),
+        owner,
+        followers: followers.map(|it| it.member).collect(),
+    }
 }
 
 /// Returns the members that were added or have changed after `base`, and the numbers that may have

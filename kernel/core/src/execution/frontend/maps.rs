@@ -2,7 +2,7 @@
 //!
 //! Nothing here is replicated, and no history is kept. A client that has a map as of some zxid gets
 //! all newer records, however old that zxid is, and therefore never gets `compacted`. The changes
-//! of an entry are encoded once for all clients whose copies are equally old.
+//! of an entry are encoded once for all clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use folkmoot_proto::limits::STREAM_MAPS_MAX;
 use folkmoot_proto::partition::{FullBody, MapDetail, MapUpdate};
 use folkmoot_proto::{MapId, Zxid};
 
-use super::map_updates::updates;
+use super::map_updates::Encoded;
 use crate::execution::StreamId;
 use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
@@ -203,17 +203,18 @@ impl MapWatches {
         if let Some(map) = map {
             self.names.insert(map, group.to_owned());
         }
-        let watchers = self.groups.get(group);
-        let mut watchers: Vec<_> = watchers
-            .into_iter()
-            .flatten()
-            .filter(|(key, _)| only.is_none_or(|only| only == **key))
-            .map(|(key, sent)| (*key, *sent))
-            .collect();
-        // Watchers with equally old copies get the same bytes.
+        let Some(watchers) = self.groups.get(group) else {
+            return;
+        };
+        let watchers = match only {
+            Some(only) => watchers.range(only..=only),
+            None => watchers.range(..),
+        };
+        let mut watchers: Vec<_> = watchers.map(|(key, sent)| (*key, *sent)).collect();
+        // Watchers that are not behind lack the same changes, even if they began at different zxids.
+        // All get the bytes of the oldest one.
         watchers.sort_by_key(|((_, detail), sent)| (*detail, *sent));
-        type Known = (MapDetail, Option<Zxid>);
-        let mut encoded: Option<(Known, Vec<MapUpdate>)> = None;
+        let mut encoded = BTreeMap::new();
         for ((stream, detail), sent) in watchers {
             if self
                 .streams
@@ -222,17 +223,8 @@ impl MapWatches {
             {
                 continue;
             }
-            let same = encoded
-                .as_ref()
-                .is_some_and(|(key, _)| *key == (detail, sent));
-            if !same {
-                let updates = updates(cx.state(), group, detail, sent);
-                encoded = Some(((detail, sent), updates));
-            }
-            let Some((_, updates)) = &encoded else {
-                continue;
-            };
-            for update in updates.clone() {
+            let encode = || Encoded::new(cx.state(), group, detail, sent);
+            for update in encoded.entry(detail).or_insert_with(encode).updates(sent) {
                 self.send_update(cx, stream, update);
             }
             let watchers = self.groups.get_mut(group);

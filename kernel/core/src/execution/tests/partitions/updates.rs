@@ -82,6 +82,28 @@ fn a_router_gets_the_map_and_then_its_changes() {
 }
 
 #[test]
+fn routers_that_began_at_different_zxids_get_one_change_after_their_own_copies() {
+    let mut shards = Shards::running(config(), 3, 2);
+    let routers = [(); 3].map(|()| {
+        let router = shards.cluster.open(server(3));
+        watch(&mut shards, &router, MapDetail::Routing, None);
+        let has = updates(&shards.cluster.frames(&router))[0].through;
+        (router, has)
+    });
+    assert!(routers.is_sorted_by(|a, b| a.1 < b.1));
+    let other = other_than(&shards.owner_name(1).expect("an owner"));
+    assert!(shards.ask(move_to(1, &[other])).is_ok());
+    shards.pass(100);
+    for (router, has) in routers {
+        let deltas = updates(&shards.cluster.frames(&router));
+        assert_eq!(deltas[0].base, Some(has));
+        let mut changed = deltas.iter().flat_map(|delta| routing(delta).partitions);
+        assert_eq!(changed.next().map(|it| it.partition), Some(PartitionId(1)));
+        assert!(changed.all(|it| it.partition == PartitionId(1)));
+    }
+}
+
+#[test]
 fn a_router_gets_at_most_8_bytes_for_each_partition_of_a_lost_member() {
     let config = MapConfig {
         offline_delay_ms: 0,
