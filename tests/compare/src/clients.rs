@@ -27,6 +27,10 @@ pub(crate) fn use_context(file: PathBuf) -> PathBuf {
     CONTEXT.replace(file)
 }
 
+pub(crate) fn context() -> PathBuf {
+    CONTEXT.with_borrow(PathBuf::clone)
+}
+
 /// A connection to one server that the comparison has started.
 pub(crate) trait Dial: Connection {
     async fn connect(endpoint: &str) -> Result<Self>;
@@ -41,7 +45,7 @@ impl Dial for Folkmoot {
     async fn connect(endpoint: &str) -> Result<Self> {
         let choice = ContextChoice {
             endpoints: vec![endpoint.to_owned()],
-            context: Some(CONTEXT.with_borrow(PathBuf::clone)),
+            context: Some(context()),
             ..ContextChoice::default()
         };
         let mut config = choice.resolve()?.session_timeout(SESSION_TIMEOUT);

@@ -18,6 +18,7 @@ mod neighbours;
 mod other;
 mod overhead;
 mod report;
+mod scale;
 mod servers;
 mod situation;
 mod zones;
@@ -73,7 +74,7 @@ struct Arguments {
     /// This process has the namespaces for zones.
     #[arg(long, hide = true)]
     isolated: bool,
-    /// Number of clients that watch one node.
+    /// Number of clients that watch one node, or follow one partition map.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     watchers: u32,
     /// Number of nodes for measuring memory, restarts, backups and replacements; 0 skips these.
@@ -151,6 +152,7 @@ impl Arguments {
             Nodes | Backup | Replacement if self.nodes == 0 => 0,
             // The other systems have no such figures.
             Access | Monitor | Backup | Replacement | Neighbours if self.updates_page() => 0,
+            Situation::Routers | Situation::Checkpoints if self.updates_page() => 0,
             Watch | Failover | Neighbours => self.repeats,
             // They take long, or fill the servers.
             _ => 1,

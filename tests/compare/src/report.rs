@@ -104,13 +104,7 @@ impl Report {
         let headings = [self.names(), vec!["Folkmoot : ZooKeeper", P99, CPU]];
         self.loads(false, &headings.concat(), |load| {
             let rate = |system| values(self.samples(system, load), RATE);
-            let cell = |system: &System| {
-                let mut samples = self.samples(*system, load);
-                match samples.any(|sample| sample.figures.is_none()) {
-                    true => format!("{}, with failures", rate(*system)),
-                    false => rate(*system).to_string(),
-                }
-            };
+            let cell = |system: &System| rate(*system).to_string() + self.failures(*system, load);
             let ratio = rate(System::Folkmoot).median / rate(System::ZooKeeper).median;
             let others = [
                 number(ratio),
@@ -156,8 +150,23 @@ impl Report {
 
     /// Returns a figure of all systems, for one cell.
     fn medians(&self, load: Option<Load>, name: &str) -> String {
-        let median = |system: &System| number(values(self.samples(*system, load), name).median);
+        let median = |system: &System| {
+            let median = number(values(self.samples(*system, load), name).median);
+            match name {
+                RATE => median + self.failures(*system, load),
+                _ => median,
+            }
+        };
         Vec::from_iter(self.systems.iter().map(median)).join("/")
+    }
+
+    /// Returns the remark for a rate whose failed rounds are missing in it.
+    fn failures(&self, system: System, load: Option<Load>) -> &str {
+        let mut samples = self.samples(system, load);
+        match samples.any(|sample| sample.figures.is_none()) {
+            true => ", with failures",
+            false => "",
+        }
     }
 
     fn names(&self) -> Vec<&str> {

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use crate::clients::{Dial, close, connect, new_node, new_path};
 use crate::report::{Figure, Values};
 use crate::servers::{SERVERS, Servers, System};
-use crate::{Arguments, maintenance, neighbours};
+use crate::{Arguments, maintenance, neighbours, scale};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Situation {
@@ -23,7 +23,9 @@ pub(crate) enum Situation {
     Idle,
     Clients,
     Sessions,
+    Routers,
     Nodes,
+    Checkpoints,
     Backup,
     Replacement,
     Neighbours,
@@ -32,7 +34,7 @@ pub(crate) enum Situation {
 }
 
 /// The number of changes that watchers see.
-const CHANGES: usize = 11;
+pub(crate) const CHANGES: usize = 11;
 /// The number of idle clients.
 const CLIENTS: usize = 2000;
 /// The number of idle sessions on one server.
@@ -69,6 +71,11 @@ pub(crate) async fn observe<C: Dial>(
         (Situation::Sessions, System::Etcd) => Ok(Vec::new()),
         (Situation::Sessions, _) => sessions::<C>(restarted(cluster)).await,
         (Situation::Nodes, _) => load::<C>(restarted(cluster), nodes).await,
+        (Situation::Routers, System::Folkmoot) => {
+            scale::routers(restarted(cluster), arguments.watchers).await
+        }
+        (Situation::Checkpoints, System::Folkmoot) => scale::checkpoints(cluster).await,
+        (Situation::Routers | Situation::Checkpoints, _) => Ok(Vec::new()),
         (Situation::Backup, System::Folkmoot) => maintenance::backup(disk, nodes),
         (Situation::Replacement, System::Folkmoot) => maintenance::replacement(disk, nodes),
         (Situation::Neighbours, System::Folkmoot) => neighbours::measure(disk, duration).await,
@@ -87,7 +94,7 @@ fn restarted(cluster: &mut dyn Servers) -> &mut dyn Servers {
     cluster
 }
 
-fn resident_kib(processes: &[u32]) -> f64 {
+pub(crate) fn resident_kib(processes: &[u32]) -> f64 {
     Usage::of(processes).resident as f64 / 1024.0
 }
 
