@@ -1,7 +1,7 @@
 //! Finds a server that can be reached, and keeps the connection that a client's sessions share.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::{Arc, OnceLock, Weak};
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use folkmoot_io::names::Names;
@@ -16,6 +16,7 @@ use crate::transport::fallback::{Answer, Dial};
 use crate::transport::link::{Greeted, Link};
 use crate::transport::renewal::Renewal;
 use crate::transport::silence::Silence;
+use crate::transport::sockets::Sockets;
 use crate::transport::wire::{CLOSE_TIMEOUT, CLOSED, Transport, failed};
 
 /// The time limit for connecting to one endpoint, once its name is resolved.
@@ -29,17 +30,12 @@ const ADDRESSES_TIMEOUT: Duration = Duration::from_millis(1800);
 /// exceeds the round trip to a server on another continent.
 const STAGGER: Duration = Duration::from_millis(200);
 
-/// The size of a socket's buffers: enough for a burst of replies to many sessions.
-const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
-
 /// Creates the connection that the sessions of a client share.
 pub(crate) struct Connector {
     config: ClientConfig,
     renewal: Arc<Renewal>,
     names: Names,
-    /// One socket for each address family, bound on first use.
-    v4: OnceLock<quinn::Endpoint>,
-    v6: OnceLock<quinn::Endpoint>,
+    sockets: Arc<Sockets>,
     /// Becomes true when the client closes. Each connection over TCP has a receiver.
     closing: watch::Sender<bool>,
     /// The shared connection, for callers that must not wait for `state`.
@@ -99,8 +95,7 @@ impl Connector {
             config,
             renewal,
             names: Names::default(),
-            v4: OnceLock::new(),
-            v6: OnceLock::new(),
+            sockets: Arc::default(),
             closing: watch::Sender::new(false),
             shared: watch::Sender::default(),
             state,
@@ -277,21 +272,13 @@ impl Connector {
     }
 
     fn dialler(&self) -> Dialler {
-        let family = |cell: &OnceLock<quinn::Endpoint>, any: SocketAddr| match cell.get() {
-            Some(endpoint) => Some(endpoint.clone()),
-            None => {
-                let bound = bind(any).ok()?;
-                Some(cell.get_or_init(|| bound).clone())
-            }
-        };
         Dialler {
             renewal: self.renewal.clone(),
             names: self.names.clone(),
             resolve_timeout: self.config.connect_timeout,
             cluster: None,
             closing: self.closing.clone(),
-            v4: family(&self.v4, (Ipv4Addr::UNSPECIFIED, 0).into()),
-            v6: family(&self.v6, (Ipv6Addr::UNSPECIFIED, 0).into()),
+            sockets: self.sockets.clone(),
         }
     }
 
@@ -320,12 +307,12 @@ impl Connector {
     /// Closes all connections, and waits up to 250 ms for the servers to confirm it.
     pub(crate) async fn close(&self) {
         self.closing.send_replace(true);
-        for endpoint in [self.v4.get(), self.v6.get()].into_iter().flatten() {
+        for endpoint in self.sockets.bound() {
             endpoint.close(quinn::VarInt::from_u32(0), CLOSED.as_bytes());
         }
         let confirmed = async {
             self.closing.closed().await;
-            for endpoint in [self.v4.get(), self.v6.get()].into_iter().flatten() {
+            for endpoint in self.sockets.bound() {
                 endpoint.wait_idle().await;
             }
         };
@@ -345,8 +332,7 @@ struct Dialler {
     /// The cluster to which the server must belong.
     cluster: Option<ClusterId>,
     closing: watch::Sender<bool>,
-    v4: Option<quinn::Endpoint>,
-    v6: Option<quinn::Endpoint>,
+    sockets: Arc<Sockets>,
 }
 
 impl Dialler {
@@ -381,14 +367,12 @@ impl Dialler {
     async fn connect_any(&self, addresses: Vec<SocketAddr>) -> Answer {
         let until = Instant::now() + ADDRESSES_TIMEOUT;
         let attempts = addresses.into_iter().map(|address| {
-            let socket = if address.is_ipv4() {
-                &self.v4
-            } else {
-                &self.v6
-            };
+            // `close` may have missed a new socket.
+            let socket = self.sockets.towards(address);
+            let socket = socket.filter(|_| !*self.closing.borrow());
             let dial = Dial {
                 address,
-                socket: socket.clone(),
+                socket,
                 settings: self.renewal.settings(),
                 cluster: self.cluster,
                 closing: self.closing.subscribe(),
@@ -434,21 +418,6 @@ async fn first_of<T: Send + 'static, E: Send + 'static>(
     None
 }
 
-fn bind(any: SocketAddr) -> std::io::Result<quinn::Endpoint> {
-    let domain = socket2::Domain::for_address(any);
-    let socket = socket2::Socket::new(domain, socket2::Type::DGRAM, None)?;
-    // The system may grant smaller buffers, which only reduces the throughput.
-    let _ = socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES);
-    let _ = socket.set_send_buffer_size(SOCKET_BUFFER_BYTES);
-    if any.is_ipv6() {
-        socket.set_only_v6(true)?;
-    }
-    socket.bind(&any.into())?;
-    let socket: UdpSocket = socket.into();
-    let runtime = Arc::new(quinn::TokioRuntime);
-    quinn::Endpoint::new(quinn::EndpointConfig::default(), None, socket, runtime)
-}
-
 fn check_endpoint(endpoint: &str) -> Result<(), ConfigError> {
     let bad = || ConfigError::BadEndpoint {
         endpoint: endpoint.to_owned(),
@@ -482,6 +451,8 @@ fn secure_u64() -> u64 {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use std::net::{Ipv4Addr, UdpSocket};
+
     use folkmoot_proto::handshake::{Protocol, SERVER_NAME, Version};
 
     use super::*;
@@ -568,6 +539,7 @@ pub(crate) mod tests {
             connected.map(Result::err),
             Ok(Some(failed("reached".to_owned())))
         );
+        assert_eq!(dialler.sockets.bound().count(), 1, "none for IPv6");
     }
 
     #[tokio::test]

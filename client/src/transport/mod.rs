@@ -6,6 +6,7 @@ pub(crate) mod link;
 pub(crate) mod links;
 pub(crate) mod renewal;
 pub(crate) mod silence;
+mod sockets;
 pub(crate) mod stream;
 mod tcp;
 pub(crate) mod tls;
