@@ -3,6 +3,7 @@
 //! Otherwise, a laptop that wakes up would still rely on a lock that has expired. Each operating
 //! system has a different clock for this, so the library compiles only for those listed here.
 
+use std::pin::Pin;
 use std::time::Duration;
 
 use folkmoot_proto::Tick;
@@ -46,5 +47,24 @@ pub(crate) async fn sleep_until(at: Option<Tick>) {
             tokio::time::sleep(Duration::from_micros(left)).await;
         }
         None => std::future::pending().await,
+    }
+}
+
+/// One timer for all turns of a loop, which is cheaper than a new one for each.
+#[derive(Default)]
+pub(crate) struct Alarm(Option<Pin<Box<tokio::time::Sleep>>>);
+
+impl Alarm {
+    /// Sleeps until `at`, or until an earlier time that a former call has asked for.
+    pub(crate) async fn by(&mut self, at: Option<tokio::time::Instant>) {
+        let Some(at) = at else {
+            return std::future::pending().await;
+        };
+        let new = || Box::pin(tokio::time::sleep_until(at));
+        let sleep = self.0.get_or_insert_with(new);
+        if sleep.is_elapsed() || at < sleep.deadline() {
+            sleep.as_mut().reset(at);
+        }
+        sleep.await;
     }
 }

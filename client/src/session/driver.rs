@@ -3,6 +3,7 @@
 mod command;
 mod denials;
 mod grants;
+mod reads;
 mod sink;
 
 use std::collections::HashMap;
@@ -17,17 +18,18 @@ use folkmoot_client_core::{
 use folkmoot_proto::client::{ClientFrame, Query, ReadOutcome, ServerFrame};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::reply::Outcome;
-use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, WatchId, Zxid};
+use folkmoot_proto::{ConnEpoch, RequestId, SessionId, Tick, WatchId, Zxid};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 pub(crate) use self::command::{Command, Holding};
 use self::denials::Denials;
 pub(crate) use self::grants::Following;
+use self::reads::Readers;
 pub(crate) use self::sink::{WatchSink, event_bytes};
 use crate::error::{ConnectError, NoResponse, ReadError, WriteError};
 use crate::partitions::map_watch::MapState;
-use crate::session::clock;
+use crate::session::clock::{self, Alarm};
 use crate::session::pending::{FollowUp, PendingRequest};
 use crate::transport::link::{Link, Notice};
 use crate::transport::links::Links;
@@ -39,9 +41,6 @@ pub(crate) const BACKLOG_MAX: usize = 8192;
 
 /// The number of bytes in the write buffer at which no more frames are encoded.
 const WRITE_BUFFER_BYTES: usize = 256 * 1024;
-
-/// The maximum number of commands that are handled in one turn. Their frames can share a packet.
-const COMMANDS_PER_TURN: usize = 256;
 
 /// The first and the longest pause between attempts to attach.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
@@ -89,7 +88,6 @@ pub(crate) struct Driver {
     core: SessionCore,
     links: Links,
     commands: mpsc::UnboundedReceiver<Command>,
-    inbox: Vec<Command>,
     attachment: Option<Attachment>,
     connecting: Option<Connecting>,
     notices: (
@@ -100,7 +98,8 @@ pub(crate) struct Driver {
     /// Requests that the task itself will submit, with the time for each.
     later: Vec<(Instant, FollowUp)>,
     calls: HashMap<Key, RequestId>,
-    reads: HashMap<ReadId, PendingRead>,
+    reads: Readers,
+    alarm: Alarm,
     watches: HashMap<WatchId, (WatchSink, Key)>,
     watch_keys: HashMap<Key, WatchId>,
     /// The watched maps by key, each with the channel for its updates, if there is one.
@@ -130,16 +129,16 @@ impl Driver {
     ) -> Self {
         Self {
             core,
+            reads: Readers::new(links.config().request_timeout),
             links,
             commands,
-            inbox: Vec::new(),
             attachment: None,
             connecting: None,
             notices: mpsc::unbounded_channel(),
             pending: HashMap::new(),
             later: Vec::new(),
             calls: HashMap::new(),
-            reads: HashMap::new(),
+            alarm: Alarm::default(),
             watches: HashMap::new(),
             watch_keys: HashMap::new(),
             maps: HashMap::new(),
@@ -158,7 +157,7 @@ impl Driver {
     /// Runs until the session has ended or every handle was dropped.
     pub(crate) async fn run(mut self) {
         loop {
-            self.carry_out();
+            self.carry_out(clock::now());
             if self.core.is_over() || self.is_done() {
                 break;
             }
@@ -184,17 +183,14 @@ impl Driver {
             .min()
             .map(|tick| Instant::now() + Duration::from_micros(tick.0.saturating_sub(now.0)));
         let later = self.later.iter().map(|(at, _)| *at).min();
-        let wake = [wake, self.deadline, later].into_iter().flatten().min();
+        let wake = [wake, self.deadline, later, self.reads.deadline()];
+        let wake = wake.into_iter().flatten().min();
         tokio::select! {
-            count = self.commands.recv_many(&mut self.inbox, COMMANDS_PER_TURN), if self.deadline.is_none() => {
-                if count == 0 {
-                    self.deadline = Some(Instant::now() + LINGER);
-                }
-                for command in std::mem::take(&mut self.inbox) {
-                    self.handle_command(command);
-                }
-            }
-            connected = finished(&mut self.connecting) => self.handle_connected(connected).await,
+            command = self.commands.recv(), if self.deadline.is_none() => match command {
+                Some(first) => self.handle_commands(first),
+                None => self.deadline = Some(Instant::now() + LINGER),
+            },
+            connected = finished(&mut self.connecting) => self.handle_connected(connected),
             progress = progress(&mut self.attachment) => match progress {
                 Ok(()) => self.handle_frames(),
                 Err(lost) => self.detach(&lost.to_string()),
@@ -202,12 +198,13 @@ impl Driver {
             Some(Notice::Renewed { sent, position }) = self.notices.1.recv() => {
                 self.core.handle_heartbeat_ack(clock::now(), sent, position);
             }
-            () = sleep_until(wake) => {}
+            () = self.alarm.by(wake) => {}
         }
         let now = clock::now();
         self.core.handle_timeout(now);
         self.grants.handle_timeout(now, &mut self.core);
         let now = Instant::now();
+        self.reads.expire(now);
         for (_, due) in self.later.extract_if(.., |(at, _)| *at <= now) {
             let id = self.core.submit(due.operation, Vec::new());
             self.pending
@@ -248,10 +245,7 @@ impl Driver {
         })
     }
 
-    async fn handle_connected(
-        &mut self,
-        connected: Result<(Arc<Link>, FrameStream), ConnectError>,
-    ) {
+    fn handle_connected(&mut self, connected: Result<(Arc<Link>, FrameStream), ConnectError>) {
         self.connecting = None;
         match connected {
             Ok((link, stream)) => {
@@ -284,6 +278,7 @@ impl Driver {
     }
 
     fn handle_frames(&mut self) {
+        let (now, mut is_noted) = (clock::now(), false);
         loop {
             let Some(attachment) = &mut self.attachment else {
                 return;
@@ -292,13 +287,13 @@ impl Driver {
             let lost = match attachment.stream.take::<ServerFrame>() {
                 Ok(None) => return,
                 Ok(Some(frame)) => {
-                    let now = clock::now();
-                    if attachment.arrivals.is_use(now, &frame) {
+                    if attachment.arrivals.is_use(now, &frame) && !is_noted {
+                        is_noted = true;
                         attachment.link.note_use();
                     }
                     match self.core.handle_frame(now, server, frame) {
                         Ok(()) => {
-                            self.carry_out();
+                            self.carry_out(now);
                             continue;
                         }
                         Err(violation) => violation.to_string(),
@@ -316,16 +311,18 @@ impl Driver {
         let Some(attachment) = &mut self.attachment else {
             return Ok(());
         };
-        let now = clock::now();
+        let (now, before) = (clock::now(), attachment.stream.queued());
         while attachment.stream.queued() < WRITE_BUFFER_BYTES {
             match self.core.poll_frame(now) {
                 Some(mut frame) => {
                     adapt(&mut frame, attachment);
                     attachment.stream.queue(&frame)?;
-                    attachment.link.note_use();
                 }
                 None => break,
             }
+        }
+        if attachment.stream.queued() > before {
+            attachment.link.note_use();
         }
         Ok(())
     }
@@ -386,10 +383,10 @@ impl Driver {
     }
 
     /// Carries out the outputs of [`SessionCore`].
-    fn carry_out(&mut self) {
+    fn carry_out(&mut self, now: Tick) {
         self.notify_holders();
         while let Some(output) = self.core.poll_output() {
-            let Some(output) = self.grants.filter(clock::now(), &mut self.core, output) else {
+            let Some(output) = self.grants.filter(now, &mut self.core, output) else {
                 self.notify_holders();
                 continue;
             };
@@ -411,11 +408,12 @@ impl Driver {
                 Output::ReadAnswer(answer) => {
                     let zxid = answer.zxid;
                     let result = answer.result.map(|outcome| (zxid, outcome));
-                    self.answer_read(answer.id, result.map_err(ReadError::Refused));
+                    self.reads
+                        .answer(answer.id, result.map_err(ReadError::Refused));
                 }
                 Output::ReadUnanswered { id, sent } => {
                     let ended = self.ended(sent);
-                    self.answer_read(id, Err(ReadError::NoResponse(ended)));
+                    self.reads.answer(id, Err(ReadError::NoResponse(ended)));
                 }
                 Output::Watch(id, event) => self.notify_watch(id, event),
                 Output::Map(map, event) => self.notify_map(&map, &event),
@@ -469,12 +467,6 @@ impl Driver {
         if let Some(follow_up) = follow_up {
             let at = Instant::now() + follow_up.after;
             self.later.push((at, follow_up));
-        }
-    }
-
-    fn answer_read(&mut self, id: ReadId, result: ReadResult) {
-        if let Some((answer, _)) = self.reads.remove(&id) {
-            let _ = answer.send(result);
         }
     }
 
@@ -554,18 +546,18 @@ async fn finished(
     }
 }
 
-/// Sleeps until `instant`, or forever if it is `None`.
-async fn sleep_until(instant: Option<Instant>) {
-    match instant {
-        Some(instant) => tokio::time::sleep_until(instant).await,
-        None => std::future::pending().await,
-    }
-}
-
+/// Writes and reads, until bytes have arrived or a full write buffer has room.
 async fn progress(attachment: &mut Option<Attachment>) -> Result<(), StreamLost> {
-    match attachment {
-        Some(attachment) => attachment.stream.progress().await,
-        None => std::future::pending().await,
+    let Some(Attachment { stream, .. }) = attachment else {
+        return std::future::pending().await;
+    };
+    loop {
+        let queued = stream.queued();
+        stream.progress().await?;
+        let has_read = stream.queued() == queued;
+        if has_read || queued >= WRITE_BUFFER_BYTES {
+            return Ok(());
+        }
     }
 }
 

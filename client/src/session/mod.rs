@@ -348,6 +348,14 @@ impl Session {
     /// Waits for a permit. A permit is returned when the reply arrives, not when the caller gives
     /// up, so that the number of waiting requests stays bounded during an outage.
     async fn permit(&self) -> Result<OwnedSemaphorePermit, NoResponse> {
+        match Arc::clone(&self.shared.permits).try_acquire_owned() {
+            Ok(permit) => Ok(permit),
+            // In a box, because its timer would enlarge the future of every request.
+            Err(_) => Box::pin(self.wait_for_permit()).await,
+        }
+    }
+
+    async fn wait_for_permit(&self) -> Result<OwnedSemaphorePermit, NoResponse> {
         let permits = Arc::clone(&self.shared.permits).acquire_owned();
         let permit = match self.request_timeout() {
             None => permits.await,
@@ -433,19 +441,8 @@ impl Session {
             query,
             answer: (answer, permit),
         })?;
-        self.bounded(receiver).await?
-    }
-
-    /// Waits for a reply for at most `request_timeout`.
-    async fn bounded<T>(&self, answer: oneshot::Receiver<T>) -> Result<T, NoResponse> {
-        let answer = match self.shared.request_timeout {
-            None => answer.await,
-            Some(after) => match tokio::time::timeout(after, answer).await {
-                Ok(answer) => answer,
-                Err(_) => return Err(NoResponse::TimedOut { after }),
-            },
-        };
-        answer.map_err(|_| NoResponse::RuntimeStopped)
+        // The session's task keeps the time limit.
+        receiver.await.map_err(|_| NoResponse::RuntimeStopped)?
     }
 
     /// Sends a command to the session's task.

@@ -1,16 +1,20 @@
 //! The commands from the handles of a session to its task.
 
 use folkmoot_client_core::{MapKey, OwnerEvent, SharedTable};
-use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{Guard, Operation, Query, Watch};
 use folkmoot_proto::reply::Outcome;
+use folkmoot_proto::{Tick, Zxid};
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 
 use crate::partitions::map_watch::MapState;
 use crate::session::clock;
 use crate::session::pending::{Answered, PendingRequest};
 
 use super::{Driver, Following, Key, PendingRead, WatchSink};
+
+/// The maximum number of commands that are handled in one turn. Their frames can share a packet.
+const COMMANDS_PER_TURN: usize = 256;
 
 /// A command from a handle to the task.
 pub(crate) enum Command {
@@ -78,9 +82,22 @@ pub(crate) struct Holding {
 }
 
 impl Driver {
-    pub(super) fn handle_command(&mut self, command: Command) {
+    /// Handles a command, and those that wait behind it.
+    pub(super) fn handle_commands(&mut self, first: Command) {
+        // Counted first, so that no time limit begins before its command was sent.
+        let waiting = self.commands.len().min(COMMANDS_PER_TURN - 1);
+        let now = (clock::now(), Instant::now());
+        self.handle_command(now, first);
+        for _ in 0..waiting {
+            if let Ok(command) = self.commands.try_recv() {
+                self.handle_command(now, command);
+            }
+        }
+    }
+
+    fn handle_command(&mut self, (tick, now): (Tick, Instant), command: Command) {
         if matches!(command, Command::Request { .. } | Command::Read { .. }) {
-            self.grants.watch_new(clock::now(), &mut self.core);
+            self.grants.watch_new(tick, &mut self.core);
         }
         match command {
             Command::Request {
@@ -120,7 +137,7 @@ impl Driver {
                     true => self.core.submit_read(linearizable, query),
                     false => self.core.submit_read_at_once(linearizable, query),
                 };
-                self.reads.insert(id, answer);
+                self.reads.push(now, id, answer);
             }
             Command::Watch { key, watch, sink } => {
                 let id = self.core.submit_watch(watch);

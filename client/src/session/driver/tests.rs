@@ -97,7 +97,7 @@ fn receive(driver: &mut Driver, frame: ServerFrame) {
     let server = folkmoot_proto::ServerId(1);
     let handled = driver.core.handle_frame(clock::now(), server, frame);
     assert_eq!(handled, Ok(()));
-    driver.carry_out();
+    driver.carry_out(clock::now());
 }
 
 fn sent(driver: &mut Driver) -> Vec<Operation> {
@@ -122,7 +122,7 @@ async fn the_follow_up_of_an_abandoned_call_is_sent() {
         })
     });
     let (pending, mut handle) = PendingRequest::new(Some(1), Some(on_abandoned));
-    driver.handle_command(Command::Request {
+    driver.handle_commands(Command::Request {
         operation: Operation::Sync,
         guards: Vec::new(),
         pending,
@@ -144,7 +144,7 @@ async fn the_follow_up_of_an_abandoned_call_is_sent() {
     assert!(waits.await.is_err(), "the confirmed wait timed out");
     assert!(handle.close().is_none());
     let (key, pending) = (1, None);
-    driver.handle_command(Command::Cancel { key, pending });
+    driver.handle_commands(Command::Cancel { key, pending });
     assert_eq!(sent(&mut driver), [Operation::CancelWait { request: id }]);
     receive(
         &mut driver,
@@ -183,7 +183,7 @@ async fn a_denial_ends_watches_only_if_its_server_cannot_be_behind() {
             with_snapshot: false,
             with_data: false,
         };
-        driver.handle_command(Command::Watch {
+        driver.handle_commands(Command::Watch {
             key: 1,
             watch,
             sink,
@@ -204,5 +204,31 @@ async fn a_denial_ends_watches_only_if_its_server_cannot_be_behind() {
             .send_modify(|lease| lease.expires_at = folkmoot_proto::Tick::ZERO);
         driver.handle_refusal("access denied: ann has no role");
         assert_eq!(driver.core.is_over(), was_attached);
+    }
+}
+
+#[tokio::test]
+async fn a_read_times_out_before_the_alarm_that_was_set_for_the_lease() {
+    let (mut driver, after) = (driver(), Duration::from_millis(10));
+    let (commands, inbox) = mpsc::unbounded_channel();
+    (driver.commands, driver.reads) = (inbox, Readers::new(Some(after)));
+    driver.core = SessionCore::new(folkmoot_proto::SessionSecret([1; 32]), 10_000);
+    let in_an_hour = Instant::now() + Duration::from_secs(3600);
+    let set = tokio::time::timeout(Duration::ZERO, driver.alarm.by(Some(in_an_hour)));
+    assert!(set.await.is_err());
+    let opened = Opened {
+        session: SessionId(7),
+        timeout: Duration::from_secs(10),
+        denial: watch::channel(None).1,
+    };
+    let session = crate::Session::new(opened, commands, driver.lease.subscribe(), Some(after));
+    tokio::spawn(async move {
+        loop {
+            driver.turn().await;
+        }
+    });
+    for _ in 0..2 {
+        let read = tokio::time::timeout(Duration::from_secs(60), session.get("/a"));
+        assert_eq!(read.await, Ok(Err(NoResponse::TimedOut { after }.into())));
     }
 }
