@@ -30,6 +30,12 @@ use self::pointer::Pointer;
 use crate::disk::create_private_dir;
 use crate::files::patiently;
 
+/// The position of a state, and its records in the order of their keys.
+pub type StoredState = (
+    StateMeta,
+    Box<dyn Iterator<Item = Result<RecordChange, CheckpointError>> + Send>,
+);
+
 pub struct FjallStore {
     directory: PathBuf,
     current: Option<Current>,
@@ -74,6 +80,19 @@ impl FjallStore {
         };
         store.remove_unnamed()?;
         Ok(store)
+    }
+
+    /// Does the same as [`CheckpointStore::load`], for another thread.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an earlier error has closed the database.
+    pub fn read(&self) -> Result<Option<StoredState>, CheckpointError> {
+        let Some(current) = &self.current else {
+            return Ok(None);
+        };
+        let database = current.database.as_ref().ok_or(CheckpointError::Closed)?;
+        Ok(Some((current.meta.clone(), Box::new(database.records()))))
     }
 
     fn remove_unnamed(&self) -> Result<(), CheckpointError> {
@@ -192,11 +211,7 @@ impl CheckpointStore for FjallStore {
     }
 
     fn load(&self) -> Result<Option<(StateMeta, Records<'_>)>, CheckpointError> {
-        let Some(current) = &self.current else {
-            return Ok(None);
-        };
-        let database = current.database.as_ref().ok_or(CheckpointError::Closed)?;
-        Ok(Some((current.meta.clone(), Box::new(database.records()))))
+        Ok(self.read()?.map(|(meta, records)| (meta, records as _)))
     }
 
     fn write_delta(

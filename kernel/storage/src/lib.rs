@@ -16,7 +16,7 @@ mod reserve;
 mod service;
 mod space;
 
-pub use checkpoint::FjallStore;
+pub use checkpoint::{FjallStore, StoredState};
 pub use disk::{FileDisk, LogFiles, create_private_dir};
 pub use files::lacks_files;
 pub use growth::LogGrowth;

@@ -5,6 +5,9 @@ pub(crate) mod log;
 pub(crate) mod private_file;
 pub(crate) mod servers_file;
 
+use std::panic::resume_unwind;
+use std::thread::JoinHandle;
+
 use bytes::Bytes;
 use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore};
 use folkmoot_core::consensus::RecoveredLog;
@@ -12,7 +15,7 @@ use folkmoot_core::log::{DiskError, LogConfig, LogFailed, LogOrigin, RecoverErro
 use folkmoot_core::state::State;
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::servers::Servers;
-use folkmoot_storage::{FjallStore, LogOpenError, LogService, Reserve};
+use folkmoot_storage::{FjallStore, LogOpenError, LogService, Reserve, StoredState};
 
 use crate::backups::restored;
 use crate::config::ServerConfig;
@@ -60,14 +63,20 @@ pub(crate) fn open(
     let is_first_start = directory.is_fresh() && directory.origin() == Origin::Bootstrap;
     if is_first_start && bootstrap.restored.is_some() {
         restored::import(config, bootstrap_bytes, &mut directory, |directory| {
-            let (store, log, _) = open_stores(config, bootstrap, directory, &servers)?;
+            let mut store = open_store(config, directory)?;
+            let (log, _) = open_log(config, bootstrap, directory, &servers, &mut store)?;
             Ok((store, log))
         })?;
     }
     // A start writes two segments: a copy of the last one, and the next one.
     let mut reserve = Reserve::released(&directory.reserve(), 2 * config.log.segment_bytes)
         .map_err(|error| StartError::unusable(&config.data, error))?;
-    let (store, log, recovered) = match open_stores(config, bootstrap, &directory, &servers) {
+    let opened = open_store(config, &directory).and_then(|mut store| {
+        let open = |store: &mut _| open_log(config, bootstrap, &directory, &servers, store);
+        let (log, state) = load_beside(&mut store, open);
+        Ok((store, log?, state))
+    });
+    let (store, (log, recovered), state) = match opened {
         Ok(opened) => opened,
         Err(error) => {
             // The next start needs the space too.
@@ -101,7 +110,8 @@ pub(crate) fn open(
     };
     let bootstrap =
         Bootstrap::from_bytes(&bootstrap_bytes).map_err(|error| damaged(error.to_string()))?;
-    let state = load(&store, &bootstrap_bytes).map_err(damaged)?;
+    let state = state.unwrap_or_else(|| load(&store, &bootstrap_bytes));
+    let state = state.map_err(damaged)?;
     let data = Data {
         directory,
         store,
@@ -115,19 +125,39 @@ pub(crate) fn open(
     Ok((data, Loaded { log, state }))
 }
 
-/// Opens the checkpoint and the log.
-fn open_stores(
+/// Loads the state while `open_log` waits for the disk. Returns no state if there is no checkpoint,
+/// or if the log may replace it with a prepared snapshot (rule R25).
+fn load_beside<T>(
+    store: &mut FjallStore,
+    open_log: impl FnOnce(&mut FjallStore) -> T,
+) -> (T, Option<Result<State, String>>) {
+    let stored = match store.prepared() {
+        Ok(None) => store.read().ok().flatten(),
+        _ => None,
+    };
+    let thread = std::thread::Builder::new().name("load".to_owned());
+    let loading = stored.and_then(|stored| thread.spawn(|| build(stored)).ok());
+    let log = open_log(store);
+    let join = |thread: JoinHandle<_>| thread.join().unwrap_or_else(|panic| resume_unwind(panic));
+    (log, loading.map(join))
+}
+
+fn open_store(config: &ServerConfig, directory: &DataDir) -> Result<FjallStore, StartError> {
+    let path = config.data.clone();
+    FjallStore::open(&directory.checkpoint()).map_err(|error| match error {
+        CheckpointError::Damaged { reason } => StartError::Damaged { path, reason },
+        CheckpointError::Full => StartError::DiskFull { path },
+        error => StartError::unusable(&path, error),
+    })
+}
+
+fn open_log(
     config: &ServerConfig,
     bootstrap: &Bootstrap,
     directory: &DataDir,
     servers: &Servers,
-) -> Result<(FjallStore, LogService, RecoveredLog), StartError> {
-    let path = config.data.clone();
-    let mut store = FjallStore::open(&directory.checkpoint()).map_err(|error| match error {
-        CheckpointError::Damaged { reason } => StartError::Damaged { path, reason },
-        CheckpointError::Full => StartError::DiskFull { path },
-        error => StartError::unusable(&path, error),
-    })?;
+    store: &mut FjallStore,
+) -> Result<(LogService, RecoveredLog), StartError> {
     let log_config = LogConfig {
         cluster: bootstrap.cluster,
         server: config.id,
@@ -140,15 +170,8 @@ fn open_stores(
         Origin::Wiped | Origin::Joined => LogOrigin::Wiped,
     });
     let is_alone = servers.voters() == [config.id];
-    let (log, recovered) = LogService::open(
-        &directory.log(),
-        log_config,
-        if_missing,
-        is_alone,
-        &mut store,
-    )
-    .map_err(|error| log_error(config, error))?;
-    Ok((store, log, recovered))
+    LogService::open(&directory.log(), log_config, if_missing, is_alone, store)
+        .map_err(|error| log_error(config, error))
 }
 
 fn log_error(config: &ServerConfig, error: LogOpenError) -> StartError {
@@ -180,9 +203,13 @@ fn log_error(config: &ServerConfig, error: LogOpenError) -> StartError {
 
 /// Loads the state of the checkpoint, verified by its hash (rule R26).
 pub(crate) fn load(store: &FjallStore, bootstrap: &Bytes) -> Result<State, String> {
-    let Some((meta, records)) = store.load().map_err(|error| error.to_string())? else {
-        return State::new(bootstrap.clone()).map_err(|error| error.to_string());
-    };
+    match store.read().map_err(|error| error.to_string())? {
+        Some(stored) => build(stored),
+        None => State::new(bootstrap.clone()).map_err(|error| error.to_string()),
+    }
+}
+
+fn build((meta, records): StoredState) -> Result<State, String> {
     let mut unreadable = None;
     let records = records.map_while(|record| match record {
         Ok(record) => Some((record.key, record.value.unwrap_or_default())),

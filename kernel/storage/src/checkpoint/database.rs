@@ -101,7 +101,9 @@ impl StateDatabase {
     }
 
     /// Returns the records in the order of their keys.
-    pub(super) fn records(&self) -> impl Iterator<Item = Result<RecordChange, CheckpointError>> {
+    pub(super) fn records(
+        &self,
+    ) -> impl Iterator<Item = Result<RecordChange, CheckpointError>> + Send + use<> {
         self.keyspace.range([RECORD_TAG]..).map(|guard| {
             let (key, value) = guard.into_inner().map_err(fjall_error)?;
             let key = key.get(1..).unwrap_or_default();
