@@ -21,6 +21,13 @@ const IDLE_MIN: Duration = Duration::from_millis(1500);
 const CONNECTION_WINDOW: u32 = 16 * 1024 * 1024;
 const STREAM_WINDOW: u32 = 4 * 1024 * 1024;
 
+/// The time for which a server holds back the acknowledgement of a request, so that the reply can
+/// carry it. A lost request is sent again after this time.
+const ACK_DELAY: Duration = Duration::from_millis(15);
+/// The bytes that are sent before the first acknowledgement. The default of ten packets would wait
+/// for the delay.
+const INITIAL_WINDOW: u64 = 64 * 1024;
+
 /// The settings with which a client connects, and proves its identity.
 #[derive(Clone)]
 pub(crate) struct Settings {
@@ -98,13 +105,15 @@ pub(crate) fn version(connection: &quinn::Connection) -> Option<Version> {
 /// it.
 fn transport(idle: Duration) -> quinn::TransportConfig {
     let mut frequency = quinn::AckFrequencyConfig::default();
-    // Measured with many clients: 8–11 % more requests than with the defaults.
     frequency
         .ack_eliciting_threshold(quinn::VarInt::from_u32(10))
-        .max_ack_delay(Some(Duration::from_millis(5)));
+        .max_ack_delay(Some(ACK_DELAY));
+    let mut congestion = quinn::congestion::CubicConfig::default();
+    congestion.initial_window(INITIAL_WINDOW);
     let mut transport = quinn::TransportConfig::default();
     transport
         .initial_rtt(Duration::from_millis(10))
+        .congestion_controller_factory(Arc::new(congestion))
         .ack_frequency_config(Some(frequency))
         .keep_alive_interval(Some(idle / 4))
         .max_idle_timeout(quinn::IdleTimeout::try_from(idle).ok())

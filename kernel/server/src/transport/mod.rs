@@ -39,15 +39,17 @@ pub(crate) const CLIENT_WINDOW_BYTES_MIN: u32 = 64 * 1024;
 /// size. The buffer of a watch comes in addition.
 const CLIENT_SEND_BYTES: u64 = 4 * 1024 * 1024;
 const PEER_SEND_BYTES: u64 = 16 * 1024 * 1024;
-/// Acknowledging every tenth packet, or after 5 ms, increases throughput by 8–11 % at high load.
+/// An acknowledgement costs almost as much as a request, so only every tenth packet gets one at once.
 const ACK_THRESHOLD: u32 = 10;
-const CLIENT_ACK_DELAY: Duration = Duration::from_millis(5);
+/// The default of QUIC. With less, the first watchers acknowledge a change while the server still
+/// sends it to the last ones, and a client that is briefly busy gets it three times.
+const CLIENT_ACK_DELAY: Duration = Duration::from_millis(25);
 /// Single writes send ten packets to a peer within this time, so that no timer has to wake a server
 /// for an acknowledgement. In return, the last packet of a burst is resent later if it is lost.
 const PEER_ACK_DELAY: Duration = Duration::from_millis(15);
-/// The bytes that a new connection to a peer sends before the first acknowledgement. The default of
+/// The bytes that a new connection sends before the first acknowledgement. The default of
 /// ten packets would wait for the delay.
-const PEER_INITIAL_WINDOW_BYTES: u64 = 64 * 1024;
+const INITIAL_WINDOW_BYTES: u64 = 64 * 1024;
 
 /// The interval of keep-alive packets on an idle connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
@@ -275,9 +277,7 @@ fn transport(protocol: Protocol) -> TransportConfig {
         .ack_eliciting_threshold(VarInt::from_u32(ACK_THRESHOLD))
         .max_ack_delay(Some(ack_delay));
     let mut congestion = CubicConfig::default();
-    if protocol == Protocol::Peer {
-        congestion.initial_window(PEER_INITIAL_WINDOW_BYTES);
-    }
+    congestion.initial_window(INITIAL_WINDOW_BYTES);
     let (bidirectional, unidirectional) = match protocol {
         Protocol::Client => (SESSION_STREAMS_FIRST, 0),
         Protocol::Peer => (PEER_BI_STREAMS_MAX, PEER_UNI_STREAMS_MAX),
