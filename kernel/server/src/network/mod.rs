@@ -202,6 +202,7 @@ impl NetworkThread {
         self.servers_changed(&mut state);
         let mut metrics = self.services.metrics.clone().map(metrics::Publisher::new);
         let mut stopping: Option<Instant> = None;
+        let mut has_events = false;
         loop {
             let due = state.held_until.unwrap_or_else(|| self.due());
             let due = due.min(stopping.unwrap_or_else(in_an_hour));
@@ -214,6 +215,7 @@ impl NetworkThread {
                 },
                 Some(input) = self.links.inputs.recv() => state.inbox.push(input),
                 () = tokio::time::sleep_until(due) => {}
+                () = std::future::ready(()), if has_events => {}
                 _ = &mut self.links.stop, if stopping.is_none() => {
                     stopping = Some(Instant::now() + TRANSFER_TIMEOUT);
                     state.inbox.push(ConsensusInput::TransferLeadership);
@@ -221,13 +223,15 @@ impl NetworkThread {
             }
             self.take_all(&mut state, event);
             self.turn(&mut state);
+            has_events = state.clients.send_events();
             if let Some(metrics) = &mut metrics {
                 metrics.end_turn(&self.consensus, &self.own);
             }
             // Without waiting events, the writers of the streams run next anyway.
-            if !(self.events.is_empty()
-                && self.links.outputs.is_empty()
-                && self.links.inputs.is_empty())
+            if has_events
+                || !(self.events.is_empty()
+                    && self.links.outputs.is_empty()
+                    && self.links.inputs.is_empty())
             {
                 tokio::task::yield_now().await;
             }

@@ -284,6 +284,18 @@ impl Outgoing {
         self.pushed(pending, before)
     }
 
+    /// The same, but an idle writer waits for [`Outgoing::wake`]. Returns the bytes that wait.
+    pub(crate) fn push_quietly(&self, frames: &[u8]) -> usize {
+        let mut pending = self.0.pending();
+        pending.bytes.extend_from_slice(frames);
+        self.0.unread.resize(0, frames.len());
+        pending.bytes.len()
+    }
+
+    pub(crate) fn wake(&self) {
+        self.0.changed.notify_one();
+    }
+
     /// Encodes and adds a frame.
     pub(crate) fn push_frame(
         &self,

@@ -7,6 +7,7 @@ mod entrance;
 mod handle;
 mod hello;
 mod output;
+mod pacing;
 mod registry;
 mod reports;
 pub(crate) mod tcp;

@@ -26,6 +26,7 @@ pub(super) struct StreamOutput {
     pub(super) frames: Vec<u8>,
     /// Whether execution limits some of the frames by what the client has read.
     pub(super) is_metered: bool,
+    pub(super) has_reply: bool,
     /// Close the stream after these frames.
     pub(super) close: bool,
     /// The reasons why reads and watches were denied.
@@ -61,13 +62,15 @@ impl Frames {
         if output.close {
             return;
         }
-        output.is_metered |= !matches!(
+        let is_reply = matches!(
             frame,
             ServerFrame::Attached { .. }
                 | ServerFrame::Reply { .. }
                 | ServerFrame::ReadReply { .. }
                 | ServerFrame::Completion { .. }
         );
+        output.has_reply |= is_reply;
+        output.is_metered |= !is_reply;
         output.denials.extend(denied_read(frame));
         if let Err(error) = frame::encode_for_all(frame, &mut output.frames) {
             // Execution keeps replies and pages below the size limit, so this is a bug. The client
@@ -86,6 +89,7 @@ impl Frames {
             stream,
             frames: Vec::new(),
             is_metered: false,
+            has_reply: false,
             close: false,
             denials: Vec::new(),
         })

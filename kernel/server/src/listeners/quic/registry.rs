@@ -1,6 +1,6 @@
 //! The open connections and streams of clients, as the network thread's loop knows them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::{ClientEvent, ConnectionId, StreamId};
@@ -10,6 +10,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::AbortHandle;
 
 use super::output::{Frames, StreamOutput};
+use super::pacing::Pacing;
 use super::{Client, ClientsEvent, Drained, Handle};
 use crate::execution::ToExecution;
 use crate::listeners::buffers::Meter;
@@ -35,6 +36,8 @@ pub(crate) struct Clients {
     window_bytes: usize,
     connections: HashMap<ConnectionId, Connection>,
     streams: HashMap<StreamId, SessionStream>,
+    of_connection: BTreeSet<(ConnectionId, StreamId)>,
+    pacing: Pacing,
 }
 
 #[derive(Debug)]
@@ -88,6 +91,8 @@ impl Clients {
             window_bytes: 0,
             connections: HashMap::new(),
             streams: HashMap::new(),
+            of_connection: BTreeSet::new(),
+            pacing: Pacing::default(),
         }
     }
 
@@ -121,7 +126,10 @@ impl Clients {
                 }
                 self.connections.insert(connection, opened);
             }
-            ClientsEvent::StreamOpened(stream, opened) => _ = self.streams.insert(stream, opened),
+            ClientsEvent::StreamOpened(stream, opened) => {
+                self.of_connection.insert((opened.connection, stream));
+                self.streams.insert(stream, opened);
+            }
             ClientsEvent::Frames {
                 connection,
                 stream,
@@ -129,7 +137,7 @@ impl Clients {
                 permit,
             } => self.frames(connection, stream, frames, permit, inputs),
             ClientsEvent::StreamClosed { stream, by_client } => {
-                if let Some(closed) = self.streams.remove(&stream) {
+                if let Some(closed) = self.remove(stream) {
                     closed.outgoing.finish();
                     let event = ClientEvent::StreamClosed { stream, by_client };
                     inputs.push(ExecutionInput::Client(event).into());
@@ -178,17 +186,27 @@ impl Clients {
             // Its writer would wait for ever, and keep the memory of the connection.
             closed.control.finish();
         }
-        self.streams.retain(|&stream, session| {
-            let lost = session.connection == connection;
-            if lost {
+        let all = (connection, StreamId(0))..=(connection, StreamId(u64::MAX));
+        for (_, stream) in self.of_connection.extract_if(all, |_| true) {
+            if let Some(session) = self.streams.remove(&stream) {
                 session.cut();
                 let event = ClientEvent::StreamClosed { stream, by_client };
                 inputs.push(ExecutionInput::Client(event).into());
             }
-            !lost
-        });
+        }
         let event = ClientEvent::ConnectionClosed { connection };
         inputs.push(ExecutionInput::Client(event).into());
+    }
+
+    fn remove(&mut self, stream: StreamId) -> Option<SessionStream> {
+        let removed = self.streams.remove(&stream)?;
+        self.of_connection.remove(&(removed.connection, stream));
+        Some(removed)
+    }
+
+    /// Sends the waiting events of some streams. Returns whether others are left.
+    pub(crate) fn send_events(&mut self) -> bool {
+        self.pacing.turn()
     }
 
     /// Reports the bytes that were sent since the last call to execution.
@@ -229,7 +247,7 @@ impl Clients {
         }
         let waiting = match output.frames.is_empty() {
             true => 0,
-            false => session.outgoing.push(&output.frames),
+            false => (self.pacing).push(&session.outgoing, &output.frames, output.has_reply),
         };
         let is_read = waiting <= STREAM_WAITING_BYTES_MAX
             && connection.is_none_or(|connection| connection.check(0));
@@ -251,7 +269,7 @@ impl Clients {
         } else {
             return;
         }
-        self.streams.remove(&stream);
+        self.remove(stream);
     }
 
     /// Sends a frame on the control stream of one connection, or of all connections.
