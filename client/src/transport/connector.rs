@@ -310,10 +310,22 @@ impl Connector {
         for endpoint in self.sockets.bound() {
             endpoint.close(quinn::VarInt::from_u32(0), CLOSED.as_bytes());
         }
-        let confirmed = async {
-            self.closing.closed().await;
+        let idle = async {
             for endpoint in self.sockets.bound() {
                 endpoint.wait_idle().await;
+            }
+        };
+        // A connection lingers for three delayed acknowledgements, which would slow each command.
+        let link = self.shared.borrow().upgrade();
+        let answered = async {
+            link?.close_is_answered().await;
+            Some(())
+        };
+        let confirmed = async {
+            self.closing.closed().await;
+            tokio::select! {
+                () = idle => {}
+                Some(()) = answered => {}
             }
         };
         let _ = timeout(CLOSE_TIMEOUT, confirmed).await;

@@ -198,6 +198,17 @@ impl Link {
         self.wire.close_reason().is_some() || self.control.is_closed()
     }
 
+    /// Waits until the server has answered the close of a connection over QUIC.
+    pub(crate) async fn close_is_answered(&self) {
+        let Wire::Quic(connection) = &self.wire else {
+            return std::future::pending().await;
+        };
+        // quinn has no event for this.
+        while connection.stats().frame_rx.connection_close == 0 {
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        }
+    }
+
     /// Opens a stream for a session.
     pub(crate) async fn open_stream(&self) -> Result<FrameStream, AttemptError> {
         self.wire.open(self.version).await
