@@ -224,3 +224,29 @@ fn build((meta, records): StoredState) -> Result<State, String> {
         (None, state) => state.map_err(|error| format!("cannot load the checkpoint: {error}")),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use folkmoot_proto::LogIndex;
+
+    use super::*;
+    use crate::threads::tests::empty_state;
+
+    #[test]
+    fn a_checkpoint_is_not_loaded_while_a_snapshot_may_replace_it() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let mut store = FjallStore::open(directory.path()).expect("a store");
+        let early = |store: &mut _| Some(load_beside(store, |_| ()).1?.expect("valid").meta());
+        let mut delta = empty_state().take_delta();
+        assert_eq!(early(&mut store), None);
+        let written = store.write_delta(delta.meta.clone(), &delta.changes);
+        written.expect("a disk that works");
+        assert_eq!(early(&mut store), Some(delta.meta.clone()));
+
+        delta.meta.index = LogIndex(10);
+        let mut snapshot = store.begin_full(delta.meta).expect("a disk that works");
+        snapshot.write(delta.changes).expect("sorted records");
+        snapshot.finish().expect("a whole state");
+        assert_eq!(early(&mut store), None);
+    }
+}
