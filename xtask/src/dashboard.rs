@@ -13,7 +13,7 @@ const PROGRAM: &str = "FOLKMOOT_PROGRAM";
 pub(crate) fn check(arguments: &[String]) -> Result<()> {
     let (mut build, profile, scripts) = match arguments {
         [] => (build(&["folkmoot"]), "debug", &["lint", "test"][..]),
-        [only] if only == "--scale" => (build_for_speed("folkmoot"), "optimised", &["scale"][..]),
+        [only] if only == "--scale" => (build_for_speed("folkmoot"), "release", &["scale"][..]),
         _ => return Err(format!("`dashboard` takes only --scale\n\n{HELP}").into()),
     };
     let program = match std::env::var_os(PROGRAM) {

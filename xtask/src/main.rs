@@ -122,19 +122,19 @@ fn execute(arguments: &[String]) -> Result<()> {
         }
         "compare" | "bench" => {
             build_guests(|guest| is_recipe(guest) || guest == "for-tests/hostile")?;
+            let mut compare = build_for_speed("folkmoot-compare");
             if !arguments
                 .iter()
                 .any(|argument| argument.starts_with("--folkmoot"))
             {
-                run(&mut build_for_speed("folkmoot"))?;
+                compare.args(["--package", "folkmoot"]);
             }
-            let mut compare = build_for_speed("compare");
             // Without this compiler, etcd's client cannot be built, and etcd is skipped.
             if Command::new("protoc").arg("--version").output().is_ok() {
                 compare.args(["--features", "folkmoot-compare/etcd"]);
             }
             run(&mut compare)?;
-            let mut compare = Command::new(target_directory().join("optimised/compare"));
+            let mut compare = Command::new(target_directory().join("release/compare"));
             compare.args((command == "bench").then_some("--alone"));
             compare
         }
@@ -183,9 +183,9 @@ fn build(programs: &[&str]) -> Command {
     build
 }
 
-/// Creates a command that builds a program for measurements, without the features of the tests.
-fn build_for_speed(program: &str) -> Command {
-    cargo(&["build", OPTIMISED, "--workspace", "--bin", program])
+/// Creates a command that builds a package for measurements, with the profile of `cargo install`.
+fn build_for_speed(package: &str) -> Command {
+    cargo(&["build", "--release", "--package", package])
 }
 
 /// Creates a command for a program that [`build`] has built.

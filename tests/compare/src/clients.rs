@@ -16,7 +16,7 @@ use tokio::time::timeout;
 /// The time limit for a connection.
 const CONNECTING: Duration = Duration::from_secs(30);
 /// The number of connections that are opened at the same time.
-const AT_ONCE: usize = 16;
+pub(crate) const AT_ONCE: usize = 16;
 
 thread_local! {
     static CONTEXT: RefCell<PathBuf> = RefCell::default();
@@ -88,6 +88,23 @@ pub(crate) async fn connect<C: Dial>(endpoints: &[String], count: usize) -> Resu
     Ok(connections)
 }
 
+/// Opens sessions, which share `connections` connections if the protocol permits that.
+pub(crate) async fn open_sessions<C: Dial>(
+    endpoints: &[String],
+    count: u32,
+    connections: u32,
+) -> Result<Vec<C>> {
+    let own = count.min(connections) as usize;
+    let mut sessions = connect::<C>(endpoints, own).await?;
+    while sessions.len() < count as usize {
+        let next = (sessions.len()..count as usize).take(AT_ONCE);
+        let open = |at: usize| sessions[at % own].another_session(&endpoints[at % endpoints.len()]);
+        let opened = try_join_all(next.map(open)).await?;
+        sessions.extend(opened);
+    }
+    Ok(sessions)
+}
+
 /// Closes connections. Sessions that are not closed in time expire.
 pub(crate) async fn close<C: Dial>(connections: &[C]) {
     let closing = join_all(connections.iter().map(C::close));
@@ -112,8 +129,12 @@ pub(crate) async fn new_node<C: Dial>(connections: &[C]) -> Result<String> {
 /// Waits until the servers of all connections have a node that one of them has created. Otherwise, a
 /// local read could fail.
 pub(crate) async fn replicated<C: Dial>(path: &str, connections: &[C]) -> Result<()> {
-    for connection in connections {
-        connection.get(path, Consistency::Linearizable).await?;
+    for some in connections.chunks(AT_ONCE) {
+        try_join_all(
+            some.iter()
+                .map(|one| one.get(path, Consistency::Linearizable)),
+        )
+        .await?;
     }
     Ok(())
 }

@@ -83,7 +83,8 @@ impl Load {
 
     /// Returns whether this is also measured between zones, unless `--only` chooses.
     pub(crate) fn is_in_zones(self) -> bool {
-        matches!(self.1, Workload::Write | Workload::Read | Workload::Lock)
+        use Workload::{Lock, Read, Write};
+        matches!(self, Self(_, Write, ..) | Self(_, Read | Lock, 8, 1, _))
     }
 
     /// Measures a cluster, with clients on the leader or on all servers.

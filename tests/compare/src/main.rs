@@ -77,6 +77,9 @@ struct Arguments {
     /// Number of clients that watch one node, or follow one partition map.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     watchers: u32,
+    /// Number of connections that these share at most. One thread keeps up with a few thousand.
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
+    connections: u32,
     /// Number of nodes for measuring memory, restarts, backups and replacements; 0 skips these.
     #[arg(long, default_value_t = 1_000_000)]
     nodes: usize,
@@ -90,7 +93,7 @@ struct Arguments {
     /// Number that determines these requests.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Program `folkmoot` to measure. [default: a build with the profile `optimised`]
+    /// Program `folkmoot` to measure. [default: a build like that of `cargo install`]
     #[arg(long)]
     folkmoot: Option<PathBuf>,
     /// Directory of another ZooKeeper release, or of its jars. [default: Debian's package]
@@ -302,8 +305,8 @@ fn start(arguments: &Arguments, disk: &Path) -> Result<Vec<Box<dyn Servers>>> {
     Ok(clusters)
 }
 
-/// Returns what is measured, in its order and with its round. Round 0 warms up the JVM and all
-/// caches, and is not counted.
+/// Returns what is measured, in its order and with its round. Round 0 warms up the JVM, and is
+/// not counted.
 fn tasks(arguments: &Arguments) -> Vec<(u32, Task)> {
     let mut tasks = Vec::new();
     for round in u32::from(arguments.alone)..=arguments.repeats {
@@ -336,12 +339,13 @@ impl Task {
             Self::Load(load) => (Some(load), format!("{}, {}", load.0, load.size())),
             Self::Situation(situation) => (None, name(&situation)),
         };
-        let syncs = load.map(|_| machine::disk(disk, Duration::from_secs(1)));
+        let syncs = load.map(|_| machine::disk(disk, Duration::from_millis(200)));
         let syncs = syncs.transpose()?.map(|syncs| (SYNCS, syncs.per_second()));
         let mut samples = Vec::new();
         for cluster in clusters {
             let (system, cluster) = (cluster.system(), cluster.as_mut());
             let figures = match system {
+                System::Folkmoot | System::Etcd if round == 0 => continue,
                 System::Folkmoot if !arguments.gateway => {
                     self.run::<Folkmoot>(cluster, arguments, disk).await
                 }

@@ -11,15 +11,18 @@ use folkmoot_bench::{Folkmoot, Measured};
 use folkmoot_client::{Group, Layout, MapConfig, MemberSpec, PartitionMap, Router};
 use tokio::time::sleep;
 
-use crate::clients::{Dial as _, close, connect, context, new_node, new_path, use_context};
+use crate::Arguments;
+use crate::clients::{
+    Dial as _, close, connect, context, new_node, new_path, open_sessions, use_context,
+};
 use crate::report::{Figure, Values};
 use crate::servers::Servers;
-use crate::situation::{CHANGES, resident_kib};
+use crate::situation::{BETWEEN_CHANGES, CHANGES, resident_kib};
 
 const PARTITIONS: u32 = 256;
 const MEMBERS: usize = 32;
-/// The pause between two losses of a member.
-const LOSS_EVERY: Duration = Duration::from_millis(500);
+/// The time in which a restarted server returns memory to the system.
+const SETTLING: Duration = Duration::from_secs(3);
 /// The pause between two writes of a [`Bystander`].
 const WRITE_EVERY: Duration = Duration::from_millis(2);
 /// Together, these create 20,000 nodes per second, and cause about ten checkpoints on each server.
@@ -28,7 +31,10 @@ const BATCH_NODES: usize = 100;
 const BATCH_EVERY: Duration = Duration::from_millis(5);
 
 /// Measures the time from a member's loss until all routers have the new owner of its partition.
-pub(crate) async fn routers(cluster: &mut dyn Servers, count: u32) -> Result<Vec<Figure>> {
+pub(crate) async fn routers(
+    cluster: &mut dyn Servers,
+    arguments: &Arguments,
+) -> Result<Vec<Figure>> {
     let (endpoints, processes) = (cluster.endpoints(), cluster.processes());
     let group = new_path().replace('/', "");
     let members = connect::<Folkmoot>(&endpoints, MEMBERS).await?;
@@ -36,8 +42,9 @@ pub(crate) async fn routers(cluster: &mut dyn Servers, count: u32) -> Result<Vec
         let (group, id) = (Group::new(&member.session, &group), number.to_string());
         group.join(&id, MemberSpec::at(id.clone())).await?;
     }
-    let before = resident_kib(&processes);
-    let clients = connect::<Folkmoot>(&endpoints, count as usize).await?;
+    sleep(SETTLING).await;
+    let (before, count) = (resident_kib(&processes), arguments.watchers);
+    let clients = open_sessions::<Folkmoot>(&endpoints, count, arguments.connections).await?;
     let config = MapConfig {
         readiness: false,
         offline_delay_ms: 0,
@@ -53,7 +60,7 @@ pub(crate) async fn routers(cluster: &mut dyn Servers, count: u32) -> Result<Vec
     let bystander = Bystander::start(&endpoints[0]);
     let mut times = Vec::new();
     for _ in 0..CHANGES {
-        sleep(LOSS_EVERY).await;
+        sleep(BETWEEN_CHANGES).await;
         let (lost, began) = (owner(&mut routers[0], None).await?, Instant::now());
         members[lost].session.close().await?;
         for router in &mut routers {
@@ -64,8 +71,9 @@ pub(crate) async fn routers(cluster: &mut dyn Servers, count: u32) -> Result<Vec
     let (p99, longest) = bystander.end()?;
     let memory = (resident_kib(&processes) - before) / f64::from(count);
     drop(routers);
+    close(&members).await;
     map.remove().await?;
-    close(&[members, clients].concat()).await;
+    close(&clients).await;
     let median = Values::of(times).median;
     Ok(vec![
         ("ms until all routers have a partition's new owner", median),

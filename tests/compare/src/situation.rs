@@ -11,7 +11,7 @@ use futures_util::future::{select_all, try_join_all};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::clients::{Dial, close, connect, new_node, new_path};
+use crate::clients::{AT_ONCE, Dial, close, connect, new_node, new_path, open_sessions};
 use crate::report::{Figure, Values};
 use crate::servers::{SERVERS, Servers, System};
 use crate::{Arguments, maintenance, neighbours, scale};
@@ -35,6 +35,8 @@ pub(crate) enum Situation {
 
 /// The number of changes that watchers see.
 pub(crate) const CHANGES: usize = 11;
+/// The pause before each. Without it, a change would compete with the acknowledgements of the last.
+pub(crate) const BETWEEN_CHANGES: Duration = Duration::from_millis(200);
 /// The number of idle clients.
 const CLIENTS: usize = 2000;
 /// The number of idle sessions on one server.
@@ -58,7 +60,7 @@ pub(crate) async fn observe<C: Dial>(
 ) -> Result<Vec<Figure>> {
     let (nodes, duration) = (arguments.nodes, Duration::from_secs(arguments.seconds));
     match (situation, cluster.system()) {
-        (Situation::Watch, _) => watch::<C>(cluster, arguments.watchers).await,
+        (Situation::Watch, _) => watch::<C>(cluster, arguments).await,
         // The other situations take minutes, and are measured only without TLS.
         (_, System::ZooKeeperTls) => Ok(Vec::new()),
         (Situation::Failover, _) => failover::<C>(cluster).await,
@@ -72,7 +74,7 @@ pub(crate) async fn observe<C: Dial>(
         (Situation::Sessions, _) => sessions::<C>(restarted(cluster)).await,
         (Situation::Nodes, _) => load::<C>(restarted(cluster), nodes).await,
         (Situation::Routers, System::Folkmoot) => {
-            scale::routers(restarted(cluster), arguments.watchers).await
+            scale::routers(restarted(cluster), arguments).await
         }
         (Situation::Checkpoints, System::Folkmoot) => scale::checkpoints(cluster).await,
         (Situation::Routers | Situation::Checkpoints, _) => Ok(Vec::new()),
@@ -99,15 +101,17 @@ pub(crate) fn resident_kib(processes: &[u32]) -> f64 {
 }
 
 /// Measures the time from sending a write until the last watch has reported it.
-async fn watch<C: Dial>(cluster: &dyn Servers, watchers: u32) -> Result<Vec<Figure>> {
-    let connections = connect::<C>(&cluster.endpoints(), watchers as usize).await?;
+async fn watch<C: Dial>(cluster: &dyn Servers, arguments: &Arguments) -> Result<Vec<Figure>> {
+    let (count, shared) = (arguments.watchers, arguments.connections);
+    let connections = open_sessions::<C>(&cluster.endpoints(), count, shared).await?;
     let path = new_node(&connections).await?;
     let mut watches = Vec::with_capacity(connections.len());
-    for connection in &connections {
-        watches.push(connection.watch(&path).await?);
+    for some in connections.chunks(AT_ONCE) {
+        watches.extend(try_join_all(some.iter().map(|one| one.watch(&path))).await?);
     }
     let mut times = Vec::with_capacity(CHANGES);
     for _ in 0..CHANGES {
+        sleep(BETWEEN_CHANGES).await;
         let began = Instant::now();
         connections[0].set(&path, b"changed").await?;
         for watch in &mut watches {
