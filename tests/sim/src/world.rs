@@ -131,6 +131,7 @@ impl World {
                 checks,
                 history: History::new(REGISTERS + 1),
                 claims_changed: false,
+                has_sent_document: false,
                 secrets: BTreeMap::new(),
             },
             servers: ids

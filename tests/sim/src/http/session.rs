@@ -1,7 +1,7 @@
 //! The protocol of an HTTP client: it opens a session, sends heartbeats, numbers its writes, and
 //! reads the results of its waits. Each response is compared with the committed log.
 
-use folkmoot_proto::client::{Operation, Request};
+use folkmoot_proto::client::{AttachRefused, Operation, Request};
 use folkmoot_proto::reply::Reply;
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{RequestId, ServerId, SessionId, SessionSecret, Tick, Zxid};
@@ -262,6 +262,8 @@ impl Session {
                 });
             }
             Err(Failure::Unavailable(_)) => {}
+            // The leader applies a limit of sessions before its document is committed.
+            Err(Failure::NotOpened(AttachRefused::TooManySessions)) if ctx.has_sent_document => {}
             Err(Failure::Denied(_) | Failure::NotOpened(_))
                 if ctx.checks.oracle.documents.version() > 0 => {}
             answer => return Err(unexpected(&"opening a session", &answer)),

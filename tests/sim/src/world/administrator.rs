@@ -147,6 +147,7 @@ impl World {
                 Vec::from_iter(documents.now().0.is_some_and(is_due).then(|| last.clone()))
             }
         };
+        ctx.has_sent_document |= !changes.is_empty();
         let changes = (documents.version()..).zip(changes);
         let changes = changes.map(|(expected, document)| SetAccess { expected, document });
         clients[ADMINISTRATOR.0].apply_documents(ctx, &changes.collect::<Vec<_>>());
