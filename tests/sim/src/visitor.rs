@@ -7,12 +7,14 @@ pub(crate) mod register;
 use std::collections::BTreeMap;
 
 use folkmoot_core::execution::StreamId;
+use folkmoot_proto::access::Right;
 use folkmoot_proto::{ServerId, Tick, Zxid};
 
 use self::register::Register;
 use crate::clock::Clock;
 use crate::ctx::{Ctx, Happening};
 use crate::dice::Dice;
+use crate::oracle::Oracle;
 use crate::seen::Event;
 use crate::server::gateway_thread::{GATEWAY, ToGateway};
 use crate::time::{Fifo, Moment};
@@ -214,6 +216,20 @@ impl Visitor {
     /// it is connected.
     pub(crate) fn has_lock(&self, now: Moment) -> bool {
         matches!(self.step, Step::Hold(_)) && self.trusts(self.clock.tick(now))
+    }
+
+    /// Returns whether the visitor is first in line, but has lacked the right to read since it
+    /// entered. It gets no event then, and waits until it reconnects.
+    pub(crate) fn may_have_missed_its_turn(&self, oracle: &Oracle) -> bool {
+        let lock = format!("/zk{LOCK}");
+        let entered = |name: &String| Some(oracle.tree.now(&format!("{lock}/{name}"))?.czxid);
+        let names = oracle.tree.children_at(&lock, oracle.zxid);
+        let first = names.iter().filter_map(entered).min();
+        let own = entered(&self.own).filter(|own| self.step == Step::Wait && Some(*own) == first);
+        own.is_some_and(|since| {
+            let mut rules = oracle.documents.between(since, oracle.zxid);
+            rules.any(|rules| !rules.permits(&self.register.identity, Right::Read, &lock))
+        })
     }
 
     /// Returns whether the visitor considers itself connected: it has received something within two

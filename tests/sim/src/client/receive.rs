@@ -390,7 +390,10 @@ impl Session {
         }
         // The check of frames covers the results that depend on rights.
         let rules = ctx.checks.oracle.documents.at(zxid);
-        let is_hidden = |path| !rules.permits(identity, Right::Read, path);
+        let is_hidden = |path| {
+            !rules.permits(identity, Right::Read, path)
+                || ctx.checks.oracle.hides_from_unnamed(self.id, path, zxid)
+        };
         if matches!(&read.query, Query::Get { path } | Query::Exists { path } | Query::Children { path, .. } if is_hidden(path))
         {
             return Ok(());

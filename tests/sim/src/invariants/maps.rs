@@ -120,24 +120,24 @@ fn reports(request: &Request) -> &[PartitionReport] {
     }
 }
 
-fn moving(oracle: &Oracle) -> usize {
-    let moves = oracle.maps.now.values();
-    moves.map(counted).sum()
+fn moving(oracle: &Oracle) -> BTreeSet<PartitionId> {
+    let moves = oracle.maps.now.iter().filter(|(_, of)| counted(of));
+    moves.map(|(partition, _)| *partition).collect()
 }
 
 /// Returns whether a move counts against the budget. Moves that return partitions to a member that
 /// has rejoined do not, and neither do drops.
-fn counted(of: &Assignment) -> usize {
+fn counted(of: &Assignment) -> bool {
     let movement = of.movement.as_ref();
-    usize::from(movement.is_some_and(|it| it.reason != MoveReason::Rejoin && !it.target.is_empty()))
+    movement.is_some_and(|it| it.reason != MoveReason::Rejoin && !it.target.is_empty())
 }
 
 struct Look<'a> {
     oracle: &'a Oracle,
     zxid: Zxid,
     reports: &'a [PartitionReport],
-    /// The number of moves in progress.
-    moving: usize,
+    /// The partitions whose moves count. One transaction can assign a partition twice.
+    moving: BTreeSet<PartitionId>,
     events: Events,
 }
 
@@ -193,8 +193,10 @@ impl Look<'_> {
         if ids(after).is_some_and(|(id, _)| id == self.zxid) {
             self.begun(before, after)?;
         }
-        self.moving += counted(after);
-        self.moving -= counted(before);
+        match counted(after) {
+            true => self.moving.insert(partition),
+            false => self.moving.remove(&partition),
+        };
         Ok(())
     }
 
@@ -309,10 +311,10 @@ impl Look<'_> {
         }
         let config = self.oracle.maps.map.as_ref().map(|(_, of)| &of.config);
         let most = config.map_or(0, |config| config.moves_in_flight_max as usize);
-        if self.moving >= most {
+        if self.moving.len() >= most {
             return Err(format!(
                 "{} moves are in progress, but only {most} are allowed",
-                self.moving
+                self.moving.len()
             ));
         }
         let Some(owner) = before.owner else {
@@ -407,7 +409,7 @@ pub(crate) fn orphans(oracle: &Oracle) -> BTreeSet<PartitionId> {
         oracle,
         zxid: oracle.zxid,
         reports: &[],
-        moving: 0,
+        moving: BTreeSet::new(),
         events: Vec::new(),
     };
     let owned = |of: &Assignment| of.owner.is_some_and(|owner| look.lives(owner));

@@ -9,7 +9,7 @@ pub(crate) mod tree;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use folkmoot_proto::access::{CLIENT, Credential};
+use folkmoot_proto::access::{CLIENT, Credential, Right};
 use folkmoot_proto::batch::{Batch, Txn};
 use folkmoot_proto::client::ChangeKind;
 use folkmoot_proto::effect::Effect;
@@ -37,6 +37,8 @@ pub(crate) struct SessionLife {
     pub(crate) timeout_ms: u32,
     /// None until it is attached at feature level 2.
     pub(crate) credential: Option<Credential>,
+    /// The transaction with its first credential.
+    named_at: Option<Zxid>,
     pub(crate) epoch: ConnEpoch,
     pub(crate) last_id: RequestId,
     pub(crate) replies: BTreeMap<RequestId, (Zxid, Reply)>,
@@ -104,6 +106,14 @@ impl Oracle {
         range
             .filter(move |(zxid, _)| **zxid <= to)
             .map(|(zxid, changes)| (*zxid, changes.as_slice()))
+    }
+
+    /// Returns whether a session of feature level 1 still counted as the default client at this
+    /// zxid, and so could not read a path.
+    pub(crate) fn hides_from_unnamed(&self, id: Option<SessionId>, path: &str, zxid: Zxid) -> bool {
+        let life = id.and_then(|id| self.sessions.get(&id));
+        life.is_some_and(|life| life.named_at.is_none_or(|named| named > zxid))
+            && !self.documents.at(zxid).permits(CLIENT, Right::Read, path)
     }
 
     /// Returns the credential by which the rights of a session are decided.
@@ -185,7 +195,9 @@ impl Oracle {
                 session,
                 credential,
             } => {
-                self.open_mut(*session)?.credential = Some((**credential).clone());
+                let life = self.open_mut(*session)?;
+                life.credential = Some((**credential).clone());
+                life.named_at.get_or_insert(place.zxid);
             }
             Effect::SetAccess { access } => self.documents.set(place.zxid, access.document())?,
             Effect::PutMount { mount, path, .. } => {
@@ -306,6 +318,7 @@ impl Oracle {
             secret,
             timeout_ms,
             credential: None,
+            named_at: None,
             epoch: ConnEpoch(1),
             last_id: RequestId::ZERO,
             replies: BTreeMap::new(),

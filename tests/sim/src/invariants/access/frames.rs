@@ -229,7 +229,9 @@ impl Reader<'_> {
             is_on_the_way(path) && names.all(|name| is_on_the_way(&format!("{path}/{name}")))
         };
         match result {
-            Err(refusal) if refusal.is_access_denied() => !may_read,
+            Err(refusal) if refusal.is_access_denied() => {
+                !may_read || (self.oracle).hides_from_unnamed(self.stream.session, path, zxid)
+            }
             Err(ReadRefusal::NoLeader | ReadRefusal::TooManyReads | ReadRefusal::TooManyViews) => {
                 true
             }
