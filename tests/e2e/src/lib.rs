@@ -32,7 +32,7 @@ pub use rustix::process::Signal;
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The time limit for loading all plugins of a server. It compiles one after the other with a low
-/// priority, and so gets a twentieth of a core beside a build.
+/// priority, and so gets little of a core beside a build.
 pub const LOADING: Duration = Duration::from_secs(600);
 
 /// The time between two checks of a condition.

@@ -16,7 +16,7 @@ use super::tree::{NodeId, Tree};
 use super::value::Value;
 use super::view::View;
 
-/// The bytes that take as long to copy as a record takes to find.
+/// Counted for each record besides its bytes, so that a step of small records is short too.
 const FINDING_BYTES: usize = 128;
 /// The steps are at least this many times as fast as new changes, so that deltas do not grow.
 const LEAD: usize = 8;

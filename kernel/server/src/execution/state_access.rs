@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use crate::execution::{ExecutionQueue, ToExecution};
 use crate::host::clock;
 
-/// The part of a delta that is copied between two turns, in about a millisecond.
+/// The part of a delta that is copied between two turns.
 const DELTA_STEP_BYTES: usize = 512 * 1024;
 
 /// A request to the execution thread. If the sender has stopped waiting, the answer is dropped.

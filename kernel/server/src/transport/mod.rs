@@ -42,7 +42,7 @@ const PEER_SEND_BYTES: u64 = 16 * 1024 * 1024;
 /// An acknowledgement costs almost as much as a request, so only every tenth packet gets one at once.
 const ACK_THRESHOLD: u32 = 10;
 /// The default of QUIC. With less, the first watchers acknowledge a change while the server still
-/// sends it to the last ones, and a client that is briefly busy gets it three times.
+/// sends it to the last ones, and a client that is briefly busy can get it again.
 const CLIENT_ACK_DELAY: Duration = Duration::from_millis(25);
 /// Single writes send ten packets to a peer within this time, so that no timer has to wake a server
 /// for an acknowledgement. In return, the last packet of a burst is resent later if it is lost.
