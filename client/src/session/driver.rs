@@ -19,6 +19,7 @@ use folkmoot_proto::client::{ClientFrame, Query, ReadOutcome, ServerFrame};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::{ConnEpoch, RequestId, SessionId, Tick, WatchId, Zxid};
+use tokio::runtime;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -70,6 +71,13 @@ pub(crate) struct Opened {
     pub(crate) timeout: Duration,
     /// The reason why the servers refuse the session at present.
     pub(crate) denial: watch::Receiver<Option<String>>,
+    /// The runtime of the session's task.
+    pub(crate) runtime: Option<runtime::Id>,
+}
+
+/// Returns the runtime of the caller.
+pub(crate) fn current_runtime() -> Option<runtime::Id> {
+    runtime::Handle::try_current().ok().map(|its| its.id())
 }
 
 struct Attachment {
@@ -486,6 +494,7 @@ impl Driver {
                 session,
                 timeout,
                 denial,
+                runtime: current_runtime(),
             }));
         }
     }

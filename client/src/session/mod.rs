@@ -76,6 +76,7 @@ struct Shared {
     id: SessionId,
     timeout: Duration,
     request_timeout: Option<Duration>,
+    runtime: Option<tokio::runtime::Id>,
     commands: mpsc::UnboundedSender<Command>,
     permits: Arc<Semaphore>,
     lease: watch::Receiver<LeaseView>,
@@ -96,6 +97,7 @@ impl Session {
             id: opened.session,
             timeout: opened.timeout,
             request_timeout,
+            runtime: opened.runtime,
             commands,
             permits: Arc::new(Semaphore::new(BACKLOG_MAX)),
             lease,
@@ -441,8 +443,15 @@ impl Session {
             query,
             answer: (answer, permit),
         })?;
-        // The session's task keeps the time limit.
-        receiver.await.map_err(|_| NoResponse::RuntimeStopped)?
+        // The session's task keeps the time limit, but another runtime may be blocked or idle.
+        let answer = match self.request_timeout() {
+            Some(after) if driver::current_runtime() != self.shared.runtime => {
+                let limited = Box::pin(tokio::time::timeout(after, receiver));
+                limited.await.map_err(|_| NoResponse::TimedOut { after })?
+            }
+            _ => receiver.await,
+        };
+        answer.map_err(|_| NoResponse::RuntimeStopped)?
     }
 
     /// Sends a command to the session's task.

@@ -34,6 +34,7 @@ fn with_lease_until(
         session: SessionId(7),
         timeout: Duration::from_secs(10),
         denial: watch::channel(None).1,
+        runtime: None,
     };
     let (renewed, lease) = watch::channel(view);
     tokio::spawn(async move { renewed.closed().await });

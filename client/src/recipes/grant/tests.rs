@@ -87,16 +87,7 @@ fn is_timeout(result: Result<(), CallError>) -> bool {
 
 #[tokio::test]
 async fn requests_time_out_without_a_reply() {
-    let (session, mut inbox) = unattended(Some(BOUND));
-    // The session's task ends the read with which an installation begins.
-    tokio::spawn(async move {
-        let mut unanswered = Vec::new();
-        while let Some(command) = inbox.recv().await {
-            if !matches!(command, Command::Read { .. }) {
-                unanswered.push(command);
-            }
-        }
-    });
+    let (session, _asked) = unattended(Some(BOUND));
     let digest = Digest::of(b"");
     let lock = |name| Lock::new(&session, "/locks", name);
     let of_lock = |error| match error {

@@ -220,6 +220,7 @@ async fn a_read_times_out_before_the_alarm_that_was_set_for_the_lease() {
         session: SessionId(7),
         timeout: Duration::from_secs(10),
         denial: watch::channel(None).1,
+        runtime: current_runtime(),
     };
     let session = crate::Session::new(opened, commands, driver.lease.subscribe(), Some(after));
     tokio::spawn(async move {
@@ -231,4 +232,26 @@ async fn a_read_times_out_before_the_alarm_that_was_set_for_the_lease() {
         let read = tokio::time::timeout(Duration::from_secs(60), session.get("/a"));
         assert_eq!(read.await, Ok(Err(NoResponse::TimedOut { after }.into())));
     }
+}
+
+#[test]
+fn a_read_times_out_while_the_runtime_of_its_session_stands_still() {
+    let [idle, other] = [(); 2].map(|()| {
+        let mut builder = runtime::Builder::new_current_thread();
+        builder.enable_all().build().unwrap()
+    });
+    let (driver, runtime) = idle.block_on(async { (driver(), current_runtime()) });
+    let opened = Opened {
+        session: SessionId(7),
+        timeout: Duration::from_secs(10),
+        denial: watch::channel(None).1,
+        runtime,
+    };
+    let ((commands, _inbox), after) = (mpsc::unbounded_channel(), Duration::from_millis(10));
+    let session = crate::Session::new(opened, commands, driver.lease.subscribe(), Some(after));
+    let read = async { tokio::time::timeout(Duration::from_secs(60), session.get("/a")).await };
+    assert_eq!(
+        other.block_on(read),
+        Ok(Err(NoResponse::TimedOut { after }.into()))
+    );
 }
