@@ -45,6 +45,12 @@ impl Tree {
         spans.get(after.checked_sub(1)?)?.node.as_ref()
     }
 
+    /// Returns the transaction that has deleted `path`, unless it exists again.
+    pub(crate) fn deleted(&self, path: &str) -> Option<Zxid> {
+        let last = self.paths.get(path)?.last()?;
+        last.node.is_none().then_some(last.since)
+    }
+
     /// Returns whether `path` exists now. The root always does.
     pub(crate) fn exists(&self, path: &str) -> bool {
         path == "/" || self.now(path).is_some()
