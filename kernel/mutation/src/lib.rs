@@ -144,6 +144,8 @@ mutations! {
     ReadBeforeAnnounced = "R48",
     /// Checkpoints leave out completions that the sessions have not acknowledged.
     CheckpointWithoutCompletions = "R26",
+    /// A checkpoint gets the later value of a record that changes between two of its steps.
+    CheckpointWithLaterChanges = "R26",
     /// The state hash still includes records that were removed.
     HashKeepsRemoved = "R27",
     /// Only voters receive the state hashes of the others.

@@ -446,7 +446,9 @@ impl Store for State {
                 let hash = hash_record(key, before, &mut self.buffer);
                 self.records_hash = self.records_hash.wrapping_sub(hash);
             }
-            if let Some(copying) = &mut self.copying {
+            if let Some(copying) = &mut self.copying
+                && !mutation::is_on(Mutation::CheckpointWithLaterChanges)
+            {
                 copying.keep(key, before);
             }
             if self.views.any_open() {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use folkmoot_core::checkpoint::CheckpointStore as _;
 use folkmoot_core::driver::{ExecutionInput, execution_turn};
 use folkmoot_core::execution::{Execution, ExecutionAction, ExecutionConfig, Progress};
-use folkmoot_core::state::{Span, State};
+use folkmoot_core::state::{Delta, Span, State};
 use folkmoot_proto::record::{RecordChange, StateMeta};
 use folkmoot_proto::zookeeper::ROOT;
 use folkmoot_proto::{LogIndex, Now, ServerId, Tick, Zxid};
@@ -161,20 +161,17 @@ impl Engine {
         }
     }
 
-    /// Returns the changes since the last checkpoint.
-    pub(super) fn checkpoint(&mut self) -> PendingCheckpoint {
+    /// Copies about `bytes` of the changes since the last checkpoint.
+    pub(super) fn copy_checkpoint(&mut self, bytes: usize) -> PendingCheckpoint {
         match self {
-            Self::Plain(plain) => PendingCheckpoint {
+            Self::Plain(plain) => PendingCheckpoint::Writing(Delta {
                 meta: plain.meta().clone(),
                 changes: plain.records(),
+            }),
+            Self::Real(real) => match real.execution.state_mut().copy_delta(bytes) {
+                Some(delta) => PendingCheckpoint::Writing(delta.sort()),
+                None => PendingCheckpoint::Copying,
             },
-            Self::Real(real) => {
-                let delta = real.execution.state_mut().take_delta();
-                PendingCheckpoint {
-                    meta: delta.meta,
-                    changes: delta.changes,
-                }
-            }
         }
     }
 

@@ -12,12 +12,15 @@ use folkmoot_proto::{ServerId, Term};
 
 use super::engine::Engine;
 use super::gateway_thread::{GATEWAY, ToGateway};
-use super::{Server, SnapshotParcel, Thread, ToExecution, ToLog};
+use super::{PendingCheckpoint, Server, SnapshotParcel, Thread, ToExecution, ToLog};
 use crate::ctx::{Ctx, Happening};
 use crate::faults::Fault;
 use crate::seen::Event;
 use crate::violation::{Checked, Violation, violation};
 use crate::wires::Down;
+
+/// A few records, so that entries change the state while a checkpoint is copied.
+const CHECKPOINT_STEP_BYTES: usize = 512;
 
 impl Server {
     /// Runs one turn of execution, and carries out its actions.
@@ -229,11 +232,14 @@ impl Server {
                 return Err(Violation::new("warm_as_fresh", difference));
             }
         }
+        if let Some(pending @ PendingCheckpoint::Copying) = &mut process.checkpoint {
+            *pending = engine.copy_checkpoint(CHECKPOINT_STEP_BYTES);
+        }
         let due = process.checkpointed.0 + self.personality.checkpoint_every;
         let is_due = applied.index.0 >= due || engine.dirty_bytes() >= self.personality.dirty_bytes;
         if is_due && process.checkpoint.is_none() && !process.installing {
             process.checkpointed = applied.index;
-            process.checkpoint = Some(engine.checkpoint());
+            process.checkpoint = Some(engine.copy_checkpoint(CHECKPOINT_STEP_BYTES));
             self.later(ctx, 20_000, ToExecution::CheckpointDone);
             // Execution may have waited for the checkpoint.
             self.wake(ctx, Thread::Execution);
@@ -246,11 +252,12 @@ impl Server {
             .process
             .as_mut()
             .and_then(|process| process.checkpoint.take());
-        let Some(pending) = pending else {
+        let Some((pending, engine)) = pending.zip(self.engine_mut()) else {
             return;
         };
-        let meta = pending.meta.clone();
-        self.write_checkpoint(ctx, pending);
+        let delta = pending.finish(engine);
+        let meta = delta.meta.clone();
+        self.write_checkpoint(ctx, delta);
         self.give_log(ctx, ToLog::Compact(meta));
     }
 

@@ -19,6 +19,7 @@ use folkmoot_core::checkpoint::CheckpointStore as _;
 use folkmoot_core::consensus::{Consensus, LogReadRequest, PersistId};
 use folkmoot_core::driver::{ConsensusInput, ExecutionInput};
 use folkmoot_core::log::{DiskError, Log, LogOrigin, LogRecord, OpId};
+use folkmoot_core::state::Delta;
 use folkmoot_core::state::FEATURE_LEVEL;
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::record::{RecordChange, StateMeta};
@@ -96,11 +97,21 @@ pub(crate) struct SnapshotParcel {
     pub(crate) records: Vec<RecordChange>,
 }
 
-/// A checkpoint that is being written.
+/// A checkpoint that has begun.
 #[derive(Debug)]
-struct PendingCheckpoint {
-    meta: StateMeta,
-    changes: Vec<RecordChange>,
+enum PendingCheckpoint {
+    Copying,
+    Writing(Delta),
+}
+
+impl PendingCheckpoint {
+    /// Copies the rest, and returns all changes.
+    fn finish(self, engine: &mut Engine) -> Delta {
+        match self {
+            Self::Copying => engine.copy_checkpoint(usize::MAX).finish(engine),
+            Self::Writing(delta) => delta,
+        }
+    }
 }
 
 /// A process, with everything that ends in a crash.
@@ -474,10 +485,10 @@ impl Server {
         if self.model.crash(&mut self.dice) {
             ctx.seen.count(Event::WritesLost);
         }
-        if let Some(pending) = process.checkpoint
+        if let Some((pending, mut engine)) = process.checkpoint.zip(process.engine)
             && self.dice.chance(500)
         {
-            self.write_checkpoint(ctx, pending);
+            self.write_checkpoint(ctx, pending.finish(&mut engine));
         }
     }
 
@@ -525,9 +536,9 @@ impl Server {
         assert!(!log.has_unwritten(), "the log is complete");
     }
 
-    fn write_checkpoint(&mut self, ctx: &mut Ctx, pending: PendingCheckpoint) {
+    fn write_checkpoint(&mut self, ctx: &mut Ctx, delta: Delta) {
         ctx.seen.count(Event::Checkpoint);
-        let written = self.store.write_delta(pending.meta, &pending.changes);
+        let written = self.store.write_delta(delta.meta, &delta.changes);
         assert!(written.is_ok(), "the store in memory does not fail");
     }
 }
