@@ -4,14 +4,14 @@ use std::cell::RefCell;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use folkmoot_bench::connection::{Connection, Consistency, NUMBER, SESSION_TIMEOUT};
 use folkmoot_bench::{Folkmoot, Mounts};
 use folkmoot_client::{Client, ContextChoice};
 use futures_util::future::{join_all, try_join_all};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// The time limit for a connection.
 const CONNECTING: Duration = Duration::from_secs(30);
@@ -129,12 +129,18 @@ pub(crate) async fn new_node<C: Dial>(connections: &[C]) -> Result<String> {
 /// Waits until the servers of all connections have a node that one of them has created. Otherwise, a
 /// local read could fail.
 pub(crate) async fn replicated<C: Dial>(path: &str, connections: &[C]) -> Result<()> {
+    let arrived = async |one: &C| {
+        let began = Instant::now();
+        loop {
+            match one.get(path, Consistency::Linearizable).await {
+                // ZooKeeper does not guarantee that a read after `sync` is current.
+                Err(_) if began.elapsed() < CONNECTING => sleep(Duration::from_millis(10)).await,
+                read => return read.with_context(|| format!("{path} has not reached a server")),
+            }
+        }
+    };
     for some in connections.chunks(AT_ONCE) {
-        try_join_all(
-            some.iter()
-                .map(|one| one.get(path, Consistency::Linearizable)),
-        )
-        .await?;
+        try_join_all(some.iter().map(arrived)).await?;
     }
     Ok(())
 }

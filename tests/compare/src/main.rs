@@ -80,6 +80,9 @@ struct Arguments {
     /// Number of connections that these share at most. One thread keeps up with a few thousand.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     connections: u32,
+    /// Number of partitions in the map. Each client keeps a copy.
+    #[arg(long, default_value_t = 256)]
+    partitions: u32,
     /// Number of nodes for measuring memory, restarts, backups and replacements; 0 skips these.
     #[arg(long, default_value_t = 1_000_000)]
     nodes: usize,

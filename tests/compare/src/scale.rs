@@ -9,7 +9,8 @@ use anyhow::{Context as _, Result, anyhow};
 use folkmoot_bench::connection::Connection as _;
 use folkmoot_bench::{Folkmoot, Measured};
 use folkmoot_client::{Group, Layout, MapConfig, MemberSpec, PartitionMap, Router};
-use tokio::time::sleep;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
 
 use crate::Arguments;
 use crate::clients::{
@@ -19,8 +20,9 @@ use crate::report::{Figure, Values};
 use crate::servers::Servers;
 use crate::situation::{BETWEEN_CHANGES, CHANGES, resident_kib};
 
-const PARTITIONS: u32 = 256;
 const MEMBERS: usize = 32;
+/// The time limit for a change of the map.
+const CHANGING: Duration = Duration::from_secs(60);
 /// The time in which a restarted server returns memory to the system.
 const SETTLING: Duration = Duration::from_secs(3);
 /// The pause between two writes of a [`Bystander`].
@@ -52,12 +54,15 @@ pub(crate) async fn routers(
         ..MapConfig::default()
     };
     let map = PartitionMap::new(&clients[0].session, &group);
-    map.create(config, Layout::Ranges(PARTITIONS)).await?;
+    let bystander = Bystander::start(&endpoints[0]).await;
+    map.create(config, Layout::Ranges(arguments.partitions))
+        .await?;
+    let (_, creation) = bystander.end()?;
     let mut routers = Vec::new();
     for client in &clients {
         routers.push(Group::new(&client.session, &group).router().await?);
     }
-    let bystander = Bystander::start(&endpoints[0]);
+    let bystander = Bystander::start(&endpoints[0]).await;
     let mut times = Vec::new();
     for _ in 0..CHANGES {
         sleep(BETWEEN_CHANGES).await;
@@ -80,6 +85,7 @@ pub(crate) async fn routers(
         ("KiB of memory for each router, all servers", memory),
         ("p99 of writes beside the routers, ms", p99),
         ("longest write beside the routers, ms", longest),
+        ("longest write while their map is created, ms", creation),
     ])
 }
 
@@ -89,7 +95,10 @@ async fn owner(router: &mut Router, lost: Option<usize>) -> Result<usize> {
         let owner = router.route("key").and_then(|route| route.owner);
         match owner.and_then(|owner| owner.address.parse().ok()) {
             Some(number) if Some(number) != lost => return Ok(number),
-            _ => router.changed().await?,
+            _ => {
+                let changed = timeout(CHANGING, router.changed()).await;
+                changed.context("no new owner in time")??;
+            }
         }
     }
 }
@@ -99,7 +108,7 @@ pub(crate) async fn checkpoints(cluster: &dyn Servers) -> Result<Vec<Figure>> {
     let endpoints = [cluster.endpoints().remove(cluster.leader())];
     let creator = connect::<Folkmoot>(&endpoints, 1).await?;
     let parent = new_node(&creator).await?;
-    let bystander = Bystander::start(&endpoints[0]);
+    let bystander = Bystander::start(&endpoints[0]).await;
     let mut interval = tokio::time::interval(BATCH_EVERY);
     for batch in 0..BATCHES {
         interval.tick().await;
@@ -122,14 +131,17 @@ struct Bystander {
 }
 
 impl Bystander {
-    fn start(endpoint: &str) -> Self {
+    /// Returns once the client writes.
+    async fn start(endpoint: &str) -> Self {
         let (endpoint, context) = (endpoint.to_owned(), context());
         let (running, ended) = mpsc::channel();
+        let (connecting, connected) = oneshot::channel::<()>();
         let write = async move || {
             use_context(context);
             let clients = [Folkmoot::connect(&endpoint).await?];
             let (path, mut measured) = (new_node(&clients).await?, Measured::default());
-            while ended.try_recv() == Err(mpsc::TryRecvError::Empty) {
+            drop(connecting);
+            while measured.operations == 0 || ended.try_recv() == Err(mpsc::TryRecvError::Empty) {
                 let began = Instant::now();
                 clients[0].set(&path, b"changed").await?;
                 measured.succeeded(began.elapsed());
@@ -139,6 +151,8 @@ impl Bystander {
             Ok(measured)
         };
         let thread = std::thread::spawn(move || folkmoot_bench::block_on(write())?);
+        // `end` reports a failure.
+        let _ = connected.await;
         Self { running, thread }
     }
 
