@@ -3,6 +3,7 @@
 pub(crate) mod directory;
 pub(crate) mod log;
 pub(crate) mod private_file;
+mod read_ahead;
 pub(crate) mod servers_file;
 
 use std::panic::resume_unwind;
@@ -20,6 +21,7 @@ use folkmoot_storage::{FjallStore, LogOpenError, LogService, Reserve, StoredStat
 use crate::backups::restored;
 use crate::config::ServerConfig;
 use crate::data::directory::{DataDir, Origin};
+use crate::data::read_ahead::read_ahead;
 use crate::error::StartError;
 
 /// Maximum bytes of recent entries to load: as many as consensus keeps in memory.
@@ -211,14 +213,16 @@ pub(crate) fn load(store: &FjallStore, bootstrap: &Bytes) -> Result<State, Strin
 
 fn build((meta, records): StoredState) -> Result<State, String> {
     let mut unreadable = None;
-    let records = records.map_while(|record| match record {
-        Ok(record) => Some((record.key, record.value.unwrap_or_default())),
-        Err(error) => {
-            unreadable = Some(error);
-            None
-        }
+    let state = read_ahead(records, |records| {
+        let records = records.map_while(|record| match record {
+            Ok(record) => Some((record.key, record.value.unwrap_or_default())),
+            Err(error) => {
+                unreadable = Some(error);
+                None
+            }
+        });
+        State::from_records(&meta, records)
     });
-    let state = State::from_records(&meta, records);
     match (unreadable, state) {
         (Some(error), _) => Err(format!("cannot load the checkpoint: {error}")),
         (None, state) => state.map_err(|error| format!("cannot load the checkpoint: {error}")),
