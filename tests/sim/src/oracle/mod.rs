@@ -46,6 +46,12 @@ pub(crate) struct SessionLife {
     pub(crate) ended: Option<(Zxid, bool)>,
 }
 
+impl SessionLife {
+    pub(crate) fn is_named_at(&self, zxid: Zxid) -> bool {
+        self.named_at.is_some_and(|named| named <= zxid)
+    }
+}
+
 /// A wait, open or ended.
 #[derive(Clone, Debug)]
 pub(crate) struct WaitLife {
@@ -112,7 +118,7 @@ impl Oracle {
     /// zxid, and so could not read a path.
     pub(crate) fn hides_from_unnamed(&self, id: Option<SessionId>, path: &str, zxid: Zxid) -> bool {
         let life = id.and_then(|id| self.sessions.get(&id));
-        life.is_some_and(|life| life.named_at.is_none_or(|named| named > zxid))
+        life.is_some_and(|life| !life.is_named_at(zxid))
             && !self.documents.at(zxid).permits(CLIENT, Right::Read, path)
     }
 

@@ -214,15 +214,26 @@ impl Leader {
     }
 
     /// Names a session that was attached below feature level 2, unless it has moved on since.
+    ///
+    /// The name comes with a new attachment (rule R54). A server that replays its log gives the former
+    /// one to any client with the secret, which must not write under this name.
     fn identify(&mut self, cx: &mut Context, named: (SessionId, ConnEpoch, Credential)) {
         let (id, epoch, credential) = named;
-        let session = cx.overlay().session(id);
-        if session.is_some_and(|open| open.epoch == epoch) && cx.overlay().credential(id).is_none()
-        {
-            let credential = Some(Box::new(credential));
-            self.turn(cx)
-                .transact(|draft| identify(draft, id, credential));
+        let Some(session) = cx.overlay().session(id) else {
+            return;
+        };
+        if session.epoch != epoch || cx.overlay().credential(id).is_some() {
+            return;
         }
+        let attachment = Effect::AttachSession {
+            session: id,
+            epoch: epoch.next(),
+            server: session.server,
+        };
+        self.turn(cx).transact(|draft| {
+            identify(draft, id, Some(Box::new(credential)))?;
+            draft.effect(attachment)
+        });
     }
 
     /// Records that a transaction has opened or attached a session.

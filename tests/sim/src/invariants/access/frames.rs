@@ -90,7 +90,9 @@ impl Streams {
         };
         if let ServerFrame::Attached { session, zxid, .. } = frame {
             stream.session = Some(*session);
+            // A server that replays its log can reach a session before its name.
             let owner = oracle.sessions.get(session);
+            let owner = owner.filter(|life| life.is_named_at(*zxid));
             if let Some(owner) = owner.and_then(|life| life.credential.as_ref())
                 && owner.identity != stream.credential.identity
             {

@@ -1,6 +1,6 @@
 //! What a new document ends.
 
-use folkmoot_proto::access::{Credential, ZOOKEEPER};
+use folkmoot_proto::access::{Credential, ROOT, ZOOKEEPER};
 use folkmoot_proto::client::{
     AttachRefused, ClientFrame, Operation, Query, ReadOutcome, ServerFrame, TreeOperation,
     WatchEnd, WatchScope,
@@ -275,6 +275,19 @@ fn r54_sessions_from_before_an_upgrade_get_their_identities() {
         ZOOKEEPER
     );
     assert_eq!(cluster.frames(&client), []);
+}
+
+/// A server that replays its log gives the first attachment to any client with the secret.
+#[test]
+fn r54_an_attachment_from_before_an_upgrade_cannot_write_under_the_later_name() {
+    let mut cluster = Cluster::new(3);
+    let mut root = cluster.open_with(server(2), Credential::named(ROOT));
+    cluster.raise_feature_level();
+    cluster.forward(&root, 1, create("/foreign"));
+    cluster.run();
+    assert!(cluster.state(server(1)).node("/foreign").is_none());
+    cluster.call_ok(&mut root, create("/own"));
+    assert!(cluster.state(server(1)).node("/own").is_some());
 }
 
 #[test]
