@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_client_core::FullMap;
-use folkmoot_proto::Zxid;
 use folkmoot_proto::batch::Txn;
 use folkmoot_proto::client::{Operation, Request};
 use folkmoot_proto::effect::Effect;
@@ -13,6 +12,7 @@ use folkmoot_proto::partition::{
     Assignment, MapLedger, MapOperation, MemberIndex, MovePhase, MoveReason, Owner, PartitionId,
     PartitionReport,
 };
+use folkmoot_proto::{LogTime, Zxid};
 
 use crate::client::worker::GROUP;
 use crate::oracle::Oracle;
@@ -148,15 +148,6 @@ impl Look<'_> {
         self.oracle.tree.now(&live).map(|node| node.czxid)
     }
 
-    fn record(&self, member: MemberIndex) -> Option<MemberRecord> {
-        let name = self.oracle.maps.name(member)?;
-        let node = self
-            .oracle
-            .tree
-            .now(&format!("{}/{name}", members_path(GROUP)))?;
-        serde_json::from_slice(&node.data).ok()
-    }
-
     fn lives(&self, owner: Owner) -> bool {
         self.incarnation(owner.member) == Some(owner.incarnation)
     }
@@ -249,7 +240,7 @@ impl Look<'_> {
     ) -> Result<(), String> {
         if !self.lives(former) {
             self.events.push(Event::PartitionRecovered);
-            let record = self.record(former.member);
+            let record = record(self.oracle, former.member);
             let until = record.and_then(|record| record.fenced_until);
             if until.is_some_and(|until| until > self.oracle.log_time) {
                 return Err(format!(
@@ -300,7 +291,7 @@ impl Look<'_> {
             let has = before.replicas.iter().any(|of| of.member == *member);
             let takes =
                 |record: MemberRecord| record.healthy && !record.suspect && !record.draining;
-            if !has && !self.record(*member).is_some_and(takes) {
+            if !has && !record(self.oracle, *member).is_some_and(takes) {
                 return Err(format!(
                     "{member:?} accepts no partitions now, but gets one"
                 ));
@@ -320,8 +311,7 @@ impl Look<'_> {
         let Some(owner) = before.owner else {
             return Ok(());
         };
-        let awaited = self
-            .record(owner.member)
+        let awaited = record(self.oracle, owner.member)
             .and_then(|record| record.offline_until)
             .is_some_and(|until| until > self.oracle.log_time);
         if awaited && self.incarnation(owner.member).is_none() {
@@ -415,6 +405,19 @@ pub(crate) fn orphans(oracle: &Oracle) -> BTreeSet<PartitionId> {
     let owned = |of: &Assignment| of.owner.is_some_and(|owner| look.lives(owner));
     let orphans = oracle.maps.now.iter().filter(|(_, of)| !owned(of));
     orphans.map(|(partition, _)| *partition).collect()
+}
+
+/// Returns until when a partition waits for the lease of its former owner (rule R34).
+pub(crate) fn fenced_until(oracle: &Oracle, partition: PartitionId) -> Option<LogTime> {
+    record(oracle, oracle.maps.now.get(&partition)?.owner?.member)?.fenced_until
+}
+
+fn record(oracle: &Oracle, member: MemberIndex) -> Option<MemberRecord> {
+    let name = oracle.maps.name(member)?;
+    let node = oracle
+        .tree
+        .now(&format!("{}/{name}", members_path(GROUP)))?;
+    serde_json::from_slice(&node.data).ok()
 }
 
 /// Returns the tokens of all owners whose partitions are not moving.

@@ -53,7 +53,9 @@ use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
 use folkmoot_proto::reply::Reply;
 use folkmoot_proto::servers::Servers;
 use folkmoot_proto::session::REVOCATIONS;
-use folkmoot_proto::{LogIndex, RequestId, ServerId, SessionId, Term, Ticket, WatchId, Zxid};
+use folkmoot_proto::{
+    LogIndex, LogTime, RequestId, ServerId, SessionId, Term, Ticket, WatchId, Zxid,
+};
 
 use crate::client::watcher::Watcher;
 use crate::client::worker::Worker;
@@ -372,6 +374,11 @@ impl Checks {
             true => maps::orphans(&self.oracle),
             false => BTreeSet::new(),
         }
+    }
+
+    /// Returns until when a partition waits for the lease of its former owner.
+    pub(crate) fn fenced_until(&self, partition: PartitionId) -> Option<LogTime> {
+        maps::fenced_until(&self.oracle, partition)
     }
 
     /// Returns the nodes of queue items that should have been returned to their queues by now.

@@ -39,8 +39,13 @@ impl World {
         }
         let oracle = &self.ctx.checks.oracle;
         self.ctx.departures.check(oracle, self.heal_at, self.end)?;
-        // Half of the time without faults is longer than any delay of the map.
-        if let Some(orphan) = self.orphans.first() {
+        // Half of the time without faults is longer than any delay of the map. But each process that
+        // replaces a member makes its partitions wait for another lease.
+        let is_due = |orphan: &&PartitionId| {
+            let until = self.ctx.checks.fenced_until(**orphan);
+            until.is_none_or(|until| until.plus_millis(ANSWER_MS) < oracle.log_time)
+        };
+        if let Some(orphan) = self.orphans.iter().find(is_due) {
             let facts = self.ctx.checks.of_partition(*orphan);
             return stuck(format!("partition {orphan} still has no owner: {facts}"));
         }
