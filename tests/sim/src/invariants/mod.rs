@@ -134,7 +134,7 @@ impl Checks {
     pub(crate) fn restored(self, listed: Servers, zxid: Zxid, former: Self) -> Self {
         let fresh = Self::new(listed, self.decodes_batches);
         let mut oracle = self.oracle;
-        oracle.zxid = zxid;
+        (oracle.zxid, oracle.restored_at) = (zxid, zxid);
         Self {
             committed: self.committed.restored(),
             oracle,

@@ -66,6 +66,8 @@ pub(crate) struct WaitLife {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Oracle {
     pub(crate) zxid: Zxid,
+    /// The zxid of the last restore. The sessions up to it have lost their secrets (rule R47).
+    pub(crate) restored_at: Zxid,
     /// The term of the last transaction.
     pub(crate) term: Term,
     pub(crate) log_time: LogTime,
@@ -315,7 +317,7 @@ impl Oracle {
     ) -> Result<(), String> {
         let twin = self
             .sessions
-            .iter()
+            .range(SessionId(self.restored_at.next().0)..)
             .find(|(_, life)| life.secret == secret && life.ended.is_none());
         if let Some((session, _)) = twin {
             return Err(format!("session {session} has that secret and is open"));
