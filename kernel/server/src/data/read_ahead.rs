@@ -1,5 +1,5 @@
-//! Reads the records of a checkpoint on a second thread, because fjall needs almost as long to merge
-//! its tables as the state needs to take their records.
+//! Reads the records of a checkpoint on a second thread, so that fjall merges its tables while the
+//! state takes their records.
 
 use std::sync::mpsc::{SyncSender, sync_channel};
 
