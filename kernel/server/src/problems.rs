@@ -9,6 +9,9 @@ use folkmoot_proto::health::Problem;
 
 use crate::threads::lock;
 
+/// The failing subjects that one problem names. A full disk can make hundreds of plugins fail.
+const NAMED_MAX: usize = 4;
+
 /// A kind of failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -79,6 +82,19 @@ struct Failures {
     present: BTreeMap<String, String>,
 }
 
+impl Failures {
+    /// Returns the messages of all subjects that still fail, or else the last message.
+    fn message(&self) -> String {
+        let named = self.present.values().take(NAMED_MAX).map(String::as_str);
+        let named = Vec::from_iter(named).join("; ");
+        match self.present.len() {
+            0 => self.message.clone(),
+            1..=NAMED_MAX => named,
+            all => format!("{named}; and {} more of this kind", all - NAMED_MAX),
+        }
+    }
+}
+
 impl Problems {
     /// Counts a failure, which lasts until [`Problems::end`] is called for the same `subject`, such
     /// as a name or a digest. The message says what has failed, and after a colon what to do.
@@ -110,13 +126,12 @@ impl Problems {
     #[must_use]
     pub fn list(&self) -> Vec<Problem> {
         let describe = |(kind, failures): (&ProblemKind, &Failures)| {
-            let present = failures.present.values().next();
             let mut problem = Problem::default();
             problem.code = kind.code().to_owned();
-            problem.message = present.unwrap_or(&failures.message).clone();
+            problem.message = failures.message();
             problem.count = failures.count;
             problem.age_ms = u64::try_from(failures.last.elapsed().as_millis()).unwrap_or(u64::MAX);
-            problem.is_present = present.is_some();
+            problem.is_present = !failures.present.is_empty();
             problem
         };
         self.lock().iter().map(describe).collect()
@@ -141,10 +156,24 @@ mod tests {
         assert!(problems.begin(kind, "a", "a fails"));
         assert!(problems.begin(kind, "b", "b fails"));
         assert!(!problems.begin(kind, "b", "b fails again"));
+        assert_eq!(listed(), (3, true, "a fails; b fails again".to_owned()));
         assert!(problems.end(kind, "b"));
         assert_eq!(listed(), (3, true, "a fails".to_owned()));
         assert!(problems.end(kind, "a"));
         assert!(!problems.end(kind, "a"));
         assert_eq!(listed(), (3, false, "b fails again".to_owned()));
+    }
+
+    #[test]
+    fn a_problem_counts_the_subjects_that_it_does_not_name() {
+        let problems = Problems::default();
+        let add = |subjects: &[&str]| {
+            for subject in subjects {
+                problems.begin(ProblemKind::Plugin, subject, subject);
+            }
+            problems.list().remove(0).message
+        };
+        assert_eq!(add(&["a", "b", "c", "d"]), "a; b; c; d");
+        assert_eq!(add(&["e", "f"]), "a; b; c; d; and 2 more of this kind");
     }
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::time::Duration;
 
 use folkmoot_client::{Client, ContextChoice};
-use folkmoot_e2e::{Cluster, Process, Signal, program, wait_until};
+use folkmoot_e2e::{Cluster, Process, Signal, program};
 
 use crate::support::rebuild_files;
 
@@ -87,43 +87,24 @@ fn the_log_has_the_version_the_elections_and_the_ignored_signals() {
 fn a_leader_that_cannot_run_a_plugin_hands_over() {
     let mut cluster = Cluster::start(3);
     let cli = cluster.cli();
-    cli.install("counter");
-    cli.run_ok(&["mount", "add", "/counter", "counter"]);
-    let faulty = cluster.leader() % 3 + 1;
-    cluster.kill(faulty);
+    // A server checks its files before it answers, so they fail afterwards.
+    let faulty = cluster.leader_of(3) % 3 + 1;
     let compiled = cluster.data(faulty).join("compiled");
-    fs::remove_dir_all(&compiled).unwrap();
-    fs::create_dir(&compiled).unwrap();
-    // The server checks its files at the start, so they fail afterwards, before it learns of a
-    // second plugin.
-    cluster.start_server(faulty);
-    cluster.leader_of(3);
-    wait_until(
-        "the first plugin's code",
-        || {
-            let mut files = fs::read_dir(&compiled).unwrap().flatten();
-            // The checksum is written last.
-            let has_sum = files.any(|file| file.path().extension() == Some("sum".as_ref()));
-            has_sum.then_some(())
-        },
-        String::new,
-    );
-    fs::rename(&compiled, compiled.with_extension("gone")).unwrap();
+    fs::remove_dir(&compiled).unwrap();
     fs::write(&compiled, "").unwrap();
+    cli.install("counter");
+    cluster.wait_for_problem(faulty, "plugin", true);
     cli.install("lock");
     cli.run_ok(&["mount", "add", "/locks", "lock"]);
-    cluster.wait_for_problem(faulty, "plugin", true);
 
     // The command fails if the leadership has moved on before it looks.
     let _ = cli.run(&["cluster", "transfer", "--to", &faulty.to_string()]);
     let server = cluster.process(faulty);
     server.note("a handover", |line| line.contains("cannot run a plugin"));
     cli.run_ok(&["lock", "/locks/a", "--", "true"]);
-    assert!(
-        cluster
-            .wait_for_problem(faulty, "plugin", true)
-            .contains("/locks")
-    );
+    let problem = cluster.wait_for_problem(faulty, "plugin", true);
+    assert!(problem.contains("the mount at /locks"), "{problem}");
+    assert_eq!(problem.matches("cannot run").count(), 2, "{problem}");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The plugin host of a server: recipes run on the execution thread, policies on threads of their
 //! own, and a service examines and compiles components.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
@@ -10,6 +11,7 @@ use folkmoot_host::{
     CallLimits, Compiler, Completion, Components, Failures, PluginService, Retries, Sandbox,
     WasmRuntime,
 };
+use folkmoot_proto::Digest;
 
 use crate::StartError;
 use crate::execution::ExecutionQueue;
@@ -23,9 +25,7 @@ pub(crate) struct Plugins {
     pub(crate) runtime: WasmRuntime,
     pub(crate) service: PluginService,
     pub(crate) policies: PolicyThreads,
-    problems: Problems,
-    /// The failures that are reported as problems.
-    reported: Failures,
+    reports: Reports,
 }
 
 impl Plugins {
@@ -58,37 +58,53 @@ impl Plugins {
             runtime,
             service,
             policies,
-            problems: parts.options.problems.clone(),
-            reported: Failures::new(),
+            reports: Reports {
+                problems: parts.options.problems.clone(),
+                reported: BTreeMap::new(),
+            },
         };
         Ok((plugins, threads))
     }
 
     /// Reports the components that this server cannot run. Returns whether one of them is in use.
     pub(crate) fn review(&mut self, execution: &Execution) -> bool {
-        let failures = self.service.failures();
-        for digest in self
-            .reported
-            .keys()
-            .filter(|digest| !failures.contains_key(digest))
-        {
+        let user_of = |digest| execution.user_of(digest);
+        self.reports.update(self.service.failures(), user_of)
+    }
+}
+
+/// The failures of components, as the server's status shows them.
+#[derive(Debug, Default)]
+struct Reports {
+    problems: Problems,
+    /// The number of attempts and the message for each component.
+    reported: BTreeMap<Digest, (u64, String)>,
+}
+
+impl Reports {
+    /// Returns whether a failing component has a user.
+    fn update(&mut self, failures: Failures, user_of: impl Fn(Digest) -> Option<String>) -> bool {
+        let mut before = std::mem::take(&mut self.reported);
+        let mut is_needed = false;
+        for (digest, (attempts, error)) in failures {
+            let (subject, user) = (digest.to_string(), user_of(digest));
+            is_needed |= user.is_some();
+            let user = user.map_or(String::new(), |user| format!(" of {user}"));
+            let message = format!(
+                "cannot run the plugin {subject:.12}{user}, because {error}: check the server's \
+                 memory, and the directory `compiled` in its data directory"
+            );
+            // The user can change between two attempts, which are up to 5 minutes apart.
+            let report = (attempts, message);
+            if before.remove(&digest).as_ref() != Some(&report) {
+                self.problems
+                    .begin(ProblemKind::Plugin, &subject, &report.1);
+            }
+            self.reported.insert(digest, report);
+        }
+        for digest in before.keys() {
             self.problems.end(ProblemKind::Plugin, &digest.to_string());
         }
-        let mut is_needed = false;
-        for (digest, failure) in &failures {
-            let user = execution.user_of(*digest);
-            is_needed |= user.is_some();
-            if self.reported.get(digest) != Some(failure) {
-                let (subject, (_, error)) = (digest.to_string(), failure);
-                let user = user.map_or(String::new(), |user| format!(" of {user}"));
-                let message = format!(
-                    "cannot run the plugin {subject:.12}{user}, because {error}: check the \
-                     server's memory, and the directory `compiled` in its data directory"
-                );
-                self.problems.begin(ProblemKind::Plugin, &subject, message);
-            }
-        }
-        self.reported = failures;
         is_needed
     }
 }
@@ -117,5 +133,27 @@ fn input(completion: Completion) -> Option<ExecutionInput> {
             tracing::error!(%digest, %error, "could not compile a component: this server cannot run it");
             None
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_names_a_new_user_before_the_next_attempt() {
+        let mut reports = Reports::default();
+        let failures = || Failures::from([(Digest::of(b"lock"), (1, "it fails".to_owned()))]);
+        for _ in 0..2 {
+            assert!(!reports.update(failures(), |_| None));
+            assert_eq!(reports.problems.list()[0].count, 1);
+        }
+
+        assert!(reports.update(failures(), |_| Some("the mount at /locks".to_owned())));
+        let problem = reports.problems.list().remove(0);
+        assert!(problem.message.contains("/locks"), "{problem:?}");
+
+        assert!(!reports.update(Failures::new(), |_| None));
+        assert!(!reports.problems.list()[0].is_present);
     }
 }
