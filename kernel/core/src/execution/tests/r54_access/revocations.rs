@@ -6,6 +6,7 @@ use folkmoot_proto::client::{
     WatchEnd, WatchScope,
 };
 use folkmoot_proto::partition::MapDetail;
+use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
 use folkmoot_proto::reply::DENIED;
 use folkmoot_proto::{Digest, ReadId, WatchId};
 
@@ -288,6 +289,26 @@ fn r54_an_attachment_from_before_an_upgrade_cannot_write_under_the_later_name() 
     assert!(cluster.state(server(1)).node("/foreign").is_none());
     cluster.call_ok(&mut root, create("/own"));
     assert!(cluster.state(server(1)).node("/own").is_some());
+}
+
+#[test]
+fn r54_a_server_that_replays_a_name_closes_the_stream_of_another_identity() {
+    let mut cluster = Cluster::new(3);
+    let foreign = cluster.open(server(2));
+    cluster.server(server(2)).lags = true;
+    cluster.raise_feature_level();
+    // Before its restart, server 2 has served the session to its owner.
+    let named = (foreign.session, foreign.epoch, Credential::named(ROOT));
+    let message = ExecutionMessage::ToLeader(LeaderMessage::IdentifySession(Box::new(named)));
+    let now = cluster.now();
+    let leader = &mut cluster.server(server(1)).execution;
+    leader.handle_peer(now, server(2), message);
+    cluster.run();
+    assert_eq!(identity_of(cluster.state(server(1)), foreign.session), ROOT);
+    assert!(!cluster.closed.contains(&foreign.stream));
+
+    cluster.catch_up(server(2));
+    assert!(cluster.closed.contains(&foreign.stream));
 }
 
 #[test]
