@@ -41,8 +41,13 @@ impl World {
         self.ctx.departures.check(oracle, self.heal_at, self.end)?;
         // Half of the time without faults is longer than any delay of the map. But each process that
         // replaces a member makes its partitions wait for another lease.
+        let lease_ms = oracle.sessions.values().map(|life| life.timeout_ms).max();
+        let lease_ms = u64::from(lease_ms.unwrap_or(0));
+        let latest = oracle.log_time.plus_millis(lease_ms + ANSWER_MS);
         let is_due = |orphan: &&PartitionId| {
             let until = self.ctx.checks.fenced_until(**orphan);
+            // The kernel has written the fence, so one that outlasts every lease is no excuse.
+            let until = until.filter(|until| *until <= latest);
             until.is_none_or(|until| until.plus_millis(ANSWER_MS) < oracle.log_time)
         };
         if let Some(orphan) = self.orphans.iter().find(is_due) {
