@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{interval, sleep};
 
 use crate::report::Figure;
-use crate::servers::{SERVERS, directory};
+use crate::servers::{SERVERS, directory, wait_for_compilers};
 
 /// The writes per second that the offender's role permits.
 const RATE: u32 = 200;
@@ -84,6 +84,7 @@ fn shared_cluster(disk: &Path) -> Result<Cluster> {
     }
     cli.install("counter");
     cli.install("for-tests/hostile");
+    wait_for_compilers(&cluster, 2);
     cli.run_ok(&["mount", "add", "/shop/counter", "counter"]);
     for mount in 0..MOUNTS {
         cli.run_ok(&["mount", "add", &format!("/pay/{mount}"), "hostile"]);

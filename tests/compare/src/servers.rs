@@ -1,11 +1,12 @@
 //! Clusters of three servers, all on the same disk and with fsync on.
 
+use std::fs::DirEntry;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use folkmoot_bench::connection::PERMITS;
-use folkmoot_e2e::{Address, Cluster};
+use folkmoot_e2e::{Address, Cluster, wait_until};
 use tempfile::TempDir;
 
 use crate::clients::use_context;
@@ -112,15 +113,35 @@ impl Own {
             ("rate-limit", "/rate-limits", r#"{"permits": 1000000000}"#),
         ];
         let cli = cluster.cli();
-        for (plugin, mount, config) in mounts.into_iter().filter(|(plugin, ..)| needs(plugin)) {
+        let mounts = Vec::from_iter(mounts.into_iter().filter(|(plugin, ..)| needs(plugin)));
+        for &(plugin, mount, config) in &mounts {
             cli.install(plugin);
             cli.run_ok(&["mount", "add", mount, plugin, "--config", config]);
         }
+        wait_for_compilers(&cluster, mounts.len());
         Ok(Self {
             cluster,
             endpoints,
             layout,
         })
+    }
+}
+
+/// Waits until each server has compiled this number of plugins. An installation waits only for the
+/// leader, and the followers' compilers would take the processors from the first measurement.
+pub(crate) fn wait_for_compilers(cluster: &Cluster, plugins: usize) {
+    let compiled = |server| {
+        let files = std::fs::read_dir(cluster.data(server).join("compiled"));
+        // A compiler's last file is the checksum.
+        let is_sum = |file: &DirEntry| file.path().extension() == Some("sum".as_ref());
+        files.map_or(0, |files| files.flatten().filter(is_sum).count())
+    };
+    for server in IDS {
+        // Each plugin has its own time limit, because a server compiles one after the other.
+        for count in 1..=plugins {
+            let has_code = || (compiled(server) >= count).then_some(());
+            wait_until("a compiled plugin", has_code, || format!("server {server}"));
+        }
     }
 }
 
