@@ -84,7 +84,8 @@ fn execute(arguments: &[String]) -> Result<()> {
         }
         "dashboard" => return dashboard::check(arguments),
         "sim" => {
-            let mut simulator = cargo(&["run", "--package", "folkmoot-sim", "--"]);
+            run(&mut build(&["folkmoot-sim"]))?;
+            let mut simulator = program("folkmoot-sim");
             if let Some((option, others)) = arguments.split_first()
                 && option == "--seed"
             {
@@ -117,8 +118,10 @@ fn execute(arguments: &[String]) -> Result<()> {
         }
         "soak" => cargo(&["run", OPTIMISED, "--package", "folkmoot-sim", "--", "soak"]),
         "mutants" => {
-            let simulator = ["run", "--package", "folkmoot-sim", "--features", "mutants"];
-            cargo(&[&simulator[..], &["--", "mutants"]].concat())
+            run(&mut build(&["folkmoot-sim"]))?;
+            let mut simulator = program("folkmoot-sim");
+            simulator.arg("mutants");
+            simulator
         }
         "compare" | "bench" => {
             build_guests(|guest| is_recipe(guest) || guest == "for-tests/hostile")?;

@@ -1,6 +1,5 @@
 //! `folkmoot-sim`: runs the simulator from the command line.
 
-#[cfg(feature = "mutants")]
 mod mutants;
 mod soak;
 
@@ -33,7 +32,6 @@ enum Command {
         #[arg(long)]
         keep_going: bool,
         /// Switch on this mutation of `docs/internals/mutants.md`, to see which seeds find it.
-        #[cfg(feature = "mutants")]
         #[arg(long, value_parser = mutants::parse)]
         mutation: Option<folkmoot_core::mutation::Mutation>,
         #[command(flatten)]
@@ -67,7 +65,6 @@ enum Command {
         worlds: u64,
     },
     /// Switch off each rule in turn, search for a check that fails, and write `docs/internals/mutants.md`.
-    #[cfg(feature = "mutants")]
     Mutants {
         /// Do not write the page.
         #[arg(long)]
@@ -118,11 +115,9 @@ fn main() -> ExitCode {
             seeds,
             threads,
             keep_going,
-            #[cfg(feature = "mutants")]
             mutation,
             world,
         } => {
-            #[cfg(feature = "mutants")]
             if let Some(mutation) = mutation {
                 folkmoot_core::mutation::switch_on(mutation);
                 // The switch applies to this thread only.
@@ -140,7 +135,6 @@ fn main() -> ExitCode {
             world,
         } => one(seed, &world.options(verbose)),
         Command::Meta { seeds, world } => meta(seeds, &world.options(false)),
-        #[cfg(feature = "mutants")]
         Command::Mutants { check, names } => mutants::all(&names, !check && names.is_empty()),
     }
 }
