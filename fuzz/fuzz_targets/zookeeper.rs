@@ -252,6 +252,7 @@ impl Server {
             }],
             limits: Limits::default(),
             restored: None,
+            feature_level: None,
         };
         let bootstrap = Bytes::from(bootstrap.to_bytes());
         let state = State::new(bootstrap.clone()).expect("a valid bootstrap entry");

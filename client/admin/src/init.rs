@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::limits::{Limits, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
+use folkmoot_proto::servers::FEATURE_LEVEL;
 use folkmoot_proto::{ClusterId, Digest, WallTime, Zxid};
 use serde::{Deserialize, Serialize};
 
@@ -223,6 +224,7 @@ pub fn bootstrap(plan: &Plan, cluster: ClusterId) -> Bootstrap {
         servers: plan.founders(),
         limits: plan.limits.clone(),
         restored: plan.restored,
+        feature_level: Some(FEATURE_LEVEL),
     }
 }
 

@@ -4,6 +4,7 @@
 //! server is started with a copy. The bytes of the file are the payload of entry 1.
 
 use crate::limits::{Limits, TXN_BYTES_MIN};
+use crate::servers::{FEATURE_LEVEL, FIRST_FEATURE_LEVEL};
 use crate::{ClusterId, ServerId, WallTime, Zxid};
 
 /// The definition of a new cluster.
@@ -20,6 +21,10 @@ pub struct Bootstrap {
     /// The first zxid, if the cluster begins with the state of a backup instead of an empty one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<Zxid>,
+    /// The feature level with which the cluster begins; `None` for the first one. A release that
+    /// does not know this key refuses the file, as it must: it lacks that level.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub feature_level: Option<u32>,
 }
 
 /// A voter of a new cluster.
@@ -44,6 +49,11 @@ pub enum BootstrapError {
     ServerIds,
     #[error("{0}")]
     Limits(#[from] crate::limits::BadLimit),
+    #[error(
+        "the cluster begins with feature level {0}, but this release supports 1 to {FEATURE_LEVEL}: \
+         start the release that has created the cluster"
+    )]
+    FeatureLevel(u32),
 }
 
 impl Bootstrap {
@@ -72,6 +82,15 @@ impl Bootstrap {
             false => bootstrap.limits.check()?,
         }
         Ok(bootstrap)
+    }
+
+    /// Returns the feature level with which the cluster begins, if a server of this release
+    /// supports it. Tools read the file of a later release without this check.
+    pub fn supported_level(&self) -> Result<u32, BootstrapError> {
+        match self.feature_level.unwrap_or(FIRST_FEATURE_LEVEL) {
+            level @ FIRST_FEATURE_LEVEL..=FEATURE_LEVEL => Ok(level),
+            level => Err(BootstrapError::FeatureLevel(level)),
+        }
     }
 
     /// Returns whether a bootstrap file is that of a cluster that the first release has created.
@@ -127,6 +146,17 @@ mod tests {
         assert_eq!(read(&first), read(&later));
         assert!(Bootstrap::is_of_first_release(&first));
         assert!(!Bootstrap::is_of_first_release(&later));
+    }
+
+    #[test]
+    fn a_server_supports_the_levels_up_to_its_own() {
+        let mut bootstrap = Bootstrap::from_bytes(&file("servers", &json!({}))).expect("valid");
+        let levels = [None, Some(0), Some(FEATURE_LEVEL), Some(FEATURE_LEVEL + 1)];
+        let supported = levels.map(|level| {
+            bootstrap.feature_level = level;
+            bootstrap.supported_level().ok()
+        });
+        assert_eq!(supported, [Some(1), None, Some(FEATURE_LEVEL), None]);
     }
 
     #[test]

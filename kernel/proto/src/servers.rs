@@ -20,8 +20,10 @@ pub const VOTERS_MAX: usize = 7;
 /// Maximum number of servers, which all receive every write from the leader.
 pub const SERVERS_MAX: usize = 32;
 
-/// The feature level of a new cluster. It is the same in all versions, because the servers of a new
-/// cluster can have different ones.
+/// The latest feature level that this release supports, and the level of the clusters that it creates.
+/// A level stands for what the log and the state can contain, and is equal on all servers.
+pub const FEATURE_LEVEL: u32 = 2;
+/// The feature level of a cluster whose bootstrap file names none.
 pub const FIRST_FEATURE_LEVEL: u32 = 1;
 
 /// All servers of a cluster.
@@ -31,7 +33,7 @@ pub struct Servers {
     pub last_id: ServerId,
     /// In ascending order of their ids.
     pub servers: Vec<ServerRecord>,
-    /// The raised feature level; `None` for the first one.
+    /// The feature level; `None` for the first one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feature_level: Option<u32>,
 }
@@ -233,7 +235,7 @@ impl Servers {
         Self {
             last_id: servers.last().map_or(ServerId::ZERO, |server| server.id),
             servers,
-            feature_level: None,
+            feature_level: bootstrap.feature_level,
         }
     }
 

@@ -238,7 +238,9 @@ pub(crate) fn read_bootstrap(config: &ServerConfig) -> Result<(Bytes, Bootstrap)
             path: path.clone(),
             source,
         })?;
-    let bootstrap = Bootstrap::from_bytes(&bytes).map_err(|source| StartError::Bootstrap {
+    let bootstrap = Bootstrap::from_bytes(&bytes);
+    let bootstrap = bootstrap.and_then(|file| file.supported_level().map(|_| file));
+    let bootstrap = bootstrap.map_err(|source| StartError::Bootstrap {
         path: path.clone(),
         source,
     })?;

@@ -327,6 +327,7 @@ pub(crate) mod tests {
             }],
             limits: Limits::default(),
             restored: None,
+            feature_level: None,
         };
         State::new(bootstrap.to_bytes().into()).expect("a state")
     }

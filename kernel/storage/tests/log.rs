@@ -40,6 +40,7 @@ fn bootstrap(servers: u64) -> Bytes {
         servers: servers.collect(),
         limits: folkmoot_proto::limits::Limits::default(),
         restored: None,
+        feature_level: None,
     };
     bootstrap.to_bytes().into()
 }

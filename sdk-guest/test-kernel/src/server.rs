@@ -191,6 +191,7 @@ impl Server {
             }],
             limits,
             restored: None,
+            feature_level: None,
         };
         let servers = Servers {
             feature_level: Some(FEATURE_LEVEL),

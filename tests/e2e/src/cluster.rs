@@ -212,6 +212,22 @@ impl Cluster {
         self
     }
 
+    /// Removes the feature level from the bootstrap files, before the first start. The cluster then
+    /// begins at the first level, like one that an earlier release has created.
+    #[must_use]
+    pub fn created_by_earlier_release(self) -> Self {
+        let folders = self.servers.iter().map(|one| self.server_folder(one.id));
+        let files = folders.chain([self.folder()]);
+        let files = files.map(|folder| folder.join("bootstrap.json"));
+        for file in files.filter(|file| file.exists()) {
+            let bytes = std::fs::read(&file).expect("a bootstrap file");
+            let mut keys: serde_json::Map<_, _> = serde_json::from_slice(&bytes).expect("JSON");
+            keys.remove("feature_level").expect("a feature level");
+            std::fs::write(&file, Value::from(keys).to_string()).expect("a writable file");
+        }
+        self
+    }
+
     /// The directory that `init` created.
     #[must_use]
     pub fn folder(&self) -> PathBuf {

@@ -35,13 +35,7 @@ fn apply(cluster: &Cluster) -> Cli {
         DOCUMENT.replace(r#"["admin"]"#, r#"["admin", "client"]"#),
     )
     .unwrap();
-    // A new cluster raises its feature level just after the election.
-    let first = || cluster.cli().run(&["auth", "apply", &path]);
-    wait_until(
-        "a document",
-        || (first().code == Some(0)).then_some(()),
-        || first().to_string(),
-    );
+    cluster.cli().run_ok(&["auth", "apply", &path]);
     fs::write(&file, DOCUMENT).unwrap();
     admin.run_ok(&["auth", "apply", &path]);
     admin

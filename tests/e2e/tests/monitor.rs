@@ -154,7 +154,6 @@ fn a_follower_becomes_stale_while_it_hangs_or_is_cut_off() {
     }
     let leader = cluster.leader();
     let (hanging, cut_off) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-    of(leader).wait_for("folkmoot_feature_level", &[], |level| level > 1.0);
     let last_index = of(leader).value("folkmoot_last_index", &[]).unwrap();
     let term = of(leader).value("folkmoot_term", &[]).unwrap();
 
@@ -165,10 +164,10 @@ fn a_follower_becomes_stale_while_it_hangs_or_is_cut_off() {
     of(cut_off).wait_for_failures(&[]);
     drop(stopped);
     of(hanging).wait_for_failures(&[]);
-    // A dozen barriers have passed. Each election, and the feature level, can add an entry.
+    // A dozen barriers have passed. Each election can add an entry.
     let metrics = of(leader).metrics();
     let grown = |name, before| value(&metrics, name, &[]).unwrap() - before;
-    assert!(grown("folkmoot_last_index", last_index) <= grown("folkmoot_term", term) + 1.0);
+    assert!(grown("folkmoot_last_index", last_index) <= grown("folkmoot_term", term));
 
     for other in [leader, hanging] {
         cluster.process(other).signal(Signal::STOP);

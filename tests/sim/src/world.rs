@@ -622,6 +622,7 @@ pub(crate) fn bootstrap_with(voters: u64, limits: Limits) -> Bytes {
         servers: servers.collect(),
         limits,
         restored: None,
+        feature_level: None,
     };
     bootstrap.to_bytes().into()
 }

@@ -277,6 +277,7 @@ impl Recording {
             servers: vec![server],
             limits: view.limits().clone(),
             restored: None,
+            feature_level: None,
         };
         let root = Key::Node(PathKey::new(&mount.path));
         let mut recording = Self {

@@ -3,15 +3,13 @@
 use bytes::Bytes;
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::record::StateMeta;
+use folkmoot_proto::servers::FEATURE_LEVEL;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::committed::{Position, State};
 use super::key::{Key, NODE_TAG};
 use super::record::RestoreError;
 
-/// The latest feature level that this version supports. The level of a state stands for what its
-/// records can contain, and is equal on all servers.
-pub const FEATURE_LEVEL: u32 = 2;
 /// The level that adds revocations, the processes of sessions, the causes of their expiries, and the
 /// event about changed nodes.
 pub(crate) const LEVEL_OF_REVOCATIONS: u32 = 2;
@@ -89,8 +87,7 @@ impl State {
                 knows: FEATURE_LEVEL,
             });
         }
-        let mut state = Self::empty(bootstrap, meta.bootstrap.clone());
-        state.feature_level = meta.feature_level;
+        let mut state = Self::empty(bootstrap, meta.bootstrap.clone(), meta.feature_level);
         if !meta.members.is_empty() {
             state.set_servers(&meta.members)?;
         }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapError};
 use folkmoot_proto::codec::Input;
 use folkmoot_proto::import::History;
-use folkmoot_proto::servers::{FIRST_FEATURE_LEVEL, Servers};
+use folkmoot_proto::servers::Servers;
 use folkmoot_proto::zookeeper::Attributes;
 use folkmoot_proto::{LogIndex, LogTime, RequestId, SessionId, Term, Zxid};
 use xxhash_rust::xxh3::xxh3_64;
@@ -91,7 +91,7 @@ impl State {
     /// If `bootstrap` is invalid.
     pub fn new(bootstrap: Bytes) -> Result<Self, BootstrapError> {
         let cluster = Bootstrap::from_bytes(&bootstrap)?;
-        let mut state = Self::empty(cluster.clone(), bootstrap);
+        let mut state = Self::empty(cluster.clone(), bootstrap, cluster.supported_level()?);
         if Bootstrap::is_of_first_release(&state.bootstrap_bytes) {
             kernel_nodes::make_first(&mut state, &cluster, kernel_nodes::MEMBERS);
             state.add_missing_servers();
@@ -119,6 +119,7 @@ impl State {
     pub fn renewed(mut self, bootstrap: Bytes, zxid: Zxid) -> Result<Self, BootstrapError> {
         assert!(zxid >= self.position.zxid, "a zxid would be used again");
         self.bootstrap = Bootstrap::from_bytes(&bootstrap)?;
+        self.feature_level = self.feature_level.max(self.bootstrap.supported_level()?);
         self.bootstrap_hash = xxh3_64(&bootstrap);
         self.bootstrap_bytes = bootstrap;
         self.servers = Servers::of_bootstrap(&self.bootstrap);
@@ -205,15 +206,15 @@ impl State {
     }
 
     /// Creates a state without a root node.
-    pub(super) fn empty(bootstrap: Bootstrap, bootstrap_bytes: Bytes) -> Self {
+    pub(super) fn empty(bootstrap: Bootstrap, bootstrap_bytes: Bytes, feature_level: u32) -> Self {
         Self {
+            feature_level,
             views: Views::new(bootstrap.limits.views_max as usize),
             servers: Servers::of_bootstrap(&bootstrap),
             servers_bytes: Bytes::new(),
             bootstrap,
             bootstrap_hash: xxh3_64(&bootstrap_bytes),
             bootstrap_bytes,
-            feature_level: FIRST_FEATURE_LEVEL,
             position: Position::default(),
             counters: Counters::default(),
             tree: Tree::default(),

@@ -3,11 +3,11 @@ use folkmoot_proto::batch::{Batch, Txn};
 use folkmoot_proto::client::ChangeKind;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::entry::{Entry, EntryKind};
+use folkmoot_proto::servers::FEATURE_LEVEL;
 use folkmoot_proto::{MapId, SessionId, split_last};
 
 use super::applied::{AppliedTxn, ChangedAcls, NodeChange, Notice, SharedAcl};
 use super::apply::{ApplyError, Stamp, apply_effect, finish_txn};
-use super::checkpoint::FEATURE_LEVEL;
 use super::committed::{Position, State};
 use super::view::View;
 

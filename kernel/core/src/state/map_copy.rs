@@ -15,7 +15,7 @@ impl State {
     /// Returns a state that contains only the record and the partitions of a map, without hashes and
     /// counters.
     pub(crate) fn with_map_of(view: &impl View, map: MapId) -> Self {
-        let mut copy = Self::empty(view.bootstrap().clone(), Bytes::new());
+        let mut copy = Self::empty(view.bootstrap().clone(), Bytes::new(), view.feature_level());
         for first in [Key::Map(map), Key::Partition(map, PartitionId(0))] {
             view.scan(&first, &mut |key, value| match *key {
                 Key::Map(other) | Key::Partition(other, _) if other == map => {

@@ -33,7 +33,6 @@ mod views;
 
 pub use applied::{AppliedTxn, ChangedAcls, NodeChange, Notice, SharedAcl};
 pub use apply::{ApplyError, NodeProblem, Stamp, ephemeral_bytes};
-pub use checkpoint::FEATURE_LEVEL;
 pub(crate) use checkpoint::{
     LEVEL_OF_ACCESS, LEVEL_OF_GROUP_CHANGES, LEVEL_OF_IMPORTS, LEVEL_OF_LARGE_WRITES,
     LEVEL_OF_NODE_WRITES, LEVEL_OF_REVOCATIONS,
@@ -41,6 +40,7 @@ pub(crate) use checkpoint::{
 pub use committed::{Position, State};
 pub use delta::{Delta, UnsortedDelta};
 pub use description::NodeLayout;
+pub use folkmoot_proto::servers::FEATURE_LEVEL;
 pub(crate) use key::common_prefix;
 pub use key::{BadKey, Due, Key, PathKey, compare_paths, is_within};
 pub use record::RestoreError;

@@ -51,6 +51,7 @@ pub(crate) fn bootstrap(voters: u64) -> Bytes {
         servers: servers.collect(),
         limits: Limits::default(),
         restored: None,
+        feature_level: None,
     };
     bootstrap.to_bytes().into()
 }

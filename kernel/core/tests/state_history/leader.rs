@@ -32,6 +32,7 @@ pub(crate) fn bootstrap() -> Bytes {
             ..Limits::default()
         },
         restored: None,
+        feature_level: None,
     };
     bootstrap.to_bytes().into()
 }

@@ -61,6 +61,7 @@ impl Cluster {
             servers,
             limits: Limits::default(),
             restored: None,
+            feature_level: Some(folkmoot_proto::servers::FEATURE_LEVEL),
         };
         std::fs::write(directory.path().join("ca.pem"), authority.pem()).expect("writable");
         let configs = addresses

@@ -161,15 +161,25 @@ fn dev_starts_under_a_document_without_the_shared_certificate() {
     }
 }
 
-#[test]
-fn a_document_waits_for_a_server_that_has_never_run() {
-    let mut cluster = Cluster::init(3);
+/// Applies a document while server 3 has never run.
+fn apply_without_third_server(mut cluster: Cluster) -> folkmoot_e2e::Ran {
     for id in [1, 2] {
         cluster.start_server_with(id, &["--never-started", "3"]);
     }
     cluster.leader_of(2);
     write(&cluster, "access.toml", ADMIN);
-    let applied = run(&cluster.cli(), "auth apply access.toml");
+    run(&cluster.cli(), "auth apply access.toml")
+}
+
+/// Without the third server, no leader can raise the feature level.
+#[test]
+fn a_new_cluster_begins_with_all_features() {
+    let _ = apply_without_third_server(Cluster::init(3)).succeeded();
+}
+
+#[test]
+fn a_document_waits_for_a_server_that_may_have_the_release_that_created_the_cluster() {
+    let applied = apply_without_third_server(Cluster::init(3).created_by_earlier_release());
     applied.failed(1, "upgrade-needed", "server 3 at");
 }
 

@@ -1,7 +1,7 @@
 //! The cluster's side of an import: its present nodes, and the calls that change them.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use folkmoot_client::{Call, ClientConfig, Session, WatchError, WatchOptions};
 use folkmoot_core::state::{copied_bytes, is_within};
@@ -25,8 +25,6 @@ const PENDING_MAX: usize = 4;
 const GROWTH_BYTES_MIN: u64 = 1024 * 1024;
 /// The time for their answers. A server that is down must not delay the import.
 const STATUS_WITHIN: Duration = Duration::from_secs(1);
-/// The time that a new cluster gets to raise its feature level.
-const LEVEL_WITHIN: Duration = Duration::from_secs(5);
 
 /// The cluster before an import.
 pub(super) struct Target {
@@ -39,16 +37,8 @@ pub(super) struct Target {
 
 /// Checks that all servers support imports.
 pub(super) async fn check_level(session: &Session) -> Result<(), Failure> {
-    let began = Instant::now();
-    loop {
-        let nothing = session.call(KERNEL, COMPARE, Vec::new()).await;
-        match nothing.map(drop).map_err(of_kernel) {
-            Err(early) if early.code == Code::UpgradeNeeded && began.elapsed() < LEVEL_WITHIN => {
-                tokio::time::sleep(LEVEL_WITHIN / 50).await;
-            }
-            result => return result,
-        }
-    }
+    let nothing = session.call(KERNEL, COMPARE, Vec::new()).await;
+    nothing.map(drop).map_err(of_kernel)
 }
 
 impl Target {

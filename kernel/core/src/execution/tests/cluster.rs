@@ -92,6 +92,7 @@ impl Cluster {
                 .collect(),
             limits,
             restored: None,
+            feature_level: None,
         };
         let bootstrap = Bytes::from(bootstrap.to_bytes());
         let now = Tick(1_000_000_000);
