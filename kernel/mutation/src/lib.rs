@@ -361,6 +361,10 @@ mutations! {
     RemovePinned = "R60",
     /// A member that is gone is removed although an operator has drained it.
     RemoveDrained = "R60",
+    /// A component whose names change stays in the usage of its former names.
+    RenameKeepsUsage = "R55",
+    /// Derived data that differs from a recount is not repaired.
+    KeepMiscount = "R62",
 }
 
 #[cfg(feature = "mutants")]

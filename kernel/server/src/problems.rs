@@ -36,10 +36,12 @@ pub enum ProblemKind {
     CopiedData,
     /// The audit log cannot be written, has a gap, or was changed.
     Audit,
+    /// The server has survived a bug of the kernel.
+    InternalError,
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::LogOutput,
         Self::BackupStore,
         Self::NameServer,
@@ -50,6 +52,7 @@ impl ProblemKind {
         Self::Certificate,
         Self::CopiedData,
         Self::Audit,
+        Self::InternalError,
     ];
 
     /// Returns the name for programs. A new kind also belongs in [`ProblemKind::ALL`].
@@ -65,6 +68,7 @@ impl ProblemKind {
             Self::Certificate => "certificate",
             Self::CopiedData => "copied-data",
             Self::Audit => "audit",
+            Self::InternalError => "internal-error",
         }
     }
 }

@@ -17,7 +17,7 @@ use super::ListenerId;
 use crate::consensus::ProposedBatch;
 use crate::detection::DetectorStanding;
 use crate::policy::{PolicyCall, PolicyCallId};
-use crate::state::{NodeChange, ZooKeeperCounters};
+use crate::state::{Miscount, NodeChange, ZooKeeperCounters};
 
 /// The id of a session stream. A listener takes it from its range, and never reuses it in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -58,6 +58,10 @@ pub struct ExecutionConfig {
     pub watch_bytes_max: usize,
     /// The time between two searches for empty containers.
     pub container_check_ms: u64,
+    /// The time between two recounts of the data that is derived from the state (rule R62).
+    pub recount_interval_ms: u64,
+    /// The records that one step of a recount reads.
+    pub recount_records_max: usize,
 }
 
 impl ExecutionConfig {
@@ -82,6 +86,8 @@ impl ExecutionConfig {
             read_bytes_max: 64 * 1024 * 1024,
             watch_bytes_max: 256 * 1024 * 1024,
             container_check_ms: Self::CONTAINER_CHECK_MS,
+            recount_interval_ms: 600_000,
+            recount_records_max: 256,
         }
     }
 }
@@ -228,6 +234,16 @@ pub enum ExecutionAction {
     Stop { reason: String },
     /// Raise an alarm: a peer has another state at the same entry (rule R27).
     HashAlarm { peer: ServerId, index: LogIndex },
+    /// Tell the operator about a bug that this server has survived.
+    ReportBug(Box<Bug>),
+}
+
+/// A bug of the kernel that a server has survived.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Bug {
+    /// See [`Miscount::is_repairable`] for whether it lasts (rule R62).
+    #[error(transparent)]
+    Miscount(Miscount),
 }
 
 /// The result of a step.

@@ -15,6 +15,7 @@ mod hashes;
 mod leader;
 mod listener;
 mod quotas;
+mod recounts;
 mod request;
 mod room;
 #[cfg(test)]
@@ -31,6 +32,7 @@ use self::context::Context;
 use self::frontend::Frontend;
 use self::hashes::Hashes;
 use self::leader::Leader;
+use self::recounts::Recounts;
 use crate::consensus::ConsensusEvent;
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
@@ -39,7 +41,7 @@ use crate::state::{ApplyError, LEVEL_OF_ACCESS, Notice, State, View};
 use crate::transaction::components;
 
 pub use action::{
-    ClientEvent, ConnectionId, ExecutionAction, ExecutionConfig, ExecutionStatus, Progress,
+    Bug, ClientEvent, ConnectionId, ExecutionAction, ExecutionConfig, ExecutionStatus, Progress,
     ReadsAtOnce, StreamId,
 };
 pub use listener::{ListenerId, Recipient};
@@ -57,6 +59,7 @@ pub struct Execution {
     /// Only while this server leads.
     leader: Option<Leader>,
     hashes: Hashes,
+    recounts: Recounts,
     /// The applied entry that was last reported to consensus.
     reported: LogIndex,
     /// A snapshot replaces the state. Further inputs follow on the new state.
@@ -82,6 +85,7 @@ impl Execution {
             cx: Context::new(config, state, now),
             leader: None,
             hashes: Hashes::default(),
+            recounts: Recounts::new(now.tick),
         }
     }
 
@@ -267,6 +271,7 @@ impl Execution {
         if !self.begin(now) {
             return Progress::Idle;
         }
+        self.recounts.step(&mut self.cx);
         let more_for_clients = self.frontend.step(&mut self.cx);
         self.handle_own_messages();
         let leader = self.leader.as_mut();
@@ -297,7 +302,8 @@ impl Execution {
         }
         let leader = self.leader.as_ref();
         let leader = leader.and_then(|leader| leader.timeout(&self.cx));
-        self.frontend.timeout().into_iter().chain(leader).min()
+        let times = [self.frontend.timeout(), leader, self.recounts.timeout()];
+        times.into_iter().flatten().min()
     }
 
     #[must_use]

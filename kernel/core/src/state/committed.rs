@@ -43,7 +43,7 @@ pub struct State {
     servers_bytes: Bytes,
     pub(super) feature_level: u32,
     position: Position,
-    counters: Counters,
+    pub(super) counters: Counters,
     pub(super) tree: Tree,
     pub(super) replies: Replies,
     /// All other records, and the indexes.
@@ -534,6 +534,10 @@ impl Store for State {
         let before = self.tree.node(id).data;
         self.counters.count_node(path, Some(before), None);
         self.tree.remove(id);
+    }
+
+    fn note_underflow(&mut self) {
+        self.counters.has_underflowed = true;
     }
 
     fn visit_nodes(&self, top: &str, visit: &mut dyn FnMut(&str, &[u8])) {

@@ -46,6 +46,8 @@ struct Overlay {
     tip: Option<Tip>,
     /// Transactions that were executed and not yet applied, oldest first.
     txns: VecDeque<Zxid>,
+    /// Whether its sums build on those of the committed state before a repair.
+    is_stale: bool,
 }
 
 #[derive(Debug)]
@@ -203,13 +205,26 @@ impl Speculative {
                 .remove_if(&write.key, |slot| slot.zxid <= zxid);
         }
         if overlay.txns.is_empty() {
-            overlay.tip = None;
+            (overlay.tip, overlay.is_stale) = (None, false);
             assert!(
                 overlay.writes.is_empty() && overlay.slots.is_empty(),
                 "everything up to {zxid} is applied, but the overlay still has {} changes",
                 overlay.writes.len()
             );
         }
+    }
+
+    /// Derives the sums and indexes of the committed state anew (rule R62). See
+    /// [`Speculative::is_stale`].
+    pub(crate) fn repair(&mut self) {
+        self.base.repair();
+        self.overlay.is_stale = !self.overlay.txns.is_empty();
+    }
+
+    /// Returns whether the overlay must be applied before the next transaction. Under load, it
+    /// would otherwise carry a wrong sum on for ever.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.overlay.is_stale
     }
 
     /// Discards the overlay (rules R3, R4).
@@ -499,6 +514,9 @@ impl Store for Speculative {
             Listing::Listed,
         );
     }
+
+    // The committed state notices the same when it applies the transaction.
+    fn note_underflow(&mut self) {}
 
     fn visit_nodes(&self, top: &str, visit: &mut dyn FnMut(&str, &[u8])) {
         let slots = &self.overlay.slots;

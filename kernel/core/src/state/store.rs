@@ -32,6 +32,9 @@ pub(crate) trait Store: View {
 
     /// Visits the paths and values of a subtree, in any order.
     fn visit_nodes(&self, top: &str, visit: &mut dyn FnMut(&str, &[u8]));
+
+    /// Records that a sum would have fallen below zero, and so is wrong (rule R62).
+    fn note_underflow(&mut self);
 }
 
 /// Sets or removes a record and updates the indexes that are derived from it.
@@ -122,25 +125,27 @@ fn partition_indexes(
 impl Counters {
     /// Updates the counters for a change of a node, whose value is `None` where it does not exist.
     pub(crate) fn count_node(&mut self, path: &str, before: Option<&[u8]>, after: Option<&[u8]>) {
-        self.nodes += u64::from(after.is_some());
-        self.nodes -= u64::from(before.is_some());
-        self.bytes += after.map_or(0, |data| node_bytes(path, data));
-        self.bytes -= before.map_or(0, |data| node_bytes(path, data));
+        let (values, wrong) = ([before, after], &mut self.has_underflowed);
+        shift(&mut self.nodes, values, |_| 1, wrong);
+        shift(
+            &mut self.bytes,
+            values,
+            |data| node_bytes(path, data),
+            wrong,
+        );
         if is_within(path, ROOT) {
             let bytes = |data: &[u8]| (path.len() - ROOT.len() + data.len()) as u64;
-            self.zookeeper.nodes += u64::from(after.is_some());
-            self.zookeeper.nodes -= u64::from(before.is_some());
-            self.zookeeper.bytes += after.map_or(0, bytes);
-            self.zookeeper.bytes -= before.map_or(0, bytes);
+            shift(&mut self.zookeeper.nodes, values, |_| 1, wrong);
+            shift(&mut self.zookeeper.bytes, values, bytes, wrong);
         }
     }
 
     /// Updates the counters for a change of one record.
     pub(crate) fn count(&mut self, key: &Key, before: Option<&Value>, after: Option<&Value>) {
-        self.bytes += after.map_or(0, |value| record_bytes(key, value));
-        self.bytes -= before.map_or(0, |value| record_bytes(key, value));
-        let chunk_bytes = |value: Option<&Value>| match value {
-            Some(Value::Chunk(bytes)) => bytes.len() as u64,
+        let (values, wrong) = ([before, after], &mut self.has_underflowed);
+        shift(&mut self.bytes, values, |of| record_bytes(key, of), wrong);
+        let chunk_bytes = |value: &Value| match value {
+            Value::Chunk(bytes) => bytes.len() as u64,
             _ => 0,
         };
         let counter = match key {
@@ -153,14 +158,22 @@ impl Counters {
             Key::Attributes(_) => &mut self.attributes,
             Key::SpaceOf(_) => &mut self.quotas,
             Key::EphemeralOf(_, path) if path.is_within(ROOT) => &mut self.zookeeper.ephemerals,
-            Key::Chunk(..) => {
-                self.component_bytes += chunk_bytes(after);
-                self.component_bytes -= chunk_bytes(before);
-                return;
-            }
+            Key::Chunk(..) => return shift(&mut self.component_bytes, values, chunk_bytes, wrong),
             _ => return,
         };
-        *counter += u64::from(after.is_some());
-        *counter -= u64::from(before.is_some());
+        shift(counter, values, |_| 1, wrong);
     }
+}
+
+/// Replaces the share of a former value in a sum by that of a new one. A sum that is too small for
+/// this stops no server, because each of them would stop at the same entry (rule R62).
+fn shift<T>(
+    sum: &mut u64,
+    [before, after]: [Option<T>; 2],
+    share: impl Fn(T) -> u64,
+    has_underflowed: &mut bool,
+) {
+    let next = (*sum + after.map_or(0, &share)).checked_sub(before.map_or(0, &share));
+    *has_underflowed |= next.is_none();
+    *sum = next.unwrap_or_default();
 }

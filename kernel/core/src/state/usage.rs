@@ -7,12 +7,12 @@ use core::ops::ControlFlow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use folkmoot_proto::SessionId;
-use folkmoot_proto::access::{Access, Rights, Target};
+use folkmoot_proto::access::{Access, Quota, Rights, Target};
 use folkmoot_proto::detector::{DETECTORS, group_of_node};
 use folkmoot_proto::group::GROUPS;
 use folkmoot_proto::servers::JOIN_SECRET_PREFIX;
 use folkmoot_proto::zookeeper::{CALL_RESULTS, GATEWAY_NODES};
+use folkmoot_proto::{MapId, MountId, SessionId};
 
 use super::key::{Key, PathKey, is_within};
 use super::size::{node_bytes, record_bytes};
@@ -20,6 +20,7 @@ use super::store::Store;
 use super::value::{Space, Value};
 use super::view::View;
 use super::{kernel_nodes, progress};
+use crate::mutation::{self, Mutation};
 
 /// The usages of a state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,11 +40,90 @@ impl Space {
         }
     }
 
-    fn minus(self, other: Self) -> Self {
-        Self {
-            nodes: self.nodes - other.nodes,
-            bytes: self.bytes - other.bytes,
-            mounts: self.mounts - other.mounts,
+    /// Returns none if this is less than `other`.
+    fn minus(self, other: Self) -> Option<Self> {
+        Some(Self {
+            nodes: self.nodes.checked_sub(other.nodes)?,
+            bytes: self.bytes.checked_sub(other.bytes)?,
+            mounts: self.mounts.checked_sub(other.mounts)?,
+        })
+    }
+}
+
+/// The targets of mounts and maps, to which their other records belong. These never change.
+trait Owners {
+    fn path_of(&self, mount: MountId) -> Option<&str>;
+    fn group_of(&self, map: MapId) -> Option<&str>;
+}
+
+impl<V: View> Owners for V {
+    fn path_of(&self, mount: MountId) -> Option<&str> {
+        Some(&self.mount(mount)?.path)
+    }
+
+    fn group_of(&self, map: MapId) -> Option<&str> {
+        Some(&self.map(map)?.group)
+    }
+}
+
+/// Counts the usages of a state from its nodes and records, which can arrive after it has changed.
+#[derive(Debug)]
+pub(super) struct UsageTally {
+    access: Arc<Access>,
+    paths: BTreeMap<MountId, String>,
+    groups: BTreeMap<MapId, String>,
+    pub(super) used: Used,
+}
+
+impl Owners for UsageTally {
+    fn path_of(&self, mount: MountId) -> Option<&str> {
+        self.paths.get(&mount).map(String::as_str)
+    }
+
+    fn group_of(&self, map: MapId) -> Option<&str> {
+        self.groups.get(&map).map(String::as_str)
+    }
+}
+
+impl UsageTally {
+    /// Returns none without an access document.
+    pub(super) fn new(view: &impl View) -> Option<Self> {
+        let access = view.access()?.clone();
+        let (mounts, maps) = (view.mounts().into_iter(), view.maps().into_iter());
+        let group = |map| Some((map, view.map(map)?.group.clone()));
+        let quotas = access.document().quota.keys();
+        let space = quotas.map(|name| (name.clone(), Space::default()));
+        Some(Self {
+            paths: mounts.map(|mount| (mount.id, mount.path.clone())).collect(),
+            groups: maps.filter_map(group).collect(),
+            used: Used {
+                space: space.collect(),
+                sessions: BTreeMap::new(),
+            },
+            access,
+        })
+    }
+
+    pub(super) fn add_node(&mut self, path: &str, data: &[u8]) {
+        let quotas = quotas_on(&self.access, target_of_node(path));
+        self.add(&quotas, node_space(path, Some(data)));
+    }
+
+    pub(super) fn add_record(&mut self, key: &Key, value: &Value) {
+        if let Value::Credential(credential) = value {
+            for role in counting_roles(&self.access, &credential.identity) {
+                *self.used.sessions.entry(role.to_owned()).or_default() += 1;
+            }
+        }
+        let quotas = quotas_on(&self.access, targets_of_record(self, key, value));
+        self.add(&quotas, record_space(key, value));
+    }
+
+    fn add(&mut self, quotas: &[Arc<str>], space: Space) {
+        for name in quotas {
+            if let Some(sum) = self.used.space.get_mut(&**name) {
+                *sum = sum.plus(space);
+            }
         }
     }
 }
@@ -103,12 +183,13 @@ pub fn recounted(view: &impl View) -> Used {
     let (mut items, mut paths) = (Vec::new(), vec!["/".to_owned()]);
     while let Some(path) = paths.pop() {
         let space = node_space(&path, view.node(&path).map(|node| node.data));
-        items.extend(target_of_node(&path).map(|target| (target.text().into_owned(), space)));
+        items.push((texts(target_of_node(&path)), space));
         let children = view.children(&path, None, usize::MAX).into_iter();
         paths.extend(children.map(|name| PathKey::child(&path, &name).as_str().to_owned()));
     }
-    visit_records(view, &mut |target, space| {
-        items.push((target.text().into_owned(), space));
+    visit_records(view, &mut |key, value| {
+        let targets = texts(targets_of_record(view, key, value));
+        items.push((targets, record_space(key, value)));
     });
     let matches = |pattern: &str, text: &str| match pattern.strip_suffix('*') {
         Some(stem) => text.starts_with(stem),
@@ -118,8 +199,8 @@ pub fn recounted(view: &impl View) -> Used {
         }
     };
     let quotas = access.document().quota.iter().map(|(name, quota)| {
-        let items = items.iter();
-        let own = items.filter(|(text, _)| quota.on.iter().any(|on| matches(on, text)));
+        let is_own = |text: &String| quota.on.iter().any(|on| matches(on, text));
+        let own = items.iter().filter(|(texts, _)| texts.iter().any(is_own));
         let space = own.fold(Space::default(), |sum, (_, space)| sum.plus(*space));
         (name.clone(), space)
     });
@@ -127,6 +208,11 @@ pub fn recounted(view: &impl View) -> Used {
         space: quotas.collect(),
         sessions: count_sessions(view, access),
     }
+}
+
+fn texts<'a>(targets: impl IntoIterator<Item = Target<'a>>) -> Vec<String> {
+    let targets = targets.into_iter();
+    targets.map(|target| target.text().into_owned()).collect()
 }
 
 /// Returns the target to which a node belongs, or `None` for a node outside all quotas.
@@ -167,10 +253,7 @@ fn takes_space(key: &Key) -> bool {
     )
 }
 
-fn record_space(key: &Key, value: Option<&Value>) -> Space {
-    let Some(value) = value else {
-        return Space::default();
-    };
+fn record_space(key: &Key, value: &Value) -> Space {
     // Chunks have no name, and neither has an upload until it is sealed.
     let chunks = match value {
         Value::Upload(upload) if upload.sealed.is_none() => return Space::default(),
@@ -185,75 +268,109 @@ fn record_space(key: &Key, value: Option<&Value>) -> Space {
     }
 }
 
-/// Returns the target to which a record belongs. A mount or a map outlives all its records.
-fn target_of_record<'a>(view: &'a impl View, key: &'a Key, value: &'a Value) -> Option<Target<'a>> {
-    let of_mount = |id| view.mount(id).map(|mount| Target::Path(&mount.path));
-    match (key, value) {
+/// Returns the targets to which a record belongs. A mount or a map outlives all its records.
+///
+/// A component belongs to each of its names. So a team pays for it when it adds its name, and no
+/// usage grows when another team removes one.
+fn targets_of_record<'a>(
+    owners: &'a impl Owners,
+    key: &'a Key,
+    value: &'a Value,
+) -> impl Iterator<Item = Target<'a>> {
+    let of_mount = |id| owners.path_of(id).map(Target::Path);
+    let mut aliases: &[String] = &[];
+    let first = match (key, value) {
         (Key::Attributes(path), _) => target_of_node(path.as_str()),
         (_, Value::Mount(mount)) => Some(Target::Path(&mount.path)),
         (_, Value::Wait(wait)) => of_mount(wait.mount),
         (Key::Timer(id, _) | Key::Event(id, _) | Key::Follow(_, id), _) => of_mount(*id),
-        (_, Value::Upload(upload)) => Some(Target::Plugin(&upload.sealed.as_ref()?.name)),
-        (_, Value::Component(component)) => Some(Target::Plugin(&component.name)),
+        (_, Value::Upload(upload)) => upload.sealed.as_ref().map(|up| Target::Plugin(&up.name)),
+        (_, Value::Component(component)) => {
+            aliases = &component.aliases;
+            Some(Target::Plugin(&component.name))
+        }
         (_, Value::Map(map)) => Some(Target::Group(&map.group)),
-        (Key::Partition(map, _), _) => Some(Target::Group(&view.map(*map)?.group)),
+        (Key::Partition(map, _), _) => owners.group_of(*map).map(Target::Group),
         _ => None,
-    }
+    };
+    let aliases = aliases.iter().map(|name| Target::Plugin(name));
+    first.into_iter().chain(aliases)
 }
 
-fn visit_records(view: &impl View, visit: &mut dyn FnMut(Target<'_>, Space)) {
+/// Visits all records except nodes and replies.
+pub(super) fn visit_records(view: &impl View, visit: &mut dyn FnMut(&Key, &Value)) {
     let mut done = 0;
     view.scan(&Key::Session(SessionId::ZERO), &mut |key, value| {
+        if !key.is_record() {
+            return ControlFlow::Break(());
+        }
         done += 1;
         progress::report(done);
-        if let Some(target) = target_of_record(view, key, value) {
-            visit(target, record_space(key, Some(value)));
-        }
-        match key.is_record() {
-            true => ControlFlow::Continue(()),
-            false => ControlFlow::Break(()),
-        }
+        visit(key, value);
+        ControlFlow::Continue(())
     });
 }
 
 /// Counts a node that is about to get this value, or to be deleted.
 pub(super) fn count_node<S: Store>(store: &mut S, path: &str, data: Option<&[u8]>) {
-    if store.counters().quotas == 0 {
+    let Some(access) = access_with_quotas(store) else {
         return;
-    }
+    };
     let before = node_space(path, store.node(path).map(|node| node.data));
     let after = node_space(path, data);
     if before != after {
-        let quotas = quotas_on(store, target_of_node(path));
+        let quotas = quotas_on(access, target_of_node(path));
         change(store, quotas, before, after);
     }
 }
 
-/// The same for a record.
+/// The same for a record, whose targets can change with its value.
 pub(super) fn count_record<S: Store>(store: &mut S, key: &Key, value: Option<&Value>) {
     if let Key::Credential(session) = key {
         return count_session(store, *session, value);
     }
-    if !takes_space(key) || store.counters().quotas == 0 {
+    let Some(access) = takes_space(key)
+        .then(|| access_with_quotas(store))
+        .flatten()
+    else {
         return;
-    }
-    let former = store.value(key);
-    let (before, after) = (record_space(key, former), record_space(key, value));
-    if let Some(value) = value.or(former).filter(|_| before != after) {
-        let quotas = quotas_on(store, target_of_record(store, key, value));
-        change(store, quotas, before, after);
+    };
+    let share = |value| {
+        let quotas = quotas_on(access, targets_of_record(&*store, key, value));
+        (quotas, record_space(key, value))
+    };
+    let (from, before) = store.value(key).map(share).unwrap_or_default();
+    let (to, after) = value.map(share).unwrap_or_default();
+    let is_rename = value.is_some() && mutation::is_on(Mutation::RenameKeepsUsage);
+    if from != to && !is_rename {
+        change(store, from, before, Space::default());
+        change(store, to, Space::default(), after);
+    } else if before != after {
+        change(store, to, before, after);
     }
 }
 
-fn quotas_on(view: &impl View, target: Option<Target<'_>>) -> Vec<Arc<str>> {
-    let both = view.access().zip(target);
-    both.map_or_else(Vec::new, |(access, target)| access.quotas_on(target))
+fn access_with_quotas(view: &impl View) -> Option<&Access> {
+    let has_quotas = view.counters().quotas > 0;
+    has_quotas.then(|| view.access()).flatten().map(|of| &**of)
+}
+
+/// Returns the quotas that apply to any of the targets, each once and in order.
+fn quotas_on<'a>(access: &Access, targets: impl IntoIterator<Item = Target<'a>>) -> Vec<Arc<str>> {
+    let targets = targets.into_iter();
+    let mut quotas = Vec::from_iter(targets.flat_map(|target| access.quotas_on(target)));
+    quotas.sort_unstable();
+    quotas.dedup();
+    quotas
 }
 
 fn change<S: Store>(store: &mut S, quotas: Vec<Arc<str>>, before: Space, after: Space) {
     for key in quotas.into_iter().map(Key::SpaceOf) {
         let space = space_in(store.value(&key)).plus(after).minus(before);
-        store.put(key, Some(Value::Space(space)));
+        if space.is_none() {
+            store.note_underflow();
+        }
+        store.put(key, Some(Value::Space(space.unwrap_or_default())));
     }
 }
 
@@ -278,9 +395,11 @@ fn count_session<S: Store>(store: &mut S, session: SessionId, value: Option<&Val
     }
     for (identity, change) in [(before.as_ref(), -1), (after, 1)] {
         for role in identity.map_or_else(Vec::new, |identity| counting_roles(&access, identity)) {
-            // The replay of a recording can have a document, but has no sums.
-            let count = sessions_of(store, role).saturating_add_signed(change);
-            let count = (count > 0).then_some(Value::Count(count));
+            let count = sessions_of(store, role).checked_add_signed(change);
+            if count.is_none() {
+                store.note_underflow();
+            }
+            let count = count.filter(|count| *count > 0).map(Value::Count);
             store.put(Key::SessionsOf(role.into()), count);
         }
     }
@@ -320,31 +439,20 @@ pub(super) fn count_anew<S: Store>(store: &mut S, former: Option<&Access>) {
     for (role, count) in count_sessions(store, &access) {
         store.put(Key::SessionsOf(role.into()), Some(Value::Count(count)));
     }
-    let (mut sums, mut tops) = (BTreeMap::new(), BTreeSet::new());
-    for (name, quota) in quotas {
-        let before = former.and_then(|former| former.document().quota.get(name));
-        if before.is_none_or(|before| before.on != quota.on) {
-            sums.insert(name.as_str(), Space::default());
-            tops.extend(
-                quota
-                    .on
-                    .iter()
-                    .flat_map(|on| subtrees_of(on))
-                    .map(PathKey::new),
-            );
-        }
-    }
-    if sums.is_empty() {
-        return;
-    }
-    let mut add = |target: Target<'_>, space: Space| {
-        for name in access.quotas_on(target) {
-            if let Some(sum) = sums.get_mut(&*name) {
-                *sum = sum.plus(space);
-            }
-        }
+    let is_new = |(name, quota): &(&String, &Quota)| {
+        let before = former.and_then(|former| former.document().quota.get(*name));
+        before.is_none_or(|before| before.on != quota.on)
     };
-    visit_records(store, &mut add);
+    let new: Vec<_> = quotas.iter().filter(is_new).collect();
+    let Some(mut tally) = (!new.is_empty()).then(|| UsageTally::new(store)).flatten() else {
+        return;
+    };
+    visit_records(store, &mut |key, value| tally.add_record(key, value));
+    let patterns = new.iter().flat_map(|(_, quota)| &quota.on);
+    let tops: BTreeSet<_> = patterns
+        .flat_map(|on| subtrees_of(on))
+        .map(PathKey::new)
+        .collect();
     let mut tops = Vec::from_iter(tops);
     tops.dedup_by(|inner, outer| inner.is_within(outer.as_str()));
     let mut done = 0;
@@ -352,13 +460,15 @@ pub(super) fn count_anew<S: Store>(store: &mut S, former: Option<&Access>) {
         store.visit_nodes(top.as_str(), &mut |path, data| {
             done += 1;
             progress::report(done);
-            if let Some(target) = target_of_node(path) {
-                add(target, node_space(path, Some(data)));
-            }
+            tally.add_node(path, data);
         });
     }
-    for (name, space) in sums {
-        store.put(Key::SpaceOf(name.into()), Some(Value::Space(space)));
+    for (name, _) in new {
+        let space = tally.used.space.get(name).copied().unwrap_or_default();
+        store.put(
+            Key::SpaceOf(name.as_str().into()),
+            Some(Value::Space(space)),
+        );
     }
 }
 

@@ -374,6 +374,8 @@ pub struct Counters {
     /// The size of all nodes and records.
     pub bytes: u64,
     pub zookeeper: ZooKeeperCounters,
+    /// Whether a total or a usage would have fallen below zero since the last repair (rule R62).
+    pub has_underflowed: bool,
 }
 
 /// The totals of the nodes that ZooKeeper's clients see.

@@ -66,6 +66,8 @@ struct OpenView {
     /// The old values of records that changed after the view was opened and before it read them.
     /// `None` for a record that did not exist.
     kept: BTreeMap<Key, Option<Value>>,
+    /// Whether it counts against the limit.
+    is_limited: bool,
 }
 
 impl Views {
@@ -122,9 +124,14 @@ impl State {
     /// If the cluster's limit of open views is reached.
     pub fn open_view(&mut self, span: Span) -> Result<ViewId, TooManyViews> {
         let limit = self.views.limit;
-        if self.views.open.len() >= limit {
+        let open = self.views.open.values();
+        if open.filter(|view| view.is_limited).count() >= limit {
             return Err(TooManyViews { limit });
         }
+        Ok(self.add_view(span, true))
+    }
+
+    pub(super) fn add_view(&mut self, span: Span, is_limited: bool) -> ViewId {
         let id = ViewId(self.views.next);
         self.views.next += 1;
         let view = OpenView {
@@ -132,9 +139,10 @@ impl State {
             meta: self.meta(),
             passed: None,
             kept: BTreeMap::new(),
+            is_limited,
         };
         self.views.open.insert(id, view);
-        Ok(id)
+        id
     }
 
     /// Returns the state's position and hash as of the opening of the view, or `None` if the view
@@ -154,7 +162,7 @@ impl State {
     pub fn read_view(&mut self, view: ViewId, bytes_max: usize) -> ViewRecords {
         let mut records = Vec::new();
         let mut bytes = 0;
-        let last = self.walk_view(view, &mut |key, value| {
+        let last = self.walk_view(view, &mut |_, key, value| {
             let (mut key_bytes, mut value_bytes) = (Vec::new(), Vec::new());
             key.encode(&mut key_bytes);
             match value {
@@ -175,13 +183,18 @@ impl State {
         view: ViewId,
         visit: &mut dyn FnMut(&str, Node<'_>) -> bool,
     ) -> bool {
-        self.walk_view(view, &mut |key, value| match (key, value) {
+        self.walk_view(view, &mut |_, key, value| match (key, value) {
             (Key::Node(path), Found::Node(node)) => visit(path.as_str(), node),
             _ => true,
         })
     }
 
-    fn walk_view(&mut self, id: ViewId, visit: &mut dyn FnMut(&Key, Found<'_>) -> bool) -> bool {
+    /// Visits the next records of a view, together with the present state.
+    pub(super) fn walk_view(
+        &mut self,
+        id: ViewId,
+        visit: &mut dyn FnMut(&Self, &Key, Found<'_>) -> bool,
+    ) -> bool {
         // Taken out of the map while the state is borrowed. Nothing changes meanwhile.
         let Some(mut view) = self.views.open.remove(&id) else {
             return true;
@@ -197,8 +210,10 @@ impl State {
             let mut more = true;
             let passed = if kept_first && let Some((key, value)) = view.kept.pop_first() {
                 match &value {
-                    Some(Value::Node(node)) => more = visit(&key, Found::Node(node.as_node())),
-                    Some(value) => more = visit(&key, Found::Value(value)),
+                    Some(Value::Node(node)) => {
+                        more = visit(self, &key, Found::Node(node.as_node()))
+                    }
+                    Some(value) => more = visit(self, &key, Found::Value(value)),
                     None => {}
                 }
                 if base_key.as_ref() == Some(&key) {
@@ -207,7 +222,7 @@ impl State {
                 key
             } else if let Some(key) = base_key {
                 if let Some(found) = base.found(self, &key) {
-                    more = visit(&key, found);
+                    more = visit(self, &key, found);
                 }
                 base = base.next(self, &view.span);
                 key
@@ -261,7 +276,7 @@ impl State {
     }
 }
 
-enum Found<'a> {
+pub(super) enum Found<'a> {
     Node(Node<'a>),
     Value(&'a Value),
 }

@@ -3,6 +3,7 @@
 //! All inputs arrive in one queue, so that committed entries and client requests keep their order.
 
 pub(crate) mod announcements;
+mod bugs;
 pub(crate) mod plugins;
 mod policies;
 mod queue;
@@ -340,6 +341,7 @@ impl ExecutionThread {
                     %index,
                     "the state of a peer differs from this server's: compare the state hashes of all servers with `folkmoot cluster status`"
                 ),
+                ExecutionAction::ReportBug(bug) => bugs::report(&self.services.problems, &bug),
                 ExecutionAction::ToStream { .. }
                 | ExecutionAction::CloseStream { .. }
                 | ExecutionAction::NodesChanged { .. }

@@ -74,6 +74,8 @@ impl Engine {
         };
         let mut config = ExecutionConfig::new(options.server, options.run);
         config.hash_interval = 64;
+        // Small steps, so that the state changes during a recount.
+        (config.recount_interval_ms, config.recount_records_max) = (10_000, 32);
         config.queue_requests_max = options.queue_requests;
         config.batches_in_flight_max = options.batches_in_flight;
         config.dirty_bytes_max = options.dirty_bytes;

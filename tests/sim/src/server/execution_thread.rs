@@ -174,6 +174,9 @@ impl Server {
                     self.id
                 ));
             }
+            ExecutionAction::ReportBug(bug) => {
+                return Err(violation!("bug", "server {} reports: {bug}", self.id));
+            }
             ExecutionAction::ForgetComponent { .. } | ExecutionAction::GuestLog { .. } => {}
         }
         Ok(())

@@ -114,7 +114,7 @@ impl Executor {
     /// Returns whether another transaction can be executed now.
     pub(super) fn may_execute(&self, cx: &Context) -> bool {
         let is_settled = self.is_settled(cx) || mutation::is_on(Mutation::ExecuteBeforeOwnEntry);
-        is_settled && self.batches.has_room()
+        is_settled && self.batches.has_room() && !cx.overlay().is_stale()
     }
 
     /// Returns whether another request can be executed now: the batch has room, and the overlay is

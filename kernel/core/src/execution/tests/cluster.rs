@@ -19,7 +19,7 @@ use super::clients::Client;
 use super::plugins::TestPlugins;
 use crate::consensus::{ConsensusEvent, ProposeRefused, ProposedBatch};
 use crate::execution::{
-    ConnectionId, Execution, ExecutionAction, ExecutionConfig, Progress, StreamId,
+    Bug, ConnectionId, Execution, ExecutionAction, ExecutionConfig, Progress, StreamId,
 };
 use crate::state::{State, View};
 
@@ -429,6 +429,17 @@ impl Cluster {
         }
     }
 
+    /// Takes the bugs that the servers have reported.
+    pub(super) fn take_bugs(&mut self) -> Vec<(ServerId, Bug)> {
+        let bug = |(id, action): &(ServerId, ExecutionAction)| match action {
+            ExecutionAction::ReportBug(bug) => Some((*id, (**bug).clone())),
+            _ => None,
+        };
+        let bugs = self.others.iter().filter_map(bug).collect();
+        self.others.retain(|other| bug(other).is_none());
+        bugs
+    }
+
     /// Answers the waiting read barriers, which hold at the end of the log.
     pub(super) fn answer_barriers(&mut self) {
         let index = LogIndex(self.log.len() as u64);
@@ -515,5 +526,6 @@ pub(super) fn assert_same_state(cluster: &Cluster) {
         assert_eq!(state.position(), first.position(), "server {id}");
         let counters = state.counters();
         assert_eq!(counters, first.counters(), "server {id}");
+        assert_eq!(state.miscounts(), [], "server {id}");
     }
 }

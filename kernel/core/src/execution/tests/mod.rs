@@ -39,6 +39,7 @@ mod r54_access;
 mod r55_quotas;
 mod r56_plugins;
 mod r57_audit;
+mod r62_recounts;
 mod random;
 mod recordings;
 mod shadow;

@@ -204,6 +204,14 @@ const TESTS: &[(Mutation, fn())] = &[
         Mutation::AnswersOvertakeWatches,
         r28_streams::r28_a_grant_follows_the_events_that_a_resumed_watch_missed,
     ),
+    (
+        Mutation::RenameKeepsUsage,
+        super::r56_plugins::names::r55_a_component_counts_for_each_team_that_has_named_it,
+    ),
+    (
+        Mutation::KeepMiscount,
+        super::r62_recounts::r62_a_sum_that_is_too_small_stops_no_server,
+    ),
 ];
 
 #[test]

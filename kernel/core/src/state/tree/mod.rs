@@ -7,6 +7,7 @@
 mod children;
 mod dirty;
 mod index;
+mod recount;
 mod restore;
 
 use core::hint::black_box;

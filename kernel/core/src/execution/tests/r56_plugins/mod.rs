@@ -1,7 +1,7 @@
 //! A team's plugins, recordings and names concern no other team (rule R56).
 
 mod inspection;
-mod names;
+pub(super) mod names;
 mod sessions;
 
 use folkmoot_proto::access::Credential;

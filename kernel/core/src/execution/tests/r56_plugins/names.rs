@@ -6,7 +6,7 @@ use folkmoot_proto::{Digest, Ticket};
 
 use super::super::clients::{completed, upload_chunk};
 use super::*;
-use crate::state::{View, decode_recorded, encode_recorded};
+use crate::state::{View, decode_recorded, encode_recorded, usage};
 
 fn lock() -> Digest {
     Digest::of(b"lock")
@@ -84,6 +84,54 @@ fn r56_each_team_adds_and_removes_its_own_name() {
     assert_eq!(names(&cluster), ["lock"]);
     cluster.call_ok(&mut root, remove());
     assert!(names(&cluster).is_empty());
+}
+
+/// Returns the bytes that `pay` and `shop` use, which must equal a recount.
+fn bytes_used(cluster: &Cluster) -> [u64; 2] {
+    let state = cluster.state(server(1));
+    assert_eq!(state.miscounts(), []);
+    assert_eq!(usage::kept(state), usage::recounted(state));
+    ["pay", "shop"].map(|quota| usage::space_of(state, quota).bytes)
+}
+
+fn with_quotas(shop_bytes: u64) -> (Cluster, Client, Client) {
+    let (mut cluster, mut root) = two_teams();
+    let mut document: serde_json::Value = serde_json::from_str(TEAMS).expect("JSON");
+    document["quota"] = serde_json::json!({
+        "pay": {"on": ["plugin:pay.*"], "bytes": 100_000},
+        "shop": {"on": ["plugin:shop.*"], "bytes": shop_bytes},
+    });
+    cluster.apply(&mut root, &document.to_string());
+    let (pay, shop) = (open(&mut cluster, "pay/a"), open(&mut cluster, "shop/a"));
+    (cluster, pay, shop)
+}
+
+#[test]
+pub(in crate::execution) fn r55_a_component_counts_for_each_team_that_has_named_it() {
+    let (mut cluster, mut pay, mut shop) = with_quotas(100_000);
+    let remove = || Operation::RemoveComponent { digest: lock() };
+    install(&mut cluster, &mut pay, "pay.a").expect("installed");
+    let [alone, 0] = bytes_used(&cluster) else {
+        panic!("shop has nothing yet");
+    };
+    for name in ["shop.a", "shop.b"] {
+        install(&mut cluster, &mut shop, name).expect("installed");
+    }
+    let with_names = alone + "shop.ashop.b".len() as u64;
+    assert_eq!(bytes_used(&cluster), [with_names; 2]);
+    cluster.call_ok(&mut pay, remove());
+    assert_eq!(bytes_used(&cluster), [0, with_names - "pay.a".len() as u64]);
+    cluster.call_ok(&mut shop, remove());
+    assert_eq!(bytes_used(&cluster), [0, 0]);
+}
+
+#[test]
+fn r55_a_further_name_of_a_component_needs_room_in_its_quota() {
+    let (mut cluster, mut pay, mut shop) = with_quotas(100);
+    install(&mut cluster, &mut pay, "pay.a").expect("installed");
+    let refused = install(&mut cluster, &mut shop, "shop.a");
+    assert!(refused.is_err_and(|refusal| refusal.is_quota_exceeded()));
+    assert_eq!(names(&cluster), ["pay.a"]);
 }
 
 #[test]
