@@ -66,16 +66,13 @@ pub(super) fn use_bootstrap(log: &mut RecoveredLog, payload: &Bytes) -> Result<b
         return Ok(false);
     }
     if log.is_new {
-        assert!(
-            log.last_index == LogIndex::ZERO
-                && (log.term, log.vote) == (Term::ZERO, None)
-                && log.damaged_up_to.is_none(),
-            "a log that is marked as new has term {}, vote {:?}, last entry {}, damage up to {:?}",
-            log.term,
-            log.vote,
-            log.last_index,
-            log.damaged_up_to,
-        );
+        let has_past = log.last_index > LogIndex::ZERO
+            || (log.term, log.vote) != (Term::ZERO, None)
+            || log.damaged_up_to.is_some();
+        if has_past {
+            let what = "it is marked as new, but has a term, a vote, entries or damage";
+            return Err(RecoverError::Inconsistent { what });
+        }
     } else if !log.bootstrap.is_empty() {
         return Ok(false);
     } else if log.damaged_up_to.is_none() {

@@ -171,7 +171,9 @@ impl Admission {
             return None;
         }
         let others: Vec<_> = self.other_founders().collect();
-        let is_new = others.contains(&from) && self.confirmed_by.insert(from);
+        if !others.contains(&from) || !self.confirmed_by.insert(from) {
+            return None;
+        }
         let fewer = usize::from(mutation::is_on(Mutation::AdmittedByFewer));
         let majority = others.len() / 2 + 1;
         // An operator's statement leaves no record. Another incarnation must still meet a server
@@ -180,7 +182,7 @@ impl Admission {
         let absent = self.never_started.difference(&self.confirmed_by).count();
         let is_met =
             recorded > others.len() - majority || mutation::is_on(Mutation::NeverStartedSuffices);
-        self.admit_if(is_new && recorded + absent >= majority - fewer && is_met)
+        self.admit_if(recorded + absent >= majority - fewer && is_met)
     }
 
     /// Counts voters that have never started as if they had confirmed this server.

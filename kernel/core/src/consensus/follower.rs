@@ -1,11 +1,11 @@
 //! A follower's part of replication: appending, acknowledging and committing entries (Raft §5.3).
 
-use folkmoot_proto::entry::{Entry, EntryKind};
+use folkmoot_proto::entry::Entry;
 use folkmoot_proto::peer::{AppendConflict, ConsensusMessage};
 use folkmoot_proto::{LogIndex, ServerId, Term, Tick};
 
-use super::configuration::Configuration;
 use super::role_change::{Cause, Change};
+use super::validation::{are_of_leader, stop_for_lost_safety};
 use super::{Action, Consensus, ConsensusConfig, RoleState};
 use crate::log::LogRecord;
 use crate::mutation::{self, Mutation};
@@ -79,11 +79,11 @@ impl Consensus {
             return false;
         }
         if term > self.term || self.leader() != Some(from) {
-            let other = self.leader().filter(|_| term == self.term);
-            assert!(
-                other.is_none(),
-                "two leaders in term {term}: {other:?} and {from}"
-            );
+            if let Some(other) = self.leader().filter(|_| term == self.term) {
+                stop_for_lost_safety(format_args!(
+                    "there are two leaders in term {term}, servers {other} and {from}"
+                ));
+            }
             self.note_end_of_leader(Cause::HigherTerm(term, Some(from)));
             self.become_follower(term, Some(from));
             self.note(Change::Follows(from));
@@ -125,7 +125,7 @@ impl Consensus {
         commit: LogIndex,
         entries: Vec<Entry>,
     ) {
-        if !self.are_valid(prev_index, prev_term, &entries) {
+        if !are_of_leader(self.term, (prev_index, prev_term), &entries) {
             return;
         }
         if let Some(conflict) = self.conflict_at(prev_index, prev_term) {
@@ -143,29 +143,13 @@ impl Consensus {
         self.repair();
     }
 
-    /// Returns whether the entries can be part of a correct leader's log in this term.
-    fn are_valid(&self, prev_index: LogIndex, prev_term: Term, entries: &[Entry]) -> bool {
-        let (mut index, mut term) = (prev_index, prev_term);
-        let fits = prev_index.0.checked_add(entries.len() as u64).is_some();
-        let mut entries = entries.iter();
-        fits && entries.all(|entry| {
-            let is_first = entry.index == LogIndex(1);
-            let is_valid = entry.index == index.next()
-                && (term..=self.term).contains(&entry.term)
-                && (entry.kind == EntryKind::Bootstrap) == is_first
-                && Configuration::of_entry(entry).is_ok();
-            (index, term) = (entry.index, entry.term);
-            is_valid
-        })
-    }
-
     /// Returns the conflict if the log does not match the leader's at `prev_index`. Committed
     /// entries are in the log of every later leader (Raft §5.4.3), so a difference there is a
-    /// broken invariant and not a conflict.
+    /// loss of safety and not a conflict.
     fn conflict_at(&self, prev_index: LogIndex, prev_term: Term) -> Option<AppendConflict> {
         let own = self.log.term_at(prev_index);
         if prev_index <= self.commit {
-            self.assert_same_as_committed(prev_index, prev_term);
+            self.compare_with_committed(prev_index, prev_term);
             return None;
         }
         if own == Some(prev_term) {
@@ -182,14 +166,14 @@ impl Consensus {
         })
     }
 
-    fn assert_same_as_committed(&self, index: LogIndex, term: Term) {
-        let own = self.log.term_at(index);
-        assert!(
-            own.is_none_or(|own| own == term),
-            "entry {index} is committed with term {own:?}, and the leader of term {} has it with \
-             term {term}",
-            self.term,
-        );
+    fn compare_with_committed(&self, index: LogIndex, term: Term) {
+        if let Some(own) = self.log.term_at(index).filter(|own| *own != term) {
+            stop_for_lost_safety(format_args!(
+                "entry {index} is committed with term {own}, and the leader of term {} has it with \
+                 term {term}",
+                self.term,
+            ));
+        }
     }
 
     /// Appends the entries that the log lacks. Only an entry with another term replaces existing
@@ -198,7 +182,7 @@ impl Consensus {
         let mut records = Vec::new();
         for entry in entries {
             if entry.index <= self.commit {
-                self.assert_same_as_committed(entry.index, entry.term);
+                self.compare_with_committed(entry.index, entry.term);
                 continue;
             }
             if entry.index <= self.log.last_index() {
@@ -218,12 +202,17 @@ impl Consensus {
     /// Truncates the entries from `index` on, which an earlier leader had appended (rule R24).
     fn truncate_before(&mut self, index: LogIndex) -> LogRecord {
         assert!(
-            index > self.commit && index > self.following.verified,
-            "the leader of term {} would truncate from entry {index}: commit {}, verified {}",
-            self.term,
+            index > self.commit && !self.leads(),
+            "cannot truncate from entry {index}: commit {}, leader {:?}",
             self.commit,
-            self.following.verified,
+            self.leader(),
         );
+        if index <= self.following.verified {
+            stop_for_lost_safety(format_args!(
+                "the leader of term {} has replaced entry {index} of its own log",
+                self.term,
+            ));
+        }
         let last = super::log_view::before(index);
         self.log.truncate(last);
         self.out.truncated(last);

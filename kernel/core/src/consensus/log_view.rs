@@ -79,10 +79,9 @@ impl LogView {
             last_index,
             ..Self::after(base_index, base_term, last_zxid)
         };
-        let first = recent
-            .first()
-            .map_or(last_index.next(), |entry| entry.index);
-        if first <= base_index || first.0 + recent.len() as u64 != last_index.0 + 1 {
+        let end = last_index.next();
+        let first = recent.first().map_or(end, |entry| entry.index);
+        if first <= base_index || first.0.checked_add(recent.len() as u64) != Some(end.0) {
             return Err("the recent entries do not end with the last entry");
         }
         for (offset, entry) in recent.into_iter().enumerate() {
@@ -94,6 +93,22 @@ impl LogView {
             view.cache.push_back(entry);
         }
         Ok(view)
+    }
+
+    /// Asserts that the terms and the cache end with the log, and begin within it.
+    pub(super) fn check(&self) {
+        let (base, first, last) = (self.base_index, self.cached_first(), self.last_index);
+        let (cached, bytes) = (self.cache.len(), self.cache_bytes);
+        assert!(
+            base < first && first.0 + cached as u64 == last.0 + 1 && (cached == 0) == (bytes == 0),
+            "the cache has {cached} entries of {bytes} bytes from {first} on: base {base}, last {last}"
+        );
+        let (oldest, newest) = (self.term_runs.first(), self.term_runs.last());
+        assert!(
+            oldest.map_or(last, |(first, _)| before(*first)) == base
+                && newest.is_none_or(|(first, _)| *first <= last),
+            "the terms run from {oldest:?} to {newest:?}: base {base}, last {last}"
+        );
     }
 
     /// Returns the entry before the first one that the log still has.

@@ -200,6 +200,9 @@ impl Membership {
         if let Some(server) = self.outdated_peer(leaves) {
             return Err(ChangeRefused::Outdated { server });
         }
+        if matches!(change, ServerChange::Add { .. }) && self.servers().last_id.0 == u64::MAX {
+            return Err(ChangeRefused::TooMany);
+        }
         let needs_answers = matches!(change, ServerChange::Remove { .. });
         if !self.may_change(leading) || (needs_answers && self.awaits_first_answers(leading)) {
             return Err(ChangeRefused::InProgress);

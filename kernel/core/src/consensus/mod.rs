@@ -34,6 +34,7 @@
 //! - `outbox`: messages and writes that wait for the disk; `log_view`: terms and recent entries.
 //! - `progress`: the leader's record of one peer; `backlog`: entries in progress, with their size.
 //! - `silence`: checks of the leader's process; `role_change`: reasons for the operator's log.
+//! - `validation`: checks of input from peers; `invariants`: the check of the state after each input.
 
 mod action;
 mod admission;
@@ -42,6 +43,7 @@ mod configuration;
 mod delivery;
 mod election;
 mod follower;
+mod invariants;
 mod leadership;
 mod log_view;
 mod membership;
@@ -52,6 +54,7 @@ mod replication;
 mod role_change;
 mod silence;
 mod snapshot;
+mod validation;
 
 use std::collections::BTreeMap;
 
@@ -73,6 +76,7 @@ use self::admission::Admission;
 use self::backlog::Backlog;
 use self::configuration::Configuration;
 use self::follower::{Damage, FollowerState};
+use self::invariants::Checked;
 use self::log_view::LogView;
 use self::membership::Membership;
 use self::outbox::{DurableEvent, Outbox};
@@ -134,6 +138,9 @@ pub struct Consensus {
     has_room: bool,
     admission: Admission,
     damage: Option<Damage>,
+    checked: Checked,
+    /// Set from the beginning of an input until the check of its result.
+    is_check_due: bool,
 }
 
 #[derive(Debug)]
@@ -162,10 +169,6 @@ impl Consensus {
     ///
     /// Fails if the log is inconsistent, if it has lost entry 1 without being marked as damaged, or
     /// if the bootstrap file is invalid or does not list this server.
-    ///
-    /// # Panics
-    ///
-    /// Panics if a log marked as new has a term, a vote, entries or damage.
     pub fn start(
         config: ConsensusConfig,
         mut log: RecoveredLog,
@@ -204,6 +207,9 @@ impl Consensus {
             .base
             .map_or((LogIndex::ZERO, Term::ZERO), |meta| (meta.index, meta.term));
         let inconsistent = |what| RecoverError::Inconsistent { what };
+        if !validation::is_reachable(log.term, log.last_index) {
+            return Err(inconsistent("no cluster reaches its term or its length"));
+        }
         if log.applied < base.0 || log.applied > log.last_index {
             return Err(inconsistent("the checkpoint's entry is not in the log"));
         }
@@ -236,7 +242,7 @@ impl Consensus {
             votes_asked_at: now,
             log: view,
             commit: log.applied,
-            out: Outbox::new(log.last_index),
+            out: Outbox::new(log.last_index, (log.term, log.vote)),
             delivered: log.applied,
             applied: log.applied,
             unapplied: Backlog::default(),
@@ -247,6 +253,8 @@ impl Consensus {
             has_room: true,
             admission,
             damage,
+            checked: Checked::default(),
+            is_check_due: true,
             config,
         };
         let latest = consensus.membership.latest();
@@ -257,8 +265,16 @@ impl Consensus {
     }
 
     /// Handles a message from a peer. Messages may be lost, delayed, duplicated and reordered; the
-    /// caller must have authenticated `from`.
+    /// caller must have authenticated `from`. A message that no correct peer sends is dropped.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the message proves that the cluster has lost its safety: a term has two leaders,
+    /// or a leader contradicts a committed entry or its own.
     pub fn handle_message(&mut self, now: Tick, from: ServerId, message: ConsensusMessage) {
+        if from == self.config.server || !validation::has_reachable_term(&message) {
+            return;
+        }
         self.begin_message(now, &message);
         match message {
             ConsensusMessage::VoteRequest {
@@ -473,6 +489,7 @@ impl Consensus {
 
     /// Returns the next action. Actions must be carried out in order.
     pub fn poll_action(&mut self) -> Option<Action> {
+        self.check_last_input();
         self.out.poll().or_else(|| self.kept_log_changed())
     }
 
@@ -514,8 +531,21 @@ impl Consensus {
     /// it handles the input (rule R19): after a pause, a process finds queued inputs before its
     /// timeout.
     fn begin(&mut self, now: Tick) {
-        self.now = self.now.max(now);
+        self.advance_time(now);
         self.check_quorum();
+    }
+
+    fn advance_time(&mut self, now: Tick) {
+        self.check_last_input();
+        self.is_check_due = true;
+        self.now = self.now.max(now);
+    }
+
+    /// Asserts the invariants once for each input: before its first action, or the next input.
+    fn check_last_input(&mut self) {
+        if core::mem::take(&mut self.is_check_due) {
+            self.checked = self.checked.followed_by(self);
+        }
     }
 
     /// Advances the time to that of a message. A follower's answer is counted before the quorum is
@@ -523,7 +553,7 @@ impl Consensus {
     fn begin_message(&mut self, now: Tick, message: &ConsensusMessage) {
         match message {
             ConsensusMessage::AppendReply { .. } | ConsensusMessage::HeartbeatReply { .. } => {
-                self.now = self.now.max(now);
+                self.advance_time(now);
             }
             _ => self.begin(now),
         }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use folkmoot_proto::peer::ConsensusMessage;
 use folkmoot_proto::record::StateMeta;
-use folkmoot_proto::{LogIndex, ServerId, Tick};
+use folkmoot_proto::{LogIndex, ServerId, Term, Tick};
 
 use super::{Action, PersistId};
 use crate::log::LogRecord;
@@ -13,6 +13,9 @@ use crate::mutation::{self, Mutation};
 /// Maximum number of messages that wait for the disk. Further ones are dropped, as a network may
 /// drop them: a stalled disk must not fill the memory with answers to heartbeats.
 const HELD_MESSAGES_MAX: usize = 1024;
+
+/// A term, and this server's vote in it.
+type Vote = (Term, Option<ServerId>);
 
 /// The actions, in order, and the writes that are not durable yet.
 #[derive(Debug)]
@@ -24,6 +27,9 @@ pub(super) struct Outbox {
     /// count.
     durable: LogIndex,
     hard_state: Option<PersistId>,
+    /// The last hard state that was written, and the last one on disk. Only assertions use them.
+    written_vote: Vote,
+    durable_vote: Vote,
     /// Messages that depend on a hard state that is not durable yet.
     held: VecDeque<Held>,
 }
@@ -37,6 +43,8 @@ struct Write {
     last: LogIndex,
     /// The time at which a quorum of the other servers had all of its entries on disk.
     on_quorum_at: Option<Tick>,
+    /// The hard state as of this write.
+    vote: Vote,
     event: Option<DurableEvent>,
 }
 
@@ -60,13 +68,15 @@ struct Held {
 }
 
 impl Outbox {
-    pub(super) fn new(durable: LogIndex) -> Self {
+    pub(super) fn new(durable: LogIndex, vote: Vote) -> Self {
         Self {
             actions: VecDeque::new(),
             next_persist: PersistId(1),
             in_flight: VecDeque::new(),
             durable,
             hard_state: None,
+            written_vote: vote,
+            durable_vote: vote,
             held: VecDeque::new(),
         }
     }
@@ -81,6 +91,10 @@ impl Outbox {
 
     pub(super) fn durable(&self) -> LogIndex {
         self.durable
+    }
+
+    pub(super) fn written_vote(&self) -> Vote {
+        self.written_vote
     }
 
     /// Records that the entries up to `index` are committed. If a write is still pending then, a
@@ -108,6 +122,16 @@ impl Outbox {
 
     /// Sends a message as soon as the hard state that it depends on is durable.
     pub(super) fn send(&mut self, to: ServerId, message: ConsensusMessage) {
+        if let ConsensusMessage::AppendReply {
+            result: Ok(index), ..
+        } = message
+        {
+            let durable = self.durable;
+            assert!(
+                index <= durable,
+                "entry {index} would be acknowledged, but the log is durable up to {durable}"
+            );
+        }
         let is_vote = matches!(message, ConsensusMessage::VoteReply { .. });
         match self.hard_state {
             Some(until) if !(is_vote && mutation::is_on(Mutation::VoteBeforeDurable)) => {
@@ -115,8 +139,32 @@ impl Outbox {
                     self.held.push_back(Held { until, to, message });
                 }
             }
-            _ => self.push(Action::Send { to, message }),
+            _ => self.release(to, message),
         }
+    }
+
+    /// Sends a message now. A crash must not undo the term or the vote that it states (rule R17).
+    fn release(&mut self, to: ServerId, message: ConsensusMessage) {
+        let durable = self.durable_vote;
+        let is_durable = match message {
+            ConsensusMessage::VoteReply {
+                term,
+                pre: false,
+                granted: true,
+            } => durable.0 > term || durable == (term, Some(to)),
+            ConsensusMessage::VoteRequest {
+                term, pre: false, ..
+            }
+            | ConsensusMessage::AppendReply { term, .. }
+            | ConsensusMessage::HeartbeatReply { term, .. }
+            | ConsensusMessage::ReadRequest { term, .. } => durable.0 >= term,
+            _ => true,
+        };
+        assert!(
+            is_durable,
+            "server {to} would receive {message:?}, but the disk has {durable:?}"
+        );
+        self.push(Action::Send { to, message });
     }
 
     /// Writes records; `last` is the last entry of the log including them.
@@ -126,7 +174,13 @@ impl Outbox {
         let mut event = None;
         for record in &records {
             match record {
-                LogRecord::HardState { .. } => {
+                LogRecord::HardState { term, vote } => {
+                    let new = (*term, *vote);
+                    let old = core::mem::replace(&mut self.written_vote, new);
+                    assert!(
+                        new.0 > old.0 || old == (new.0, None),
+                        "the term would go back, or get a second vote: from {old:?} to {new:?}"
+                    );
                     self.hard_state = Some(id);
                     event = Some(DurableEvent::HardState(now));
                 }
@@ -146,6 +200,7 @@ impl Outbox {
             since: now,
             last,
             on_quorum_at: None,
+            vote: self.written_vote,
             event,
         });
         self.push(Action::Persist { id, records });
@@ -178,10 +233,12 @@ impl Outbox {
     /// Handles the completion of all writes up to `id`: sends the messages that waited for them,
     /// and returns the events that took effect.
     pub(super) fn made_durable(&mut self, id: PersistId) -> Vec<DurableEvent> {
+        assert!(id < self.next_persist, "{id:?} was never written");
         let mut events = Vec::new();
         while self.in_flight.front().is_some_and(|write| write.id <= id) {
             if let Some(write) = self.in_flight.pop_front() {
                 self.durable = self.durable.max(write.last);
+                self.durable_vote = write.vote;
                 events.extend(write.event);
             }
         }
@@ -190,7 +247,7 @@ impl Outbox {
         }
         while self.held.front().is_some_and(|held| held.until <= id) {
             if let Some(Held { to, message, .. }) = self.held.pop_front() {
-                self.push(Action::Send { to, message });
+                self.release(to, message);
             }
         }
         events

@@ -226,6 +226,12 @@ impl Consensus {
     }
 
     fn answer_read(&mut self, from: ServerId, context: ReadContext, index: Option<LogIndex>) {
+        assert!(
+            index.is_none_or(|index| self.leads() && index <= self.commit),
+            "a read would be confirmed at {index:?}: commit {}, leader {:?}",
+            self.commit,
+            self.leader(),
+        );
         if from != self.config.server {
             let term = self.term;
             return self.out.send(

@@ -288,6 +288,11 @@ impl Consensus {
             return;
         };
         let last = LogIndex(prev_index.0 + entries.len() as u64);
+        assert!(
+            entries.last().is_none_or(|entry| entry.index == last),
+            "{} entries for server {to} do not follow entry {prev_index}",
+            entries.len(),
+        );
         progress.sent(self.now, last, entries.iter().map(entry_bytes).sum());
         progress.sent_commit = commit_for(progress, self.commit);
         self.out.push(Action::Send {

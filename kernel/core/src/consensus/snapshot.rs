@@ -9,6 +9,7 @@ use super::backlog::Backlog;
 use super::configuration::Configuration;
 use super::log_view::LogView;
 use super::progress::{Progress, ProgressState};
+use super::validation::{is_reachable, stop_for_lost_safety};
 use super::{Action, Consensus, ConsensusEvent, RoleState};
 use crate::log::LogRecord;
 
@@ -23,7 +24,8 @@ const REFUSED_TIMEOUTS: u64 = 10;
 impl Consensus {
     /// Installs a snapshot whose files are complete and synced (rule R25); `offered_in` is the term
     /// of the leader that sent it. `SnapshotInstalled` follows once the log record of the snapshot
-    /// is durable. If the log already has the snapshot's entry, `DiscardSnapshot` follows instead.
+    /// is durable. If the log already has the snapshot's entry, or the snapshot is invalid,
+    /// `DiscardSnapshot` follows instead.
     ///
     /// The server adopts the term, as it does with every message: an entry that is committed in
     /// that term may be missing in the log of an earlier leader, from which this server must not
@@ -31,7 +33,11 @@ impl Consensus {
     pub fn snapshot_installed(&mut self, now: Tick, offered_in: Term, meta: StateMeta) {
         self.begin(now);
         let has_it = self.log.term_at(meta.index) == Some(meta.term);
-        if meta.index <= self.commit || has_it {
+        let term = offered_in.max(meta.term);
+        // The leader of this term has sent another entry, which this server may have acknowledged.
+        let contradicts_leader = term <= self.term && meta.index <= self.following.verified;
+        let is_valid = is_reachable(term, meta.index) && !contradicts_leader;
+        if meta.index <= self.commit || has_it || !is_valid {
             return self.out.push(Action::DiscardSnapshot { meta });
         }
         let (Ok(configuration), Ok(bootstrap)) = (
@@ -40,16 +46,15 @@ impl Consensus {
         ) else {
             return self.out.push(Action::DiscardSnapshot { meta });
         };
-        let term = offered_in.max(meta.term);
         if term > self.term {
             self.adopt_term(term, None);
         }
-        assert!(
-            !self.leads(),
-            "the leader of term {} lacks entry {}, which is committed",
-            self.term,
-            meta.index,
-        );
+        if self.leads() {
+            stop_for_lost_safety(format_args!(
+                "the leader of term {} lacks entry {}, which is committed",
+                self.term, meta.index,
+            ));
+        }
         self.out.replaced(self.commit);
         self.log = LogView::after(meta.index, meta.term, meta.zxid);
         self.commit = meta.index;

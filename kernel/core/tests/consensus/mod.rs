@@ -1,11 +1,13 @@
 //! Tests of the consensus machine: rules as inputs and expected actions, scripts on a small cluster
 //! in memory, and random schedules that check Raft's safety properties at every step.
 
+mod arbitrary;
 mod cluster;
 mod disk;
 mod failover;
 mod figures;
 mod fixtures;
+mod malformed;
 mod mutants;
 mod random;
 mod role_changes;

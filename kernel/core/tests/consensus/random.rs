@@ -3,7 +3,7 @@
 use crate::consensus::schedule::Schedule;
 
 /// Returns the number of schedules. Set `CONSENSUS_SEEDS` for a longer search.
-fn seeds(default: u64) -> u64 {
+pub(crate) fn seeds(default: u64) -> u64 {
     let asked = std::env::var("CONSENSUS_SEEDS").ok();
     asked
         .and_then(|count| count.parse().ok())

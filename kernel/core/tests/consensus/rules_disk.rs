@@ -339,10 +339,8 @@ fn r23_a_new_log_has_no_past() {
     for past in pasts {
         let mut log = RecoveredLog::empty();
         past(&mut log);
-        let started = std::panic::catch_unwind(|| {
-            Consensus::start(config(1), log, bootstrap(3), 1, at(0)).is_ok()
-        });
-        assert!(started.is_err());
+        let started = Consensus::start(config(1), log, bootstrap(3), 1, at(0));
+        assert!(matches!(started, Err(RecoverError::Inconsistent { .. })));
     }
 }
 
