@@ -66,6 +66,14 @@ impl MapCopy {
         }
     }
 
+    /// Returns the last transaction that the copy reflects.
+    pub(super) fn through(&self) -> Zxid {
+        match self {
+            Self::Routing(map) => map.through,
+            Self::Full(map) => map.through,
+        }
+    }
+
     /// Applies an update. The caller has checked that it follows the last one.
     pub(super) fn apply(&mut self, update: &MapUpdate) -> Result<ChangedPartitions, Violation> {
         let bad = |error| Violation::BadMap {

@@ -99,6 +99,8 @@ impl Grants {
             is_revoked: false,
         };
         self.held.insert(key, held);
+        // The caller can use a key again, and the revocation of the former grant does not apply.
+        self.releases.retain(|(_, of)| *of != key);
         self.new.push(key);
         self.new_at.get_or_insert(now.plus_millis(WATCH_AFTER_MS));
     }
@@ -150,7 +152,11 @@ impl Grants {
             && at <= now
         {
             self.releases.pop_first();
-            if self.held.contains_key(&key) {
+            if let Some(Held { guard, lease, .. }) = self.held.get(&key) {
+                assert!(
+                    lease.expires_at <= now,
+                    "{guard:?} would be released at {now}, before it is lost: {lease:?}"
+                );
                 self.forget(core, key);
                 self.events.push_back((key, GrantEvent::Release));
             }

@@ -28,7 +28,8 @@ struct Attached {
 impl Attached {
     /// Returns the latest time for the heartbeat after one at `now`.
     fn due_after(self, now: Tick) -> Tick {
-        Tick(now.0 + u64::from(self.timeout_ms) * 1000 / HEARTBEATS_PER_TIMEOUT)
+        let interval_us = u64::from(self.timeout_ms) * 1000 / HEARTBEATS_PER_TIMEOUT;
+        Tick(now.0.saturating_add(interval_us))
     }
 }
 
@@ -77,6 +78,11 @@ impl Heartbeats {
     /// Returns the heartbeat that is due. Read the clock for `now` before you send the heartbeat,
     /// because the leases count from `now`.
     pub fn poll(&mut self, now: Tick) -> Option<Heartbeat> {
+        assert!(
+            self.next.is_some() || self.sessions.is_empty(),
+            "no heartbeat is planned for {} sessions",
+            self.sessions.len(),
+        );
         let new = self.new.take();
         let sessions: Vec<_> = if self.next? <= now {
             let attached = self.sessions.values();

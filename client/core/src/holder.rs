@@ -582,6 +582,12 @@ impl OwnershipTracker {
             .filter(|held| held.gained && !held.released);
         let ends = gained.filter_map(|held| table.lease_of(held));
         self.next = ends.min();
+        assert!(
+            self.next.is_none_or(|end| now < end),
+            "member {} keeps a partition at {now}, whose lease has ended at {:?}",
+            self.member,
+            self.next,
+        );
     }
 
     /// Returns the time at which the next lease expires, when [`OwnershipTracker::settle`] must be

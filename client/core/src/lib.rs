@@ -14,6 +14,7 @@ mod grants;
 mod guards;
 mod heartbeats;
 mod holder;
+mod invariants;
 mod lease;
 mod maps;
 mod output;
@@ -41,6 +42,7 @@ pub use grants::{GrantEvent, GrantKey, Grants, grant_lease};
 pub use guards::Guards;
 pub use heartbeats::{Heartbeat, Heartbeats};
 pub use holder::{Grant, HolderEnd, OwnerEvent, OwnershipTracker, SharedTable, Table};
+use invariants::Checked;
 use lease::Lease;
 pub use lease::{CLOCK_DRIFT_PERMILLE, LeaseView, SessionState};
 pub use maps::{HolderKey, MapEvent, MapKey};
@@ -101,6 +103,7 @@ pub struct SessionCore {
     move_requested: bool,
     /// The server waits for the notification that all watches were resumed.
     resuming: bool,
+    checked: Checked,
 }
 
 impl SessionCore {
@@ -125,6 +128,7 @@ impl SessionCore {
             closing: false,
             move_requested: false,
             resuming: false,
+            checked: Checked::default(),
         }
     }
 
@@ -571,6 +575,7 @@ impl SessionCore {
 
     /// Returns the next frame to send, if one can be sent now.
     pub fn poll_frame(&mut self, now: Tick) -> Option<ClientFrame> {
+        self.check();
         if let Some(greeting) = self.greeting.take() {
             return Some(greeting);
         }
@@ -613,6 +618,7 @@ impl SessionCore {
 
     /// Returns the next action for the caller.
     pub fn poll_output(&mut self) -> Option<Output> {
+        self.check();
         self.outputs.pop_front()
     }
 
@@ -633,7 +639,8 @@ impl SessionCore {
     }
 
     fn publish_lease(&mut self, now: Tick) {
-        let Some(lease) = self.lease.as_ref().filter(|_| !self.closing) else {
+        let can_continue = !self.closing && !self.is_over();
+        let Some(lease) = self.lease.as_ref().filter(|_| can_continue) else {
             return;
         };
         let view = lease.view(now);

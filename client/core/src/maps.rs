@@ -101,6 +101,11 @@ impl Maps {
         self.trackers.insert(key, tracker);
     }
 
+    /// Returns the number of members whose partitions are tracked.
+    pub(crate) fn tracked(&self) -> usize {
+        self.trackers.len()
+    }
+
     /// Returns whether the incarnation has left, or its request to leave is in progress. A member
     /// that joins after that request is tracked only once both have a reply, in this order.
     pub(crate) fn has_left(&self, tracker: &OwnershipTracker) -> bool {
@@ -192,11 +197,17 @@ impl Maps {
         if !subscription.sent {
             return Err(out_of_order());
         }
+        let before = subscription.through;
         let changed = match subscription.apply(update)? {
             Applied::Part => return Ok(MapOutput::default()),
             Applied::Changed(changed) => changed,
             Applied::OutOfOrder => return Err(out_of_order()),
         };
+        let (through, of_copy) = (subscription.through, subscription.copy.read().through());
+        assert!(
+            before <= through && through == Some(of_copy),
+            "the map {map:?} went from {before:?} to {through:?}, and its copy to zxid {of_copy}"
+        );
         self.update_trackers(&map, &changed);
         Ok(MapOutput {
             map_events: vec![(map, MapEvent::Through(update.through))],

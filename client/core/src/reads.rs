@@ -24,6 +24,8 @@ struct Pending {
     read: Read,
     /// The names on the pages that have arrived.
     names: Vec<String>,
+    /// Whether the server has the read. Otherwise, it is in `unsent`.
+    in_flight: bool,
 }
 
 /// The reads of a session that have no result yet.
@@ -57,6 +59,7 @@ impl Reads {
             Pending {
                 read,
                 names: Vec::new(),
+                in_flight: false,
             },
         );
         self.unsent.push_back(self.last);
@@ -67,6 +70,15 @@ impl Reads {
         self.pending.len()
     }
 
+    /// Asserts that the reads in flight fit into the window.
+    pub(crate) fn check(&self) {
+        let (pending, unsent) = (self.pending.len(), self.unsent.len());
+        assert!(
+            (unsent..=unsent + WINDOW).contains(&pending),
+            "{pending} reads have no result, and {unsent} of them are not sent"
+        );
+    }
+
     /// Repeats all reads on a new stream. Listings start from the first page, because the server's
     /// view for the other pages was closed with the old stream.
     pub(crate) fn attached(&mut self) {
@@ -74,6 +86,7 @@ impl Reads {
         self.backoff = Backoff::default();
         for pending in self.pending.values_mut() {
             pending.names.clear();
+            pending.in_flight = false;
         }
         self.unsent = self.pending.keys().copied().collect();
     }
@@ -88,11 +101,14 @@ impl Reads {
             return None;
         }
         let id = *self.unsent.front()?;
-        let pending = self.pending.get(&id)?;
+        let Some(pending) = self.pending.get_mut(&id).filter(|of| !of.in_flight) else {
+            panic!("read {id} is next to send, but it is in flight or has its result");
+        };
         if pending.read.after >= next_request {
             return None;
         }
         self.unsent.pop_front();
+        pending.in_flight = true;
         Some(ReadFrame::Read(pending.read.clone()))
     }
 
@@ -103,7 +119,7 @@ impl Reads {
         zxid: Zxid,
         result: Result<ReadOutcome, ReadRefusal>,
     ) -> Result<Option<ReadAnswer>, Violation> {
-        let Some(pending) = self.pending.get_mut(&id) else {
+        let Some(pending) = self.pending.get_mut(&id).filter(|of| of.in_flight) else {
             return Err(Violation::UnknownRead { id });
         };
         let result = match result {
@@ -119,6 +135,7 @@ impl Reads {
             // During an election, the read is repeated after a pause, like a request.
             Err(ReadRefusal::NoLeader) => {
                 pending.names.clear();
+                pending.in_flight = false;
                 self.unsent.push_back(id);
                 self.backoff.grow(now);
                 return Ok(None);
@@ -136,13 +153,8 @@ impl Reads {
 
     /// Removes all reads, because the session has ended. Returns whether each had been sent.
     pub(crate) fn drain(&mut self) -> Vec<(ReadId, bool)> {
-        let left = self
-            .pending
-            .keys()
-            .map(|id| (*id, !self.unsent.contains(id)))
-            .collect();
-        self.pending.clear();
         self.unsent.clear();
-        left
+        let left = std::mem::take(&mut self.pending).into_iter();
+        left.map(|(id, pending)| (id, pending.in_flight)).collect()
     }
 }

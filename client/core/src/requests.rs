@@ -90,6 +90,28 @@ impl Requests {
         RequestId(self.answered.0 + self.pending.len() as u64)
     }
 
+    /// Asserts that the requests are sent without gaps, and answered only once they were sent.
+    /// Returns the last one with a first reply.
+    pub(crate) fn check(&self) -> RequestId {
+        let (answered, next, submitted) = (self.answered, self.next_to_send, self.last_submitted());
+        // `next_to_send` is 0 until the first attachment.
+        let in_flight = next.0.max(1).checked_sub(answered.0 + 1);
+        let are_sent = |count: u64| {
+            let last = count.checked_sub(1);
+            last.is_none_or(|last| self.pending.get(last as usize).is_some_and(|of| of.sent))
+        };
+        assert!(
+            in_flight.is_some_and(|count| count <= WINDOW && are_sent(count)),
+            "request {next} is next to send: answered {answered}, submitted {submitted}"
+        );
+        let waiting = self.waits.last_key_value().map(|(id, _)| *id);
+        assert!(
+            waiting.is_none_or(|id| id <= answered),
+            "request {waiting:?} waits, but only {answered} have replies"
+        );
+        answered
+    }
+
     /// Returns the number of requests without a first reply.
     pub(crate) fn unanswered(&self) -> usize {
         self.pending.len()
@@ -212,7 +234,7 @@ impl Requests {
         let Some(pending) = place.and_then(|place| self.pending.get_mut(place)) else {
             return false;
         };
-        !std::mem::replace(&mut pending.completed, true)
+        pending.sent && !std::mem::replace(&mut pending.completed, true)
     }
 
     /// Acknowledges the collected completions, if this is due.
@@ -263,6 +285,9 @@ impl Requests {
                 left.push((id, pending.sent));
             }
         }
+        // A request that is submitted after the end must not get the id of an earlier one.
+        self.answered = self.last_submitted();
+        self.next_to_send = self.answered.next();
         self.pending.clear();
         self.waits.clear();
         left

@@ -239,6 +239,8 @@ impl Watches {
             state.snapshot_done = true;
             let nodes = std::mem::take(&mut state.nodes);
             state.begin(id, zxid, &mut output);
+            // A watch with a snapshot starts there, even if the program has named a later zxid.
+            state.position = None;
             state.advance(zxid, &mut output);
             output
                 .events
@@ -318,6 +320,14 @@ impl State {
     }
 
     fn advance(&mut self, zxid: Zxid, output: &mut WatchOutput) {
+        assert!(
+            self.position < Some(zxid) && self.snapshot_done && self.partial.is_none(),
+            "watch {} would move from {:?} to zxid {zxid}: snapshot complete {}, inside {:?}",
+            self.watch.id,
+            self.position,
+            self.snapshot_done,
+            self.partial.as_ref().map(|(zxid, _)| zxid),
+        );
         self.position = Some(zxid);
         self.compacted_at.clear();
         self.compacted_answers = 0;

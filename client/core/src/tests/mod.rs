@@ -1,6 +1,7 @@
 //! Scripted tests of the state machine. They pass frames in, and check the resulting frames and
 //! outputs.
 
+mod arbitrary;
 mod grants;
 mod leases;
 mod maps;
