@@ -138,6 +138,12 @@ impl Beat {
         timeout_ms: u32,
         accepted: Option<Option<Zxid>>,
     ) {
+        assert!(
+            self.ack.is_none(),
+            "heartbeat {:?} is acknowledged again, after {:?}",
+            self.sequence,
+            self.ack,
+        );
         self.ack = Some(Ack {
             is_accepted: accepted.is_some() || mutation::is_on(Mutation::RenewUnnamed),
             position: accepted.flatten(),

@@ -92,7 +92,8 @@ struct Outbox {
 
 impl Outbox {
     fn respond(&mut self, call: CallId, result: Result<Response, Failure>) {
-        self.calls.remove(&call);
+        let stream = self.calls.remove(&call);
+        assert!(stream.is_some(), "{call:?} would get a second response");
         self.outputs.push_back(Output::Respond(call, result));
     }
 }
@@ -125,9 +126,16 @@ impl Relay {
     }
 
     /// Begins to serve a request.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a call with this id is in progress. The driver chooses ids, not the client.
     pub fn submit(&mut self, now: Tick, id: CallId, call: Call) {
+        let stream = self.outbox.calls.get(&id);
+        assert!(stream.is_none(), "{id:?} is in progress on {stream:?}");
         if let Err(failure) = self.admit(now, id, call) {
-            self.outbox.respond(id, Err(failure));
+            let refusal = Output::Respond(id, Err(failure));
+            self.outbox.outputs.push_back(refusal);
         }
     }
 
@@ -282,13 +290,33 @@ impl Relay {
         self.due.remove(&(session.due, stream));
         self.cached_bytes -= session.bytes();
         change(session, &mut self.outbox);
-        if session.advance(now, &mut self.outbox) {
+        let stays = session.advance(now, &mut self.outbox);
+        session.check(stays);
+        if stays {
             self.due.insert((session.due, stream));
             self.cached_bytes += session.bytes();
-            return;
+        } else {
+            self.names.remove(&session.name);
+            self.sessions.remove(&stream);
+            self.outbox.outputs.push_back(Output::Close(stream));
         }
-        self.names.remove(&session.name);
-        self.sessions.remove(&stream);
-        self.outbox.outputs.push_back(Output::Close(stream));
+        self.check();
+    }
+
+    /// Asserts that the books agree, in constant time. No request and no frame can make this fail.
+    fn check(&self) {
+        let (sessions, names, due) = (self.sessions.len(), self.names.len(), self.due.len());
+        assert!(
+            sessions == names && sessions == due && sessions <= self.limits.sessions_max,
+            "{sessions} sessions have {names} names and {due} timeouts: {:?}",
+            self.limits,
+        );
+        // Each heartbeat is that of a request that waits (rule R58).
+        let (calls, heartbeats) = (self.outbox.calls.len(), self.outbox.heartbeats.len());
+        let bytes = self.cached_bytes;
+        assert!(
+            heartbeats <= calls && (sessions > 0 || (calls, bytes) == (0, 0)),
+            "{sessions} sessions have {calls} calls, {heartbeats} heartbeats and {bytes} bytes"
+        );
     }
 }

@@ -67,7 +67,7 @@ impl MapCopy {
             }
             // The update precedes the whole map that was requested since.
             Some(_) if !self.has_begun => return Ok(()),
-            Some(base) if base == self.through => {}
+            Some(base) if base == self.through && base <= update.through => {}
             Some(_) => return Err(format!("the map of {} has a gap", update.group)),
         }
         let body = FullBody::from_compact(&update.body)

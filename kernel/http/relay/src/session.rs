@@ -22,6 +22,10 @@ use crate::{Ask, CallId, Failure, Name, Outbox, Output, Response, StreamKey, Ter
 /// Heartbeats of one session that can wait. A client sends one at a time.
 const HEARTBEATS_MAX: usize = 8;
 
+/// The highest number that an attachment can state. No session reaches it, and counting on from it
+/// cannot overflow.
+const LAST_ID_MAX: RequestId = RequestId(u64::MAX / 2);
+
 type Answer = Result<Response, Failure>;
 
 /// The work for one call.
@@ -153,6 +157,18 @@ impl Session {
         })
     }
 
+    /// Asserts that no call is left without a response, and that the writes are in order.
+    pub(crate) fn check(&self, stays: bool) {
+        let (stream, calls, end) = (self.stream, self.calls.len(), &self.end);
+        assert!(
+            if stays { end.is_none() } else { calls == 0 },
+            "{stream:?} has {calls} calls, and the end {end:?}: it stays in the cache: {stays}"
+        );
+        if let Some(attached) = &self.attached {
+            attached.writes.check();
+        }
+    }
+
     pub(crate) fn add(
         &mut self,
         outbox: &mut Outbox,
@@ -194,6 +210,17 @@ impl Session {
 
     pub(crate) fn handle_frame(&mut self, outbox: &mut Outbox, frame: ServerFrame) {
         match frame {
+            // A second attachment would replace the cache under the calls that wait.
+            ServerFrame::Attached {
+                session, last_id, ..
+            } if self.attached.is_some()
+                || self.name.1.is_some_and(|asked| asked != session)
+                || last_id > LAST_ID_MAX =>
+            {
+                self.lose(format!(
+                    "the server attached session {session} at request {last_id} unexpectedly"
+                ));
+            }
             ServerFrame::Attached {
                 session,
                 epoch,

@@ -1,5 +1,7 @@
 //! The relay against scripted frames. The simulator runs it against the kernel.
 
+mod arbitrary;
+
 use folkmoot_proto::client::{
     AttachRefused, Guard, NodeKind, NotAdmitted, Operation, ReadOutcome, ReadRefusal, Request,
     Stat, TreeOperation,

@@ -126,6 +126,23 @@ impl Writes {
         self.result_bytes + reply.map_or(0, |kept| kept.bytes)
     }
 
+    /// Asserts that the latest write is the last executed one, or follows it without a reply (rule
+    /// R2), and that the results are counted.
+    pub(crate) fn check(&self) {
+        if let Some(Latest { number, reply, .. }) = &self.latest {
+            let (last, has_reply) = (self.last, reply.is_some());
+            assert!(
+                *number == last || (*number == self.next() && !has_reply),
+                "write {number} does not follow write {last}: it has a reply: {has_reply}"
+            );
+        }
+        let (results, bytes) = (self.results.len(), self.result_bytes);
+        assert!(
+            bytes >= results * REPLY_BYTES && (results > 0 || bytes == 0),
+            "{results} results are counted as {bytes} bytes"
+        );
+    }
+
     /// Returns the result of the wait that this request began.
     pub(crate) fn result(&self, number: RequestId) -> Option<Response> {
         self.results.get(&number).map(|(_, kept)| kept.response())
@@ -207,6 +224,12 @@ impl Writes {
     }
 
     fn send(&mut self, number: RequestId, write: &Write) -> ClientFrame {
+        // The request acknowledges the reply before it, so that one must exist (rule R10).
+        assert!(
+            number > RequestId::ZERO && (self.last..=self.next()).contains(&number),
+            "write {number} would be sent after write {}",
+            self.last,
+        );
         let mut acknowledges = Vec::new();
         let (operation, guards) = match write {
             Write::Operation(operation, guards) => (operation.clone(), guards.clone()),
