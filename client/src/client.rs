@@ -41,15 +41,23 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to any of the configured servers.
+    /// Connects to any of the configured servers. A server that has just started can lack the role
+    /// of this client, so the client waits up to [`ClientConfig::connect_timeout`] until it has
+    /// caught up.
     ///
     /// # Errors
     ///
     /// The configuration is not usable, or no server can be reached. In the second case, the error
     /// lists the reason for each endpoint.
     pub async fn connect(config: ClientConfig) -> Result<Self, ConnectError> {
+        let (began, limit) = (tokio::time::Instant::now(), config.connect_timeout);
         let links = Links::Cluster(Arc::new(Connector::new(config)?));
-        links.link(None).await?;
+        while let Err(error) = links.link(None).await {
+            if !error.awaits_leader() || began.elapsed() >= limit {
+                return Err(error);
+            }
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
         Ok(Self { links })
     }
 
@@ -284,7 +292,7 @@ async fn ask_leader(
         let is_over = tokio::time::Instant::now() >= until;
         match asked {
             Err(error) if error.is_retryable() && !is_over => {
-                tokio::time::sleep(Duration::from_millis(100)).await;
+                tokio::time::sleep(RETRY_AFTER).await;
             }
             asked => break asked,
         }
@@ -381,6 +389,8 @@ async fn up_to_date_server<F: Future<Output = Result<Vec<Position>, AttemptError
     Err(BackupError::NotCommitted)
 }
 
+/// The pause before a request is repeated that needs a leader.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The time in which a follower has to catch up with the leader before a backup.
 const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same for any server.

@@ -297,6 +297,17 @@ impl ConnectError {
         attempts.iter().find_map(|attempt| attempt.error.denial())
     }
 
+    /// Returns whether a server answers, but cannot decide on the identity before it has a leader.
+    pub(crate) fn awaits_leader(&self) -> bool {
+        let awaits = |attempt: &Attempt| match &attempt.error {
+            AttemptError::Failed { reason } => {
+                reason.contains(folkmoot_proto::reply::NOT_CAUGHT_UP)
+            }
+            _ => false,
+        };
+        matches!(self, Self::NoServerReachable { attempts } if attempts.iter().any(awaits))
+    }
+
     /// Returns whether the same call can succeed later.
     #[must_use]
     pub fn is_retryable(&self) -> bool {

@@ -298,6 +298,8 @@ pub(crate) fn nothing_mounted(path: &str) -> String {
 pub const ACCESS_DENIED: &str = "access-denied";
 /// The beginning of its message, also in frames that have only a text.
 pub const DENIED: &str = "access denied: ";
+/// The beginning of the message with which a server refuses a client by an outdated document.
+pub const NOT_CAUGHT_UP: &str = "this server has not caught up with a leader since its start";
 
 /// Returns whether the `path` of a refusal `Forbidden` is an explanation. Released programs match the
 /// variants of refusals, so there is no new one.

@@ -94,13 +94,8 @@ async fn r54_a_certificate_of_the_cluster_names_its_identity() {
     let cluster = Cluster::started(1);
     let own = &cluster.authority;
     let api = own.named(&["folkmoot:pay/api"]);
-    // A server denies nobody before it has caught up.
-    eventually(async || {
-        outcome(&cluster, &api)
-            .await
-            .contains("access denied: pay/api ")
-    })
-    .await;
+    let early = outcome(&cluster, &api).await;
+    assert!(early.contains("access denied: pay/api "), "{early}");
     apply(&cluster, |_| {}).await;
 
     let credential = whoami(&open(config(&cluster, &api)).await.expect("a session")).await;

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use folkmoot_proto::handshake::Version;
-use folkmoot_proto::reply::DENIED;
+use folkmoot_proto::reply::{DENIED, NOT_CAUGHT_UP};
 use folkmoot_proto::{ClusterId, ServerId};
 use quinn::VarInt;
 
@@ -62,9 +62,7 @@ pub(crate) enum Close {
     #[error("{DENIED}{0}")]
     Denied(String),
     /// The same, by a document that can be outdated. Clients try again.
-    #[error(
-        "this server has not caught up with a leader since its start, and by its old state, {0}"
-    )]
+    #[error("{NOT_CAUGHT_UP}, and by its old state, {0}")]
     NotYetAdmitted(String),
 }
 

@@ -219,7 +219,7 @@ fn roles_apply_to_zookeepers_clients() {
 }
 
 #[test]
-fn a_server_that_restarts_from_before_a_role_is_unreachable_and_denies_nothing() {
+fn a_client_waits_for_a_server_that_has_restarted_from_before_its_role() {
     let mut cluster = Cluster::start(3);
     apply(&cluster, TEAMS);
     let pay = user(&cluster, "pay/api", "pay");
@@ -228,8 +228,46 @@ fn a_server_that_restarts_from_before_a_role_is_unreachable_and_denies_nothing()
         cluster.kill(id);
     }
     cluster.start_server(1);
-    run(&pay, "auth whoami").failed(3, "no-server-reachable", "has not caught up with a leader");
+    // With one endpoint, no attempt at another server can last until the cluster is back.
+    let endpoint = cluster.endpoint(1);
+    let whoami = |limit| {
+        pay.start(&[
+            "auth",
+            "whoami",
+            "--endpoints",
+            &endpoint,
+            "--timeout",
+            limit,
+        ])
+    };
+    let reason = "has not caught up with a leader";
+    let waiting = whoami("60");
+    cluster
+        .process(1)
+        .note("the refusal", |line| line.contains(reason));
+    whoami("1").end().failed(3, "no-server-reachable", reason);
     cluster.start_server(2);
-    cluster.cli().run_ok(&["create", "/after"]);
-    permitted(&pay, &["auth whoami"]);
+    assert!(waiting.end().succeeded().stdout.contains("pay/api"));
+}
+
+#[test]
+fn a_zookeeper_client_whose_event_was_hidden_is_disconnected_when_it_may_read_again() {
+    let mut cluster = Cluster::init(1);
+    let gateway = cluster.serve_zookeeper().remove(0);
+    let cluster = cluster.start_all();
+    let role = |read| format!("[role.shop]\nmembers = ['zookeeper']\nread = [{read}]");
+    let mut client = wire::session(&gateway);
+    for path in ["/holder", "/other"] {
+        client.ask(wire::CREATE, body().node(path, 0)).unwrap();
+    }
+    let exists = |path, watches| body().text(path).flag(watches);
+    client.ask(wire::EXISTS, exists("/holder", true)).unwrap();
+    apply(&cluster, &role("'/zk/other'"));
+    cluster.cli().run_ok(&["delete", "/zk/holder"]);
+    client.ask(wire::EXISTS, exists("/other", false)).unwrap();
+
+    apply(&cluster, &role("'/zk'"));
+    assert_eq!(client.receive(), None);
+    let resumed = wire::Connection::open(wire::dial(&gateway), client.hello).unwrap();
+    assert_eq!(resumed.hello.timeout_ms, client.hello.timeout_ms);
 }
