@@ -243,6 +243,26 @@ fn r61_a_cluster_that_loses_all_disks_repeats_no_zxid() {
     assert!(fleet.write("/third") > later);
 }
 
+/// Without backups, only the clock separates the zxids of the two clusters.
+#[test]
+fn r61_a_cluster_without_backups_that_loses_all_disks_repeats_no_zxid() {
+    let mut fleet = Fleet::new(1);
+    let shared = "tls.ca = 'ca.pem'\nlog.segment_bytes = '8MiB'";
+    fs::write(fleet.authority.folder().join("shared.toml"), shared).unwrap();
+    fleet.start(&[1], &[]);
+    let first = fleet.healthy();
+    // A cluster that began at the same zxid could get beyond a single write by chance.
+    let zxids = (0..20).map(|number| fleet.write(&format!("/{number}")));
+    let last = zxids.max().unwrap();
+
+    fleet.lose(&[1]);
+    fleet.start(&[1], &[]);
+    assert_ne!(fleet.healthy(), first);
+    assert!(!fleet.authority.folder().join("backups").exists());
+    let later = fleet.write("/0");
+    assert!(later > last, "{later} after {last}");
+}
+
 #[test]
 fn the_files_of_init_are_not_replaced() {
     let mut fleet = Fleet::new(1);
