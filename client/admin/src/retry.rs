@@ -8,8 +8,8 @@ use tokio::time::Instant;
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 const RETRY_AFTER_MAX: Duration = Duration::from_millis(500);
 
-/// Retries a request until `timeout` while its error is transient: after a restart, for example, a
-/// plugin takes a moment to load.
+/// Retries a request until `timeout` while its error is transient, as that of a throttled
+/// mount is.
 pub async fn retry_transient<T, E>(
     timeout: Duration,
     is_transient: impl Fn(&E) -> bool,

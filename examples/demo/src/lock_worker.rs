@@ -63,7 +63,7 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
             guard = lock.acquire() => guard,
         };
         if matches!(&guard, Err(error) if error.is_retryable()) {
-            // A new leader may still compile the plugin. The session is still open.
+            // A busy mount can be throttled. The session is still open.
             tokio::time::sleep(HOLD).await;
             continue;
         }
@@ -106,7 +106,7 @@ async fn add(session: &Session) -> Result<()> {
         Err(error) if error.outcome_is_unknown() => {}
         Err(_) => report(&Event::AddRefused),
     }
-    // A new leader may still compile the plugin. That affects neither the session nor the lock.
+    // A busy mount can be throttled. That affects neither the session nor the lock.
     if !matches!(&added, Err(error) if error.is_retryable()) {
         added?;
     }

@@ -146,6 +146,12 @@ pub trait PluginRuntime {
     /// Returns whether the component is compiled, so that it can be called without delay.
     fn is_ready(&self, digest: Digest) -> bool;
 
+    /// Returns whether an installed component is not ready yet, and no attempt to compile it has
+    /// failed. Requests wait only for such a component (rule R31).
+    fn is_compiling(&self, _digest: Digest) -> bool {
+        false
+    }
+
     /// Calls the warm instance of `key`. If there is none, creates one and configures it with
     /// `config`. The view is always returned. The runtime drops the instance after a fault, and
     /// after a call that wrote ([`TxnView::wrote`]) and was rejected (rule R14).

@@ -7,7 +7,7 @@
 //! version, the processor, and the configuration of the engine. If the files do not match, the
 //! component is compiled again. Other users have no access to the directory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
@@ -34,6 +34,8 @@ pub struct Components {
     compiler: Compiler,
     directory: Option<Directory>,
     compiled: Mutex<BTreeMap<Digest, Compiled>>,
+    /// The installed components whose compilation has failed at least once.
+    failed: Mutex<BTreeSet<Digest>>,
 }
 
 /// Code for the engine of the component's world.
@@ -81,6 +83,7 @@ impl Components {
             compiler: Compiler::Here,
             directory: None,
             compiled: Mutex::default(),
+            failed: Mutex::default(),
         }
     }
 
@@ -93,6 +96,16 @@ impl Components {
     #[must_use]
     pub fn has(&self, digest: Digest) -> bool {
         self.lock().contains_key(&digest)
+    }
+
+    /// Returns whether the first attempt to compile a component has not ended.
+    pub(crate) fn is_compiling(&self, digest: Digest) -> bool {
+        !self.has(digest) && !self.lock_failed().contains(&digest)
+    }
+
+    /// Records that an installed component could not be compiled.
+    pub(crate) fn record_failure(&self, digest: Digest) {
+        self.lock_failed().insert(digest);
     }
 
     /// Returns the world of a component, if it is ready to be called.
@@ -168,6 +181,7 @@ impl Components {
     /// Removes a component from memory and disk.
     pub fn forget(&self, digest: Digest) {
         self.lock().remove(&digest);
+        self.lock_failed().remove(&digest);
         if let Some(directory) = &self.directory {
             // The component's world is unknown, because its bytes are not available here.
             for world in World::ALL {
@@ -199,6 +213,10 @@ impl Components {
             ))),
             None => Err(child_failed("its output cannot be read")),
         }
+    }
+
+    fn lock_failed(&self) -> MutexGuard<'_, BTreeSet<Digest>> {
+        self.failed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Digest, Compiled>> {

@@ -194,6 +194,10 @@ impl PluginRuntime for WasmRuntime {
         self.components.world(digest) == Some(World::Recipe)
     }
 
+    fn is_compiling(&self, digest: Digest) -> bool {
+        self.components.is_compiling(digest)
+    }
+
     fn call(
         &mut self,
         key: InstanceKey,

@@ -264,10 +264,13 @@ impl Worker {
                     });
                 }
             },
-            Work::Compile { bytes } => match self.components.prepare(digest, bytes, &stop) {
-                Err(error) if error.is_transient() => self.try_again(job, pause, &error),
-                result => return Some(Completion::Compiled { digest, result }),
-            },
+            Work::Compile { bytes } => {
+                let prepared = self.components.prepare(digest, bytes, &stop);
+                match prepared.inspect_err(|_| self.components.record_failure(digest)) {
+                    Err(error) if error.is_transient() => self.try_again(job, pause, &error),
+                    result => return Some(Completion::Compiled { digest, result }),
+                }
+            }
             Work::Forget => self.components.forget(digest),
         }
         None

@@ -168,6 +168,8 @@ mutations! {
     InstallRefused = "R31",
     /// A mount is called before the leader has compiled its component.
     CallLoading = "R31",
+    /// A call is refused for good while the leader compiles its component.
+    RefuseWhileCompiling = "R31",
     /// A session can own more than fits into the entry that closes it.
     EphemeralsUncapped = "R32",
     /// A session ends in one transaction, however many nodes it has.
@@ -330,6 +332,22 @@ mutations! {
     ResumeAsAnother = "R54",
     /// A stream keeps a session whose attachment was logged with another credential.
     ShareAttachment = "R54",
+    /// A session of feature level 1 gets its name without a new attachment.
+    NameWithoutAttachment = "R54",
+    /// A ZooKeeper client that may have missed an event stays connected when it may read again.
+    HiddenEventStalls = "R54",
+    /// The state grows beyond the room that the servers have reported.
+    StateOutgrowsRoom = "R51",
+    /// A transaction grows a usage beyond its quota.
+    SpaceUnlimited = "R55",
+    /// Requests do not wait for the rate of their role.
+    RateUnlimited = "R55",
+    /// A team that removes its name of a component removes the names of other teams too.
+    RemoveForeignNames = "R56",
+    /// A transaction whose effects do not show the request is logged without its intent.
+    NoIntent = "R57",
+    /// A server that continues its audit log within an entry repeats the lines that it has written.
+    AuditRepeatsLines = "R57",
     /// The relay lists a member's partitions before its copy of the map has reached the position in
     /// the acknowledgement.
     ListBeforePosition = "R58",

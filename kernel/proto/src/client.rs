@@ -516,7 +516,8 @@ pub enum AttachRefused {
     rkyv::Deserialize,
 )]
 pub enum NotAdmitted {
-    /// The leader's queue is full, or it does not accept new writes at the moment.
+    /// The leader's queue is full, it still compiles the request's plugin, or it does not accept new
+    /// writes at the moment.
     #[error("the server is overloaded: try again later")]
     Overloaded,
     #[error("no leader is available: try again later")]

@@ -35,7 +35,7 @@ use folkmoot_e2e::{Cluster, use_folkmoot};
 use folkmoot_sim::Dice;
 
 use alerts::Case;
-use clients::{COUNTER, Clients, Load, PAUSE, REGISTERS, ROOT, nodes, value};
+use clients::{COUNTER, Clients, Load, REGISTERS, ROOT, nodes, value};
 use faults::{ALL, Servers, address};
 use names::NameServer;
 use record::{Record, Violations};
@@ -272,15 +272,9 @@ struct Last {
 }
 
 async fn read_all(config: ClientConfig) -> Result<Last> {
-    let client = Client::connect(config).await?;
+    let client = Client::connect(config.request_timeout(folkmoot_e2e::LOADING)).await?;
     let session = client.open_session().await?.linearizable();
-    let counter = loop {
-        match Counter::new(&session, COUNTER).read().await {
-            // A new leader may still compile the plugin.
-            Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
-            read => break read?,
-        }
-    };
+    let counter = Counter::new(&session, COUNTER).read().await?;
     let mut last = Last {
         versions: Vec::new(),
         registers: Vec::new(),

@@ -6,13 +6,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use folkmoot_client::{
-    CallError, Client, ContextChoice, Digest, NodeKind, ReadError, Session, SessionInfo,
-    WriteError, Zxid,
+    CallError, Client, ContextChoice, Digest, NodeKind, ReadError, Session, SessionInfo, Zxid,
 };
-use folkmoot_e2e::{Cluster, PATIENCE, Process, guest, wait_until};
+use folkmoot_e2e::{Cluster, LOADING, Process, guest, wait_until};
 use serde_json::Value;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -74,7 +73,8 @@ impl World {
             ..ContextChoice::default()
         }
         .resolve();
-        let connect = Client::connect(config.expect("the context").session_timeout(LONG));
+        let config = config.expect("the context").session_timeout(LONG);
+        let connect = Client::connect(config.request_timeout(LOADING));
         let address = |id| cluster.endpoint(id).parse().expect("an address");
         Self {
             folder: cluster.folder(),
@@ -232,31 +232,12 @@ impl<'a> Stage<'a> {
             })
         };
         let path = self.path(plugin);
-        let mount = || self.run(self.direct.mount(&path, digest, configuration));
-        once_compiled(mount, WriteError::is_retryable).expect("a mount");
-        let call = || self.run(self.direct.call(&path, "no-operation", "{}"));
-        let rejected = once_compiled(call, CallError::is_retryable);
+        self.must(self.direct.mount(&path, digest, configuration));
+        let rejected = self.run(self.direct.call(&path, "no-operation", "{}"));
         assert!(
             matches!(rejected, Err(CallError::Rejected { .. })),
             "{rejected:?}"
         );
         path
-    }
-}
-
-/// Repeats a request while its plugin is loading. Servers compile with a low priority, so this waits
-/// long on a busy machine, and leaves the processor to them.
-fn once_compiled<T, E>(
-    request: impl Fn() -> Result<T, E>,
-    is_loading: fn(&E) -> bool,
-) -> Result<T, E> {
-    let deadline = Instant::now() + PATIENCE * 10;
-    loop {
-        match request() {
-            Err(error) if is_loading(&error) && Instant::now() < deadline => {
-                std::thread::sleep(Duration::from_millis(250));
-            }
-            result => return result,
-        }
     }
 }

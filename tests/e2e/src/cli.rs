@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::{Process, Ran, once_loaded, program};
+use crate::{LOADING, PATIENCE, Process, Ran, program};
 
 /// A user with a home directory and environment variables.
 #[derive(Clone, Debug)]
@@ -65,10 +65,19 @@ impl Cli {
         Process::start(&mut self.command(&all))
     }
 
-    /// Runs `folkmoot --output json ARGUMENTS` until it exits, and again while its plugin is loading.
+    /// Runs `folkmoot --output json ARGUMENTS` until it exits. A command that calls a plugin has the
+    /// time limit [`LOADING`], unless it sets its own.
     #[must_use]
     pub fn run(&self, arguments: &[&str]) -> Ran {
-        once_loaded(&arguments.join(" "), || self.start(arguments))
+        match arguments {
+            ["call" | "mount", ..] if !arguments.contains(&"--timeout") => {
+                let limit = LOADING.as_secs().to_string();
+                let process = self.start(&[&["--timeout", &limit], arguments].concat());
+                process.end_within(LOADING + PATIENCE)
+            }
+            ["lock" | "hold", ..] => self.start(arguments).end_within(LOADING),
+            _ => self.start(arguments).end(),
+        }
     }
 
     /// Runs `folkmoot ARGUMENTS`, which must succeed, and returns its output for people.

@@ -42,26 +42,10 @@ const POLL_EVERY: Duration = Duration::from_millis(20);
 /// that `describe` returns.
 pub fn wait_until<T>(
     what: &str,
-    look: impl FnMut() -> Option<T>,
-    describe: impl FnOnce() -> String,
-) -> T {
-    wait_within(PATIENCE, what, look, describe)
-}
-
-/// Runs a command with JSON output, and again while its plugin is loading.
-pub fn once_loaded(command: &str, mut start: impl FnMut() -> Process) -> Ran {
-    let is_loaded = |ran: &Ran| !ran.stderr.contains(r#""error":"plugin-loading""#);
-    let run = || Some(start().end()).filter(is_loaded);
-    wait_within(LOADING, "a loaded plugin", run, || command.to_owned())
-}
-
-fn wait_within<T>(
-    limit: Duration,
-    what: &str,
     mut look: impl FnMut() -> Option<T>,
     describe: impl FnOnce() -> String,
 ) -> T {
-    let deadline = Instant::now() + limit;
+    let deadline = Instant::now() + PATIENCE;
     loop {
         if let Some(found) = look() {
             return found;
@@ -69,7 +53,7 @@ fn wait_within<T>(
         if Instant::now() > deadline {
             panic!(
                 "timed out after {} s waiting for {what}; {}",
-                limit.as_secs(),
+                PATIENCE.as_secs(),
                 describe()
             );
         }

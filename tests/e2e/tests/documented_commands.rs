@@ -22,9 +22,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use folkmoot_e2e::projects::{BUILD, attempt, author, share_sdk};
-use folkmoot_e2e::{
-    Cli, LOADING, PATIENCE, Process, Signal, free_ports, guest, program, wait_until,
-};
+use folkmoot_e2e::{Cli, PATIENCE, Process, Signal, free_ports, guest, program, wait_until};
 
 /// The commands that are not run: documents, beginnings of commands, and reasons. An empty document
 /// stands for all of them.
@@ -407,19 +405,14 @@ fn run(document: &str, commands: &mut [Command], home: &Path) -> Vec<String> {
             .output
             .iter()
             .any(|line| line.starts_with("folkmoot: ") || line.starts_with("no: "));
-        let began = Instant::now();
+        let deadline = Instant::now() + PATIENCE;
         loop {
             let (printed, succeeded) = project.run(command, &mut shell, &cli, home);
             let is_right = command.output.is_empty() || matches(command, &printed);
             if succeeded != fails && is_right {
                 break;
             }
-            // After its restart, the server loads its plugins in the background.
-            let may_repeat = match printed.contains("is still loading: try again") {
-                true => began.elapsed() < LOADING,
-                false => command.is_read() && began.elapsed() < PATIENCE,
-            };
-            if !may_repeat {
+            if !command.is_read() || Instant::now() > deadline {
                 let (line, text, output) = (command.line, &command.text, command.output.join("\n"));
                 problems.push(format!(
                     "{document}:{line}: $ {text}\n--- documented\n{output}\n--- printed\n{printed}\n"

@@ -5,7 +5,7 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::time::Duration;
 
 use folkmoot_client::{Client, ContextChoice};
-use folkmoot_e2e::{Cluster, Process, Signal, program};
+use folkmoot_e2e::{Cluster, Process, Signal, monitor, program, wait_until};
 
 use crate::support::rebuild_files;
 
@@ -105,6 +105,66 @@ fn a_leader_that_cannot_run_a_plugin_hands_over() {
     let problem = cluster.wait_for_problem(faulty, "plugin", true);
     assert!(problem.contains("the mount at /locks"), "{problem}");
     assert_eq!(problem.matches("cannot run").count(), 2, "{problem}");
+}
+
+#[test]
+fn r31_commands_wait_for_a_leader_that_still_compiles() {
+    let mut cluster = Cluster::init(1);
+    let address = cluster.serve_monitor().remove(0);
+    let mut cluster = cluster.start_all();
+    let cli = cluster.cli();
+    cli.install("lock");
+    cli.run_ok(&["mount", "add", "/locks", "lock"]);
+    let _ = cluster.stop(1);
+    // The server reads this file first, so a pipe holds up its compiler.
+    let files = fs::read_dir(cluster.data(1).join("compiled")).unwrap();
+    let mut files = files.map(|file| file.unwrap().path());
+    let sum = files
+        .find(|path| path.extension().unwrap() == "sum")
+        .unwrap();
+    let content = fs::read(&sum).unwrap();
+    fs::remove_file(&sum).unwrap();
+    rustix::fs::mkfifoat(rustix::fs::CWD, &sum, 0o600.into()).unwrap();
+    cluster.start_server(1);
+    cluster.leader();
+
+    let job = cli.start(&["lock", "/locks/a", "--timeout", "5", "--", "true"]);
+    let is_repeated = || {
+        let (_, metrics) = monitor::get(&address, "/metrics").ok()?;
+        let reason = [("reason", "overloaded")];
+        monitor::value(&metrics, "folkmoot_not_admitted_total", &reason).filter(|sum| *sum > 0.0)
+    };
+    wait_until("a repeated call", is_repeated, || job.stderr());
+    // This call begins later, so the job has outlasted the same `--timeout` when it ends.
+    let call = cli.run(&[
+        "call",
+        "/locks",
+        "acquire",
+        r#"{"name": "b"}"#,
+        "--timeout",
+        "5",
+    ]);
+    assert_eq!(call.error()["error"], "outcome-unknown", "{call}");
+    fs::write(&sum, content).unwrap();
+    let _ = job.end().succeeded();
+}
+
+#[test]
+fn r31_calls_do_not_wait_for_a_plugin_that_cannot_be_compiled() {
+    let mut cluster = Cluster::start(1);
+    let cli = cluster.cli();
+    cli.install("counter");
+    cli.run_ok(&["mount", "add", "/counter", "counter"]);
+    let _ = cluster.stop(1);
+    // The code is missing, and a directory has the name of the compiler's input.
+    let files = fs::read_dir(cluster.data(1).join("compiled")).unwrap();
+    for path in Vec::from_iter(files.map(|file| file.unwrap().path())) {
+        fs::remove_file(&path).unwrap();
+        fs::create_dir_all(path.with_extension("wasm")).unwrap();
+    }
+    cluster.start_server(1);
+    let call = cli.run(&["mount", "add", "/second", "counter"]);
+    call.failed(1, "plugin-loading", "/second");
 }
 
 #[test]

@@ -15,7 +15,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use folkmoot_e2e::{Cli, Process, once_loaded};
+use folkmoot_e2e::{Cli, LOADING, Process};
 use serde_json::Value;
 
 /// A command, and what it printed.
@@ -81,7 +81,12 @@ fn parse(text: &str) -> Vec<Step<'_>> {
 
 /// Runs a command, and returns the lines that a script contains for it.
 fn run(line: &str, cli: &Cli, background: &mut Vec<Process>) -> Result<Vec<String>> {
-    let line = line.replace("folkmoot ", "\"$PROGRAM\" --output json --timeout 50 ");
+    // The fixtures have no compiled plugins.
+    let program = format!(
+        "\"$PROGRAM\" --output json --timeout {} ",
+        LOADING.as_secs()
+    );
+    let line = line.replace("folkmoot ", &program);
     let folkmoot = cli.command(&[]);
     let mut shell = Command::new("sh");
     shell.current_dir(folkmoot.get_current_dir().context("no directory")?);
@@ -96,8 +101,7 @@ fn run(line: &str, cli: &Cli, background: &mut Vec<Process>) -> Result<Vec<Strin
         background.push(Process::start_waiting(shell.arg(format!("exec {line}"))));
         return Ok(Vec::new());
     }
-    shell.arg(&line);
-    let ran = once_loaded(&line, || Process::start(&mut shell));
+    let ran = Process::start(shell.arg(line)).end_within(LOADING);
     let errors = ran.stderr.lines().filter(|line| line.starts_with('{'));
     let printed = ran.stdout.lines().chain(errors).map(str::to_owned);
     let code = ran.code.with_context(|| ran.to_string())?;

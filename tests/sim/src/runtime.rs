@@ -286,6 +286,11 @@ impl PluginRuntime for NativeRuntime {
         self.ready.contains(&digest.0)
     }
 
+    /// A host with faults also fails at its first attempt to compile.
+    fn is_compiling(&self, digest: Digest) -> bool {
+        !self.is_ready(digest) && !self.may_fail()
+    }
+
     fn call(
         &mut self,
         key: InstanceKey,

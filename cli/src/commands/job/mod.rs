@@ -62,6 +62,7 @@ async fn hold(supervisor: &mut Supervisor, arguments: Hold) -> Result<u8, Failur
         operation: arguments.operation,
         payload: for_plugin(arguments.payload.into_bytes()),
         wait: arguments.run.wait,
+        times_out: false,
     };
     let held = "nothing was granted by the end of --wait, and the request was cancelled";
     let grant = acquire(supervisor, &call, held).await?;
@@ -78,6 +79,7 @@ async fn lock(supervisor: &mut Supervisor, arguments: Lock) -> Result<u8, Failur
         operation: "acquire".to_owned(),
         payload: json(&Acquire { name, shared }).into_bytes(),
         wait: arguments.run.wait,
+        times_out: false,
     };
     let mut enclosing = EnclosingLock::inherited();
     for outer in &enclosing {

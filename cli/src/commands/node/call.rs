@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use folkmoot_admin::nodes::Data;
-use folkmoot_client::{CallError, CancelOutcome, Refusal, Session};
+use folkmoot_client::{CallError, CancelOutcome, NoResponse, Refusal, Session};
 use serde_json::Value;
 
 use crate::args::{Format, json_error};
@@ -20,6 +20,9 @@ pub(crate) struct Call {
     pub(crate) payload: Vec<u8>,
     /// The time for which the call can wait in the cluster.
     pub(crate) wait: Option<Duration>,
+    /// Whether `--timeout` limits the time until the first reply. A job instead waits as long as its
+    /// session has a lease, because a new leader can compile the plugin for longer.
+    pub(crate) times_out: bool,
 }
 
 /// The time after which a note says that a call waits.
@@ -85,22 +88,31 @@ impl Call {
         let mut call = call.await?;
         let began = Instant::now();
         let first = self.wait.unwrap_or(NOTE_AFTER).min(NOTE_AFTER);
-        if let Ok(reply) = tokio::time::timeout(first, call.reply()).await {
+        if let Ok(reply) = tokio::time::timeout(first, self.answer(&mut call)).await {
             return reply.map(Some);
         }
         if call.is_waiting() && self.wait != Some(first) {
             note("the call waits in the cluster; press Ctrl-C to cancel it");
         }
         let Some(wait) = self.wait else {
-            return call.reply().await.map(Some);
+            return self.answer(&mut call).await.map(Some);
         };
         let left = wait.saturating_sub(began.elapsed());
-        if let Ok(reply) = tokio::time::timeout(left, call.reply()).await {
+        if let Ok(reply) = tokio::time::timeout(left, self.answer(&mut call)).await {
             return reply.map(Some);
         }
         match call.cancel().await? {
             CancelOutcome::Cancelled => Ok(None),
             CancelOutcome::Completed(reply) => Ok(Some(reply)),
+        }
+    }
+
+    async fn answer(&self, call: &mut folkmoot_client::Call) -> Result<Vec<u8>, CallError> {
+        loop {
+            match call.reply().await {
+                Err(CallError::NoResponse(NoResponse::TimedOut { .. })) if !self.times_out => {}
+                reply => return reply,
+            }
         }
     }
 }

@@ -93,6 +93,7 @@ pub(crate) async fn run(global: &Global, command: Node, out: Output) -> Result<(
                 operation,
                 payload: for_plugin(input),
                 wait,
+                times_out: true,
             };
             call.run(&writer(session, &guards), connect::timeout(global), out)
                 .await

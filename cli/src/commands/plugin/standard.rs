@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use folkmoot_client::{Digest, Guard, NodeKind, PluginInfo, Refusal, Session, WriteError, Zxid};
+use folkmoot_client::{
+    Digest, Guard, NoResponse, NodeKind, PluginInfo, Refusal, Session, WriteError, Zxid,
+};
 use folkmoot_proto::reply::STANDARD_MOUNTS;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -301,7 +303,10 @@ async fn mount_on_new_node(
 ) -> Result<Mounted, Failure> {
     // An interrupt between the node and its mount would leave the path used. So wait here, not there.
     let check = async || session.check_mount(path, digest, "").await;
-    let checked = retry_transient(LOADED_WITHIN, WriteError::is_retryable, check).await;
+    let is_loading = |error: &WriteError| {
+        error.is_retryable() || matches!(error, WriteError::NoResponse(NoResponse::TimedOut { .. }))
+    };
+    let checked = retry_transient(LOADED_WITHIN, is_loading, check).await;
     if session.exists(path).await?.is_some() {
         return occupant(session, path).await;
     }

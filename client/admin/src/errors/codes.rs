@@ -84,7 +84,7 @@ codes! {
         NotSafe "not-safe" [REFUSED] "These members cannot stop together: stop fewer, or wait."
         Rejected "rejected" [REFUSED] "A plugin rejected the call: see the plugin's own code."
         PluginFault "plugin-fault" [REFUSED] "The plugin failed without any effect: correct the plugin."
-        PluginLoading "plugin-loading" [REFUSED] "The plugin is still loading: try again."
+        PluginLoading "plugin-loading" [REFUSED] "The leader has failed to compile the plugin, and tries again or gives up its leadership: try again."
         MountThrottled "mount-throttled" [REFUSED] "The plugin is slow or faulty: try later."
         DeadlineExceeded "deadline-exceeded" [REFUSED] "The wait's deadline has passed: call again."
         WaitCancelled "wait-cancelled" [REFUSED] "The wait was cancelled: call again."

@@ -276,9 +276,8 @@ struct Holder {
 }
 
 impl Holder {
-    /// A restored cluster can have a leader before it has compiled the plugins.
     fn new(release: &Release) -> Result<Self> {
-        eventually("a lock", || Self::acquire(release.client()?))
+        Self::acquire(release.client()?.request_timeout(folkmoot_e2e::LOADING))
     }
 
     fn acquire(config: ClientConfig) -> Result<Self> {

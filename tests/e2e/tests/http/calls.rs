@@ -7,13 +7,7 @@ use super::support::{Answer, Http, RUNTIME, cluster};
 use crate::support::start_script;
 
 fn call(http: &Http, mount: &str, body: &Value) -> Answer {
-    let send = || http.send("POST", &format!("/v1/call/{mount}"), body.clone());
-    let is_loaded = |answer: &Answer| answer.body["error"]["code"] != "plugin-loading";
-    wait_until(
-        "a loaded plugin",
-        || Some(send()).filter(is_loaded),
-        String::new,
-    )
+    http.send("POST", &format!("/v1/call/{mount}"), body.clone())
 }
 
 #[test]

@@ -45,16 +45,13 @@ impl Session {
         repeat(&http, method, path, &body)
     }
 
-    /// Writes with the next number, and takes another one while a plugin is loading.
+    /// Writes with the next number.
     fn write(&mut self, method: &str, path: &str, body: Value) -> Answer {
-        let look = || {
-            let answer = self.write_as(self.next, method, path, body.clone());
-            self.next += 1;
-            let next = answer.headers.get("folkmoot-next-request");
-            assert_eq!(next, Some(&self.next.into()), "{answer:?}");
-            (answer.body["error"]["retryable"] != true).then_some(answer)
-        };
-        wait_until("a reply", look, || path.to_owned())
+        let answer = self.write_as(self.next, method, path, body);
+        self.next += 1;
+        let next = answer.headers.get("folkmoot-next-request");
+        assert_eq!(next, Some(&self.next.into()), "{answer:?}");
+        answer
     }
 
     fn lock(&mut self, operation: &str, argument: Value) -> Answer {

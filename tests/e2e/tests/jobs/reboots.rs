@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 
-use folkmoot_e2e::{Cluster, Process, Signal, guest, wait_until};
+use folkmoot_e2e::{Cluster, Process, Signal, guest};
 use serde_json::Value;
 
 use super::{Site, sees};
@@ -33,8 +33,7 @@ fn a_permit_outlives_the_reboot_of_its_host() {
     let script = "#!/bin/sh\necho \"$FOLKMOOT_REPLY\"\n[ $HOST != broken ]\n";
     site.write("upgrade.sh", script);
     fs::set_permissions(site.file("upgrade.sh"), fs::Permissions::from_mode(0o755)).unwrap();
-    let is_loaded = || Some(site.sh(&install).end()).filter(|ran| !ran.stderr.contains("loading"));
-    let _ = wait_until("a plugin that is loaded", is_loaded, String::new).succeeded();
+    let _ = site.sh(&install).end().succeeded();
 
     // The first letter of a host is its zone.
     let on = |host: &str, script: &str| {

@@ -12,8 +12,9 @@ use folkmoot_proto::{Digest, MountId, NodePath, RequestId, SessionId, Ticket, Zx
 
 use super::Leader;
 use super::health::{Account, MOUNTING};
+use super::queue::called_mount;
 use super::usage::Ended;
-use crate::access::{Permitted, identity_of};
+use crate::access::{self, Permitted, identity_of};
 use crate::execution::ExecutionAction;
 use crate::execution::context::Context;
 use crate::inspection::Done;
@@ -307,6 +308,30 @@ impl Leader {
         }
         (draft, reply)
     }
+}
+
+/// Returns whether a request needs a component that this server still compiles. The request then
+/// consumes no id, so every client sends it again, in the session's order (rule R31).
+pub(super) fn awaits_compiler(
+    view: &impl View,
+    session: SessionId,
+    request: &Request,
+    plugins: &dyn PluginRuntime,
+) -> bool {
+    let (path, new) = match &request.operation {
+        Operation::Mount { path, digest, .. } | Operation::CheckMount { path, digest, .. } => {
+            let is_installed = view.component(*digest).is_some();
+            (Some(path.as_str()), is_installed.then_some(*digest))
+        }
+        other => (called_mount(other), None),
+    };
+    let mounted = path.and_then(|path| Some(view.mount_at(path)?.digest));
+    let mut needed = mounted.into_iter().chain(new);
+    needed.any(|digest| plugins.is_compiling(digest))
+        && !mutation::is_on(Mutation::CallLoading)
+        && !mutation::is_on(Mutation::RefuseWhileCompiling)
+        // A late denial would reveal the mount (rule R54).
+        && access::write(view, session, request.clone()).is_ok()
 }
 
 /// Returns the mount at `path`, if it is ready for this call.

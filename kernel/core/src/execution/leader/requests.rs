@@ -9,6 +9,7 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{ConnEpoch, RequestId, SecretHash, ServerId, SessionId};
 
+use super::calls::awaits_compiler;
 use super::health::Account;
 use super::queue::{KEYS_PER_STEP, QueuedCommand, Sender, called_mount, calls_guest, keys_allowed};
 use super::{Attempt, Leader, examinations, operations};
@@ -232,6 +233,9 @@ impl Leader {
         };
         self.turn(cx).transact(|draft| {
             identify(draft, id, Some(Box::new(credential)))?;
+            if mutation::is_on(Mutation::NameWithoutAttachment) {
+                return Ok(());
+            }
             draft.effect(attachment)
         });
     }
@@ -262,6 +266,9 @@ impl Leader {
             RequestCheck::Gap(next) => self.request_rewind(cx, sender, next),
             RequestCheck::Full => refuse(cx, sender, request.id, NotAdmitted::SessionFull),
             RequestCheck::Paused => refuse(cx, sender, request.id, NotAdmitted::Overloaded),
+            RequestCheck::Execute if awaits_compiler(cx.overlay(), session, &request, plugins) => {
+                refuse(cx, sender, request.id, NotAdmitted::Overloaded);
+            }
             RequestCheck::Execute => {
                 let began = cx.overlay().touched();
                 let allowance = keys_allowed(&request.operation);

@@ -61,9 +61,10 @@ fn unavailable(reason: Unavailable) -> ApiError {
         Unavailable::NotAdmitted(NotAdmitted::NoLeader) => {
             error(Code::NoLeader, "this server cannot reach a leader")
         }
-        Unavailable::NotAdmitted(NotAdmitted::Overloaded | NotAdmitted::SessionFull) => {
-            error(Code::NoAnswer, "the cluster is overloaded")
-        }
+        Unavailable::NotAdmitted(NotAdmitted::Overloaded | NotAdmitted::SessionFull) => error(
+            Code::NoAnswer,
+            "the cluster is overloaded, or still compiles the plugin",
+        ),
         Unavailable::Busy => error(
             Code::NoAnswer,
             "this credential has too many sessions or open requests on this server",
