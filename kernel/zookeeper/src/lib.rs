@@ -347,6 +347,9 @@ impl Gateway {
                 self.shared.see(zxid);
                 self.publish(now, &changes, access.as_deref());
             }
+            ExecutionAction::AccessChanged { former, access, .. } => {
+                self.access_changed([former.as_deref(), access.as_deref()]);
+            }
             ExecutionAction::ToAllControls {
                 reply: ControlReply::Leader { leader },
             } => self.leader_changed(now, leader),
@@ -395,6 +398,24 @@ impl Gateway {
             .filter(|(_, client)| client.is_read_only);
         for id in read_only.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.with_client(id, Client::close);
+        }
+    }
+
+    /// Disconnects the clients that can now read a node that they watch. They may have missed its
+    /// event, and would wait for ever. Whether they have is hidden, so it plays no part (rule R54).
+    fn access_changed(&mut self, documents: [Option<&Access>; 2]) {
+        let has_gained = |(id, client): &(&StreamId, &Box<Client>)| {
+            let rights = documents.map(|access| Rights::of(access, &client.credential.identity));
+            self.shared.watches.become_readable(**id, &rights)
+        };
+        let gained = self.clients.iter().filter(has_gained);
+        for id in gained.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.with_client(id, |client, shared| {
+                let reason = "it has gained the right to read a node that it watches, so it is \
+                              disconnected to read again";
+                client.report("access", reason.to_owned(), shared);
+                client.close(shared);
+            });
         }
     }
 

@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use folkmoot_core::execution::{RoleWatches, StreamId};
-use folkmoot_core::state::NodeChange;
-use folkmoot_proto::access::Access;
+use folkmoot_core::mutation::{self, Mutation};
+use folkmoot_core::state::{NodeChange, is_within};
+use folkmoot_proto::access::{Access, Right, Rights, Target};
 use folkmoot_proto::client::ChangeKind;
 use folkmoot_proto::split_last;
 use folkmoot_proto::zookeeper::{AclEntry, CALL_RESULTS};
@@ -170,6 +171,32 @@ impl Watches {
         let count = || paths.map_or(0, BTreeSet::len);
         let reason = self.of_roles.follow(self.access.as_deref(), client, count);
         reason.filter(|_| paths.is_none_or(|paths| !paths.contains(path)))
+    }
+
+    /// Returns whether a client watches a node that it may read only with the second of these rights.
+    pub(crate) fn become_readable(
+        &self,
+        client: StreamId,
+        [before, now]: &[Rights<'_>; 2],
+    ) -> bool {
+        let is_new = |path: &str| {
+            let may_read = |rights: &Rights<'_>| rights.has(Right::Read, Target::Path(path));
+            may_read(now) && !may_read(before)
+        };
+        let grants = now.roles();
+        let grants = grants.flat_map(|(_, role)| [&role.read, &role.write, &role.manage]);
+        let tops = grants
+            .flatten()
+            .map(|top| if top == "*" { "/" } else { top });
+        let tops = Vec::from_iter(tops.filter(|top| top.starts_with('/') && is_new(top)));
+        let becomes_readable = |path: &String| {
+            let is_recursive = self.kinds(client, path).has(Kinds::RECURSIVE);
+            is_new(path) || (is_recursive && tops.iter().any(|top| is_within(top, path)))
+        };
+        // Most documents give a client nothing, and it can have a million watches.
+        let watched = self.of_client.get(&client).filter(|_| !tops.is_empty());
+        watched.is_some_and(|watched| watched.paths.iter().any(becomes_readable))
+            && !mutation::is_on(Mutation::HiddenEventStalls)
     }
 
     pub(crate) fn add(&mut self, client: StreamId, path: &str, kinds: Kinds) {
@@ -435,6 +462,36 @@ mod tests {
             (events[0].client, events[0].kind),
             (ANN, EventKind::Created)
         );
+    }
+
+    #[test]
+    fn r54_a_watch_becomes_readable_whether_or_not_it_has_missed_an_event() {
+        let reading = |top: &str| {
+            let mut document = folkmoot_proto::access::Document::default();
+            let role = document.role.entry("a".to_owned()).or_default();
+            (role.members, role.read) = (vec!["zookeeper".to_owned()], vec![top.to_owned()]);
+            Access::new(1, document).unwrap()
+        };
+        for (kinds, before, now, expected) in [
+            (Kinds::DATA, "/zk/b", "/zk/a", true),
+            (Kinds::CHILDREN, "/zk/b", "*", true),
+            (Kinds::RECURSIVE, "/zk/b", "/zk/a/c", true),
+            (Kinds::PERSISTENT, "/zk/b", "/zk/a/c", false),
+            (Kinds::RECURSIVE, "/zk/a", "/zk", false),
+            (Kinds::DATA, "/zk/b", "/zk/c", false),
+            (Kinds::DATA, "/zk/a", "/zk/b", false),
+        ] {
+            let documents = [before, now].map(reading);
+            let rights = documents
+                .each_ref()
+                .map(|of| Rights::of(Some(of), "zookeeper"));
+            let mut watches = Watches::default();
+            watches.add(ANN, "/zk/a", kinds);
+            assert_eq!(watches.become_readable(ANN, &rights), expected, "{now}");
+            watches.fire(&change("/zk/a", ChangeKind::Deleted), |_, _, _| false);
+            assert_eq!(watches.become_readable(ANN, &rights), expected, "{now}");
+            assert!(!watches.become_readable(BOB, &rights));
+        }
     }
 
     #[test]

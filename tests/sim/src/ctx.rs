@@ -129,8 +129,8 @@ pub(crate) struct Ctx {
     /// A client may have gained or lost something that only one client can have, so that the world
     /// must compare all of them.
     pub(crate) claims_changed: bool,
-    /// The administrator has sent an access document.
-    pub(crate) has_sent_document: bool,
+    /// The administrator has sent a document that limits the sessions of HTTP clients.
+    pub(crate) has_limited_sessions: bool,
     /// By member name, the secret of the session that joined last under that name.
     pub(crate) secrets: BTreeMap<String, SessionSecret>,
 }

@@ -7,14 +7,12 @@ pub(crate) mod register;
 use std::collections::BTreeMap;
 
 use folkmoot_core::execution::StreamId;
-use folkmoot_proto::access::Right;
 use folkmoot_proto::{ServerId, Tick, Zxid};
 
 use self::register::Register;
 use crate::clock::Clock;
 use crate::ctx::{Ctx, Happening};
 use crate::dice::Dice;
-use crate::oracle::Oracle;
 use crate::seen::Event;
 use crate::server::gateway_thread::{GATEWAY, ToGateway};
 use crate::time::{Fifo, Moment};
@@ -166,8 +164,6 @@ pub(crate) struct Visitor {
     step: Step,
     /// The name of its node.
     own: String,
-    /// The name of the node that it has watched last.
-    watched: String,
     /// Distinguishes the nodes of this visitor, because the reply to their creation can be lost.
     attempt: u64,
     /// The kind of the request whose reply is expected.
@@ -197,7 +193,6 @@ impl Visitor {
             received: Vec::new(),
             step: Step::Prepare,
             own: String::new(),
-            watched: String::new(),
             attempt: 0,
             asked: None,
             register: Register::new(seed, id),
@@ -219,22 +214,6 @@ impl Visitor {
     /// it is connected.
     pub(crate) fn has_lock(&self, now: Moment) -> bool {
         matches!(self.step, Step::Hold(_)) && self.trusts(self.clock.tick(now))
-    }
-
-    /// Returns whether the visitor is first in line, but could not read the node that it watches
-    /// when that was deleted. It gets no event then, and waits until it reconnects.
-    pub(crate) fn has_missed_its_turn(&self, oracle: &Oracle) -> bool {
-        let lock = format!("/zk{LOCK}");
-        let entered = |name: &String| Some(oracle.tree.now(&format!("{lock}/{name}"))?.czxid);
-        let names = oracle.tree.children_at(&lock, oracle.zxid);
-        let first = names.iter().filter_map(entered).min();
-        let is_first = first.is_some() && entered(&self.own) == first;
-        let watched = format!("{lock}/{}", self.watched);
-        let is_hidden = |zxid| {
-            let rules = oracle.documents.at(zxid);
-            !rules.permits(&self.register.identity, Right::Read, &watched)
-        };
-        self.step == Step::Wait && is_first && oracle.tree.deleted(&watched).is_some_and(is_hidden)
     }
 
     /// Returns whether the visitor considers itself connected: it has received something within two
@@ -469,8 +448,7 @@ impl Visitor {
             self.step = Step::Hold(tick.plus_millis(self.dice.between(1, 4_000)));
         } else {
             self.step = Step::Wait;
-            self.watched.clone_from(&names[place - 1]);
-            let body = [&text(format!("{LOCK}/{}", self.watched))[..], &[1]].concat();
+            let body = [&text(format!("{LOCK}/{}", names[place - 1]))[..], &[1]].concat();
             self.ask(ctx, tick, EXISTS, &body);
         }
     }

@@ -131,7 +131,7 @@ impl World {
                 checks,
                 history: History::new(REGISTERS + 1),
                 claims_changed: false,
-                has_sent_document: false,
+                has_limited_sessions: false,
                 secrets: BTreeMap::new(),
             },
             servers: ids

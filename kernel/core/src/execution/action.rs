@@ -182,6 +182,12 @@ pub enum ExecutionAction {
         /// The document that decides who may learn of them: the one after their entry.
         access: Option<Arc<Access>>,
     },
+    /// Pass a listener with a subscription a new access document, before the changes of its entry.
+    AccessChanged {
+        listener: ListenerId,
+        former: Option<Arc<Access>>,
+        access: Option<Arc<Access>>,
+    },
     /// Send a frame on a connection's control stream.
     ToControl {
         connection: ConnectionId,

@@ -3,11 +3,14 @@
 //! Execution treats them alike. Each listener has its own range of ids for streams and connections,
 //! so that an id shows where an action goes.
 
+use std::sync::Arc;
+
 use folkmoot_proto::Zxid;
+use folkmoot_proto::access::Access;
 
 use super::ExecutionAction;
 use super::context::Context;
-use crate::state::{NodeChange, View, is_within};
+use crate::state::{NodeChange, State, View, is_within};
 
 /// The number of bits of an id that a listener chooses. The others name the listener.
 const OWN_BITS: u32 = u64::BITS - u8::BITS;
@@ -47,7 +50,9 @@ impl ExecutionAction {
             Self::ToControl { connection, .. } => {
                 Recipient::Listener(ListenerId::owning(connection.0))
             }
-            Self::NodesChanged { listener, .. } => Recipient::Listener(*listener),
+            Self::NodesChanged { listener, .. } | Self::AccessChanged { listener, .. } => {
+                Recipient::Listener(*listener)
+            }
             Self::ToAllControls { .. } => Recipient::AllListeners,
             _ => Recipient::Server,
         }
@@ -55,19 +60,47 @@ impl ExecutionAction {
 }
 
 /// The listeners that get the changes of nodes, each with the path of its subtree.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Subscriptions(Vec<(ListenerId, String)>);
+#[derive(Debug)]
+pub(super) struct Subscriptions {
+    subtrees: Vec<(ListenerId, String)>,
+    /// The document of the last applied entry.
+    access: Option<Arc<Access>>,
+}
 
 impl Subscriptions {
+    pub(super) fn new(state: &State) -> Self {
+        Self {
+            subtrees: Vec::new(),
+            access: state.access().cloned(),
+        }
+    }
+
+    /// Takes over the subscriptions to a state that a snapshot has replaced.
+    pub(super) fn continue_after(&mut self, former: &Self) {
+        self.subtrees.clone_from(&former.subtrees);
+    }
+
     pub(super) fn add(&mut self, listener: ListenerId, subtree: &str) {
-        self.0.push((listener, subtree.to_owned()));
+        self.subtrees.push((listener, subtree.to_owned()));
+    }
+
+    /// Reports the document of an entry that has changed it.
+    pub(super) fn report_access(&mut self, cx: &mut Context) {
+        let former = core::mem::replace(&mut self.access, cx.state().access().cloned());
+        for &(listener, _) in &self.subtrees {
+            cx.act(ExecutionAction::AccessChanged {
+                listener,
+                former: former.clone(),
+                access: self.access.clone(),
+            });
+        }
     }
 
     /// Reports the changes of a transaction.
     pub(super) fn report(&self, cx: &mut Context, zxid: Zxid, mut all: Vec<NodeChange>) {
-        for (number, &(listener, ref subtree)) in (1..).zip(&self.0) {
+        for (number, &(listener, ref subtree)) in (1..).zip(&self.subtrees) {
             // The last listener, which is usually the only one, needs no copy.
-            let mut changes = match number == self.0.len() {
+            let mut changes = match number == self.subtrees.len() {
                 true => core::mem::take(&mut all),
                 false => all.clone(),
             };

@@ -345,6 +345,7 @@ impl ExecutionThread {
                 ExecutionAction::ToStream { .. }
                 | ExecutionAction::CloseStream { .. }
                 | ExecutionAction::NodesChanged { .. }
+                | ExecutionAction::AccessChanged { .. }
                 | ExecutionAction::ToControl { .. }
                 | ExecutionAction::ToAllControls { .. } => panic!("an action was not routed"),
             }

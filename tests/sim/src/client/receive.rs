@@ -135,15 +135,10 @@ impl Client {
                 Output::Map(map, MapEvent::Through(zxid)) if map.group == GROUP => {
                     self.map_received(ctx, place, zxid)?;
                 }
-                Output::Map(map, MapEvent::Refused { .. })
-                    if ctx.checks.oracle.documents.version() > 0 =>
-                {
+                // `check_refusal` has compared its frame with the documents of its server.
+                Output::Map(map, MapEvent::Refused { .. }) => {
                     session.map_denied(&map.group);
                     ctx.claims_changed = true;
-                }
-                Output::Map(map, MapEvent::Refused { reason }) => {
-                    let facts = format!("cannot watch the map of {}: {reason}", map.group);
-                    return Err(Violation::new("maps", facts));
                 }
                 Output::Map(..) => {}
                 Output::Owner(key, event) => {

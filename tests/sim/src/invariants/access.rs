@@ -2,7 +2,8 @@
 //!
 //! - [`writes`]: each write was permitted by the document just before its zxid, and no session
 //!   changes its identity.
-//! - [`frames`]: no client receives data that is newer than the end of its right.
+//! - [`frames`]: no client receives data that is newer than the end of its right, or a refusal
+//!   that is not due.
 //! - A session that is [cut](is_cut) ends. `leases` and `grants` check that it does not end early.
 
 pub(crate) mod frames;
@@ -23,6 +24,14 @@ pub(crate) fn may_read(rules: Rules<'_>, identity: &str, path: &str) -> bool {
     targets.any(|target| rules.permits(identity, Right::Read, target))
 }
 
+/// Returns whether an identity may have an ephemeral node at a path.
+fn may_own(rules: Rules<'_>, identity: &str, path: &str) -> bool {
+    match member_of_live_path(path) {
+        Some((group, _)) => rules.permits(identity, Right::Write, &format!("group:{group}")),
+        None => rules.permits(identity, Right::Call, path),
+    }
+}
+
 /// Returns whether a session has lost its admission, or the right to something that it waits for or
 /// owns.
 pub(crate) fn is_cut(oracle: &Oracle, session: SessionId) -> bool {
@@ -31,14 +40,13 @@ pub(crate) fn is_cut(oracle: &Oracle, session: SessionId) -> bool {
     if rules.is_unlimited(identity) {
         return false;
     }
-    let may_own = |path: &str| match member_of_live_path(path) {
-        Some((group, _)) => rules.permits(identity, Right::Write, &format!("group:{group}")),
-        None => rules.permits(identity, Right::Call, path),
-    };
     let waits = oracle.waits.values();
     let waits = waits.filter(|wait| wait.session == session && wait.ended.is_none());
     let mut mounts = waits.filter_map(|wait| oracle.mounts.get(&wait.mount));
     !rules.admits(&credential)
         || mounts.any(|mount| !rules.permits(identity, Right::Call, mount))
-        || !oracle.tree.owned_by(session).all(may_own)
+        || !oracle
+            .tree
+            .owned_by(session)
+            .all(|path| may_own(rules, identity, path))
 }

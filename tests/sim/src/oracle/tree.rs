@@ -45,12 +45,6 @@ impl Tree {
         spans.get(after.checked_sub(1)?)?.node.as_ref()
     }
 
-    /// Returns the transaction that has deleted `path`, unless it exists again.
-    pub(crate) fn deleted(&self, path: &str) -> Option<Zxid> {
-        let last = self.paths.get(path)?.last()?;
-        last.node.is_none().then_some(last.since)
-    }
-
     /// Returns whether `path` exists now. The root always does.
     pub(crate) fn exists(&self, path: &str) -> bool {
         path == "/" || self.now(path).is_some()
@@ -80,6 +74,25 @@ impl Tree {
         let owned = self.paths.iter().filter(move |(_, spans)| {
             let node = spans.last().and_then(|span| span.node.as_ref());
             node.is_some_and(|node| node.owner == Some(session))
+        });
+        owned.map(|(path, _)| path.as_str())
+    }
+
+    /// Returns the paths that `session` owns at some zxid from `from` to `to`.
+    pub(crate) fn owned_between(
+        &self,
+        session: SessionId,
+        from: Zxid,
+        to: Zxid,
+    ) -> impl Iterator<Item = &str> {
+        let owned = self.paths.iter().filter(move |(_, spans)| {
+            let first = spans
+                .partition_point(|span| span.since <= from)
+                .saturating_sub(1);
+            let spans = spans[first..].iter().take_while(|span| span.since <= to);
+            spans
+                .flat_map(|span| &span.node)
+                .any(|node| node.owner == Some(session))
         });
         owned.map(|(path, _)| path.as_str())
     }

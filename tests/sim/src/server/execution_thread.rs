@@ -42,6 +42,7 @@ impl Server {
         if let Some((audit, real)) = ctx.checks.audit.as_mut().zip(engine.real()) {
             audit.continues(self.id, real.execution.state());
         }
+        let before = engine.applied().zxid;
         let turn = engine.turn(self.clock.now(ctx.now), &mut process.inbox);
         let (due, applied) = (engine.poll_timeout(), engine.applied().zxid);
         let (actions, progress) = turn.map_err(|reason| {
@@ -51,6 +52,8 @@ impl Server {
         for action in actions {
             if let ExecutionAction::ToStream { stream, frame } = &action {
                 ctx.checks.frame_sent((self.id, *stream), applied, frame)?;
+                let (streams, oracle) = (&ctx.checks.streams, &ctx.checks.oracle);
+                streams.check_refusal(oracle, (self.id, *stream), (before, applied), frame)?;
             }
             self.execution_action(ctx, action)?;
         }
@@ -104,7 +107,9 @@ impl Server {
             Recipient::Listener(_) | Recipient::Server => {}
         }
         match action {
-            ExecutionAction::NodesChanged { .. } => panic!("only the gateway has subscribed"),
+            ExecutionAction::NodesChanged { .. } | ExecutionAction::AccessChanged { .. } => {
+                panic!("only the gateway has subscribed")
+            }
             ExecutionAction::Propose { batch } => {
                 self.wake_holders(ctx, &batch.payload);
                 self.give_network(ctx, ConsensusInput::Propose(batch));

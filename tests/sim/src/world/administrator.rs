@@ -13,6 +13,7 @@ use crate::client::identity::{ADMINISTRATOR, name_of};
 use crate::disk::CrashKind;
 use crate::invariants::access::is_cut;
 use crate::invariants::departures::EXPIRY_MS;
+use crate::oracle::access::Rules;
 
 /// The administrator applies the last document this long before the faults end.
 const LAST_DOCUMENT_MS: u64 = 4_000;
@@ -147,7 +148,9 @@ impl World {
                 Vec::from_iter(documents.now().0.is_some_and(is_due).then(|| last.clone()))
             }
         };
-        ctx.has_sent_document |= !changes.is_empty();
+        ctx.has_limited_sessions |= changes
+            .iter()
+            .any(|document| Rules(Some(document)).has_role(CLIENT, |role| role.sessions.is_some()));
         let changes = (documents.version()..).zip(changes);
         let changes = changes.map(|(expected, document)| SetAccess { expected, document });
         clients[ADMINISTRATOR.0].apply_documents(ctx, &changes.collect::<Vec<_>>());

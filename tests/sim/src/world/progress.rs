@@ -73,8 +73,7 @@ impl World {
             let facts = self.ctx.checks.of_partition(partition);
             return stuck(format!("partition {partition} keeps moving: {facts}"));
         }
-        let is_blocked = (self.visitors.iter()).any(|of| of.has_missed_its_turn(oracle));
-        if !self.visitors.is_empty() && self.ctx.visitor_locked_at < self.heal_at && !is_blocked {
+        if !self.visitors.is_empty() && self.ctx.visitor_locked_at < self.heal_at {
             let facts = format!("no ZooKeeper client gets the lock: {:#?}", self.visitors);
             return stuck(facts);
         }

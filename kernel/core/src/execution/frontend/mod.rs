@@ -104,7 +104,7 @@ impl Frontend {
             maps: MapWatches::default(),
             activity: Activity::new(state),
             ended: Ended::default(),
-            subscriptions: Subscriptions::default(),
+            subscriptions: Subscriptions::new(state),
             next_round: now,
             next_report: None,
         }
@@ -125,7 +125,7 @@ impl Frontend {
     pub(super) fn continue_after(&mut self, former: &mut Self) {
         self.ended = core::mem::take(&mut former.ended);
         self.known_leader = former.known_leader;
-        self.subscriptions = former.subscriptions.clone();
+        self.subscriptions.continue_after(&former.subscriptions);
         self.announcements = former.announcements.clone();
     }
 

@@ -25,6 +25,7 @@ impl Frontend {
         {
             self.check_again(cx);
             self.count_anew(cx);
+            self.subscriptions.report_access(cx);
         }
         self.activity.applied(cx, &txns);
         self.maps.publish(cx, &txns);

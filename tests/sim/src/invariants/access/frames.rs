@@ -4,6 +4,8 @@
 //! grant reveals the history of its subtree. So the right must have held at some time between the
 //! zxid of the data and the last one that the server has applied.
 
+mod refusals;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,7 +17,7 @@ use folkmoot_proto::client::{
 use folkmoot_proto::group::member_of_live_path;
 use folkmoot_proto::session::Revocations;
 use folkmoot_proto::zookeeper::{CALL_RESULTS, CONFIG, Found};
-use folkmoot_proto::{ReadId, ServerId, SessionId, Zxid};
+use folkmoot_proto::{ReadId, SecretHash, ServerId, SessionId, Zxid};
 
 use crate::oracle::Oracle;
 use crate::oracle::access::Rules;
@@ -30,6 +32,8 @@ pub(crate) struct Streams(BTreeMap<(ServerId, StreamId), Stream>);
 struct Stream {
     credential: Arc<Credential>,
     session: Option<SessionId>,
+    /// The secret with which it has asked for a session.
+    secret: Option<SecretHash>,
     /// The paths of its reads.
     reads: BTreeMap<ReadId, String>,
 }
@@ -50,6 +54,7 @@ impl Streams {
         let stream = self.0.entry((server, *stream)).or_insert_with(|| Stream {
             credential: credential.clone(),
             session: None,
+            secret: None,
             reads: BTreeMap::new(),
         });
         match event {
@@ -67,6 +72,11 @@ impl Streams {
                 };
                 stream.reads.insert(read.id, path.clone());
             }
+            ClientEvent::Frame {
+                frame: ClientFrame::Open { secret, .. } | ClientFrame::Resume { secret, .. },
+                ..
+            } => stream.secret = Some(secret.hash()),
+            ClientEvent::Open { secret, .. } => stream.secret = Some(*secret),
             ClientEvent::Reads(reads) => {
                 let paths = reads.reads.iter().map(|read| read.path.clone());
                 stream
