@@ -2,6 +2,7 @@
 //! steps of a single state machine, and returns what is wrong if its rule does not hold.
 
 mod access;
+mod audit;
 mod client;
 mod components;
 mod consensus;
@@ -19,6 +20,7 @@ mod relay;
 mod revocations;
 mod servers;
 mod sessions;
+mod sharing;
 mod watches;
 
 #[derive(Clone, Copy, Debug)]
@@ -134,6 +136,26 @@ pub const ALL: &[Scenario] = scenarios! {
     "R49" => revocations::a_flood_of_heartbeats_delays_no_expiry,
     "R50" => revocations::a_deleted_holder_makes_room_for_the_next,
     "R54" => access::a_stream_does_not_write_under_another_key,
+    "R3" => consensus::a_batch_follows_the_last_appended_one,
+    "R4" => sessions::a_new_leader_waits_for_its_first_entry,
+    "R17" => followers::a_truncation_ends_the_durability_of_writes,
+    "R22" => log::a_recovered_entry_survives_a_power_failure,
+    "R31" => components::a_call_waits_for_the_compiler,
+    "R37" => maps::a_plan_for_a_former_incarnation_moves_nothing,
+    "R51" => sharing::the_state_stays_within_its_room,
+    "R54" => access::a_former_attachment_does_not_write_under_a_later_name,
+    "R54" => access::a_write_is_checked_by_the_document_before_it,
+    "R54" => access::a_watch_ends_with_its_right,
+    "R54" => access::a_cut_session_ends_after_its_lease,
+    "R54" => access::another_identity_cannot_resume_a_session,
+    "R54" => gateway::a_client_that_may_have_missed_an_event_is_disconnected,
+    "R55" => sharing::a_team_stays_within_its_space,
+    "R55" => sharing::writes_wait_for_the_rate_of_their_role,
+    "R56" => sharing::a_team_removes_only_its_own_name,
+    "R57" => audit::the_line_of_a_refusal_shows_the_request,
+    "R57" => audit::the_audit_log_continues_within_an_entry,
+    "R58" => relay::a_relay_keeps_no_session_alive,
+    "R58" => relay::a_partition_lease_ends_with_the_demand_to_release,
     "R58" => relay::a_relay_does_not_get_an_earlier_attachment,
     "R58" => relay::a_relay_refuses_a_number_only_after_a_quorum_round,
 };

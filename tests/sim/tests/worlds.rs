@@ -2,6 +2,8 @@
 
 #![cfg(test)]
 
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Command;
 
 use folkmoot_core::mutation::Mutation;
@@ -198,43 +200,40 @@ fn consensus_and_log_alone_keep_the_promises_of_raft() {
 }
 
 #[test]
-fn seeds_that_failed_once_do_not_fail_again() {
-    let corpus = include_str!("../corpus/seeds.txt");
-    let lines = corpus
-        .lines()
-        .filter(|line| !line.starts_with('#') && !line.is_empty());
-    for line in lines {
-        let mut words = line.split_whitespace();
-        let layers = match words.next() {
-            Some("consensus") => Layers::Consensus,
-            Some("log") => Layers::Log,
-            Some("whole") => Layers::Whole,
-            other => panic!("{other:?} in {line:?}"),
-        };
-        let seed: u64 = words
-            .next()
-            .and_then(|seed| seed.parse().ok())
-            .expect("a seed");
-        let report = run_seed(seed, &Options { layers, ..WORLD });
-        assert_eq!(report.violation, None, "{line}");
-    }
-}
-
-#[test]
 fn scenarios_hold() {
     for scenario in folkmoot_sim::scenarios::ALL {
         assert_eq!((scenario.run)(), Ok(()), "{}", scenario.name);
     }
 }
 
+/// Only a rule that lives in code with I/O can name a test in place of a mutant.
+#[test]
+fn every_rule_has_a_mutant_or_names_a_test() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let read = |path: &str| std::fs::read_to_string(root.join(path)).expect(path);
+    let page = read("docs/internals/rules.md");
+    let mut unknown = BTreeSet::from_iter(Mutation::ALL.iter().map(|mutation| mutation.rule()));
+    for section in page.split("\n### ").skip(1) {
+        let (rule, text) = section.split_once(' ').expect("a rule and its title");
+        if unknown.remove(rule) {
+            continue;
+        }
+        let named = text.split_once("**In place of a mutant:** ");
+        let (before, named) = named.unwrap_or_else(|| panic!("no mutation switches {rule} off"));
+        assert!(!before.contains("`kernel/core/"), "{rule} needs a mutant");
+        let quoted = Vec::from_iter(named.split('`').skip(1).step_by(2));
+        let [test, file] = quoted[..] else {
+            panic!("{rule} must name a test and its file, but names {quoted:?}");
+        };
+        let exists = read(file).contains(&format!("#[test]\nfn {test}()"));
+        assert!(exists, "{rule}: {file} has no test {test}");
+    }
+    assert!(unknown.is_empty(), "the page lacks the rules {unknown:?}");
+}
+
 #[test]
 fn a_scenario_or_a_world_finds_every_mutant() {
     give_way();
-    for number in 1..=50 {
-        let rule = format!("R{number}");
-        let has_one = Mutation::ALL.iter().any(|mutation| mutation.rule() == rule);
-        assert!(has_one, "no mutation switches {rule} off");
-    }
     let mut search = Command::new(env!("CARGO_BIN_EXE_folkmoot-sim"));
     let output = search
         .args(["mutants", "--check"])

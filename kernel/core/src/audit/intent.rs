@@ -11,6 +11,7 @@ use folkmoot_proto::session::{EXPIRE, Expire, KERNEL, REVOKE, Revoke};
 use folkmoot_proto::zookeeper::WriteOperation;
 use serde::de::DeserializeOwned;
 
+use crate::mutation::{self, Mutation};
 use crate::transaction::import;
 
 /// The size up to which the arguments of a call to the kernel are decoded. The caller may have no
@@ -19,18 +20,19 @@ const ARGUMENTS_BYTES_MAX: usize = 64 * 1024;
 
 /// Returns whether a transaction with this reply needs its intent.
 pub(crate) fn is_needed(reply: &Reply) -> bool {
-    !matches!(
-        reply,
-        Ok(
-            Outcome::Tree(TreeOutcome::Created { .. } | TreeOutcome::Set { .. })
-                | Outcome::Tree(TreeOutcome::Deleted)
-                | Outcome::Multi(_)
-                | Outcome::Written(_)
-                | Outcome::Synced
-                | Outcome::Acknowledged
-                | Outcome::SessionClosed
+    !mutation::is_on(Mutation::NoIntent)
+        && !matches!(
+            reply,
+            Ok(
+                Outcome::Tree(TreeOutcome::Created { .. } | TreeOutcome::Set { .. })
+                    | Outcome::Tree(TreeOutcome::Deleted)
+                    | Outcome::Multi(_)
+                    | Outcome::Written(_)
+                    | Outcome::Synced
+                    | Outcome::Acknowledged
+                    | Outcome::SessionClosed
+            )
         )
-    )
 }
 
 pub(super) fn group_target(group: &str) -> String {

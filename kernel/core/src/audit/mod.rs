@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use self::line::PlainWrites;
 pub use self::line::{Change, EndedWait, Line, time_text};
+use crate::mutation::{self, Mutation};
 use crate::state::{State, View};
 
 /// Turns entries into lines. It is the part of the state that lines need, and serialisable, so that
@@ -128,7 +129,7 @@ impl Auditor {
                 if zxid <= written || !plain.write(self, zxid, bytes, out) {
                     let txn = Txn::from_compact(bytes)?;
                     self.add(zxid, &txn);
-                    if zxid > written {
+                    if zxid > written || mutation::is_on(Mutation::AuditRepeatsLines) {
                         line::write(self, zxid, &time, &txn, out);
                     }
                     self.remove(&txn);

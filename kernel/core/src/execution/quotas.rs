@@ -9,6 +9,7 @@ use folkmoot_proto::access::ROOT;
 use folkmoot_proto::reply::Refusal;
 
 use crate::access::identity_of;
+use crate::mutation::{self, Mutation};
 use crate::state::{View, usage};
 use crate::transaction::TransactionBuilder;
 
@@ -36,7 +37,7 @@ impl Quotas {
         drains: bool,
     ) -> Result<(), Refusal> {
         let view = draft.view();
-        let has_quotas = view.counters().quotas > 0;
+        let has_quotas = view.counters().quotas > 0 && !mutation::is_on(Mutation::SpaceUnlimited);
         let Some(access) = has_quotas.then(|| view.access()).flatten() else {
             return Ok(());
         };

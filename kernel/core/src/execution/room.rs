@@ -7,6 +7,7 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::reply::{Refusal, Reply};
 use folkmoot_proto::servers::JOIN_SECRET_PREFIX;
 
+use crate::mutation::{self, Mutation};
 use crate::state::{ITEM_BYTES, reply_bytes};
 use crate::transaction::TransactionBuilder;
 
@@ -98,7 +99,7 @@ impl Room {
 
     /// Checks that the state can go from `before` to `after` bytes.
     pub(super) fn check_growth(self, before: u64, after: u64) -> Result<(), Refusal> {
-        match after <= before.max(self.limit) {
+        match after <= before.max(self.limit) || mutation::is_on(Mutation::StateOutgrowsRoom) {
             true => Ok(()),
             false => Err(Refusal::memory_full(self.limit, after)),
         }

@@ -10,6 +10,7 @@ use folkmoot_proto::{Digest, SessionId};
 use super::TransactionBuilder;
 use super::tree::{check_count, check_limit};
 use crate::access::rights_of;
+use crate::mutation::{self, Mutation};
 use crate::state::{Component, View, kernel_nodes};
 
 /// The names that a team can give to one component, so that there is room for those of others.
@@ -70,6 +71,9 @@ pub(super) fn add(
 
 /// Returns the names of a component that a session does not manage.
 pub(super) fn foreign(view: &impl View, session: SessionId, component: &Component) -> Vec<String> {
+    if mutation::is_on(Mutation::RemoveForeignNames) {
+        return Vec::new();
+    }
     let rights = rights_of(view, session);
     let names = component.names();
     let foreign = names.filter(|name| !rights.has(Right::Manage, Target::Plugin(name)));

@@ -1,32 +1,54 @@
-//! Scenarios of revoked keys (rule R54).
+//! Scenarios of identities and rights (rule R54).
 
 use std::sync::Arc;
 
 use folkmoot_core::execution::ClientEvent;
 use folkmoot_core::state::View as _;
 use folkmoot_proto::access::{Credential, Proof, ROOT, SET_ACCESS};
-use folkmoot_proto::client::{ClientFrame, Operation};
+use folkmoot_proto::client::{
+    AttachRefused, ClientFrame, Operation, ServerFrame, Watch, WatchEnd, WatchScope,
+};
+use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
 use folkmoot_proto::session::KERNEL;
-use folkmoot_proto::{Digest, RequestId};
-use serde_json::json;
+use folkmoot_proto::{Digest, RequestId, WatchId};
+use serde_json::{Value, json};
 
-use super::leader::{Leader, create, request};
+use super::leader::{Client, Leader, TIMEOUT_MS, create, request};
+
+/// Returns a leader with this first document, and a session of `root`.
+pub(super) fn with_document(document: &Value) -> Result<(Leader, Client), String> {
+    let mut leader = Leader::new()?;
+    leader.raise_feature_level()?;
+    let mut root = open_as(&mut leader, 1, ROOT)?;
+    leader.call_ok(&mut root, replace(0, document))?;
+    Ok((leader, root))
+}
+
+pub(super) fn open_as(leader: &mut Leader, name: u32, identity: &str) -> Result<Client, String> {
+    leader.credential = Arc::new(Credential::named(identity));
+    leader.open(name)
+}
+
+/// Returns the request that replaces the document of version `expected`.
+pub(super) fn replace(expected: u64, document: &Value) -> Operation {
+    let change = json!({"expected": expected, "document": document});
+    Operation::Invoke {
+        mount: KERNEL.to_owned(),
+        operation: SET_ACCESS.to_owned(),
+        payload: change.to_string().into_bytes(),
+    }
+}
+
+/// Returns a document in which the identities `team` and `other` may write below a path.
+fn writing(path: &str) -> Value {
+    json!({"role": {"team": {"members": ["team", "other"], "write": [path]}}})
+}
 
 fn with_key(key: Digest) -> Arc<Credential> {
     Arc::new(Credential {
         proof: Proof::Key(key),
         ..Credential::named("team")
     })
-}
-
-fn set_access(expected: u64, revoked: &[Digest]) -> Operation {
-    let role = json!({"team": {"members": ["team"], "write": ["/"]}});
-    let change = json!({"expected": expected, "document": {"role": role, "revoked": revoked}});
-    Operation::Invoke {
-        mount: KERNEL.to_owned(),
-        operation: SET_ACCESS.to_owned(),
-        payload: change.to_string().into_bytes(),
-    }
 }
 
 /// Two streams with different keys resume a session at one server, so that the attachment of one can
@@ -36,12 +58,7 @@ pub(super) fn a_stream_does_not_write_under_another_key() -> Result<(), String> 
     let (valid, lost) = (Digest::of(b"valid"), Digest::of(b"lost"));
     // The stream with the lost key waits for the session too, or has it already.
     for is_served in [false, true] {
-        let mut leader = Leader::new()?;
-        leader.raise_feature_level()?;
-        leader.credential = Arc::new(Credential::named(ROOT));
-        let mut root = leader.open(1)?;
-        let applied = leader.call(&mut root, set_access(0, &[]))?;
-        applied.map_err(|refusal| refusal.to_string())?;
+        let (mut leader, mut root) = with_document(&writing("/"))?;
         leader.credential = with_key(lost);
         let owner = leader.open(2)?;
 
@@ -64,7 +81,9 @@ pub(super) fn a_stream_does_not_write_under_another_key() -> Result<(), String> 
         leader.commit()?;
 
         leader.holds_proposals = true;
-        leader.ask(&mut root, set_access(1, &[lost]));
+        let mut document = writing("/");
+        document["revoked"] = json!([lost]);
+        leader.ask(&mut root, replace(1, &document));
         leader.run()?;
         let write = request(RequestId(1), create("/late", false));
         leader.frame(stream, ClientFrame::Request(write));
@@ -79,4 +98,93 @@ pub(super) fn a_stream_does_not_write_under_another_key() -> Result<(), String> 
         }
     }
     Ok(())
+}
+
+/// A server that replays its log gives an attachment of feature level 1 to any client with the
+/// secret. That client must not write under the name that the session has got since.
+pub(super) fn a_former_attachment_does_not_write_under_a_later_name() -> Result<(), String> {
+    let mut leader = Leader::new()?;
+    let root = open_as(&mut leader, 1, ROOT)?;
+    leader.raise_feature_level()?;
+    leader.pass(1_000)?;
+    let write = LeaderMessage::Requests {
+        session: root.session,
+        epoch: root.epoch,
+        requests: vec![request(RequestId(1), create("/foreign", false))],
+    };
+    leader.peer(2, ExecutionMessage::ToLeader(write));
+    leader.run()?;
+    let state = leader.execution.state();
+    match (state.credential(root.session), state.node("/foreign")) {
+        (Some(_), None) => Ok(()),
+        (None, _) => Err("the session gets no name".to_owned()),
+        (_, Some(_)) => Err("the former attachment writes as root".to_owned()),
+    }
+}
+
+/// A write that follows a document is checked by it, although that is not committed yet.
+pub(super) fn a_write_is_checked_by_the_document_before_it() -> Result<(), String> {
+    let (mut leader, mut root) = with_document(&writing("/a"))?;
+    let mut team = open_as(&mut leader, 2, "team")?;
+    leader.holds_proposals = true;
+    leader.ask(&mut root, replace(1, &writing("/b")));
+    let id = leader.ask(&mut team, create("/a", false));
+    leader.run()?;
+    leader.commit()?;
+    match leader.reply(&team, id)? {
+        Err(refusal) if refusal.is_access_denied() => Ok(()),
+        other => Err(format!("a write without the right returns {other:?}")),
+    }
+}
+
+pub(super) fn a_watch_ends_with_its_right() -> Result<(), String> {
+    let (mut leader, mut root) = with_document(&writing("/a"))?;
+    let team = open_as(&mut leader, 2, "team")?;
+    let watch = Watch {
+        id: WatchId(1),
+        path: "/a".to_owned(),
+        scope: WatchScope::Node,
+        from: None,
+        with_snapshot: false,
+        with_data: false,
+    };
+    leader.frame(team.stream, ClientFrame::Watch(watch));
+    leader.run()?;
+    leader.frames(team.stream);
+    leader.call_ok(&mut root, replace(1, &writing("/b")))?;
+    leader.call_ok(&mut root, create("/a", false))?;
+    match leader.frames(team.stream).as_slice() {
+        [ServerFrame::WatchEnded { reason, .. }] if *reason == WatchEnd::ACCESS_DENIED => Ok(()),
+        other => Err(format!("a watch without the right receives {other:?}")),
+    }
+}
+
+/// The client of a cut session relies on its nodes until its lease ends.
+pub(super) fn a_cut_session_ends_after_its_lease() -> Result<(), String> {
+    let (mut leader, mut root) = with_document(&writing("/a"))?;
+    let mut team = open_as(&mut leader, 2, "team")?;
+    leader.call_ok(&mut team, create("/a", true))?;
+    leader.call_ok(&mut root, replace(1, &writing("/b")))?;
+    for (millis, exists) in [(u64::from(TIMEOUT_MS) - 100, true), (2_000, false)] {
+        leader.heartbeat(&team, millis);
+        leader.pass(millis)?;
+        if leader.execution.state().node("/a").is_some() != exists {
+            return Err(format!(
+                "the node must exist: {exists}, after {millis} ms more"
+            ));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn another_identity_cannot_resume_a_session() -> Result<(), String> {
+    let (mut leader, _) = with_document(&writing("/a"))?;
+    let team = open_as(&mut leader, 2, "team")?;
+    leader.credential = Arc::new(Credential::named("other"));
+    let stream = leader.ask_again(&team);
+    leader.run()?;
+    match leader.frames(stream).as_slice() {
+        [ServerFrame::AttachRefused(AttachRefused::WrongSecret)] => Ok(()),
+        other => Err(format!("another identity receives {other:?}")),
+    }
 }

@@ -2,11 +2,12 @@
 
 use folkmoot_core::state::View as _;
 use folkmoot_proto::Digest;
-use folkmoot_proto::client::Operation;
+use folkmoot_proto::client::{NotAdmitted, Operation, ServerFrame};
 use folkmoot_proto::limits::UPLOAD_IDLE_MS_MAX;
 use folkmoot_proto::reply::{Outcome, Refusal};
 
-use super::leader::Leader;
+use super::leader::{Leader, create, invoke};
+use crate::runtime::{Known, NativeRuntime};
 
 /// A component that fails its examination is not installed, and its upload is dropped.
 pub(super) fn an_invalid_component_is_refused() -> Result<(), String> {
@@ -64,4 +65,39 @@ pub(super) fn a_stalled_upload_is_dropped() -> Result<(), String> {
         true => Ok(()),
         false => Err("the upload is kept, or its session has ended".to_owned()),
     }
+}
+
+/// A leader that still compiles a component has the client resend its calls and mounts, and the
+/// requests behind them. They are executed in their order once it is ready.
+pub(super) fn a_call_waits_for_the_compiler() -> Result<(), String> {
+    let mount = Operation::Mount {
+        path: "/second".to_owned(),
+        digest: Known::Lock.digest(),
+        config: Vec::new(),
+    };
+    for first in [invoke(Known::Lock, "acquire", r#"{"name": "a"}"#), mount] {
+        let mut leader = Leader::new()?;
+        let mut client = leader.open(1)?;
+        leader.mount(&mut client, Known::Lock)?;
+        leader.runtime = NativeRuntime::reliable();
+        let requests = [first, create("/behind", false)];
+        let ids = requests
+            .clone()
+            .map(|request| leader.ask(&mut client, request));
+        leader.run()?;
+        let (id, reason) = (ids[0], NotAdmitted::Overloaded);
+        let frames = leader.frames(client.stream);
+        if frames != [ServerFrame::NotAdmitted { id, reason }] {
+            return Err(format!("the client receives {frames:?}"));
+        }
+        leader.runtime.compiled(Known::Lock.digest());
+        for (id, request) in ids.into_iter().zip(requests) {
+            leader.send(&client, id, request);
+            leader.run()?;
+            leader
+                .reply(&client, id)?
+                .map_err(|refusal| refusal.to_string())?;
+        }
+    }
+    Ok(())
 }

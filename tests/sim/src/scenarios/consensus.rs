@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use folkmoot_core::consensus::{
-    Action, Consensus, ConsensusConfig, ConsensusEvent, PersistId, ProposedBatch, RecoverError,
-    RecoveredLog, bootstrap_entry,
+    Action, Consensus, ConsensusConfig, ConsensusEvent, PersistId, ProposeRefused, ProposedBatch,
+    RecoverError, RecoveredLog, bootstrap_entry,
 };
 use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Tick, Zxid};
@@ -506,5 +506,21 @@ pub(super) fn a_read_includes_announced_entries() -> Result<(), String> {
     match leader.done.contains(&reply) {
         true => Ok(()),
         false => Err(format!("the read lacks entry {index}: {:?}", leader.done)),
+    }
+}
+
+/// A batch that was executed on top of one that the log lacks is refused (rule R3).
+pub(super) fn a_batch_follows_the_last_appended_one() -> Result<(), String> {
+    let mut leader = leader()?;
+    append_next(&mut leader)?;
+    let batch = ProposedBatch {
+        term: leader.term(),
+        base_zxid: Zxid(2),
+        last_zxid: Zxid(3),
+        payload: Bytes::from_static(b"a batch"),
+    };
+    match leader.consensus.propose(leader.now, batch) {
+        Err(ProposeRefused::Chain { .. }) => Ok(()),
+        other => Err(format!("a batch behind a missing one returns {other:?}")),
     }
 }

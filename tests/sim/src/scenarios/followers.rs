@@ -75,6 +75,24 @@ const fn announcement(durable: u64) -> ConsensusMessage {
 /// A write that began before a snapshot becomes durable. This does not make the entries after the
 /// snapshot durable, although they have the same positions in the log (rule R17).
 pub(super) fn a_snapshot_ends_the_durability_of_writes() -> Result<(), String> {
+    replaced_entries_wait_for_their_own_write(|follower| {
+        let now = follower.now;
+        follower
+            .consensus
+            .snapshot_installed(now, Term(5), snapshot());
+        follower.receive(3, append(5, (4, 5), 0, vec![entry(5, 5)]));
+    })
+}
+
+/// The same holds for the entries after a truncation (rule R17).
+pub(super) fn a_truncation_ends_the_durability_of_writes() -> Result<(), String> {
+    replaced_entries_wait_for_their_own_write(|follower| {
+        follower.receive(3, append(5, (4, 2), 0, vec![entry(5, 5)]));
+    })
+}
+
+/// `replace` gives a follower another entry 5, while it still writes the entries 3 to 6.
+fn replaced_entries_wait_for_their_own_write(replace: fn(&mut Machine)) -> Result<(), String> {
     let mut follower = restarted(false)?;
     follower.unwritten = Some(Vec::new());
     let replaced = (3..=6).map(|index| entry(index, 2)).collect();
@@ -82,12 +100,8 @@ pub(super) fn a_snapshot_ends_the_durability_of_writes() -> Result<(), String> {
     follower.receive(3, heartbeat(5, 0, 1));
     let before = follower.unwritten.as_ref().and_then(|all| all.last());
     let before = *before.ok_or("the new term is not written")?;
-    let now = follower.now;
-    follower
-        .consensus
-        .snapshot_installed(now, Term(5), snapshot());
-    follower.receive(3, append(5, (4, 5), 0, vec![entry(5, 5)]));
-    follower.consensus.handle_durable(now, before);
+    replace(&mut follower);
+    follower.consensus.handle_durable(follower.now, before);
     follower.settle();
     let acknowledges = |message: &ConsensusMessage| match message {
         ConsensusMessage::AppendReply { result, .. } => matches!(result, Ok(LogIndex(5))),

@@ -6,14 +6,20 @@ use folkmoot_core::execution::{
     ClientEvent, ConnectionId, ExecutionAction, ListenerId, ReadsAtOnce, StreamId,
 };
 use folkmoot_core::state::NodeChange;
-use folkmoot_proto::client::{ChangeKind, ControlReply, ReadOutcome, ServerFrame};
-use folkmoot_proto::zookeeper::{AclStat, Found};
+use folkmoot_proto::client::{ChangeKind, ControlReply, ReadOutcome, ServerFrame, TreeOperation};
+use folkmoot_proto::zookeeper::{AclStat, Found, ROOT};
 use folkmoot_proto::{ConnEpoch, RequestId, SessionId, Tick, Zxid};
 use folkmoot_zookeeper::{Action, Gateway, GatewayConfig};
+use serde_json::json;
+
+use super::access::{replace, with_document};
+use super::leader::{Leader, create};
+use crate::server::gateway_thread::GATEWAY;
 
 const CLIENT: StreamId = StreamId(1);
 const CONNECTION: ConnectionId = ConnectionId(1);
 const SESSION: SessionId = SessionId(7);
+const EXISTS: i32 = 3;
 
 fn at(millis: u64) -> Tick {
     Tick(1_000_000).plus_millis(millis)
@@ -22,6 +28,12 @@ fn at(millis: u64) -> Tick {
 /// Returns the bytes of integers of different sizes.
 fn bytes(parts: &[&[u8]]) -> Vec<u8> {
     parts.concat()
+}
+
+/// Returns the version, the last zxid, the timeout, the session and its password.
+fn hello() -> Vec<u8> {
+    let password = [&16_i32.to_be_bytes()[..], &[0; 16]].concat();
+    bytes(&[&[0; 12], &9000_i32.to_be_bytes(), &[0; 8], &password])
 }
 
 /// A gateway with a client whose timeout is 9 s.
@@ -36,10 +48,7 @@ impl Connected {
     fn new() -> Self {
         let mut gateway = Gateway::new(GatewayConfig::new(CONNECTION), at(0));
         gateway.connected(at(0), CLIENT, (Ipv4Addr::LOCALHOST, 1).into(), None);
-        // The version, the last zxid, the timeout, the session and its password.
-        let password = [&16_i32.to_be_bytes()[..], &[0; 16]].concat();
-        let hello = bytes(&[&[0; 12], &9000_i32.to_be_bytes(), &[0; 8], &password]);
-        gateway.received(at(0), CLIENT, &hello, || [1; 16]);
+        gateway.received(at(0), CLIENT, &hello(), || [1; 16]);
         let mut this = Self {
             gateway,
             touch: 0,
@@ -99,7 +108,6 @@ impl Connected {
 /// bytes, and its session can expire after 9 s. So nothing may be sent to it after 3 s without an
 /// acknowledgement (rule R44).
 pub(super) fn a_client_is_sent_nothing_without_its_leader() -> Result<(), String> {
-    const EXISTS: i32 = 3;
     let mut client = Connected::new();
     if client.sent.is_empty() {
         return Err("the client gets no session".to_owned());
@@ -140,4 +148,58 @@ pub(super) fn a_client_is_sent_nothing_without_its_leader() -> Result<(), String
         true => Err("the event is lost, although the session is open".to_owned()),
         false => Ok(()),
     }
+}
+
+/// Passes everything between a gateway and its server, and returns the actions for the clients.
+fn exchange(gateway: &mut Gateway, leader: &mut Leader) -> Result<Vec<Action>, String> {
+    let mut actions = Vec::new();
+    loop {
+        leader.run()?;
+        for action in leader.for_gateway.drain(..) {
+            gateway.handle_execution(at(0), action);
+        }
+        match gateway.poll_action() {
+            Some(Action::Event(event)) => leader.client_event(event),
+            Some(action @ (Action::Send { .. } | Action::Close { .. })) => actions.push(action),
+            Some(_) => {}
+            None => return Ok(actions),
+        }
+    }
+}
+
+/// A client waits for the deletion of a node, and meanwhile may not read it. It is disconnected when
+/// the right returns. Nothing that it receives shows whether it has missed the event (rule R54).
+pub(super) fn a_client_that_may_have_missed_an_event_is_disconnected() -> Result<(), String> {
+    let may = |right: &str| json!({"role": {"all": {"members": ["zookeeper"], right: [ROOT]}}});
+    for is_deleted in [true, false] {
+        let (mut leader, mut root) = with_document(&may("write"))?;
+        leader.execution.subscribe(GATEWAY, ROOT);
+        let client = StreamId(GATEWAY.first_id() + 1);
+        let config = GatewayConfig::new(ConnectionId(GATEWAY.first_id()));
+        let mut gateway = Gateway::new(config, at(0));
+        gateway.connected(at(0), client, (Ipv4Addr::LOCALHOST, 1).into(), None);
+        gateway.received(at(0), client, &hello(), || [1; 16]);
+        exchange(&mut gateway, &mut leader)?;
+        leader.call_ok(&mut root, create("/zk/a", false))?;
+        let [id, kind, length] = [1, EXISTS, 2].map(i32::to_be_bytes);
+        gateway.received(
+            at(0),
+            client,
+            &bytes(&[&id, &kind, &length, b"/a", &[1]]),
+            || [0; 16],
+        );
+        exchange(&mut gateway, &mut leader)?;
+
+        leader.call_ok(&mut root, replace(1, &may("call")))?;
+        if is_deleted {
+            leader.call_ok(&mut root, TreeOperation::delete("/zk/a", None).into())?;
+        }
+        let hidden = exchange(&mut gateway, &mut leader)?;
+        leader.call_ok(&mut root, replace(2, &may("write")))?;
+        let later = exchange(&mut gateway, &mut leader)?;
+        if !hidden.is_empty() || later != [Action::Close { client }] {
+            return Err(format!("the client receives {hidden:?}, then {later:?}"));
+        }
+    }
+    Ok(())
 }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use folkmoot_core::consensus::{ConsensusEvent, ProposeRefused, ProposedBatch, bootstrap_entry};
 use folkmoot_core::execution::{
-    ClientEvent, ConnectionId, Execution, ExecutionAction, ExecutionConfig, Progress, StreamId,
+    ClientEvent, ConnectionId, Execution, ExecutionAction, ExecutionConfig, Progress, Recipient,
+    StreamId,
 };
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall, PolicyCallId};
 use folkmoot_core::state::{FEATURE_LEVEL, State};
@@ -26,6 +27,7 @@ use folkmoot_proto::{
 };
 
 use crate::runtime::{Known, NativeRuntime, examine, installation};
+use crate::server::gateway_thread::GATEWAY;
 use crate::world::bootstrap_with;
 
 pub(super) const TIMEOUT_MS: u32 = 10_000;
@@ -45,6 +47,9 @@ pub(super) struct Leader {
     pub(super) proposed: VecDeque<ProposedBatch>,
     /// Entries that were appended and are not committed yet.
     uncommitted: Vec<Entry>,
+    pub(super) committed: Vec<Entry>,
+    /// The actions for the gateway of ZooKeeper's clients.
+    pub(super) for_gateway: VecDeque<ExecutionAction>,
     /// Read barriers wait instead of being confirmed immediately.
     pub(super) holds_barriers: bool,
     barriers: Vec<ReadContext>,
@@ -95,6 +100,8 @@ impl Leader {
             holds_proposals: false,
             proposed: VecDeque::new(),
             uncommitted: Vec::new(),
+            committed: Vec::new(),
+            for_gateway: VecDeque::new(),
             holds_barriers: false,
             barriers: Vec::new(),
             frames: BTreeMap::new(),
@@ -113,6 +120,12 @@ impl Leader {
 
     /// Elects this leader, in a later term if it already leads.
     pub(super) fn elect(&mut self) -> Result<(), String> {
+        self.begin_term();
+        self.commit_first_entry()
+    }
+
+    /// Elects this leader, whose first entry is not committed yet.
+    pub(super) fn begin_term(&mut self) {
         if self.term != Term::ZERO {
             self.consensus(ConsensusEvent::Deposed { term: self.term });
         }
@@ -125,6 +138,9 @@ impl Leader {
             term: self.term,
             first_index: self.last.0.next(),
         });
+    }
+
+    pub(super) fn commit_first_entry(&mut self) -> Result<(), String> {
         self.commit_entry(EntryKind::NoOp, self.last.1, Bytes::new());
         self.run()
     }
@@ -138,6 +154,9 @@ impl Leader {
     }
 
     fn consensus(&mut self, event: ConsensusEvent) {
+        if let ConsensusEvent::Committed { entries } = &event {
+            self.committed.extend(entries.iter().cloned());
+        }
         self.execution.handle_consensus(self.now, event);
     }
 
@@ -246,6 +265,9 @@ impl Leader {
 
     fn carry_out(&mut self, action: ExecutionAction) -> Result<(), String> {
         match action {
+            _ if action.recipient() == Recipient::Listener(GATEWAY) => {
+                self.for_gateway.push_back(action)
+            }
             ExecutionAction::Propose { batch } if self.holds_proposals => {
                 self.proposed.push_back(batch);
             }
@@ -388,6 +410,16 @@ impl Leader {
         let id = self.ask(client, operation);
         self.run()?;
         self.reply(client, id)
+    }
+
+    /// Sends the session's next request, which must succeed.
+    pub(super) fn call_ok(
+        &mut self,
+        client: &mut Client,
+        operation: Operation,
+    ) -> Result<(), String> {
+        let reply = self.call(client, operation)?;
+        reply.map(drop).map_err(|refusal| refusal.to_string())
     }
 
     /// Returns the reply to a request, and drops the frames before it.

@@ -10,7 +10,7 @@ use folkmoot_proto::record::StateMeta;
 use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term};
 
 use super::followers::{entry, snapshot};
-use crate::disk::SimDisk;
+use crate::disk::{CrashKind, SimDisk};
 use crate::server::CLUSTER;
 use crate::world::bootstrap;
 
@@ -213,4 +213,31 @@ pub(super) fn a_checkpoint_ahead_of_its_log_is_refused() -> Result<(), String> {
         Err(error) => Err(format!("it is refused for another reason: {error}")),
         Ok(_) => Err("it starts with a checkpoint of an entry that it does not have".to_owned()),
     }
+}
+
+/// A process is killed during a write, and the next one finds the entry in the page cache. It may
+/// acknowledge the entry, which must then survive a power failure (rule R22).
+pub(super) fn a_recovered_entry_survives_a_power_failure() -> Result<(), String> {
+    let mut written = Written::new(1)?;
+    let start = |written: &mut Written| {
+        let mut recovered = written.recover(None).map_err(|error| error.to_string())?;
+        written.settle(&mut recovered.log)?;
+        Ok::<_, String>((recovered.log, recovered.state.last_index))
+    };
+    // The disk decides what each crash leaves.
+    for round in 1..=40 {
+        let (mut log, last) = start(&mut written)?;
+        log.append(PersistId(round), records(Term(1), last.next()));
+        while let Some(op) = log.poll_op() {
+            written.disk.begin(op);
+        }
+        written.disk.crash(CrashKind::Process);
+        let (_, found) = start(&mut written)?;
+        written.disk.crash(CrashKind::Machine);
+        let (_, kept) = start(&mut written)?;
+        if kept < found {
+            return Err(format!("entry {found} was recovered, and is lost"));
+        }
+    }
+    Ok(())
 }

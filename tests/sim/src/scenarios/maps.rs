@@ -1,5 +1,6 @@
 //! Scenarios of partition maps.
 
+use folkmoot_core::policy::{Cells, Table};
 use folkmoot_core::state::View as _;
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{ClientFrame, Operation, ServerFrame};
@@ -9,9 +10,11 @@ use folkmoot_proto::group_call::{
 };
 use folkmoot_proto::partition::{
     Layout, MapConfig, MapDetail, MapOperation, PartitionChange, PartitionId, PartitionReport,
+    PolicyConfig,
 };
 
 use super::leader::{Client, Leader};
+use crate::policies::Planner;
 
 /// An acknowledged heartbeat names the last map update that was sent on the session's stream. While
 /// the update is stuck there, the acknowledgement does not extend the leases of partitions (rule
@@ -79,6 +82,55 @@ pub(super) fn a_release_of_an_older_move_is_ignored() -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// A member restarts while a policy plans. The plan gives nothing to its new incarnation (rule R37).
+pub(super) fn a_plan_for_a_former_incarnation_moves_nothing() -> Result<(), String> {
+    let mut leader = Leader::new()?;
+    let mut client = leader.open(1)?;
+    leader.install(&mut client, Planner::Sticky.bytes())?;
+    join(&mut leader, &mut client, "a")?;
+    let policy = PolicyConfig {
+        digest: Planner::Sticky.digest(),
+        configuration: String::new(),
+    };
+    let config = MapConfig {
+        readiness: false,
+        policy: Some(policy),
+        ..MapConfig::default()
+    };
+    let layout = Layout::Ranges(1);
+    map(
+        &mut leader,
+        &mut client,
+        MapOperation::Create { config, layout },
+    )?;
+    leader.pass(200)?;
+    let (question, _) = leader.questions.pop_back().ok_or("no plan is requested")?;
+    call(
+        &mut leader,
+        &mut client,
+        of_member("a", GroupOperation::Leave),
+    )?;
+    let rejoin = GroupOperation::Join {
+        spec: MemberSpec::at("a"),
+        predecessor: None,
+    };
+    call(&mut leader, &mut client, of_member("a", rejoin))?;
+    let plan = Table::new("assign", 1)
+        .with("partition", Cells::U32s(vec![0]))
+        .with("members", Cells::U32s(vec![0]))
+        .with("members.offsets", Cells::U32s(vec![0, 1]));
+    leader.answer(question, Ok(vec![plan]))?;
+    let state = leader.execution.state();
+    let (map, _) = state.map_of(GROUP).ok_or("there is no map")?;
+    match state
+        .partition(map, PartitionId(0))
+        .and_then(|of| of.assignment.owner)
+    {
+        Some(owner) => Err(format!("the outdated plan promotes {owner:?}")),
+        None => Ok(()),
+    }
 }
 
 /// Of two members with the only replicas of a partition, one may stop at a time (rule R42).

@@ -1,12 +1,16 @@
-//! Scenarios of the relay: a server that is behind must not refuse the right number (rule R58).
+//! Scenarios of the relay, and of the leases of its clients (rule R58).
 
 use folkmoot_core::execution::{ClientEvent, StreamId};
 use folkmoot_proto::client::{ClientFrame, Operation, ServerFrame};
+use folkmoot_proto::partition::{PartitionId, PartitionKey};
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
-use folkmoot_proto::{RequestId, Tick};
-use folkmoot_relay::{Ask, Call, CallId, Output, Relay, SessionKey, StreamKey, Write};
+use folkmoot_proto::{RequestId, Tick, Zxid};
+use folkmoot_relay::{
+    Ask, Call, CallId, Duty, Holding, Leases, Member, Output, Partition, Relay, Renewal,
+    SessionKey, StreamKey, Terms, Write,
+};
 
-use super::leader::{Client, Leader, request};
+use super::leader::{Client, Leader, TIMEOUT_MS, request};
 
 /// The stream of the relay.
 const STREAM: StreamId = StreamId(100);
@@ -69,5 +73,55 @@ pub(super) fn a_relay_refuses_a_number_only_after_a_quorum_round() -> Result<(),
     match outputs.last() {
         Some(Output::Send(_, ClientFrame::Read(read))) if read.linearizable => Ok(()),
         _ => Err(format!("the relay does not wait for a read: {outputs:?}")),
+    }
+}
+
+/// A relay sends no heartbeat for a client whose last request has ended.
+pub(super) fn a_relay_keeps_no_session_alive() -> Result<(), String> {
+    let mut leader = Leader::new()?;
+    let client = leader.open(1)?;
+    let (mut relay, key) = relay_with(&mut leader, &client, RequestId(1))?;
+    for frame in leader.frames(STREAM) {
+        relay.handle_frame(Tick::ZERO, key, frame);
+    }
+    relay.abandon(Tick::ZERO, CallId(1));
+    for second in 1..=u64::from(TIMEOUT_MS) / 1000 {
+        relay.handle_timeout(Tick::ZERO.plus_millis(second * 1000));
+    }
+    let mut outputs = std::iter::from_fn(|| relay.poll_output());
+    match outputs.find(|output| matches!(output, Output::Control(_))) {
+        Some(heartbeat) => Err(format!("the relay sends {heartbeat:?} by itself")),
+        None => Ok(()),
+    }
+}
+
+/// The lease of a partition counts from the last request whose response had no demand to release it.
+pub(super) fn a_partition_lease_ends_with_the_demand_to_release() -> Result<(), String> {
+    let at = |second: u64| Tick::ZERO.plus_millis(second * 1000);
+    let (terms, token, movement) = (Terms::of(TIMEOUT_MS), Zxid(5), Zxid(6));
+    let (group, id) = ("g".to_owned(), "a".to_owned());
+    let member = Member { group, id };
+    let mut leases = Leases::new(at(0), terms);
+    for (sent, duty) in [
+        (1, Duty::Own { token }),
+        (4, Duty::Release { token, movement }),
+    ] {
+        let (id, key) = (PartitionId(0), PartitionKey::Name("x".to_owned()));
+        let holding = Holding::Listed {
+            incarnation: Zxid(2),
+            layout: Zxid(1),
+            partitions: vec![Partition { id, key, duty }],
+        };
+        let renewal = Renewal {
+            terms,
+            revoked: Vec::new(),
+            lost: Vec::new(),
+            members: vec![(member.clone(), holding)],
+        };
+        leases.renew(at(sent), at(sent + 2), &renewal);
+    }
+    match [10, 11].map(|second| leases.owned(&member, at(second)).count()) {
+        [1, 0] => Ok(()),
+        owned => Err(format!("9 s and 10 s after the request, it owns {owned:?}")),
     }
 }

@@ -275,3 +275,26 @@ pub(super) fn a_restored_cluster_has_other_secrets() -> Result<(), String> {
         Some(session) => Err(format!("session {session} still has its secret")),
     }
 }
+
+/// An entry of the former term creates a node, and is committed only with the new leader's first
+/// entry. A second creation must wait for that, and fail (rule R4).
+pub(super) fn a_new_leader_waits_for_its_first_entry() -> Result<(), String> {
+    let mut leader = Leader::new()?;
+    let (mut first, mut second) = (leader.open(1)?, leader.open(2)?);
+    leader.holds_proposals = true;
+    leader.ask(&mut first, create("/a", false));
+    leader.run()?;
+    leader.append()?;
+    leader.begin_term();
+    let id = leader.ask(&mut second, create("/a", false));
+    leader.pass(100)?;
+    if !leader.proposed.is_empty() {
+        return Err("the leader executes a request before its first entry".to_owned());
+    }
+    leader.commit_first_entry()?;
+    leader.commit()?;
+    match leader.reply(&second, id)? {
+        Ok(_) => Err("the node is created twice".to_owned()),
+        Err(_) => Ok(()),
+    }
+}

@@ -17,6 +17,7 @@ use folkmoot_proto::{RequestId, SessionId, Tick};
 use super::queue::Sender;
 use crate::access::identity_of;
 use crate::execution::request::takes_room;
+use crate::mutation::{self, Mutation};
 use crate::state::View;
 
 /// A request costs one token for each started part of this size.
@@ -133,7 +134,8 @@ impl Rates {
         if version(access) != version(self.access.as_ref()) {
             let mut roles = access.iter().flat_map(|new| new.document().role.values());
             let new = Self {
-                applies: roles.any(|role| role.writes_per_second.is_some()),
+                applies: roles.any(|role| role.writes_per_second.is_some())
+                    && !mutation::is_on(Mutation::RateUnlimited),
                 access: access.cloned(),
                 decided: core::mem::take(&mut self.decided),
                 ..Self::default()

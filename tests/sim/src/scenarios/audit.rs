@@ -1,0 +1,51 @@
+//! Scenarios of the audit log (rule R57).
+
+use folkmoot_core::audit::{Auditor, Line};
+use folkmoot_core::state::View as _;
+use folkmoot_proto::Zxid;
+use folkmoot_proto::client::TreeOperation;
+
+use super::leader::{Leader, create};
+
+/// Returns the lines that a server writes whose audit log ends with transaction `written`.
+fn lines_after(leader: &Leader, written: Zxid) -> Result<Vec<Line>, String> {
+    let (mut auditor, mut bytes) = (Auditor::default(), Vec::new());
+    for entry in &leader.committed {
+        let result = auditor.write(entry, written, &mut bytes);
+        result.map_err(|error| error.to_string())?;
+    }
+    let lines = serde_json::Deserializer::from_slice(&bytes).into_iter();
+    let lines: Result<_, _> = lines.collect();
+    lines.map_err(|error| error.to_string())
+}
+
+/// A refusal has no effects, but its line names the request.
+pub(super) fn the_line_of_a_refusal_shows_the_request() -> Result<(), String> {
+    let mut leader = Leader::new()?;
+    leader.raise_feature_level()?;
+    let mut client = leader.open(1)?;
+    let refused = leader.call(&mut client, TreeOperation::delete("/a", None).into())?;
+    match lines_after(&leader, Zxid::ZERO)?.last() {
+        Some(line) if line.operation == "delete" && line.paths == ["/a"] => Ok(()),
+        other => Err(format!("{refused:?} has the line {other:?}")),
+    }
+}
+
+/// A crash can end the audit log between two transactions of one entry.
+pub(super) fn the_audit_log_continues_within_an_entry() -> Result<(), String> {
+    let mut leader = Leader::new()?;
+    let mut client = leader.open(1)?;
+    for path in ["/a", "/b", "/c"] {
+        leader.ask(&mut client, create(path, false));
+    }
+    leader.run()?;
+    let last = leader.execution.state().zxid();
+    let lines = lines_after(&leader, Zxid(last.0 - 1))?;
+    let zxids = Vec::from_iter(lines.iter().map(|line| line.zxid));
+    match zxids == [last] {
+        true => Ok(()),
+        false => Err(format!(
+            "only {last} is missing, but the lines are {zxids:?}"
+        )),
+    }
+}
