@@ -336,6 +336,8 @@ mutations! {
     NameWithoutAttachment = "R54",
     /// A ZooKeeper client that may have missed an event stays connected when it may read again.
     HiddenEventStalls = "R54",
+    /// A session that ends in the entry of a document is checked with the rights of `client`.
+    EndedCountsAsClient = "R54",
     /// The state grows beyond the room that the servers have reported.
     StateOutgrowsRoom = "R51",
     /// A transaction grows a usage beyond its quota.

@@ -148,6 +148,7 @@ pub const ALL: &[Scenario] = scenarios! {
     "R54" => access::a_watch_ends_with_its_right,
     "R54" => access::a_cut_session_ends_after_its_lease,
     "R54" => access::another_identity_cannot_resume_a_session,
+    "R54" => access::the_end_of_a_session_is_no_denial,
     "R54" => gateway::a_client_that_may_have_missed_an_event_is_disconnected,
     "R55" => sharing::a_team_stays_within_its_space,
     "R55" => sharing::writes_wait_for_the_rate_of_their_role,

@@ -9,6 +9,7 @@ use folkmoot_proto::client::{
     AttachRefused, ClientFrame, Operation, ServerFrame, Watch, WatchEnd, WatchScope,
 };
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
+use folkmoot_proto::reply::DENIED;
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::{Digest, RequestId, WatchId};
 use serde_json::{Value, json};
@@ -186,5 +187,18 @@ pub(super) fn another_identity_cannot_resume_a_session() -> Result<(), String> {
     match leader.frames(stream).as_slice() {
         [ServerFrame::AttachRefused(AttachRefused::WrongSecret)] => Ok(()),
         other => Err(format!("another identity receives {other:?}")),
+    }
+}
+
+/// A session ends in the entry of a document that gives `client` no role. That is no reason to deny
+/// `root` anything.
+pub(super) fn the_end_of_a_session_is_no_denial() -> Result<(), String> {
+    let (mut leader, mut root) = with_document(&writing("/a"))?;
+    let mut closing = open_as(&mut leader, 2, ROOT)?;
+    leader.ask(&mut closing, Operation::CloseSession);
+    leader.call_ok(&mut root, replace(1, &writing("/b")))?;
+    match leader.frames(closing.stream).as_slice() {
+        [ServerFrame::Closing { reason }] if !reason.starts_with(DENIED) => Ok(()),
+        other => Err(format!("root receives {other:?}")),
     }
 }

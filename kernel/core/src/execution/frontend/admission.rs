@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use folkmoot_proto::access::CLIENT;
 use folkmoot_proto::client::{AttachRefused, ReadRefusal};
 use folkmoot_proto::peer::LeaderMessage;
 use folkmoot_proto::{SessionId, Tick};
@@ -49,7 +50,12 @@ impl Frontend {
     /// sends, because the state is that after the whole entry.
     pub(super) fn check_again(&mut self, cx: &mut Context) {
         for id in self.streams.all() {
-            self.admit(cx, id);
+            match self.streams.stream(id) {
+                Some(stream) if has_lost_name(cx.state(), stream) => {
+                    self.close_stream(cx, id, "the session has ended");
+                }
+                _ => _ = self.admit(cx, id),
+            }
         }
         if mutation::is_on(Mutation::RightsCheckedOnce) {
             return;
@@ -102,6 +108,16 @@ impl Frontend {
             }
         }
     }
+}
+
+/// Returns whether the entry has ended the session of a stream. It would then count as `client`, and
+/// be denied what only that identity lacks.
+fn has_lost_name(state: &State, stream: &Stream) -> bool {
+    stream.credential.identity != CLIENT
+        && stream
+            .session()
+            .is_some_and(|id| state.session(id).is_none())
+        && !mutation::is_on(Mutation::EndedCountsAsClient)
 }
 
 /// The leader checks the credential in the log. A stream with another one could write after its
