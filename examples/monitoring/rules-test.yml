@@ -130,6 +130,22 @@ tests:
           - {labels: '{alertname="FolkmootProblem", cluster_id="bad", server_id="1", code="audit"}', value: 1}
           - {labels: '{alertname="FolkmootProblem", cluster_id="bad", server_id="1", code="buffers"}', value: 1}
 
+  - name: a server survives a bug, and work is suspended
+    interval: 1m
+    input_series:
+      - *scraped
+      - *current
+      - {series: 'folkmoot_problems_total{cluster_id="bad", server_id="1", code="internal-error"}', values: 0 1x14}
+      - {series: 'folkmoot_problems_total{cluster_id="near", server_id="1", code="internal-error"}', values: 0x15}
+      - {series: 'folkmoot_problem_present{cluster_id="bad", server_id="2", code="suspended"}', values: 0 1x14}
+      - {series: 'folkmoot_problem_present{cluster_id="near", server_id="2", code="suspended"}', values: 0x15}
+    promql_expr_test:
+      - eval_time: 15m
+        expr: *ever
+        exp_samples:
+          - {labels: '{alertname="FolkmootInternalError", cluster_id="bad", server_id="1", code="internal-error"}', value: 1}
+          - {labels: '{alertname="FolkmootWorkSuspended", cluster_id="bad"}', value: 1}
+
   - name: syncs and commits are slow; an idle cluster has one slow write
     interval: 1m
     input_series:

@@ -82,6 +82,13 @@ groups:
           summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} has a certificate that expires within a week.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootcertificateexpires
 
+      - alert: FolkmootWorkSuspended
+        expr: max by (cluster_id) (folkmoot_problem_present{code="suspended"}) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The leader of cluster {{ $labels.cluster_id }} leaves work undone because of a bug.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootworksuspended
+
       # The leader also reports a server that Prometheus does not scrape.
       - alert: FolkmootServerDown
         expr: |
@@ -103,9 +110,16 @@ groups:
           summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} runs, but is behind the others.
           runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootserverstale
 
+      - alert: FolkmootInternalError
+        expr: increase(folkmoot_problems_total{code="internal-error"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Server {{ $labels.server_id }} of cluster {{ $labels.cluster_id }} has survived a bug.
+          runbook_url: https://github.com/folkmoot/folkmoot/blob/main/docs/operate/alerts.md#folkmootinternalerror
+
       - alert: FolkmootProblem
         expr: |
-          folkmoot_problem_present{code!="memory"} == 1
+          folkmoot_problem_present{code!~"memory|suspended"} == 1
           or increase(folkmoot_problems_total{code="buffers"}[10m]) > 0
         for: 2m
         labels: {severity: warning}

@@ -1,8 +1,11 @@
 //! The interface through which partition maps, failure detection and inspection work for the leader.
 
+mod work;
+
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{LogTime, Tick};
 
+pub use self::work::Work;
 use crate::policy::client::Asker;
 use crate::policy::{PolicyCall, PolicyCallId};
 use crate::state::{Speculative, Stamp};
@@ -24,6 +27,13 @@ pub(crate) trait Turn {
 
     /// Returns whether another transaction can be executed now.
     fn may_execute(&self) -> bool;
+
+    /// Returns whether this work must be left undone, because it has met a bug (rule R63).
+    fn is_suspended(&self, work: &Work) -> bool;
+
+    /// Begins a piece of work, to which a panic from now on is attributed. Returns false instead if
+    /// it is suspended.
+    fn attempt(&mut self, work: Work) -> bool;
 
     /// Executes a transaction of the kernel itself. Returns none if it is refused or changes
     /// nothing.

@@ -6,6 +6,8 @@
 //! Without the feature `mutants`, no switch can be on, and [`is_on`] costs nothing. With it, at
 //! most one switch is on in a thread, so that other tests can run meanwhile.
 
+pub mod planted;
+
 macro_rules! mutations {
     ($($(#[doc = $doc:literal])+ $name:ident = $rule:literal,)+) => {
         /// The removal of a rule, or of a part of one.
@@ -385,6 +387,12 @@ mutations! {
     RenameKeepsUsage = "R55",
     /// Derived data that differs from a recount is not repaired.
     KeepMiscount = "R62",
+    /// The overlay keeps the effects of a transaction that has panicked.
+    KeepHalfTransaction = "R63",
+    /// A request that has panicked gets no reply.
+    PanicUnanswered = "R63",
+    /// Work that panics again and again is suspended only in the memory of one leader.
+    SuspensionUnlogged = "R63",
 }
 
 #[cfg(feature = "mutants")]

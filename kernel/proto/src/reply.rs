@@ -314,6 +314,11 @@ pub(crate) fn forbidden(path: &str) -> String {
     }
 }
 
+/// The code of a request that has met a bug of the kernel.
+pub const INTERNAL_ERROR: &str = "internal-error";
+/// The detail that tells the kernel's `internal-error` from a plugin's.
+const FROM_KERNEL: (&str, &str) = ("source", "kernel");
+
 /// The `what` of the refusal with the code `memory-full`.
 const STATE_BYTES: &str = "bytes of the cluster's state";
 /// Joins a measure and a name in the `what` of the refusal with the code `quota-exceeded`.
@@ -375,6 +380,27 @@ impl Refusal {
     #[must_use]
     pub fn is_access_denied(&self) -> bool {
         matches!(self, Self::Forbidden { path } if is_denial(path))
+    }
+
+    /// Returns the refusal of a request or a wait that has met a bug of the kernel (rule R63). It is
+    /// a rejection, which the clients of every release decode.
+    #[must_use]
+    pub fn internal_error() -> Self {
+        let message = "the leader met a bug, and the request had no effect: report this, with the \
+                       leader's log";
+        Self::Rejected {
+            code: INTERNAL_ERROR.to_owned(),
+            message: message.to_owned(),
+            details: vec![(FROM_KERNEL.0.to_owned(), FROM_KERNEL.1.to_owned())],
+        }
+    }
+
+    /// Returns whether the request has met a bug of the kernel. It had no effect, and a repetition
+    /// probably meets the same bug.
+    #[must_use]
+    pub fn is_internal_error(&self) -> bool {
+        matches!(self, Self::Rejected { code, details, .. } if code == INTERNAL_ERROR
+            && details.iter().any(|(name, text)| (&**name, &**text) == FROM_KERNEL))
     }
 
     /// Returns the refusal of a `multi` whose operation at `index` is refused in this way.

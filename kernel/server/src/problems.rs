@@ -38,10 +38,12 @@ pub enum ProblemKind {
     Audit,
     /// The server has survived a bug of the kernel.
     InternalError,
+    /// Leaders leave work undone, because it meets a bug.
+    Suspended,
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::LogOutput,
         Self::BackupStore,
         Self::NameServer,
@@ -53,6 +55,7 @@ impl ProblemKind {
         Self::CopiedData,
         Self::Audit,
         Self::InternalError,
+        Self::Suspended,
     ];
 
     /// Returns the name for programs. A new kind also belongs in [`ProblemKind::ALL`].
@@ -69,6 +72,7 @@ impl ProblemKind {
             Self::CopiedData => "copied-data",
             Self::Audit => "audit",
             Self::InternalError => "internal-error",
+            Self::Suspended => "suspended",
         }
     }
 }

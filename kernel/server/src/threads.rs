@@ -240,6 +240,7 @@ fn create_execution(
     let container_check_ms = zookeeper.and_then(|zookeeper| zookeeper.container_check_ms);
     let config = ExecutionConfig {
         container_check_ms: container_check_ms.unwrap_or(ExecutionConfig::CONTAINER_CHECK_MS),
+        contains_panics: true,
         read_bytes_max: buffers.bytes_max() / 4,
         watch_bytes_max: buffers.watch_bytes_max(),
         ..ExecutionConfig::new(server, run)

@@ -4,6 +4,7 @@ use folkmoot_proto::PathError;
 use folkmoot_proto::client::ReadRefusal;
 use folkmoot_proto::reply::{ACCESS_DENIED, Refusal};
 
+const SYSTEM_ERROR: i32 = -1;
 pub(crate) const RUNTIME_INCONSISTENCY: i32 = -2;
 pub(crate) const MARSHALLING: i32 = -5;
 pub(crate) const UNIMPLEMENTED: i32 = -6;
@@ -23,6 +24,7 @@ pub(crate) const QUOTA_EXCEEDED: i32 = -125;
 pub(crate) fn of_refusal(refusal: &Refusal) -> (i32, usize) {
     let (code, index) = match refusal {
         Refusal::MultiRefused { code, index, .. } => (code.as_str(), *index),
+        refusal if refusal.is_internal_error() => return (SYSTEM_ERROR, 0),
         refusal => (refusal.code(), 0),
     };
     let code = match code {

@@ -506,7 +506,18 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.print_logs();
+            return self.print_logs();
+        }
+        // A server survives most panics, so that the test itself may not notice one.
+        for process in self.servers.iter().flat_map(|server| &server.process) {
+            let log = process.stderr();
+            let is_bug =
+                |line: &&str| line.contains("panicked at") || line.contains("a recount gives");
+            let bug = log
+                .lines()
+                .filter(is_bug)
+                .find(|line| !line.contains("a planted bug"));
+            assert!(bug.is_none(), "a server has met a bug: {bug:?}");
         }
     }
 }

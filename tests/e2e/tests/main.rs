@@ -6,6 +6,7 @@ mod audit;
 mod auto;
 mod backups;
 mod bad_input;
+mod bugs;
 mod calls;
 mod certificates;
 mod changing_maps;

@@ -3,6 +3,7 @@
 
 mod access;
 mod audit;
+mod bugs;
 mod client;
 mod components;
 mod consensus;
@@ -159,4 +160,7 @@ pub const ALL: &[Scenario] = scenarios! {
     "R58" => relay::a_partition_lease_ends_with_the_demand_to_release,
     "R58" => relay::a_relay_does_not_get_an_earlier_attachment,
     "R58" => relay::a_relay_refuses_a_number_only_after_a_quorum_round,
+    "R62" => bugs::a_wrong_usage_is_recounted,
+    "R63" => bugs::a_request_that_panics_leaves_only_its_reply,
+    "R63" => bugs::no_later_leader_repeats_an_expiry_that_panics,
 };

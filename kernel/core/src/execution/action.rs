@@ -18,6 +18,7 @@ use crate::consensus::ProposedBatch;
 use crate::detection::DetectorStanding;
 use crate::policy::{PolicyCall, PolicyCallId};
 use crate::state::{Miscount, NodeChange, ZooKeeperCounters};
+use crate::turn::Work;
 
 /// The id of a session stream. A listener takes it from its range, and never reuses it in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -62,6 +63,9 @@ pub struct ExecutionConfig {
     pub recount_interval_ms: u64,
     /// The records that one step of a recount reads.
     pub recount_records_max: usize,
+    /// Whether a panic costs only the request or the work that has caused it (rule R63). Tests leave
+    /// this off, so that a panic fails them.
+    pub contains_panics: bool,
 }
 
 impl ExecutionConfig {
@@ -88,6 +92,7 @@ impl ExecutionConfig {
             container_check_ms: Self::CONTAINER_CHECK_MS,
             recount_interval_ms: 600_000,
             recount_records_max: 256,
+            contains_panics: false,
         }
     }
 }
@@ -250,6 +255,12 @@ pub enum Bug {
     /// See [`Miscount::is_repairable`] for whether it lasts (rule R62).
     #[error(transparent)]
     Miscount(Miscount),
+    /// The leader has panicked, and has undone what it had not finished (rule R63).
+    #[error("{work}: {message}")]
+    Panic { work: Work, message: String },
+    /// The server has panicked while it answered a read, and has refused that read.
+    #[error("{message}")]
+    PanicInRead { message: String },
 }
 
 /// The result of a step.
@@ -285,6 +296,8 @@ pub struct ExecutionStatus {
     pub watches: u64,
     /// Transactions that were executed here and not yet applied.
     pub overlay_txns: u64,
+    /// The pieces of work that leaders leave undone (rule R63).
+    pub suspended: u64,
     /// The time at which the next work is due.
     pub next_timeout: Option<Tick>,
     /// On the leader, the status of the chosen failure detectors, by group.

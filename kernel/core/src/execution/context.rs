@@ -1,6 +1,7 @@
 //! The state that the parts of execution share, and their way to everything outside.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use folkmoot_proto::client::{ReadOutcome, ReadRefusal, ServerFrame};
 use folkmoot_proto::ended::EndedSession;
@@ -11,12 +12,15 @@ use folkmoot_proto::{Digest, LogIndex, Now, ReadId, RequestId, ServerId, Session
 
 use super::quotas::Quotas;
 use super::room::Room;
-use super::{ExecutionAction, ExecutionConfig, StreamId};
+use super::{Bug, ExecutionAction, ExecutionConfig, StreamId};
 use crate::mutation::{self, Mutation};
 use crate::plugin::{Discard, PluginRuntime};
 use crate::policy::client::Questions;
-use crate::state::{AppliedTxn, Notice, Speculative, State, View};
+use crate::state::{AppliedTxn, Lender, Loan, Notice, Speculative, State, View};
 use crate::transaction::TransactionBuilder;
+
+/// The bytes of a panic's message that are reported. It can contain a whole transaction.
+const PANIC_BYTES_MAX: usize = 1024;
 
 /// The server that the leader and the frontend belong to. Each call passes it to them; they do not
 /// know each other, and exchange messages as if they were on different servers.
@@ -27,6 +31,7 @@ pub(super) struct Context {
     now: Now,
     /// `None` while a transaction or a guest owns it.
     speculative: Option<Box<Speculative>>,
+    lender: Lender,
     pub(super) questions: Questions,
     /// Components that are being compiled.
     not_ready: BTreeSet<Digest>,
@@ -57,6 +62,7 @@ impl Context {
             config,
             now,
             speculative: Some(Box::new(Speculative::new(state))),
+            lender: Lender::default(),
             questions: Questions::default(),
             not_ready: BTreeSet::new(),
             discards: Vec::new(),
@@ -136,20 +142,60 @@ impl Context {
     }
 
     /// Takes the state for a transaction, which returns it.
-    pub(super) fn take_overlay(&mut self) -> Box<Speculative> {
+    pub(super) fn take_overlay(&mut self) -> Loan {
         let Some(speculative) = self.speculative.take() else {
             panic!("a transaction owns the state");
         };
-        speculative
+        self.lender.lend(speculative)
     }
 
     pub(super) fn return_overlay(&mut self, speculative: Box<Speculative>) {
         self.speculative = Some(speculative);
     }
 
+    /// Runs `body`, which must not change the applied state, and returns the message of its panic
+    /// (rule R63). The caller then undoes what `body` has left unfinished.
+    pub(super) fn catch<R>(&mut self, body: impl FnOnce(&mut Self) -> R) -> Result<R, String> {
+        if !self.config.contains_panics {
+            return Ok(body(self));
+        }
+        catch_unwind(AssertUnwindSafe(|| body(self))).map_err(|panic| {
+            self.speculative = self.speculative.take().or_else(|| self.lender.reclaim());
+            if self.speculative.is_none() {
+                resume_unwind(panic);
+            }
+            let text = panic.downcast_ref::<String>().map(String::as_str);
+            let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+            let text = text.unwrap_or("a panic");
+            let (text, _) = text.split_at(text.floor_char_boundary(PANIC_BYTES_MAX));
+            text.to_owned()
+        })
+    }
+
+    /// Answers a read. If that panics, the client could otherwise stop one server after the other.
+    pub(super) fn contain_read(
+        &mut self,
+        body: impl FnOnce(&mut Self) -> Result<ReadOutcome, ReadRefusal>,
+    ) -> Result<ReadOutcome, ReadRefusal> {
+        self.catch(body).unwrap_or_else(|message| {
+            self.report(Bug::PanicInRead { message });
+            // Released clients decode no refusal of a read that says more.
+            Err(ReadRefusal::TooManyReads)
+        })
+    }
+
+    pub(super) fn report(&mut self, bug: Bug) {
+        self.act(ExecutionAction::ReportBug(Box::new(bug)));
+    }
+
     /// Discards the overlay, and the warm instances, which may remember it (rule R14).
     pub(super) fn drop_overlay(&mut self) {
         self.overlay_mut().reset();
+        self.drop_instances();
+    }
+
+    /// Discards all warm instances in the next step.
+    pub(super) fn drop_instances(&mut self) {
         if !mutation::is_on(Mutation::KeepInstances) {
             self.discards.push(Discard::All);
         }

@@ -37,9 +37,11 @@ use crate::consensus::ConsensusEvent;
 use crate::mutation::{self, Mutation};
 use crate::plugin::PluginRuntime;
 use crate::policy::{PolicyAnswer, PolicyCallId};
+use crate::state::kernel_nodes::SUSPENDED;
 use crate::state::{ApplyError, LEVEL_OF_ACCESS, Notice, State, View};
 use crate::transaction::components;
 
+pub use crate::turn::Work;
 pub use action::{
     Bug, ClientEvent, ConnectionId, ExecutionAction, ExecutionConfig, ExecutionStatus, Progress,
     ReadsAtOnce, StreamId,
@@ -254,7 +256,7 @@ impl Execution {
             && let Some(question) = self.cx.questions.answered(id)
             && let Some(leader) = &mut self.leader
         {
-            leader.policy_answered(&self.cx, question, answer);
+            leader.policy_answered(&mut self.cx, question, answer);
         }
     }
 
@@ -361,6 +363,8 @@ impl Execution {
                 .is_some_and(|term| term <= state.position().term),
             watches: self.frontend.watches(),
             overlay_txns: u64::try_from(self.cx.overlay().overlay_txns()).unwrap_or(u64::MAX),
+            suspended: (state.node(SUSPENDED)).map_or(0, |node| node.stat.num_children)
+                + leader.map_or(0, Leader::unlogged_suspensions),
             next_timeout: self.poll_timeout(),
             detectors: leader.map(Leader::detector_standings).unwrap_or_default(),
             plugins: leader.map(Leader::plugin_usage),

@@ -2,8 +2,8 @@
 
 use folkmoot_proto::Tick;
 
+use super::Bug;
 use super::context::Context;
-use super::{Bug, ExecutionAction};
 use crate::mutation::{self, Mutation};
 use crate::state::{Miscount, Recount, View};
 
@@ -56,9 +56,7 @@ impl Recounts {
             cx.overlay_mut().repair();
         }
         for miscount in miscounts {
-            cx.act(ExecutionAction::ReportBug(Box::new(Bug::Miscount(
-                miscount,
-            ))));
+            cx.report(Bug::Miscount(miscount));
         }
     }
 

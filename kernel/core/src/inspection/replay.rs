@@ -15,7 +15,8 @@ use super::migration::{Migrations, Upgrade};
 use super::recording::{BadRecording, Item, Items, RecordedCall};
 use crate::plugin::{Call, GuestCall, PluginRuntime, RecordedCallers};
 use crate::state::{
-    Key, Mount, NodeLayout, PathKey, Speculative, Stamp, State, Value, View, decode_recorded,
+    Key, Lender, Mount, NodeLayout, PathKey, Speculative, Stamp, State, Value, View,
+    decode_recorded,
 };
 use crate::transaction::TransactionBuilder;
 
@@ -155,7 +156,7 @@ fn repeat(
         // Recipes cannot see it.
         wall_time: WallTime::ZERO,
     };
-    let mut draft = TransactionBuilder::new(state, stamp, stamp.log_time);
+    let mut draft = TransactionBuilder::new(Lender::default().lend(state), stamp, stamp.log_time);
     let mark = draft.mark();
     if matches!(recorded.call, GuestCall::OnEvent { .. }) {
         let dequeued = draft.effect(Effect::DequeueEvents {

@@ -49,7 +49,7 @@ pub(crate) use self::preview::Preview;
 pub(crate) use self::retention::Retention;
 use crate::policy::{PolicyAnswer, PolicyCallId};
 use crate::state::{AppliedTxn, Notice, View};
-use crate::turn::Turn;
+use crate::turn::{Turn, Work};
 
 /// Maximum number of partitions that one transaction examines, and of moves that it begins, so that
 /// a turn stays short (rule R19). An assignment takes at most 300 bytes, so all of them fit into
@@ -181,12 +181,14 @@ impl Maps {
         if turn.view().counters().maps == 0 {
             return self.controllers.clear();
         }
-        self.update_controllers(turn.view());
+        self.update_controllers(turn);
         for map in self.in_turn() {
             if !turn.may_execute() {
                 return;
             }
-            if let Some(controller) = self.controllers.get_mut(&map) {
+            if let Some(controller) = self.controllers.get_mut(&map)
+                && turn.attempt(Work::Map { map })
+            {
                 controller.run(turn, map);
                 controller.plan(turn, map);
                 self.last = map;
@@ -194,9 +196,16 @@ impl Maps {
         }
     }
 
-    /// Creates controllers for new maps, and removes those of removed maps.
-    fn update_controllers(&mut self, view: &impl View) {
-        let maps = view.maps();
+    /// Drops the controller of a map. The next turn creates a new one.
+    pub(crate) fn forget(&mut self, map: MapId) {
+        self.controllers.remove(&map);
+    }
+
+    /// Creates controllers for new maps, and removes those of removed and suspended maps.
+    fn update_controllers(&mut self, turn: &impl Turn) {
+        let view = turn.view();
+        let mut maps = view.maps();
+        maps.retain(|&map| !turn.is_suspended(&Work::Map { map }));
         self.controllers.retain(|map, _| maps.contains(map));
         for map in maps {
             if !self.controllers.contains_key(&map)

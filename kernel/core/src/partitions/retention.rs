@@ -16,7 +16,7 @@ use crate::state::{AppliedTxn, LEVEL_OF_GROUP_CHANGES, Notice, View};
 use crate::transaction::TransactionBuilder;
 use crate::transaction::groups::{StoredMember, remove_record};
 use crate::transaction::maps::{chosen_members, put_map};
-use crate::turn::Turn;
+use crate::turn::{Turn, Work};
 
 /// The number of members that one turn examines or removes (rule R19). Their removal fits into the
 /// smallest transaction.
@@ -114,6 +114,11 @@ impl Retention {
         let Some(mut search) = self.search.take().or_else(|| self.begin(turn.view(), now)) else {
             return;
         };
+        let group = search.group.clone();
+        if !turn.attempt(Work::Members { group }) {
+            self.search = self.begin(turn.view(), now);
+            return;
+        }
         let again = match search.is_removing {
             true => search.remove(turn),
             false => search.examine(turn.view(), now),

@@ -25,6 +25,8 @@ pub(crate) const LEVEL_OF_ACCESS: u32 = 2;
 /// The level from which maps gain and lose partitions, a configuration applies to moves in
 /// progress, and members that are gone are removed.
 pub(crate) const LEVEL_OF_GROUP_CHANGES: u32 = 2;
+/// The level that adds the nodes of suspended work.
+pub(crate) const LEVEL_OF_SUSPENSIONS: u32 = 3;
 
 impl State {
     /// Returns the state's position and hash.

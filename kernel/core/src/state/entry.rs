@@ -10,6 +10,7 @@ use super::applied::{AppliedTxn, ChangedAcls, NodeChange, Notice, SharedAcl};
 use super::apply::{ApplyError, Stamp, apply_effect, finish_txn};
 use super::committed::{Position, State};
 use super::view::View;
+use crate::mutation::planted::{self, Place};
 
 /// The number of transactions from which on their nodes are loaded into the cache together.
 const PREFETCH_TXNS_MIN: usize = 8;
@@ -124,6 +125,7 @@ impl State {
                 | Effect::DeleteNode { path, .. } => self.acls(path),
                 _ => None,
             };
+            planted::trip(Place::Apply, effect);
             apply_effect(self, stamp, effect, &mut changes)?;
             notices.extend(notice_of(stamp, effect));
             changes.extend(change_of(effect, acls));

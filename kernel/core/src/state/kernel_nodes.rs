@@ -1,8 +1,8 @@
 //! The kernel's own nodes under `/folkmoot`. Clients read and watch them (rule R54); only the
 //! kernel writes them. Servers, limits, mounts and plugins are JSON nodes, written from the typed records
 //! in the same transaction, and therefore replicated and hashed like all others. The nodes of
-//! groups, failure detectors and revocations are written by ordinary effects, and so are those of
-//! servers once the servers have changed.
+//! groups, failure detectors, revocations and suspended work are written by ordinary effects, and so
+//! are those of servers once the servers have changed.
 
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::client::ChangeKind;
@@ -22,6 +22,8 @@ pub const ROOT: &str = "/folkmoot";
 pub(crate) const SERVERS: &str = "/folkmoot/servers";
 /// The same nodes as below [`SERVERS`], only in clusters that the first release has created.
 pub(crate) const MEMBERS: &str = "/folkmoot/members";
+/// The work that the leader leaves undone, because it has met a bug (rule R63).
+pub const SUSPENDED: &str = "/folkmoot/suspended";
 const LIMITS: &str = "/folkmoot/limits";
 pub(crate) const MOUNTS: &str = "/folkmoot/mounts";
 const PLUGINS: &str = "/folkmoot/plugins";
@@ -50,14 +52,16 @@ pub fn is_reserved(path: &str) -> bool {
 }
 
 /// Returns whether the node is derived from a record and therefore has no effects of its own. This
-/// holds for all of the kernel's nodes except those of servers, groups, failure detectors and
-/// revocations.
+/// holds for all of the kernel's nodes except those of servers, groups, failure detectors,
+/// revocations and suspended work.
 #[must_use]
 pub(super) fn is_of_records(path: &str) -> bool {
     let is_of_groups = path != GROUPS && is_within(path, GROUPS);
     let is_below = |directory| path != directory && is_within(path, directory);
     let is_of_servers = is_below(SERVERS) || is_below(MEMBERS);
-    let is_of_operators = is_within(path, DETECTORS) || is_within(path, REVOCATIONS);
+    let is_of_operators = [DETECTORS, REVOCATIONS, SUSPENDED]
+        .iter()
+        .any(|top| is_within(path, top));
     is_reserved(path) && !is_of_groups && !is_of_servers && !is_of_operators
 }
 

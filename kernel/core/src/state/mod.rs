@@ -16,6 +16,7 @@ mod entry;
 mod first_release;
 pub mod kernel_nodes;
 mod key;
+mod loan;
 mod map_copy;
 pub mod progress;
 mod record;
@@ -36,7 +37,7 @@ pub use applied::{AppliedTxn, ChangedAcls, NodeChange, Notice, SharedAcl};
 pub use apply::{ApplyError, NodeProblem, Stamp, ephemeral_bytes};
 pub(crate) use checkpoint::{
     LEVEL_OF_ACCESS, LEVEL_OF_GROUP_CHANGES, LEVEL_OF_IMPORTS, LEVEL_OF_LARGE_WRITES,
-    LEVEL_OF_NODE_WRITES, LEVEL_OF_REVOCATIONS,
+    LEVEL_OF_NODE_WRITES, LEVEL_OF_REVOCATIONS, LEVEL_OF_SUSPENSIONS,
 };
 pub use committed::{Position, State};
 pub use delta::{Delta, UnsortedDelta};
@@ -44,6 +45,7 @@ pub use description::NodeLayout;
 pub use folkmoot_proto::servers::FEATURE_LEVEL;
 pub(crate) use key::common_prefix;
 pub use key::{BadKey, Due, Key, PathKey, compare_paths, is_within};
+pub(crate) use loan::{Lender, Loan};
 pub use record::RestoreError;
 pub(crate) use recorded::{decode_recorded, encode_recorded};
 pub use recount::Miscount;

@@ -177,14 +177,16 @@ pub trait View {
         }
     }
 
-    /// Returns the oldest session whose end has begun.
-    fn first_ending(&self) -> Option<SessionId> {
+    /// Returns the oldest session whose end has begun, and that is `wanted`.
+    fn first_ending(&self, wanted: impl Fn(SessionId) -> bool) -> Option<SessionId> {
         let mut first = None;
-        self.scan(&Key::Ending(SessionId::ZERO), &mut |key, _| {
-            if let &Key::Ending(session) = key {
+        self.scan(&Key::Ending(SessionId::ZERO), &mut |key, _| match *key {
+            Key::Ending(session) if !wanted(session) => ControlFlow::Continue(()),
+            Key::Ending(session) => {
                 first = Some(session);
+                ControlFlow::Break(())
             }
-            ControlFlow::Break(())
+            _ => ControlFlow::Break(()),
         });
         first
     }
@@ -234,8 +236,13 @@ pub trait View {
 
     /// Returns the earliest time at which a wait, a timer or an upload is due.
     fn next_due(&self) -> Option<LogTime> {
+        self.next_due_from(LogTime::ZERO)
+    }
+
+    /// The same among the times from `start` on.
+    fn next_due_from(&self, start: LogTime) -> Option<LogTime> {
         let mut earliest = None;
-        let from = Key::Due(LogTime::ZERO, Due::Wait(Ticket::ZERO));
+        let from = Key::Due(start, Due::Wait(Ticket::ZERO));
         self.scan(&from, &mut |key, _| {
             if let &Key::Due(time, _) = key {
                 earliest = Some(time);
@@ -244,7 +251,10 @@ pub trait View {
         });
         let uploads = self.uploads().into_iter();
         let uploads = uploads.filter_map(|(_, upload)| self.upload_due(upload));
-        earliest.into_iter().chain(uploads).min()
+        earliest
+            .into_iter()
+            .chain(uploads.filter(|due| *due >= start))
+            .min()
     }
 
     fn mount(&self, id: MountId) -> Option<&Mount> {

@@ -15,8 +15,11 @@ use folkmoot_proto::{LogTime, MountId, RequestId, SessionId};
 
 use super::bounds::Bounds;
 use super::tree::{check_count, check_limit};
+use crate::mutation::planted::{self, Place};
 use crate::mutation::{self, Mutation};
-use crate::state::{Savepoint, Space, Speculative, Stamp, View, Wait, event_bytes, reply_bytes};
+use crate::state::{
+    Loan, Savepoint, Space, Speculative, Stamp, View, Wait, event_bytes, reply_bytes,
+};
 
 /// Upper bound of the tag, lengths and numbers of an encoded effect or completion.
 const ENVELOPE_BYTES: usize = 48;
@@ -34,7 +37,7 @@ const WAIT_END_BYTES: u64 = 1024 + 2 * 48;
 /// that the transaction sees its own writes.
 #[derive(Debug)]
 pub(crate) struct TransactionBuilder {
-    speculative: Box<Speculative>,
+    speculative: Loan,
     pub(super) bounds: Bounds,
     stamp: Stamp,
     clock: LogTime,
@@ -57,7 +60,7 @@ pub(crate) struct Mark {
 
 impl TransactionBuilder {
     /// Creates a transaction without effects at `stamp`. `clock` is the current log time.
-    pub(crate) fn new(speculative: Box<Speculative>, stamp: Stamp, clock: LogTime) -> Self {
+    pub(crate) fn new(speculative: Loan, stamp: Stamp, clock: LogTime) -> Self {
         Self {
             state_bytes: speculative.counters().bytes,
             bounds: Bounds::native(speculative.limits()),
@@ -151,7 +154,7 @@ impl TransactionBuilder {
         };
         let finished = self.speculative.finish_txn(self.stamp, &txn);
         assert!(finished.is_ok(), "cannot finish {txn:?}: {finished:?}");
-        (self.speculative, txn, self.bytes + reply)
+        (self.speculative.end(), txn, self.bytes + reply)
     }
 
     /// Returns the state of an abandoned transaction, which must have no effects.
@@ -161,7 +164,7 @@ impl TransactionBuilder {
             "an abandoned transaction has effects: {:?}",
             self.effects
         );
-        self.speculative
+        self.speculative.end()
     }
 
     /// Applies `body` to the items until the transaction is full. Fails only if the first item
@@ -187,6 +190,7 @@ impl TransactionBuilder {
         self.grow(effect_bytes(&effect))?;
         let applied = self.speculative.apply_effect(self.stamp, &effect);
         assert!(applied.is_ok(), "cannot apply {effect:?}: {applied:?}");
+        planted::trip(Place::Execute, &effect);
         self.effects.push(effect);
         Ok(())
     }
@@ -315,6 +319,12 @@ impl TransactionBuilder {
         if has_room {
             return self.effect(Effect::QueueEvent { mount, event });
         }
+        self.replace_events_by_resync(mount)
+    }
+
+    /// Replaces the events of a mount by one `resync` event.
+    pub(crate) fn replace_events_by_resync(&mut self, mount: MountId) -> Result<(), Refusal> {
+        let queued = self.view().event_queue(mount).count();
         self.effect(Effect::DequeueEvents {
             mount,
             count: u32::try_from(queued).unwrap_or(u32::MAX),

@@ -24,6 +24,7 @@ pub(crate) mod policies;
 pub(crate) mod revocations;
 pub(crate) mod servers;
 pub(crate) mod sessions;
+pub(crate) mod suspensions;
 pub(crate) mod tree;
 mod ttl;
 pub(crate) mod zookeeper;

@@ -13,7 +13,7 @@ use folkmoot_proto::{NodePath, PathError, SessionId, split_last};
 
 use super::below_mounts::check_not_waiting;
 use super::bounds::deletion_bytes;
-use super::{TransactionBuilder, access};
+use super::{TransactionBuilder, access, suspensions};
 use crate::mutation::{self, Mutation};
 use crate::state::kernel_nodes::is_reserved;
 use crate::state::{LEVEL_OF_LARGE_WRITES, View, ephemeral_bytes, progress};
@@ -176,7 +176,11 @@ fn next_cversion(draft: &TransactionBuilder, path: &str) -> u64 {
 }
 
 /// Returns the stat of the node at a valid path, if it has the expected version.
-fn check(draft: &TransactionBuilder, path: &str, expected: Option<u64>) -> Result<Stat, Refusal> {
+pub(super) fn check(
+    draft: &TransactionBuilder,
+    path: &str,
+    expected: Option<u64>,
+) -> Result<Stat, Refusal> {
     let Some(node) = draft.view().node(path) else {
         return Err(Refusal::NoNode {
             path: path.to_owned(),
@@ -223,6 +227,10 @@ pub(crate) fn execute(
             check_not_waiting(draft.view(), &path)?;
             let version = set(draft, &path, data, expected)?;
             Ok(TreeOutcome::Set { version })
+        }
+        TreeOperation::Delete { path, expected } if suspensions::is_suspension(&path) => {
+            suspensions::lift(draft, parse(&path)?.as_str(), expected)?;
+            Ok(TreeOutcome::Deleted)
         }
         TreeOperation::Delete { path, expected } => {
             check_not_waiting(draft.view(), &path)?;

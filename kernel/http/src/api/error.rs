@@ -101,6 +101,7 @@ fn status_of(code: &Code) -> StatusCode {
         MountThrottled | TooManyViews | TooManyReads => StatusCode::TOO_MANY_REQUESTS,
         NoLeader | NoAnswer | NoServerReachable | SessionRefused | PluginLoading
         | UpgradeNeeded | OldRelease => StatusCode::SERVICE_UNAVAILABLE,
+        InternalError => StatusCode::INTERNAL_SERVER_ERROR,
         OutcomeUnknown => StatusCode::GATEWAY_TIMEOUT,
         DiskFull | MemoryFull => StatusCode::INSUFFICIENT_STORAGE,
         _ => StatusCode::CONFLICT,
@@ -119,7 +120,8 @@ impl From<Failure> for ApiError {
 impl From<Refusal> for ApiError {
     fn from(refusal: Refusal) -> Self {
         // A plugin can use any code, which must not look like a failure of the server.
-        let is_of_plugin = matches!(refusal, Refusal::Rejected { .. });
+        let is_of_plugin =
+            matches!(refusal, Refusal::Rejected { .. }) && !refusal.is_internal_error();
         let mut error = Self::from(Failure::from(WriteError::Refused(refusal)));
         if is_of_plugin {
             (error.status, error.retryable) = (StatusCode::CONFLICT, false);

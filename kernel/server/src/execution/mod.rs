@@ -154,6 +154,10 @@ impl ExecutionView {
         self.state_limit.store(bytes, Ordering::Relaxed);
     }
 
+    fn suspended(&self) -> u64 {
+        lock(&self.status).suspended
+    }
+
     fn begin_turn(&self, now: Tick) {
         self.busy_since.store(now.0.max(1), Ordering::Relaxed);
     }
@@ -209,7 +213,7 @@ impl ExecutionThread {
     pub(crate) fn run(mut self) {
         let mut inbox = VecDeque::new();
         let mut announcements = Announcements::default();
-        let mut progress = Progress::Idle;
+        let (mut progress, mut suspended) = (Progress::Idle, 0);
         let (mut reviewed, mut reported) = (Instant::now(), Instant::now());
         let view = self.services.view.clone();
         let turning = view.clone();
@@ -250,6 +254,10 @@ impl ExecutionThread {
             }
             let output = self.sort(actions);
             view.end_turn(&self.execution);
+            let count = view.suspended();
+            if std::mem::replace(&mut suspended, count) != count {
+                bugs::report_suspended(&self.services.problems, count);
+            }
             let Some(mut output) = output else {
                 return;
             };

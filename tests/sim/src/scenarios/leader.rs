@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use folkmoot_core::consensus::{ConsensusEvent, ProposeRefused, ProposedBatch, bootstrap_entry};
 use folkmoot_core::execution::{
-    ClientEvent, ConnectionId, Execution, ExecutionAction, ExecutionConfig, Progress, Recipient,
-    StreamId,
+    Bug, ClientEvent, ConnectionId, Execution, ExecutionAction, ExecutionConfig, Progress,
+    Recipient, StreamId,
 };
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall, PolicyCallId};
 use folkmoot_core::state::{FEATURE_LEVEL, State};
@@ -61,6 +61,8 @@ pub(super) struct Leader {
     pub(super) position: Option<Zxid>,
     /// Calls of policies that are not answered yet.
     pub(super) questions: VecDeque<(PolicyCallId, PolicyCall)>,
+    /// The bugs that it has survived.
+    pub(super) bugs: Vec<Bug>,
     streams: u64,
 }
 
@@ -79,6 +81,15 @@ impl Leader {
     }
 
     pub(super) fn with_limits(limits: Limits) -> Result<Self, String> {
+        Self::start(limits, false)
+    }
+
+    /// Returns a leader that survives panics, as on a real server.
+    pub(super) fn containing_panics() -> Result<Self, String> {
+        Self::start(Limits::default(), true)
+    }
+
+    fn start(limits: Limits, contains_panics: bool) -> Result<Self, String> {
         let now = Now {
             tick: Tick(1_000_000),
             wall: WallTime(1_767_225_600_000),
@@ -88,6 +99,7 @@ impl Leader {
         let config = ExecutionConfig {
             // Time passes only when a test advances it.
             batch_linger_ms: 0,
+            contains_panics,
             ..ExecutionConfig::new(ServerId(1), 1)
         };
         let mut leader = Self {
@@ -108,6 +120,7 @@ impl Leader {
             acknowledged: Vec::new(),
             position: None,
             questions: VecDeque::new(),
+            bugs: Vec::new(),
             streams: 0,
         };
         let entries = vec![bootstrap_entry(bootstrap)];
@@ -299,6 +312,7 @@ impl Leader {
                 self.execution.component_ready(self.now, digest);
             }
             ExecutionAction::AskPolicy { id, call } => self.questions.push_back((id, *call)),
+            ExecutionAction::ReportBug(bug) => self.bugs.push(*bug),
             ExecutionAction::Stop { reason } => return Err(format!("the leader stops: {reason}")),
             _ => {}
         }

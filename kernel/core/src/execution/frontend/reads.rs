@@ -12,6 +12,7 @@ use super::{Frontend, rights, sessions, ttl, zookeeper};
 use crate::access::{self, Permitted, Reader, Sight};
 use crate::execution::StreamId;
 use crate::execution::context::Context;
+use crate::mutation::planted::{self, Place};
 use crate::state::View;
 
 /// Reads that can wait on one server.
@@ -251,8 +252,11 @@ impl Frontend {
         } = waiting;
         let result = match read.query {
             _ if cx.read_bytes >= cx.config.read_bytes_max => Err(ReadRefusal::TooManyReads),
-            query => access::read(cx.state(), session, query)
-                .and_then(|query| self.query(cx, (stream, read.id), session, query)),
+            query => cx.contain_read(|cx| {
+                planted::trip(Place::Read, &query);
+                let query = access::read(cx.state(), session, query)?;
+                self.query(cx, (stream, read.id), session, query)
+            }),
         };
         cx.send_read(stream, read.id, result);
     }

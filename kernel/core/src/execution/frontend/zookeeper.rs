@@ -27,14 +27,8 @@ pub(super) fn answer(cx: &mut Context, reads: ReadsAtOnce) {
     let mut stats = BTreeMap::new();
     for (id, read) in (reads.first.0..).zip(reads.reads) {
         let path = (is_several && read.kind == ReadKind::Exists).then(|| read.path.clone());
-        let find = || {
-            find(
-                cx,
-                (reads.session, &reads.credential),
-                read,
-                reads.bytes_max - bytes,
-            )
-        };
+        let (reader, bytes_max) = ((reads.session, &*reads.credential), reads.bytes_max - bytes);
+        let find = || cx.contain_read(|cx| find(cx, reader, read, bytes_max));
         let result = match path {
             _ if bytes >= reads.bytes_target => Err(ReadRefusal::TooManyReads),
             Some(path) => stats.entry(path).or_insert_with(find).clone(),

@@ -9,8 +9,11 @@ use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::{LogTime, Term, Tick, WallTime, Zxid};
 
 use crate::consensus::ProposedBatch;
+use crate::execution::context::Context;
+use crate::mutation::planted::{self, Place};
 use crate::mutation::{self, Mutation};
 use crate::state::Stamp;
+use crate::turn::Work;
 
 /// The number of transactions, or of bytes, from which on a batch waits for no further ones.
 const LARGE_TXNS: usize = 64;
@@ -46,6 +49,8 @@ struct OpenBatch {
     log_time: LogTime,
     wall_time: WallTime,
     txns: Vec<Txn>,
+    /// The work that has executed each transaction.
+    works: Vec<Work>,
     bytes: usize,
     /// Whether a transaction does more than begin a wait.
     is_urgent: bool,
@@ -99,7 +104,7 @@ impl Batches {
         &mut self,
         base_zxid: Zxid,
         stamp: Stamp,
-        txn: Txn,
+        (txn, work): (Txn, Work),
         bytes: usize,
         due: Tick,
     ) {
@@ -114,6 +119,7 @@ impl Batches {
             log_time: stamp.log_time,
             wall_time: stamp.wall_time,
             txns: Vec::new(),
+            works: Vec::new(),
             bytes: 0,
             is_urgent: false,
             due,
@@ -122,6 +128,7 @@ impl Batches {
         open.is_urgent |=
             !matches!(reply, Some(Ok(Outcome::Waiting(_)))) || !txn.completions.is_empty();
         open.txns.push(txn);
+        open.works.push(work);
         open.bytes += bytes;
     }
 
@@ -137,20 +144,25 @@ impl Batches {
     /// while `more_follow` immediately, or while it only begins waits. The request that queues for
     /// a lock thus shares its batch with the next release. A batch also lingers until it has two
     /// thirds of the size of the one in flight: under load, further requests are about to arrive.
-    pub(super) fn cut(&mut self, now: Tick, more_follow: bool) -> Option<ProposedBatch> {
+    pub(super) fn cut(
+        &mut self,
+        cx: &mut Context,
+        more_follow: bool,
+    ) -> Result<Option<ProposedBatch>, Unproposable> {
         if self.in_flight.len() >= self.in_flight_max {
-            return None;
+            return Ok(None);
         }
+        let now = cx.tick();
         let txns_min = self.in_flight.back().map_or(0, |last| last.txns * 2 / 3);
         let is_ready = |open: &mut OpenBatch| {
             let is_large = open.txns.len() >= LARGE_TXNS || open.bytes >= LARGE_BYTES;
             let lingers = !open.is_urgent || more_follow || open.txns.len() < txns_min;
             !lingers || is_large || now >= open.due
         };
-        let open = self
-            .full
-            .pop_front()
-            .or_else(|| self.open.take_if(is_ready))?;
+        let open = self.full.pop_front();
+        let Some(open) = open.or_else(|| self.open.take_if(is_ready)) else {
+            return Ok(None);
+        };
         let batch = Batch {
             term: self.term,
             base_zxid: open.base_zxid,
@@ -160,7 +172,10 @@ impl Batches {
             txns: open.txns,
         };
         let last_zxid = batch.last_zxid();
-        let (payload, decoded) = encode_checked(&batch);
+        let (payload, decoded) = match cx.catch(|_| encode_checked(&batch)) {
+            Ok(encoded) => encoded,
+            Err(message) => return Err(Unproposable::find(cx, batch, open.works, &message)),
+        };
         self.in_flight.push_back(InFlight {
             last_zxid,
             txns: batch.txns.len(),
@@ -168,12 +183,12 @@ impl Batches {
             decoded,
         });
         self.unanswered += 1;
-        Some(ProposedBatch {
+        Ok(Some(ProposedBatch {
             term: self.term,
             base_zxid: batch.base_zxid,
             last_zxid,
             payload,
-        })
+        }))
     }
 
     /// Takes the decoded form of a payload, if it is that of the oldest batch in flight.
@@ -217,10 +232,34 @@ impl Batches {
     }
 }
 
-/// Encodes a batch, and checks that it decodes to exactly what was applied to the overlay. If it
-/// does not, this leader stops: a committed transaction that no server can read would stop all of
-/// them, at each start (rule R5).
+/// The work whose transaction cannot be encoded, and the message of the panic.
+#[derive(Debug)]
+pub(super) struct Unproposable {
+    pub(super) work: Work,
+    pub(super) message: String,
+}
+
+impl Unproposable {
+    /// Finds the first transaction of a batch that fails alone.
+    ///
+    /// # Panics
+    ///
+    /// If there is none. Then no request is to blame, and the server stops.
+    fn find(cx: &mut Context, mut batch: Batch, works: Vec<Work>, of_all: &str) -> Self {
+        for (txn, work) in core::mem::take(&mut batch.txns).into_iter().zip(works) {
+            batch.txns = vec![txn];
+            if let Err(message) = cx.catch(|_| encode_checked(&batch)) {
+                return Self { work, message };
+            }
+        }
+        panic!("{of_all}");
+    }
+}
+
+/// Encodes a batch, and checks that it decodes to exactly what was applied to the overlay. A committed
+/// transaction that no server can read would stop all of them, at each start (rule R5).
 fn encode_checked(batch: &Batch) -> (Bytes, Option<Batch>) {
+    planted::trip(Place::Encode, batch);
     let mut payload = batch.encode();
     if mutation::is_on(Mutation::ProposeUnchecked) {
         payload.pop();

@@ -4,22 +4,31 @@ use folkmoot_proto::MountId;
 use folkmoot_proto::effect::{Effect, MountEvent, WaitEndCause};
 use folkmoot_proto::reply::Refusal;
 
+use super::executor::LeaderTurn;
 use crate::state::{Due, View};
 use crate::transaction::TransactionBuilder;
-use crate::turn::Turn;
+use crate::turn::{Turn, Work};
 
 /// Maximum number of waits and timers in one transaction.
 const DUE_PER_TXN: usize = 256;
 
 /// Ends the waits, and fires the timers, that are due at the log time of the transaction.
-pub(super) fn run(turn: &mut impl Turn) {
-    if !turn.may_execute() || turn.view().due(turn.log_time(), 1).is_empty() {
+pub(super) fn run(turn: &mut LeaderTurn<'_>) {
+    if !turn.may_execute() {
         return;
     }
-    turn.transact(|draft| {
-        let due = draft.view().due(draft.stamp().log_time, DUE_PER_TXN);
-        let first = due.first().cloned();
-        let done = draft.as_far_as_fits(due, |draft, due| match due {
+    let limit = DUE_PER_TXN + turn.suspended();
+    let mut due = turn.view().due(turn.log_time(), limit);
+    due.retain(|due| !turn.is_suspended(&work_of(due)));
+    due.truncate(DUE_PER_TXN);
+    let Some(first) = due.first().cloned() else {
+        return;
+    };
+    let mut draft = turn.begin();
+    let mark = draft.mark();
+    let done = draft.as_far_as_fits(due, |draft, due| {
+        turn.attempt(work_of(&due));
+        match due {
             Due::Wait(ticket) => match draft.view().wait(ticket).cloned() {
                 Some(wait) => {
                     draft.end_wait(&wait, WaitEndCause::Deadline, Refusal::DeadlineExceeded)
@@ -27,12 +36,24 @@ pub(super) fn run(turn: &mut impl Turn) {
                 None => Ok(()),
             },
             Due::Timer(mount, name) => fire(draft, mount, name),
-        });
-        match (done, first) {
-            (Err(_), Some(Due::Timer(mount, name))) => replace_by_resync(draft, mount, name),
-            (done, _) => done,
         }
     });
+    let done = match (done, first) {
+        (Err(_), Due::Timer(mount, name)) => replace_by_resync(&mut draft, mount, name),
+        (done, _) => done,
+    };
+    if done.is_ok() && draft.len() > 0 {
+        return turn.commit(draft, None);
+    }
+    draft.roll_back(mark);
+    turn.abandon(draft);
+}
+
+fn work_of(due: &Due) -> Work {
+    match due.clone() {
+        Due::Wait(ticket) => Work::Wait { ticket },
+        Due::Timer(mount, name) => Work::Timer { mount, name },
+    }
 }
 
 fn fire(draft: &mut TransactionBuilder, mount: MountId, name: String) -> Result<(), Refusal> {
@@ -51,9 +72,8 @@ fn fire(draft: &mut TransactionBuilder, mount: MountId, name: String) -> Result<
     draft.queue_event(mount, event)
 }
 
-/// Replaces a timer whose event does not fit into a transaction: its mount gets a `resync` event
-/// instead.
-fn replace_by_resync(
+/// Replaces a timer that cannot fire: its mount gets a `resync` event instead.
+pub(super) fn replace_by_resync(
     draft: &mut TransactionBuilder,
     mount: MountId,
     name: String,

@@ -1,20 +1,25 @@
 //! The further steps of sessions whose end does not fit into one transaction (rule R32).
 
+use folkmoot_proto::SessionId;
 use folkmoot_proto::batch::Origin;
 use folkmoot_proto::reply::Outcome;
 
 use super::executor::LeaderTurn;
 use crate::state::View;
 use crate::transaction::sessions::advance_end;
-use crate::turn::Turn;
+use crate::turn::{Turn, Work};
 
-/// Takes the next step for the oldest such session, once the previous step is applied. Requests and
-/// heartbeats thus have their turn in between.
-pub(super) fn run(turn: &mut LeaderTurn<'_>) {
+/// Returns the oldest such session whose end is not suspended.
+pub(super) fn next(turn: &impl Turn) -> Option<SessionId> {
+    let may_end = |session| !turn.is_suspended(&Work::SessionEnd { session });
+    let first = turn.view().base().first_ending(may_end);
+    first.filter(|_| turn.may_execute())
+}
+
+/// Takes the next step for a session, once the previous step is applied. Requests and heartbeats thus
+/// have their turn in between.
+pub(super) fn step(turn: &mut LeaderTurn<'_>, id: SessionId) {
     let (overlay, applied) = (turn.view(), turn.view().base());
-    let Some(id) = applied.first_ending().filter(|_| turn.may_execute()) else {
-        return;
-    };
     let (Some(session), Some(end)) = (overlay.session(id), overlay.ending(id)) else {
         return;
     };

@@ -10,6 +10,7 @@ use crate::execution::context::Context;
 use crate::mutation::{self, Mutation};
 use crate::plugin::{Call, Called, Discard, GuestCall, GuestOutcome, PluginRuntime};
 use crate::state::{Mount, View};
+use crate::turn::Work;
 
 /// Maximum number of mounts that are searched for a deliverable event.
 const MOUNTS_PER_STEP: usize = 64;
@@ -32,7 +33,9 @@ impl Leader {
             return false;
         };
         self.last_event = mount.id;
-        self.call_handler(cx, &mount, event, plugins);
+        self.contain(cx, Work::Events { mount: mount.id }, |leader, cx| {
+            leader.call_handler(cx, &mount, event, plugins);
+        });
         true
     }
 
@@ -55,9 +58,12 @@ impl Leader {
         if view.counters().mounts == 0 {
             return Vec::new();
         }
-        let mut mounts = view.mounts_with_events(self.last_event, MOUNTS_PER_STEP);
-        let before = view.mounts_with_events(MountId::ZERO, MOUNTS_PER_STEP);
+        let suspensions = &self.executor.suspensions;
+        let limit = MOUNTS_PER_STEP + suspensions.len();
+        let mut mounts = view.mounts_with_events(self.last_event, limit);
+        let before = view.mounts_with_events(MountId::ZERO, limit);
         mounts.extend(before.into_iter().filter(|mount| *mount <= self.last_event));
+        mounts.retain(|&mount| !suspensions.contains(&Work::Events { mount }));
         mounts
     }
 

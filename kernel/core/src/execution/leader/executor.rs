@@ -5,7 +5,8 @@ use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{LogIndex, LogTime, Term, Tick, Zxid};
 
-use super::batch::Batches;
+use super::batch::{Batches, Unproposable};
+use super::suspensions::Suspensions;
 use crate::execution::ExecutionAction;
 use crate::execution::clock::{ActiveClock, Health, LogClock};
 use crate::execution::context::Context;
@@ -13,9 +14,9 @@ use crate::inspection::Recorder;
 use crate::mutation::{self, Mutation};
 use crate::policy::client::Asker;
 use crate::policy::{PolicyCall, PolicyCallId};
-use crate::state::{Speculative, Stamp, View};
+use crate::state::{Savepoint, Speculative, Stamp, View};
 use crate::transaction::TransactionBuilder;
-use crate::turn::Turn;
+use crate::turn::{Turn, Work};
 
 /// Maximum number of changes in the overlay at which requests are executed. This limits the overlay
 /// to some 100 MB: a request of a few bytes can create a map with 131,072 partitions.
@@ -40,6 +41,9 @@ pub(in crate::execution) struct Executor {
     jumped_from: Option<Zxid>,
     /// The recording of a mount's calls, which every transaction can add to.
     pub(super) recorder: Recorder,
+    /// The overlay before the present transaction, while there is one.
+    unfinished: Option<Savepoint>,
+    pub(super) suspensions: Suspensions,
 }
 
 impl Executor {
@@ -59,6 +63,8 @@ impl Executor {
             batches: Batches::new(term, batches_in_flight_max),
             jumped_from: None,
             recorder: Recorder::default(),
+            unfinished: None,
+            suspensions: Suspensions::default(),
         }
     }
 
@@ -156,13 +162,27 @@ impl Executor {
         }
     }
 
-    /// Discards everything that was executed and not applied, because a batch was not appended.
-    /// `last_appended` is the last entry that was.
-    pub(super) fn drop_batches(&mut self, last_appended: LogIndex) {
+    /// Undoes the transaction that a panic has interrupted, if there is one (rule R63).
+    pub(super) fn undo_unfinished(&mut self, cx: &mut Context) {
+        self.jumped_from = None;
+        if let Some(savepoint) = self.unfinished.take()
+            && !mutation::is_on(Mutation::KeepHalfTransaction)
+        {
+            cx.overlay_mut().rollback(savepoint);
+        }
+    }
+
+    /// Records that a batch was not appended. `last_appended` is the last entry that was.
+    pub(super) fn refused(&mut self, last_appended: LogIndex) {
         self.batches.refused();
+        self.execute_after = self.execute_after.max(last_appended);
+    }
+
+    /// Discards everything that was executed and not applied.
+    pub(super) fn drop_batches(&mut self) {
         self.batches.drop_all();
         self.recorder.overlay_dropped();
-        self.execute_after = self.execute_after.max(last_appended);
+        self.suspensions.review_soon();
         self.dropped = true;
     }
 
@@ -182,10 +202,15 @@ impl Executor {
     }
 
     /// Proposes the batches that are ready. See [`Batches::cut`].
-    pub(super) fn propose(&mut self, cx: &mut Context, more_follow: bool) {
-        while let Some(batch) = self.batches.cut(cx.tick(), more_follow) {
+    pub(super) fn propose(
+        &mut self,
+        cx: &mut Context,
+        more_follow: bool,
+    ) -> Result<(), Unproposable> {
+        while let Some(batch) = self.batches.cut(cx, more_follow)? {
             cx.act(ExecutionAction::Propose { batch });
         }
+        Ok(())
     }
 }
 
@@ -206,6 +231,7 @@ impl<'a> LeaderTurn<'a> {
         let clock = self.executor.log_time(self.cx);
         let times = self.executor.batches.times();
         let (log_time, wall_time) = times.unwrap_or((clock, self.cx.now().wall));
+        self.save();
         let speculative = self.cx.take_overlay();
         let stamp = Stamp {
             zxid: speculative.zxid().next(),
@@ -219,12 +245,16 @@ impl<'a> LeaderTurn<'a> {
     pub(super) fn begin_above(&mut self, floor: Zxid) -> TransactionBuilder {
         let (last, log_time) = (self.cx.overlay().zxid(), self.cx.overlay().log_time());
         if floor > last {
-            let mut speculative = self.cx.take_overlay();
-            speculative.move_to(floor, log_time);
-            self.cx.return_overlay(speculative);
+            self.save();
+            self.cx.overlay_mut().move_to(floor, log_time);
             self.executor.jumped_from = Some(last);
         }
         self.begin()
+    }
+
+    fn save(&mut self) {
+        let savepoint = || self.cx.overlay().savepoint();
+        _ = self.executor.unfinished.get_or_insert_with(savepoint);
     }
 
     /// Adds the transaction to the open batch.
@@ -232,17 +262,27 @@ impl<'a> LeaderTurn<'a> {
         let stamp = draft.stamp();
         let (speculative, txn, bytes) = draft.finish(origin);
         let now = self.cx.tick();
-        self.executor.recorder.committed(now, &speculative);
         self.cx.return_overlay(speculative);
+        self.executor.recorder.committed(now, self.cx.overlay());
         let jumped_from = self.executor.jumped_from.take();
         let base = jumped_from.unwrap_or(Zxid(stamp.zxid.0 - 1));
         let due = now.plus_millis(self.cx.config.batch_linger_ms);
-        self.executor.batches.push(base, stamp, txn, bytes, due);
+        let work = self.executor.suspensions.current();
+        self.executor
+            .batches
+            .push(base, stamp, (txn, work), bytes, due);
+        self.executor.unfinished = None;
     }
 
     /// Abandons a transaction without effects, which consumes no zxid.
     pub(super) fn abandon(&mut self, draft: TransactionBuilder) {
         self.cx.return_overlay(draft.into_speculative());
+        self.executor.unfinished = None;
+    }
+
+    /// Returns the number of suspended pieces of work.
+    pub(super) fn suspended(&self) -> usize {
+        self.executor.suspensions.len()
     }
 }
 
@@ -265,6 +305,14 @@ impl Turn for LeaderTurn<'_> {
 
     fn may_execute(&self) -> bool {
         self.executor.may_execute(self.cx)
+    }
+
+    fn is_suspended(&self, work: &Work) -> bool {
+        self.executor.suspensions.contains(work)
+    }
+
+    fn attempt(&mut self, work: Work) -> bool {
+        self.executor.suspensions.attempt(work)
     }
 
     fn transact(

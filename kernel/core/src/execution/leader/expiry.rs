@@ -14,7 +14,7 @@ use crate::mutation::{self, Mutation};
 use crate::state::View;
 use crate::transaction::revocations;
 use crate::transaction::sessions::expire_session;
-use crate::turn::Turn;
+use crate::turn::{Turn, Work};
 
 /// Maximum number of sessions on which one step decides. Heartbeats are handled between steps.
 const DUE_PER_STEP: usize = 1024;
@@ -133,22 +133,26 @@ impl Leader {
                 self.deadlines.extend(session, until);
                 continue;
             }
-            self.deadlines.end(session);
             self.expire(cx, session, timeout_ms);
         }
         !silent.is_empty()
     }
 
     pub(super) fn expire(&mut self, cx: &mut Context, session: SessionId, timeout_ms: u32) {
-        let cause = self.cause_of_expiry(cx, session, timeout_ms);
-        let ended = self
-            .turn(cx)
-            .transact(|draft| expire_session(draft, session, cause));
-        if ended.is_some() {
-            self.detection.expired(session, self.executor.active());
-        } else {
-            // The transaction always fits (rule R32). If it ever did not, the next timeout would
-            // try again.
+        let work = Work::SessionEnd { session };
+        let ended = self.contain(cx, work.clone(), |leader, cx| {
+            let cause = leader.cause_of_expiry(cx, session, timeout_ms);
+            let mut turn = leader.turn(cx);
+            let ended = turn.transact(|draft| expire_session(draft, session, cause));
+            if ended.is_some() {
+                leader.deadlines.end(session);
+                leader.detection.expired(session, leader.executor.active());
+            }
+            ended.is_some()
+        });
+        // The transaction always fits (rule R32). If it ever did not, or while it is suspended, the
+        // next timeout tries again.
+        if ended == Some(false) || self.executor.suspensions.contains(&work) {
             self.deadlines
                 .arm(session, self.executor.active(), timeout_ms);
         }

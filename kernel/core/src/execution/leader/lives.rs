@@ -13,7 +13,7 @@ use folkmoot_proto::{Tick, WallTime, split_last};
 
 use crate::state::{AppliedTxn, Key, PathKey, Value, View};
 use crate::transaction::{below_mounts, tree};
-use crate::turn::Turn;
+use crate::turn::{Turn, Work};
 
 /// The number of nodes that one step searches, and the number of deadlines that it handles.
 const EXAMINED_MAX: usize = 1000;
@@ -156,9 +156,15 @@ fn is_emptied(view: &impl View, path: &str) -> bool {
 }
 
 fn delete(turn: &mut impl Turn, path: &str) {
+    if !turn.attempt(Work::Node {
+        path: path.to_owned(),
+    }) {
+        return;
+    }
     // It is refused only if the node has become a mount.
     turn.transact(|draft| {
         tree::delete(draft, path, None)?;
         below_mounts::notify(draft, &[])
     });
+    turn.attempt(Work::Nodes);
 }

@@ -9,10 +9,12 @@
 //! - `lives`: containers and nodes with a time to live.
 //! - `events`: events and timers of mounts. `health`: the limits of each mount. `usage`: what
 //!   plugins have used, for operators. `examinations`: uploaded components.
+//! - `containment`: what a panic costs. `suspensions`: the work that is left undone after it.
 //! - Failure detection, the controllers of partition maps and a shadow use only a [`Turn`].
 
 mod batch;
 mod calls;
+mod containment;
 mod due;
 mod endings;
 mod events;
@@ -26,6 +28,7 @@ mod policy_requests;
 mod queue;
 mod rates;
 mod requests;
+mod suspensions;
 mod touches;
 mod usage;
 
@@ -41,6 +44,7 @@ use folkmoot_proto::{
     ConnEpoch, Digest, LogIndex, MountId, ServerId, SessionId, Term, Tick, Ticket,
 };
 
+use self::batch::Unproposable;
 use self::examinations::Examinations;
 use self::executor::{Executor, LeaderTurn};
 use self::expiry::Deadlines;
@@ -62,7 +66,7 @@ use crate::policy::client::{Asker, Question, timeout};
 use crate::policy::{PolicyAnswer, PolicyFailure};
 use crate::state::{AppliedTxn, Notice, Speculative, View};
 use crate::transaction::servers;
-use crate::turn::Turn;
+use crate::turn::{Turn, Work};
 
 /// The leader. Nothing here is replicated: it is created when this server is elected, and discarded
 /// when it is deposed.
@@ -102,6 +106,8 @@ pub(in crate::execution) struct Leader {
     examinations: Examinations,
     /// The description of the request that is being executed.
     intent: Intent,
+    /// Whether a panic has made a part of the leader begin again in this step.
+    has_restarted: bool,
 }
 
 /// The length of a pause of this process after which clients may have left it, in milliseconds.
@@ -146,6 +152,7 @@ impl Leader {
             policy_requests: PolicyRequests::default(),
             examinations: Examinations::default(),
             intent: Intent::default(),
+            has_restarted: false,
         }
     }
 
@@ -323,7 +330,7 @@ impl Leader {
     /// Passes a policy's answer to the part that asked.
     pub(in crate::execution) fn policy_answered(
         &mut self,
-        cx: &Context,
+        cx: &mut Context,
         question: Question,
         answer: PolicyAnswer,
     ) {
@@ -348,16 +355,22 @@ impl Leader {
             let policy = CalledPlugin::Policy(question.digest);
             self.usage.called(policy, cost, ended);
         }
-        match question.asker {
+        let work = match question.asker {
+            Asker::Detector(_) => Work::FailureDetection,
+            Asker::Map(map) => Work::Map { map },
+            Asker::Request(ticket) => Work::Wait { ticket },
+            Asker::Shadow(_) => Work::Inspection,
+        };
+        self.contain(cx, work, |leader, cx| match question.asker {
             Asker::Detector(choice) => {
-                let is_pending = |session| self.touches.is_pending(session);
-                let detection = &mut self.detection;
+                let is_pending = |session| leader.touches.is_pending(session);
+                let detection = &mut leader.detection;
                 detection.answered(cx.tick(), choice, &question, answer, is_pending);
             }
-            Asker::Map(map) => self.maps.answered(map, question.id, answer),
-            Asker::Request(ticket) => self.policy_requests.answered(ticket, question.id, answer),
-            Asker::Shadow(ticket) => self.shadow.answered((ticket, question.id), answer, nanos),
-        }
+            Asker::Map(map) => leader.maps.answered(map, question.id, answer),
+            Asker::Request(ticket) => leader.policy_requests.answered(ticket, question.id, answer),
+            Asker::Shadow(ticket) => leader.shadow.answered((ticket, question.id), answer, nanos),
+        });
     }
 
     /// Does the work that is due, with at most one guest call, and proposes the results. Returns
@@ -372,33 +385,67 @@ impl Leader {
             self.policy_answered(cx, question, Err(failure));
         }
         self.begin_touch_round(cx);
-        let (wall_time, check_ms) = (cx.now().wall, cx.config.container_check_ms);
-        let mut turn = LeaderTurn::new(cx, &mut self.executor);
-        due::run(&mut turn);
-        endings::run(&mut turn);
-        examinations::drop_due_uploads(&mut turn);
-        self.lives.run(&mut turn, wall_time, check_ms);
-        self.publish_servers(cx);
-        self.detect(cx);
+        self.review_suspensions(cx);
+        self.end_what_is_due(cx);
+        self.run_part(cx, Work::Servers, Self::publish_servers);
+        self.run_part(cx, Work::FailureDetection, Self::detect);
         let expiry_ready = self.expire_sessions(cx);
-        let mut turn = LeaderTurn::new(cx, &mut self.executor);
-        self.policy_requests
-            .run(&mut turn, &self.maps, self.shadow.tickets());
-        self.maps.run(&mut turn);
-        self.retention.run(&mut turn);
-        let live = (&mut self.maps, &mut self.detection);
-        self.shadow.run(&mut turn, live, plugins);
-        self.answer_recording_read(cx);
+        self.run_policies(cx, plugins);
         self.run_calls_and_queue(cx, plugins);
         self.pace(cx, None);
         let more_follow = self.queue.has_next_in_order() && self.executor.may_execute_requests(cx);
-        self.executor.propose(cx, more_follow);
+        if let Err(Unproposable { work, message }) = self.executor.propose(cx, more_follow) {
+            self.panicked(cx, &work, message);
+            self.discard_overlay(cx);
+        }
         self.usage.publish(&self.health, cx.tick());
         let event_ready = self.next_event_mount(cx, plugins).is_some() || self.maps.are_ready();
         let request_ready = !self.queue.is_empty() && self.executor.may_execute_requests(cx);
-        let is_searching = self.lives.has_work(wall_time) || self.retention.is_searching();
-        let has_own_work = event_ready || expiry_ready || is_searching;
+        let is_searching = self.lives.has_work(cx.now().wall) || self.retention.is_searching();
+        let has_restarted = core::mem::take(&mut self.has_restarted);
+        let has_own_work = event_ready || expiry_ready || is_searching || has_restarted;
         (has_own_work && self.executor.may_execute(cx)) || request_ready
+    }
+
+    /// Ends the waits, timers, sessions, uploads and nodes whose time has come.
+    fn end_what_is_due(&mut self, cx: &mut Context) {
+        self.run_part(cx, Work::Deadlines, |leader, cx| {
+            due::run(&mut leader.turn(cx))
+        });
+        let ending = endings::next(&self.turn(cx));
+        if let Some(session) = ending {
+            self.contain(cx, Work::SessionEnd { session }, |leader, cx| {
+                endings::step(&mut leader.turn(cx), session);
+            });
+        }
+        self.run_part(cx, Work::Uploads, |leader, cx| {
+            examinations::drop_due_uploads(&mut leader.turn(cx));
+        });
+        self.run_part(cx, Work::Nodes, |leader, cx| {
+            let (wall_time, check_ms) = (cx.now().wall, cx.config.container_check_ms);
+            let mut turn = LeaderTurn::new(cx, &mut leader.executor);
+            leader.lives.run(&mut turn, wall_time, check_ms);
+        });
+    }
+
+    /// Runs the parts that look after groups, and those that compare plugins.
+    fn run_policies(&mut self, cx: &mut Context, plugins: &mut dyn PluginRuntime) {
+        self.run_part(cx, Work::PolicyRequests, |leader, cx| {
+            let mut turn = LeaderTurn::new(cx, &mut leader.executor);
+            (leader.policy_requests).run(&mut turn, &leader.maps, leader.shadow.tickets());
+        });
+        self.run_part(cx, Work::Maps, |leader, cx| {
+            (leader.maps).run(&mut LeaderTurn::new(cx, &mut leader.executor));
+        });
+        self.run_part(cx, Work::Retention, |leader, cx| {
+            (leader.retention).run(&mut LeaderTurn::new(cx, &mut leader.executor));
+        });
+        self.run_part(cx, Work::Inspection, |leader, cx| {
+            let mut turn = LeaderTurn::new(cx, &mut leader.executor);
+            let live = (&mut leader.maps, &mut leader.detection);
+            leader.shadow.run(&mut turn, live, plugins);
+            leader.answer_recording_read(cx);
+        });
     }
 
     fn answer_recording_read(&mut self, cx: &mut Context) {
@@ -509,7 +556,12 @@ impl Leader {
         if mutation::is_on(Mutation::KeepOverlay) {
             return;
         }
-        self.executor.drop_batches(last_appended);
+        self.executor.refused(last_appended);
+        self.discard_overlay(cx);
+    }
+
+    fn discard_overlay(&mut self, cx: &mut Context) {
+        self.executor.drop_batches();
         cx.drop_overlay();
         self.forget_dropped(cx.overlay());
         cx.questions.overlay_dropped(cx.overlay().zxid());
@@ -584,7 +636,9 @@ impl Leader {
     /// Returns when something can be executed. Work that was due at the last step and is not done
     /// waits for an input.
     fn next_due(&self, cx: &Context) -> Option<Tick> {
-        let (timed, now) = (cx.overlay().next_due(), (cx.tick(), cx.now().wall));
+        // A suspended timer stays due, and must not hide the later ones.
+        let next = self.executor.next_log_time(cx).plus_millis(1);
+        let (timed, now) = (cx.overlay().next_due_from(next), (cx.tick(), cx.now().wall));
         let times = [
             timed.and_then(|due| self.executor.tick_of(due)),
             self.next_event_due(cx),
@@ -593,6 +647,7 @@ impl Leader {
             (self.retention.due()).and_then(|due| self.executor.tick_of(due)),
             self.policy_requests.timeout(),
             self.shadow.timeout(),
+            self.executor.suspensions.timeout(),
             self.lives
                 .timeout(cx.overlay(), now, cx.config.container_check_ms),
             cx.questions.next_late(),

@@ -16,7 +16,7 @@ use crate::state::View;
 use crate::transaction::KERNEL_MOUNT;
 use crate::transaction::components::world_of_policy;
 use crate::transaction::policies::{Memo, memo_of};
-use crate::turn::Turn;
+use crate::turn::{Turn, Work};
 
 /// Time for which a policy that is not compiled yet is asked again, in milliseconds.
 const COMPILE_MS: u64 = 10_000;
@@ -137,6 +137,9 @@ impl PolicyRequests {
         let Some(memo) = memo.filter(|memo| !matches!(memo, Memo::Install { .. })) else {
             return;
         };
+        if !turn.attempt(Work::Wait { ticket }) {
+            return;
+        }
         let now = turn.tick();
         let step = match step {
             _ if !turn.may_execute() => step,

@@ -22,7 +22,7 @@ use crate::plugin::PluginRuntime;
 use crate::state::{LEVEL_OF_ACCESS, Session, View, usage};
 use crate::transaction::tree::check_guards;
 use crate::transaction::{TransactionBuilder, import};
-use crate::turn::Turn;
+use crate::turn::{Turn, Work};
 
 /// Maximum number of attached streams that the leader remembers for a session. A client can leave
 /// several behind, at servers that have not noticed it yet.
@@ -95,33 +95,49 @@ impl Leader {
             })
         {
             match command {
-                QueuedCommand::Open {
-                    attempt,
-                    secret,
-                    timeout_ms,
-                    process,
-                    credential,
-                } => self.open(cx, attempt, (secret, timeout_ms), process, credential),
-                QueuedCommand::Attach {
-                    attempt,
-                    session,
-                    secret,
-                    credential,
-                } => self.attach(cx, attempt, (session, secret), credential),
-                QueuedCommand::Identify(named) => self.identify(cx, *named),
-                QueuedCommand::Announce(announcement) => {
-                    let effect = Effect::Announce { announcement };
-                    self.turn(cx).transact(|draft| draft.effect(effect));
-                }
                 QueuedCommand::Request { sender, request } => {
                     called |= self.run_request(cx, sender, request, plugins)
                 }
                 QueuedCommand::Examined { upload, result } => {
-                    examinations::install_examined(&mut self.turn(cx), upload, result);
+                    self.contain(cx, Work::Wait { ticket: upload.1 }, |leader, cx| {
+                        examinations::install_examined(&mut leader.turn(cx), upload, result);
+                    });
+                }
+                command => {
+                    self.contain(cx, Work::Connection, |leader, cx| {
+                        leader.connect(cx, command)
+                    });
                 }
             }
         }
         called
+    }
+
+    /// Executes a command that comes from a client's connection, and is no request.
+    fn connect(&mut self, cx: &mut Context, command: QueuedCommand) {
+        match command {
+            QueuedCommand::Open {
+                attempt,
+                secret,
+                timeout_ms,
+                process,
+                credential,
+            } => self.open(cx, attempt, (secret, timeout_ms), process, credential),
+            QueuedCommand::Attach {
+                attempt,
+                session,
+                secret,
+                credential,
+            } => self.attach(cx, attempt, (session, secret), credential),
+            QueuedCommand::Identify(named) => self.identify(cx, *named),
+            QueuedCommand::Announce(announcement) => {
+                let effect = Effect::Announce { announcement };
+                self.turn(cx).transact(|draft| draft.effect(effect));
+            }
+            QueuedCommand::Request { .. } | QueuedCommand::Examined { .. } => {
+                panic!("the command does not come from a connection");
+            }
+        }
     }
 
     fn open(
@@ -270,17 +286,71 @@ impl Leader {
                 refuse(cx, sender, request.id, NotAdmitted::Overloaded);
             }
             RequestCheck::Execute => {
-                let began = cx.overlay().touched();
-                let allowance = keys_allowed(&request.operation);
-                intent::describe(&request.operation, &mut self.intent);
-                let called = self.execute(cx, session, request, plugins);
-                let keys = (cx.overlay().touched() - began).saturating_sub(allowance);
                 self.rewinds_sent.remove(&session);
-                self.pauses.executed(session, cx.tick(), keys);
-                return called;
+                let (id, acked_up_to) = (request.id, request.acked_up_to);
+                let work = Work::Request { session, id };
+                // A request that has panicked arrives again if the overlay was discarded since.
+                let is_first = !self.executor.suspensions.has_panicked(&work);
+                let called = self.contain(cx, work.clone(), |leader, cx| {
+                    intent::describe(&request.operation, &mut leader.intent);
+                    is_first.then(|| leader.execute_and_pause(cx, session, request, plugins))
+                });
+                if let Some(Some(called)) = called {
+                    return called;
+                }
+                self.contain(cx, work, |leader, cx| {
+                    leader.refuse_for_bug(cx, sender, id, acked_up_to);
+                });
+                // No guest is called before the warm instances are discarded.
+                return true;
             }
         }
         false
+    }
+
+    /// Executes a request, and pauses its session if it was expensive. Returns whether it called a
+    /// guest.
+    fn execute_and_pause(
+        &mut self,
+        cx: &mut Context,
+        session: SessionId,
+        request: Request,
+        plugins: &mut dyn PluginRuntime,
+    ) -> bool {
+        let (began, allowance) = (cx.overlay().touched(), keys_allowed(&request.operation));
+        let called = self.execute(cx, session, request, plugins);
+        let keys = (cx.overlay().touched() - began).saturating_sub(allowance);
+        self.pauses.executed(session, cx.tick(), keys);
+        called
+    }
+
+    /// Logs `internal-error` as the reply to a request, unless the panic came after its transaction.
+    /// The request thus consumes its id, and no later leader executes it (rules R1, R63).
+    fn refuse_for_bug(
+        &mut self,
+        cx: &mut Context,
+        sender: Sender,
+        id: RequestId,
+        acked_up_to: RequestId,
+    ) {
+        let is_next = |open: &&Session| open.epoch == sender.epoch && open.last_id.next() == id;
+        let Some(session) = cx.overlay().session(sender.session).filter(is_next) else {
+            return;
+        };
+        if mutation::is_on(Mutation::PanicUnanswered) {
+            return;
+        }
+        let origin = Origin {
+            session: session.id,
+            request: id,
+            acked_up_to: acknowledged(session, acked_up_to),
+            reply: Err(Refusal::internal_error()),
+        };
+        let mut draft = self.turn(cx).begin();
+        if draft.view().feature_level() >= LEVEL_OF_ACCESS {
+            draft.describe(&self.intent);
+        }
+        self.turn(cx).commit(draft, Some(origin));
     }
 
     /// Accepts only the session's next request in the overlay, and only from the server to which

@@ -300,7 +300,7 @@ fn r32_a_large_session_ends_in_steps_and_its_client_gets_the_reply_afterwards() 
     let ended = ServerFrame::SessionEnded { expired: false };
     assert_eq!(frames.last(), Some(&ended));
     let state = cluster.state(server(3));
-    assert_eq!((left(&cluster), state.first_ending()), (0, None));
+    assert_eq!((left(&cluster), state.first_ending(|_| true)), (0, None));
     assert!(state.node("/late").is_none());
     assert_same_state(&cluster);
     let ended = cluster.ended(&other, super::ended::ALL);

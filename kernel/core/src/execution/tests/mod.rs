@@ -40,6 +40,7 @@ mod r55_quotas;
 mod r56_plugins;
 mod r57_audit;
 mod r62_recounts;
+mod r63_panics;
 mod random;
 mod recordings;
 mod shadow;

@@ -212,6 +212,18 @@ const TESTS: &[(Mutation, fn())] = &[
         Mutation::KeepMiscount,
         super::r62_recounts::r62_a_sum_that_is_too_small_stops_no_server,
     ),
+    (
+        Mutation::KeepHalfTransaction,
+        super::r63_panics::r63_a_request_that_panics_costs_only_itself,
+    ),
+    (
+        Mutation::PanicUnanswered,
+        super::r63_panics::r63_a_request_that_panics_costs_only_itself,
+    ),
+    (
+        Mutation::SuspensionUnlogged,
+        super::r63_panics::r63_no_later_leader_repeats_a_deletion_that_panics,
+    ),
 ];
 
 #[test]

@@ -1,0 +1,126 @@
+//! The work that has panicked, and the work that the leader leaves undone for that reason (rule R63).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use folkmoot_proto::Tick;
+use folkmoot_proto::reply::Refusal;
+
+use crate::mutation::{self, Mutation};
+use crate::state::kernel_nodes::SUSPENDED;
+use crate::state::{LEVEL_OF_SUSPENSIONS, View};
+use crate::transaction::{TransactionBuilder, suspensions};
+use crate::turn::Work;
+
+/// The time within which a second panic suspends a piece of work, in milliseconds.
+const STRIKE_MS: u64 = 60_000;
+/// The time between two readings of the nodes, in milliseconds.
+const REVIEW_MS: u64 = 1_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Suspensions {
+    /// The work in progress, or the last one.
+    current: Option<Work>,
+    /// The time of the last panic of each piece of work.
+    strikes: BTreeMap<Work, Tick>,
+    /// The suspended work that has a node, with the path of that node.
+    logged: BTreeMap<Work, String>,
+    /// The suspended work that has none yet. Below the feature level for them, it never gets one.
+    unlogged: BTreeSet<Work>,
+    /// When the nodes were last read; none if they must be read before the next work.
+    reviewed: Option<Tick>,
+}
+
+impl Suspensions {
+    pub(super) fn contains(&self, work: &Work) -> bool {
+        self.logged.contains_key(work) || self.unlogged.contains(work)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.logged.len() + self.unlogged.len()
+    }
+
+    pub(super) fn unlogged(&self) -> usize {
+        self.unlogged.len()
+    }
+
+    /// See [`crate::turn::Turn::attempt`].
+    pub(super) fn attempt(&mut self, work: Work) -> bool {
+        let may_begin = !self.contains(&work);
+        if may_begin {
+            self.current = Some(work);
+        }
+        may_begin
+    }
+
+    pub(super) fn current(&self) -> Work {
+        self.current.clone().unwrap_or(Work::Connection)
+    }
+
+    pub(super) fn has_panicked(&self, work: &Work) -> bool {
+        self.strikes.contains_key(work)
+    }
+
+    /// Counts a panic. The first one may have come from this leader's own data, which it drops. The
+    /// second one suspends the work.
+    pub(super) fn strike(&mut self, work: &Work, now: Tick) {
+        if *work != Work::Connection && self.strikes.insert(work.clone(), now).is_some() {
+            self.unlogged.insert(work.clone());
+            self.review_soon();
+        }
+    }
+
+    pub(super) fn review_soon(&mut self) {
+        self.reviewed = None;
+    }
+
+    /// Returns when the nodes must be read again, if they matter.
+    pub(super) fn timeout(&self) -> Option<Tick> {
+        let reviewed = self.reviewed.filter(|_| self.len() > 0);
+        reviewed.map(|at| at.plus_millis(REVIEW_MS))
+    }
+
+    pub(super) fn is_review_due(&self, now: Tick) -> bool {
+        (self.reviewed).is_none_or(|at| now.millis_since(at) >= REVIEW_MS)
+    }
+
+    /// Reads the nodes, and returns the work that is no longer suspended.
+    pub(super) fn review(&mut self, view: &impl View, now: Tick) -> Vec<Work> {
+        self.reviewed = Some(now);
+        let names = view.children(SUSPENDED, None, usize::MAX).into_iter();
+        let paths = names.map(|name| format!("{SUSPENDED}/{name}"));
+        // A later release can have other kinds of work.
+        let read =
+            |path: String| Some((serde_json::from_slice(view.node(&path)?.data).ok()?, path));
+        let former = core::mem::replace(&mut self.logged, paths.filter_map(read).collect());
+        (self.unlogged).retain(|work| !self.logged.contains_key(work) && work.has_subject(view));
+        (self.strikes).retain(|_, at| now.millis_since(*at) < STRIKE_MS);
+        let lifted = former.into_keys();
+        lifted.filter(|work| !self.contains(work)).collect()
+    }
+
+    /// Returns the nodes to create, and those to delete because their subject is gone.
+    pub(super) fn changes(&self, view: &impl View) -> Vec<Change> {
+        let can_log = view.feature_level() >= LEVEL_OF_SUSPENSIONS
+            && !mutation::is_on(Mutation::SuspensionUnlogged);
+        let added = self.unlogged.iter().filter(|_| can_log).cloned();
+        let gone = self.logged.iter();
+        let gone = gone.filter(|(work, _)| !work.has_subject(view));
+        let gone = gone.map(|(_, path)| Change::Remove(path.clone()));
+        added.map(Change::Add).chain(gone).collect()
+    }
+}
+
+#[derive(Debug)]
+pub(super) enum Change {
+    Add(Work),
+    Remove(String),
+}
+
+impl Change {
+    pub(super) fn execute(draft: &mut TransactionBuilder, change: Self) -> Result<(), Refusal> {
+        match change {
+            Self::Add(work) => suspensions::add(draft, &work.name(), work.to_string().into_bytes()),
+            Self::Remove(path) => suspensions::lift(draft, &path, None),
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! The nodes of suspended work (rule R63). The leader creates them, and an operator deletes one to
+//! have its work tried again.
+
+use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::split_last;
+
+use super::TransactionBuilder;
+use super::tree::{check, delete_unchecked, put};
+use crate::state::View;
+use crate::state::kernel_nodes::SUSPENDED;
+
+/// Creates the node with this name.
+pub(crate) fn add(
+    draft: &mut TransactionBuilder,
+    name: &str,
+    value: Vec<u8>,
+) -> Result<(), Refusal> {
+    if draft.view().node(SUSPENDED).is_none() {
+        put(draft, SUSPENDED, Vec::new(), None)?;
+    }
+    put(draft, &format!("{SUSPENDED}/{name}"), value, None)
+}
+
+pub(super) fn is_suspension(path: &str) -> bool {
+    split_last(path).is_some_and(|(parent, _)| parent == SUSPENDED)
+}
+
+/// Deletes the node at a valid path, if it has the expected version.
+pub(crate) fn lift(
+    draft: &mut TransactionBuilder,
+    path: &str,
+    expected: Option<u64>,
+) -> Result<(), Refusal> {
+    check(draft, path, expected)?;
+    delete_unchecked(draft, path)
+}

@@ -1,0 +1,115 @@
+//! Three servers with a planted bug (rule R63).
+
+use folkmoot_e2e::{Cluster, monitor, wait_until};
+
+/// Starts a server that panics at a place, whenever the subject contains a text.
+fn start_with(cluster: &mut Cluster, id: u64, bug: &str) {
+    let (cli, config) = (
+        cluster.cli().with("FOLKMOOT_PLANTED_BUG", bug),
+        cluster.config(id),
+    );
+    cluster.adopt(
+        id,
+        cli.start(&["server", "--config", &config.to_string_lossy()]),
+    );
+}
+
+fn start_all_with(bug: &str) -> Cluster {
+    let mut cluster = Cluster::init(3);
+    cluster.serve_monitor();
+    for id in 1..=3 {
+        start_with(&mut cluster, id, bug);
+    }
+    cluster.leader_of(3);
+    cluster
+}
+
+/// Returns the panics of all servers that run.
+fn panics(cluster: &mut Cluster) -> usize {
+    let running = cluster.statuses().into_iter().map(|status| status.server);
+    let logs = running.map(|id| cluster.process(id).stderr());
+    logs.map(|log| log.matches("panicked at").count()).sum()
+}
+
+#[test]
+fn r63_a_request_that_panics_stops_no_server() {
+    let mut cluster = start_all_with("Execute /doomed");
+    let cli = cluster.cli();
+    cli.run_ok(&["create", "/before"]);
+    let refused = cli.run(&["create", "/doomed"]);
+    refused.failed(1, "internal-error", "no effect");
+    cli.run_ok(&["create", "/after"]);
+    assert_eq!(cli.children("/"), ["after", "before", "folkmoot"]);
+    cluster.wait_for_agreement();
+    assert_eq!((cluster.statuses().len(), panics(&mut cluster)), (3, 1));
+
+    let counted = |id| {
+        let (_, metrics) = monitor::get(&cluster.monitor(id), "/metrics").unwrap();
+        monitor::value(
+            &metrics,
+            "folkmoot_problems_total",
+            &[("code", "internal-error")],
+        )
+    };
+    let is_counted = || (1..=3).find(|id| counted(*id) == Some(1.0));
+    let leader = wait_until("the metric of the alert", is_counted, String::new);
+    let problem = cluster.wait_for_problem(leader, "internal-error", false);
+    assert!(!problem.contains("/doomed"), "{problem}");
+}
+
+#[test]
+fn r63_no_later_leader_repeats_a_timer_that_panics() {
+    let mut cluster = start_all_with(r#"Execute DeleteNode { path: "/doomed""#);
+    let cli = cluster.cli();
+    cli.run_ok(&["put", "/doomed", "x", "--ttl", "50ms"]);
+    for id in 1..=3 {
+        cluster.wait_for_problem(id, "suspended", true);
+    }
+    assert_eq!(panics(&mut cluster), 2);
+
+    // Each leader goes on deleting other nodes. The restarts bring the fix.
+    let expires = |path: &str| {
+        cli.run_ok(&["put", path, "x", "--ttl", "50ms"]);
+        let is_gone = || (!cli.children("/").contains(&path[1..].to_owned())).then_some(());
+        wait_until("an expiry", is_gone, String::new);
+    };
+    let mut unfixed = vec![1, 2, 3];
+    while let Some(&first) = unfixed.first() {
+        let leader = cluster.leader();
+        let id = if unfixed.contains(&leader) {
+            leader
+        } else {
+            first
+        };
+        unfixed.retain(|other| *other != id);
+        let before = panics(&mut cluster);
+        let before = before - cluster.kill(id).stderr.matches("panicked at").count();
+        cluster.leader_of(2);
+        expires("/healthy");
+        assert_eq!(panics(&mut cluster), before);
+        cluster.start_server(id);
+        cluster.wait_for_agreement();
+    }
+    assert_eq!(cli.value("/doomed"), "x");
+
+    let listed = cli.text(&["get", "--recursive", "/folkmoot/suspended"]);
+    assert!(listed.contains("/doomed"), "{listed}");
+    for name in cli.children("/folkmoot/suspended") {
+        cli.run_ok(&["delete", &format!("/folkmoot/suspended/{name}")]);
+    }
+    let is_gone = || (cli.children("/") == ["folkmoot"]).then_some(());
+    wait_until("the suspended expiry", is_gone, String::new);
+    cluster.wait_for_problem(1, "suspended", false);
+}
+
+#[test]
+fn r63_a_server_that_cannot_apply_a_committed_effect_stops() {
+    let mut cluster = Cluster::start(3);
+    let follower = cluster.leader() % 3 + 1;
+    let _ = cluster.stop(follower);
+    start_with(&mut cluster, follower, "Apply /doomed");
+    cluster.cli().run_ok(&["create", "/doomed"]);
+    let ended = cluster.ended(follower);
+    assert_eq!(ended.code, Some(1), "{ended}");
+    assert!(ended.stderr.contains("a planted bug"), "{ended}");
+}
