@@ -1,5 +1,7 @@
 //! Runs cargo to build the programs and the guests, which are the plugins of this repository.
 
+pub mod targets;
+
 use std::error::Error;
 use std::fs;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};

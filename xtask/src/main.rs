@@ -21,7 +21,7 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
   demo [--workers N]     Run three servers on loopback, workers that compete for a lock, and faults
   demo partitions        Show only partitions, in detail, while workers fail and policies change
   test [ARGUMENTS]       Build everything and run all tests, with nextest if it is installed.
-                         An argument selects the tests whose names contain it
+                         An argument selects the tests whose names contain it, and only their targets are built
   dev [ARGUMENTS]        Run `folkmoot dev` with the standard plugins
   dashboard [--scale]    Lint and type-check the dashboard, and test it in chromium. With --scale, time
                          its pages with a million nodes, 10,000 sessions and 100,000 partitions instead
