@@ -360,11 +360,18 @@ impl TxnView {
 
 /// Converts a guest's rejection into the refusal that the client receives.
 pub(crate) fn refusal_of(rejection: Rejection) -> Refusal {
-    Refusal::Rejected {
+    let mut refusal = Refusal::Rejected {
         code: rejection.code,
         message: rejection.message,
         details: rejection.details,
+    };
+    // A plugin can use any code, but must not look like a failure of the server.
+    if refusal.is_internal_error()
+        && let Refusal::Rejected { details, .. } = &mut refusal
+    {
+        details.clear();
     }
+    refusal
 }
 
 impl From<Refusal> for TreeError {

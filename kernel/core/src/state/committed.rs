@@ -287,6 +287,9 @@ impl State {
         if self.views.any_open() {
             let before = || self.replies.get(session, request).cloned();
             self.views.keep(&key, before);
+            if value.is_none() {
+                self.views.deleted(&key);
+            }
         }
         if let Some(value) = value {
             let hash = hash_record(&key, &value, &mut self.buffer);
@@ -455,6 +458,9 @@ impl Store for State {
             if self.views.any_open() {
                 let before = || before.cloned();
                 self.views.keep(key, before);
+                if value.is_none() {
+                    self.views.deleted(key);
+                }
             }
             let mut bytes = 0;
             if let Some(value) = &value {
@@ -527,6 +533,9 @@ impl Store for State {
         usage::count_node(self, path, None);
         let id = self.node_to_change(path);
         self.before_node(path, id);
+        if self.views.any_open() {
+            self.views.deleted(&Key::Node(PathKey::new(path)));
+        }
         if self.tree.is_stored(id) {
             self.dirty
                 .insert(Key::Node(PathKey::new(path)), Dirty::Stored);

@@ -25,6 +25,10 @@ use super::value::{Counters, Node, Value, event_bytes, reply_bytes};
 use super::view::View;
 use super::views::{Found, Span, ViewId};
 
+/// The old values of changed records that a recount may keep, in bytes. No limit of the state covers
+/// this memory.
+const KEPT_BYTES_MAX: u64 = 32 * 1024 * 1024;
+
 /// Derived data that differs from a recount. Each kind appears once, with its first difference.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Miscount {
@@ -35,6 +39,8 @@ pub enum Miscount {
     },
     #[error("the usages are {kept:?}, but a recount gives {counted:?}")]
     Usages { kept: Used, counted: Used },
+    #[error("a total or a usage would have fallen below zero")]
+    Underflow,
     #[error("an index or a count of the tree does not match the record {record:?}")]
     Index { record: Key },
     #[error("the record {record:?} has the sums {kept:?}, but a recount gives {counted:?}")]
@@ -58,6 +64,8 @@ impl Miscount {
 pub(crate) struct Recount {
     view: ViewId,
     tally: Tally,
+    /// Whether the state has changed too much for the recount to continue.
+    is_overrun: bool,
 }
 
 /// The derived data of a state at one moment, and what its records have added up to so far.
@@ -96,27 +104,35 @@ impl State {
         Recount {
             tally: Tally::new(self),
             view: self.add_view(Span::Everything, false),
+            is_overrun: false,
         }
     }
 
-    /// Counts up to `records_max` further records. Returns whether that were the last ones.
+    /// Counts up to `records_max` further records. Returns whether the recount is over.
     pub(crate) fn continue_recount(&mut self, recount: &mut Recount, records_max: usize) -> bool {
+        recount.is_overrun = self.views.kept_bytes(recount.view) > KEPT_BYTES_MAX;
         let mut done = 0;
-        self.walk_view(recount.view, &mut |state, key, found| {
-            match (key, found) {
-                (Key::Node(path), Found::Node(node)) => recount.tally.add_node(state, path, node),
-                (_, Found::Value(value)) => recount.tally.add_record(state, key, value),
-                (_, Found::Node(_)) => {}
-            }
-            done += 1;
-            done < records_max
-        })
+        recount.is_overrun
+            || self.walk_view(recount.view, &mut |state, key, found| {
+                match (key, found) {
+                    (Key::Node(path), Found::Node(node)) => {
+                        recount.tally.add_node(state, path, node)
+                    }
+                    (_, Found::Value(value)) => recount.tally.add_record(state, key, value),
+                    (_, Found::Node(_)) => {}
+                }
+                done += 1;
+                done < records_max
+            })
     }
 
-    /// Returns the differences that a complete recount has found.
+    /// Returns the differences that a recount has found when it is over.
     pub(crate) fn end_recount(&mut self, recount: Recount) -> Vec<Miscount> {
         self.close_view(recount.view);
-        recount.tally.finish()
+        match recount.is_overrun {
+            true => Vec::from_iter(self.counters.has_underflowed.then_some(Miscount::Underflow)),
+            false => recount.tally.finish(),
+        }
     }
 
     /// Derives all data outside the hash anew, as the restore of a checkpoint does.

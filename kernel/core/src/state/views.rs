@@ -13,6 +13,7 @@ use folkmoot_proto::record::StateMeta;
 use super::committed::State;
 use super::key::{Key, PathKey};
 use super::record::{encode_node, encode_value};
+use super::size::record_bytes;
 use super::tree::NodeId;
 use super::value::{Node, Value};
 use super::view::View;
@@ -66,6 +67,8 @@ struct OpenView {
     /// The old values of records that changed after the view was opened and before it read them.
     /// `None` for a record that did not exist.
     kept: BTreeMap<Key, Option<Value>>,
+    /// The size of these values and their keys.
+    kept_bytes: u64,
     /// Whether it counts against the limit.
     is_limited: bool,
 }
@@ -89,10 +92,32 @@ impl Views {
         for view in self.open.values_mut() {
             let is_ahead = view.passed.as_ref().is_none_or(|passed| passed < key);
             if is_ahead && view.span.has(key) && !view.kept.contains_key(key) {
-                view.kept.insert(key.clone(), before());
+                let before = before();
+                view.kept_bytes += kept_bytes(key, before.as_ref());
+                view.kept.insert(key.clone(), before);
             }
         }
     }
+
+    /// Forgets a deleted record in the views that it is too new for. Each request adds a reply and
+    /// deletes one, so a view would otherwise grow with their number.
+    pub(super) fn deleted(&mut self, key: &Key) {
+        for view in self.open.values_mut() {
+            if view.kept.get(key).is_some_and(Option::is_none) {
+                view.kept.remove(key);
+                view.kept_bytes -= kept_bytes(key, None);
+            }
+        }
+    }
+
+    /// Returns the size of the old values that a view keeps.
+    pub(super) fn kept_bytes(&self, view: ViewId) -> u64 {
+        self.open.get(&view).map_or(0, |view| view.kept_bytes)
+    }
+}
+
+fn kept_bytes(key: &Key, value: Option<&Value>) -> u64 {
+    record_bytes(key, value.unwrap_or(&Value::Present))
 }
 
 impl Span {
@@ -139,6 +164,7 @@ impl State {
             meta: self.meta(),
             passed: None,
             kept: BTreeMap::new(),
+            kept_bytes: 0,
             is_limited,
         };
         self.views.open.insert(id, view);
@@ -209,6 +235,7 @@ impl State {
             };
             let mut more = true;
             let passed = if kept_first && let Some((key, value)) = view.kept.pop_first() {
+                view.kept_bytes -= kept_bytes(&key, value.as_ref());
                 match &value {
                     Some(Value::Node(node)) => {
                         more = visit(self, &key, Found::Node(node.as_node()))

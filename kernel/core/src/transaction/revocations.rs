@@ -87,7 +87,7 @@ fn expire(
 }
 
 /// Keeps the leader from extending the lease of a session.
-pub(super) fn let_expire(
+pub(crate) fn let_expire(
     draft: &mut TransactionBuilder,
     session: SessionId,
 ) -> Result<(), Refusal> {

@@ -20,8 +20,8 @@ pub enum Work {
         session: SessionId,
         id: RequestId,
     },
-    /// The opening or attachment of a session, or the announcement of a control request. It has no
-    /// reply in the log, and is never suspended.
+    /// The opening or attachment of a session, the announcement of a control request, or the read of
+    /// a recording. It has no reply in the log, and is never suspended.
     Connection,
     /// The expiry of a session, or a step of its end.
     SessionEnd {
@@ -59,7 +59,7 @@ pub enum Work {
     Uploads,
     Servers,
     FailureDetection,
-    /// Shadows and recordings.
+    /// The comparisons of plugins.
     Inspection,
     Suspensions,
 }

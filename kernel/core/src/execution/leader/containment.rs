@@ -36,7 +36,8 @@ impl Leader {
         part: Work,
         body: impl FnOnce(&mut Self, &mut Context),
     ) {
-        if self.executor.suspensions.contains(&part) {
+        // The restart of failure detection visits all sessions, and it has no plans.
+        if self.executor.suspensions.contains(&part) && part != Work::FailureDetection {
             self.restart(cx, &part);
         }
         self.contain(cx, part, body);

@@ -20,7 +20,13 @@ pub(super) fn run(turn: &mut LeaderTurn<'_>) {
     let limit = DUE_PER_TXN + turn.suspended();
     let mut due = turn.view().due(turn.log_time(), limit);
     due.retain(|due| !turn.is_suspended(&work_of(due)));
-    due.truncate(DUE_PER_TXN);
+    // After a panic in a transaction of several, only single ones show which of them has caused it.
+    due.truncate(if turn.has_panicked(&Work::Deadlines) {
+        1
+    } else {
+        DUE_PER_TXN
+    });
+    let are_several = due.len() > 1;
     let Some(first) = due.first().cloned() else {
         return;
     };
@@ -42,6 +48,9 @@ pub(super) fn run(turn: &mut LeaderTurn<'_>) {
         (Err(_), Due::Timer(mount, name)) => replace_by_resync(&mut draft, mount, name),
         (done, _) => done,
     };
+    if are_several {
+        turn.attempt(Work::Deadlines);
+    }
     if done.is_ok() && draft.len() > 0 {
         return turn.commit(draft, None);
     }

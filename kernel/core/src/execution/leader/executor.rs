@@ -280,6 +280,11 @@ impl<'a> LeaderTurn<'a> {
         self.executor.unfinished = None;
     }
 
+    /// Returns whether a piece of work has panicked within the last minute.
+    pub(super) fn has_panicked(&self, work: &Work) -> bool {
+        self.executor.suspensions.has_panicked(work)
+    }
+
     /// Returns the number of suspended pieces of work.
     pub(super) fn suspended(&self) -> usize {
         self.executor.suspensions.len()

@@ -58,7 +58,7 @@ use self::usage::{Ended, Usage};
 use super::clock::PULSE_MS;
 use super::context::Context;
 use crate::detection::{self, Arrival, Detection, DetectorStanding};
-use crate::inspection::Shadow;
+use crate::inspection::{Recorder, Shadow};
 use crate::mutation::{self, Mutation};
 use crate::partitions::{Maps, Retention};
 use crate::plugin::{CallCost, PluginRuntime};
@@ -444,8 +444,11 @@ impl Leader {
             let mut turn = LeaderTurn::new(cx, &mut leader.executor);
             let live = (&mut leader.maps, &mut leader.detection);
             leader.shadow.run(&mut turn, live, plugins);
-            leader.answer_recording_read(cx);
         });
+        // This is never suspended, because a read that stays queued keeps the leader awake.
+        if (self.contain(cx, Work::Connection, Self::answer_recording_read)).is_none() {
+            self.executor.recorder = Recorder::default();
+        }
     }
 
     fn answer_recording_read(&mut self, cx: &mut Context) {

@@ -276,6 +276,35 @@ impl Leader {
         request: Request,
         plugins: &mut dyn PluginRuntime,
     ) -> bool {
+        let (session, id, acked_up_to) = (sender.session, request.id, request.acked_up_to);
+        let work = Work::Request { session, id };
+        if self.executor.suspensions.contains(&work) {
+            refuse(cx, sender, id, NotAdmitted::Overloaded);
+            return false;
+        }
+        // A request that has panicked arrives again if the overlay was discarded since.
+        let is_first = !self.executor.suspensions.has_panicked(&work);
+        let called = self.contain(cx, work.clone(), |leader, cx| {
+            intent::describe(&request.operation, &mut leader.intent);
+            is_first.then(|| leader.check_and_execute(cx, sender, request, plugins))
+        });
+        if let Some(Some(called)) = called {
+            return called;
+        }
+        self.contain(cx, work, |leader, cx| {
+            leader.refuse_for_bug(cx, sender, id, acked_up_to);
+        });
+        // No guest is called before the warm instances are discarded.
+        true
+    }
+
+    fn check_and_execute(
+        &mut self,
+        cx: &mut Context,
+        sender: Sender,
+        request: Request,
+        plugins: &mut dyn PluginRuntime,
+    ) -> bool {
         let Sender { session, epoch, .. } = sender;
         match self.check_request(cx, session, epoch, &request) {
             RequestCheck::Repeated | RequestCheck::Stale => {}
@@ -286,42 +315,16 @@ impl Leader {
                 refuse(cx, sender, request.id, NotAdmitted::Overloaded);
             }
             RequestCheck::Execute => {
+                let began = cx.overlay().touched();
+                let allowance = keys_allowed(&request.operation);
+                let called = self.execute(cx, session, request, plugins);
+                let keys = (cx.overlay().touched() - began).saturating_sub(allowance);
                 self.rewinds_sent.remove(&session);
-                let (id, acked_up_to) = (request.id, request.acked_up_to);
-                let work = Work::Request { session, id };
-                // A request that has panicked arrives again if the overlay was discarded since.
-                let is_first = !self.executor.suspensions.has_panicked(&work);
-                let called = self.contain(cx, work.clone(), |leader, cx| {
-                    intent::describe(&request.operation, &mut leader.intent);
-                    is_first.then(|| leader.execute_and_pause(cx, session, request, plugins))
-                });
-                if let Some(Some(called)) = called {
-                    return called;
-                }
-                self.contain(cx, work, |leader, cx| {
-                    leader.refuse_for_bug(cx, sender, id, acked_up_to);
-                });
-                // No guest is called before the warm instances are discarded.
-                return true;
+                self.pauses.executed(session, cx.tick(), keys);
+                return called;
             }
         }
         false
-    }
-
-    /// Executes a request, and pauses its session if it was expensive. Returns whether it called a
-    /// guest.
-    fn execute_and_pause(
-        &mut self,
-        cx: &mut Context,
-        session: SessionId,
-        request: Request,
-        plugins: &mut dyn PluginRuntime,
-    ) -> bool {
-        let (began, allowance) = (cx.overlay().touched(), keys_allowed(&request.operation));
-        let called = self.execute(cx, session, request, plugins);
-        let keys = (cx.overlay().touched() - began).saturating_sub(allowance);
-        self.pauses.executed(session, cx.tick(), keys);
-        called
     }
 
     /// Logs `internal-error` as the reply to a request, unless the panic came after its transaction.
@@ -351,6 +354,7 @@ impl Leader {
             draft.describe(&self.intent);
         }
         self.turn(cx).commit(draft, Some(origin));
+        self.rewinds_sent.remove(&sender.session);
     }
 
     /// Accepts only the session's next request in the overlay, and only from the server to which

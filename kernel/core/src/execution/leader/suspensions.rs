@@ -8,7 +8,7 @@ use folkmoot_proto::reply::Refusal;
 use crate::mutation::{self, Mutation};
 use crate::state::kernel_nodes::SUSPENDED;
 use crate::state::{LEVEL_OF_SUSPENSIONS, View};
-use crate::transaction::{TransactionBuilder, suspensions};
+use crate::transaction::{TransactionBuilder, revocations, suspensions};
 use crate::turn::Work;
 
 /// The time within which a second panic suspends a piece of work, in milliseconds.
@@ -119,7 +119,13 @@ pub(super) enum Change {
 impl Change {
     pub(super) fn execute(draft: &mut TransactionBuilder, change: Self) -> Result<(), Refusal> {
         match change {
-            Self::Add(work) => suspensions::add(draft, &work.name(), work.to_string().into_bytes()),
+            Self::Add(work) => {
+                // Its later requests wait behind this one, so it could never release its grants.
+                if let Work::Request { session, .. } = work {
+                    revocations::let_expire(draft, session)?;
+                }
+                suspensions::add(draft, &work.name(), work.to_string().into_bytes())
+            }
             Self::Remove(path) => suspensions::lift(draft, &path, None),
         }
     }

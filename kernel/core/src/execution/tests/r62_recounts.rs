@@ -138,3 +138,20 @@ fn r62_a_wrong_sum_in_a_record_is_reported_and_left_to_the_log() {
     assert_matches!(&bugs[..], [(_, Bug::Miscount(Miscount::Record { record, .. }))] if *record == key);
     assert_eq!(cluster.state(server(2)).state_hash(), hash);
 }
+
+#[test]
+fn r62_a_recount_keeps_a_limited_amount_of_old_values() {
+    let (mut cluster, mut client) = Cluster::with_client(1, server(1));
+    let paths = Vec::from_iter((0..40).map(|number| format!("/z{number}")));
+    for path in &paths {
+        cluster.call_ok(&mut client, create_sized(path, 1_000_000));
+    }
+    demand_recount(&mut cluster, 1);
+    for path in paths {
+        cluster.call_ok(&mut client, TreeOperation::delete(path, None).into());
+    }
+    cluster.pass_ms(5);
+    let execution = &cluster.server(server(1)).execution;
+    assert_eq!(execution.recounts.timeout(), None, "the recount has ended");
+    assert_eq!(reporters(&mut cluster), []);
+}

@@ -7,7 +7,7 @@ use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::reply::Refusal;
 
 use super::clients::{
-    Client, completed, create, create_ephemeral, created, invoke, local_read, replies,
+    Client, completed, create, create_ephemeral, created, invoke, invoke_with, local_read, replies,
 };
 use super::cluster::{Cluster, Proposals, assert_same_state, server};
 use crate::execution::{Bug, Work};
@@ -273,6 +273,64 @@ fn r63_a_wait_whose_deadline_panics_gets_an_internal_error() {
 }
 
 #[test]
+fn r63_a_timer_is_not_blamed_for_another_in_its_transaction() {
+    let (mut cluster, mut client) = start();
+    cluster.install_and_mount(&mut client, "hostile", "/hostile");
+    for first in [1, 2, 3] {
+        let timer = invoke_with("/hostile", "timer", vec![first; 1001]);
+        cluster.call_ok(&mut client, timer);
+    }
+    plant(Place::Encode, "Timer { name: \"t2\"");
+    cluster.pass_ms(600);
+    let mount = cluster
+        .state(server(1))
+        .mount_at("/hostile")
+        .expect("a mount")
+        .id;
+    let work = Work::Timer {
+        mount,
+        name: "t2".to_owned(),
+    };
+    assert_eq!(suspended(&cluster), [work.name()]);
+    assert_eq!(panics(&mut cluster), [Work::Deadlines, work.clone(), work]);
+    assert_eq!(cluster.server(server(1)).plugins.received.len(), 2);
+}
+
+#[test]
+fn r63_a_session_expires_if_even_the_refusal_of_its_request_panics() {
+    let (mut cluster, _) = start();
+    let mut client = cluster.open_for(server(1), 2000);
+    plant(Place::Encode, "/doomed");
+    let id = cluster.submit(&mut client, create("/doomed"));
+    cluster.submit_as(&client, id, create("/doomed"));
+    assert_eq!(panics(&mut cluster).len(), 2);
+    for sequence in 1..=10 {
+        cluster.heartbeat(&client, sequence);
+        cluster.pass_ms(400);
+    }
+    assert_eq!(cluster.state(server(3)).session(client.session), None);
+    assert_eq!(suspended(&cluster), [""; 0]);
+}
+
+#[test]
+fn r63_a_plugin_cannot_pass_its_rejection_off_as_a_bug() {
+    let Refusal::Rejected {
+        code,
+        message,
+        details,
+    } = Refusal::internal_error()
+    else {
+        panic!("a rejection");
+    };
+    let forged = crate::plugin::Rejection {
+        code,
+        message,
+        details,
+    };
+    assert!(!crate::plugin::refusal_of(forged).is_internal_error());
+}
+
+#[test]
 fn r63_a_read_that_panics_is_refused() {
     let (mut cluster, mut client) = start();
     plant(Place::Read, "/doomed");
@@ -282,7 +340,7 @@ fn r63_a_read_that_panics_is_refused() {
     assert_matches!(
         cluster.frames(&client)[..],
         [ServerFrame::ReadReply {
-            result: Err(ReadRefusal::TooManyReads),
+            result: Err(ReadRefusal::TooManyViews),
             ..
         }]
     );

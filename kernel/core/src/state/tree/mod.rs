@@ -424,7 +424,8 @@ impl Tree {
     fn count_in_ancestors(&mut self, mut id: NodeId, change: i64) {
         loop {
             let directory = self.directory_of(id);
-            directory.below = directory.below.strict_add_signed(change);
+            // The next recount finds a count that is too low (rule R62).
+            directory.below = directory.below.saturating_add_signed(change);
             if id == ROOT {
                 return;
             }

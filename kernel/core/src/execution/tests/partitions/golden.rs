@@ -14,11 +14,11 @@ use crate::log::{decode_state_meta, encode_state_meta};
 use crate::state::{Span, State, View as _};
 
 /// The tags of the records at each feature level, from the table in `state/key.rs`.
-const TAGS: [core::ops::RangeInclusive<u8>; 2] = [1..=16, 1..=21];
+const TAGS: [core::ops::RangeInclusive<u8>; 3] = [1..=16, 1..=21, 1..=21];
 /// Only the end of a session with thousands of nodes has this record.
 const ENDING: u8 = 19;
 
-/// A checkpoint of each feature level. These files never change.
+/// A checkpoint of each feature level that has added a kind of record. These files never change.
 const GOLDEN: [&str; 2] = [
     include_str!("checkpoint-1.txt"),
     include_str!("checkpoint-2.txt"),
