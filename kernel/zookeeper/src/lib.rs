@@ -404,11 +404,10 @@ impl Gateway {
     /// Disconnects the clients that can now read a node that they watch. They may have missed its
     /// event, and would wait for ever. Whether they have is hidden, so it plays no part (rule R54).
     fn access_changed(&mut self, documents: [Option<&Access>; 2]) {
-        let has_gained = |(id, client): &(&StreamId, &Box<Client>)| {
+        let gained = self.clients.iter().filter(|(id, client)| {
             let rights = documents.map(|access| Rights::of(access, &client.credential.identity));
             self.shared.watches.become_readable(**id, &rights)
-        };
-        let gained = self.clients.iter().filter(has_gained);
+        });
         for id in gained.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.with_client(id, |client, shared| {
                 let reason = "it has gained the right to read a node that it watches, so it is \
