@@ -201,7 +201,8 @@ fn copy(draft: &mut TransactionBuilder, new: NewNode) -> Result<String, Refusal>
         Some(true) => {}
     }
     change_attributes(draft, &path, |node| {
-        node.acl_version += u32::from(is_same.is_some() && node.acl != new.acl);
+        let is_changed = is_same.is_some() && node.acl != new.acl;
+        node.acl_version = node.acl_version.wrapping_add(is_changed.into());
         (node.acl, node.is_null, node.life) = (new.acl, is_null, new.life);
     })?;
     Ok(path)

@@ -7,6 +7,7 @@ use folkmoot_proto::import::{
 };
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::session::KERNEL;
+use folkmoot_proto::zookeeper::{AclEntry, Identity, Write, WriteOperation, permission};
 use folkmoot_proto::{WallTime, WatchId, Zxid};
 
 use super::clients::{Client, create, create_ephemeral, invoke_with};
@@ -93,6 +94,24 @@ fn a_copy_keeps_its_stat_in_checkpoints_and_can_be_repeated() {
         let stat = restored.node(&node.path).unwrap().stat;
         assert_eq!(History::of(&stat), node.history);
     }
+}
+
+#[test]
+fn the_imported_version_of_an_access_control_list_wraps_around() {
+    let (mut cluster, mut client) = advanced();
+    cluster.call_ok(&mut client, call(COPY, &[node("/zk")]));
+    let mut former_copy = super::zookeeper::node("/zk");
+    former_copy.acl.push(AclEntry {
+        permissions: permission::READ,
+        identity: Identity::new("world", "anyone"),
+    });
+    let write = Write {
+        identities: Vec::new().into(),
+        operations: vec![WriteOperation::Copy(former_copy)],
+    };
+    cluster.call_ok(&mut client, Operation::ZooKeeper(Box::new(write)));
+    let attributes = cluster.state(server(1)).attributes("/zk").unwrap();
+    assert_eq!((attributes.acl.len(), attributes.acl_version), (1, 0));
 }
 
 #[test]
