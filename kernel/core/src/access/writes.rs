@@ -7,15 +7,15 @@ use folkmoot_proto::client::{
 use folkmoot_proto::detector::group_of_node;
 use folkmoot_proto::group::{GroupOperation, check_name, live_path};
 use folkmoot_proto::group_call::GroupCall;
-use folkmoot_proto::import::{ADVANCE, COMPARE, COPY, CopiedNode, REMOVE, decode_items};
+use folkmoot_proto::import::{CopiedNode, decode_items};
 use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::servers::JOIN_SECRET_PREFIX;
-use folkmoot_proto::session::{EXPIRE, Expire, KERNEL, REVOKE, Revoke};
+use folkmoot_proto::session::{Expire, KERNEL, Revoke};
 use folkmoot_proto::zookeeper::{self, CALL_RESULTS, Identity, NewNode, SUPER, WriteOperation};
 use folkmoot_proto::{NodePath, SessionId, split_last};
 
-use super::{Permitted, identity_of, rights_of};
+use super::{KernelOperation, Permitted, identity_of, rights_of};
 use crate::state::View;
 
 /// Checks a request on the state before its transaction. The refusal depends on no node that the
@@ -313,10 +313,6 @@ impl<V: View> Writer<'_, V> {
 
     /// Arguments that cannot be decoded need no right, because the operation refuses them.
     fn kernel(&self, operation: &str, payload: &[u8]) -> Result<(), Refusal> {
-        if let Some(call) = GroupCall::parse(operation, payload) {
-            let manages = |call: GroupCall| self.needs(Right::Manage, Target::Group(call.group()));
-            return call.map_or(Ok(()), manages);
-        }
         let on = |right, path: &str| self.needs(right, Target::Path(path));
         let nodes = || {
             decode_items::<CopiedNode>(payload)
@@ -324,10 +320,20 @@ impl<V: View> Writer<'_, V> {
                 .into_iter()
         };
         let sessions_and_document = Target::Cluster(ClusterPart::Access);
-        match operation {
-            REVOKE => serde_json::from_slice(payload)
+        let Some(known) = KernelOperation::named(operation) else {
+            return self.needs(Right::Manage, sessions_and_document);
+        };
+        match known {
+            KernelOperation::SetAccess => self.needs(Right::Manage, sessions_and_document),
+            KernelOperation::AddPartitions
+            | KernelOperation::DropPartitions
+            | KernelOperation::ConfigureGroup => match GroupCall::parse(operation, payload) {
+                Some(Ok(call)) => self.needs(Right::Manage, Target::Group(call.group())),
+                Some(Err(_)) | None => Ok(()),
+            },
+            KernelOperation::Revoke => serde_json::from_slice(payload)
                 .map_or(Ok(()), |Revoke { path, token: _ }| on(Right::Write, &path)),
-            EXPIRE => {
+            KernelOperation::Expire => {
                 serde_json::from_slice(payload).map_or(Ok(()), |Expire { session, now: _ }| {
                     match self.is_own_identity(session) {
                         true => Ok(()),
@@ -335,15 +341,19 @@ impl<V: View> Writer<'_, V> {
                     }
                 })
             }
-            ADVANCE => self.needs(Right::Manage, Target::Cluster(ClusterPart::Servers)),
-            COPY => nodes().try_for_each(|node| on(Right::Write, &node.path)),
-            COMPARE => nodes().try_for_each(|node| on(Right::Read, &node.path)),
-            REMOVE => {
+            KernelOperation::ImportAdvance => {
+                self.needs(Right::Manage, Target::Cluster(ClusterPart::Servers))
+            }
+            KernelOperation::ImportCopy => {
+                nodes().try_for_each(|node| on(Right::Write, &node.path))
+            }
+            KernelOperation::ImportCompare => {
+                nodes().try_for_each(|node| on(Right::Read, &node.path))
+            }
+            KernelOperation::ImportRemove => {
                 let paths = decode_items::<String>(payload).unwrap_or_default();
                 paths.iter().try_for_each(|path| on(Right::Write, path))
             }
-            // The compiler cannot list names. So a new one needs the highest right, as `set-access` does.
-            _ => self.needs(Right::Manage, sessions_and_document),
         }
     }
 

@@ -29,13 +29,15 @@ pub(crate) fn call(
     let session = match operation {
         REVOKE => revoke(draft, arguments(payload)?)?,
         EXPIRE => expire(draft, caller, arguments(payload)?)?,
-        _ => {
-            let message = format!("the operations of the kernel are `{REVOKE}` and `{EXPIRE}`");
-            return Err(rejected("unknown-operation", message));
-        }
+        _ => return Err(unknown_operation()),
     };
     let reply = serde_json::json!({ "session": session });
     Ok(Outcome::Invoked(json(&reply)))
+}
+
+pub(crate) fn unknown_operation() -> Refusal {
+    let message = format!("the operations of the kernel are `{REVOKE}` and `{EXPIRE}`");
+    rejected("unknown-operation", message)
 }
 
 /// Gives the holder of a grant one session timeout to release it. Returns its session.

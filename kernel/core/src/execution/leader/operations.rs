@@ -1,6 +1,5 @@
 //! Operations that the kernel executes itself.
 
-use folkmoot_proto::access::SET_ACCESS;
 use folkmoot_proto::client::{Guard, Operation, Request};
 use folkmoot_proto::effect::{Effect, SessionEnd, WaitEndCause};
 use folkmoot_proto::group::check_name;
@@ -9,7 +8,7 @@ use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::{RequestId, SessionId, Ticket};
 
-use crate::access::Permitted;
+use crate::access::{KernelOperation, Permitted};
 use crate::partitions;
 use crate::state::{LEVEL_OF_GROUP_CHANGES, View};
 use crate::transaction::sessions::advance_end;
@@ -43,15 +42,7 @@ pub(super) fn execute(
             mount,
             operation,
             payload,
-        } if mount == KERNEL => match import::is_operation(&operation) {
-            true => import::call(draft, &operation, &payload),
-            false if operation == SET_ACCESS => access::set(draft, session, &payload),
-            false => match GroupCall::parse(&operation, &payload) {
-                Some(Ok(call)) => call_group(draft, call),
-                Some(Err(error)) => Err(revocations::bad_arguments(&error)),
-                None => revocations::call(draft, session, &operation, &payload),
-            },
-        },
+        } if mount == KERNEL => call_kernel(draft, session, &operation, &payload),
         Operation::Sync => Ok(Outcome::Synced),
         Operation::CancelWait { request } => cancel_wait(draft, session, request),
         Operation::AcknowledgeCompletions { tickets } => acknowledge(draft, session, tickets),
@@ -91,6 +82,32 @@ pub(super) fn execute(
         | Operation::Mount { .. }
         | Operation::CheckMount { .. }
         | Operation::Shadow { .. }) => panic!("{call:?} is not a native operation"),
+    }
+}
+
+fn call_kernel(
+    draft: &mut TransactionBuilder,
+    session: SessionId,
+    name: &str,
+    payload: &[u8],
+) -> Result<Outcome, Refusal> {
+    let operation = KernelOperation::named(name).ok_or_else(revocations::unknown_operation)?;
+    match operation {
+        KernelOperation::Revoke | KernelOperation::Expire => {
+            revocations::call(draft, session, name, payload)
+        }
+        KernelOperation::SetAccess => access::set(draft, session, payload),
+        KernelOperation::AddPartitions
+        | KernelOperation::DropPartitions
+        | KernelOperation::ConfigureGroup => match GroupCall::parse(name, payload) {
+            Some(Ok(call)) => call_group(draft, call),
+            Some(Err(error)) => Err(revocations::bad_arguments(&error)),
+            None => Err(revocations::unknown_operation()),
+        },
+        KernelOperation::ImportAdvance
+        | KernelOperation::ImportCopy
+        | KernelOperation::ImportRemove
+        | KernelOperation::ImportCompare => import::call(draft, name, payload),
     }
 }
 
