@@ -40,6 +40,11 @@ impl Dice {
         choices.get(self.below(choices.len() as u64) as usize)
     }
 
+    /// The same for choices that are not empty.
+    pub(crate) fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
+        *self.pick(choices).expect("a choice")
+    }
+
     /// Returns a delay from a long-tailed distribution, as on real machines: usually near
     /// `typical`, and in rare cases up to 90 times as long.
     pub fn delay(&mut self, typical: u64) -> u64 {

@@ -55,6 +55,8 @@ pub(crate) enum Fault {
     StallClient(ClientId),
     /// An operator changes the servers.
     Operate,
+    /// An operator sends a control request.
+    Control,
     /// An administrator changes the access document.
     Administer,
     /// A client gives up a connection.

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Parser, Subcommand};
-use folkmoot_sim::{Layers, Options, Report, Seen, run_seed, run_seeds};
+use folkmoot_sim::{Layers, Options, Reached, Report, Seen, run_seed, run_seeds};
 
 /// Deterministic simulation of whole Folkmoot clusters.
 #[derive(Parser)]
@@ -151,11 +151,12 @@ fn run(
     };
     let started = Instant::now();
     let total = seeds.end.saturating_sub(seeds.start);
-    let mut seen = Seen::default();
+    let (mut seen, mut reached) = (Seen::default(), Reached::default());
     let (mut done, mut failures) = (0_u64, 0_u64);
     run_seeds(seeds, options, threads, |report| {
         done += 1;
         seen.add(&report.seen);
+        reached.add(&report.reached);
         eprint!("\r{done} of {total} worlds, {failures} failed ");
         let _ = std::io::stderr().flush();
         if report.violation.is_some() {
@@ -167,6 +168,9 @@ fn run(
     let elapsed = started.elapsed().as_secs_f64();
     eprintln!();
     print!("{seen}");
+    if options.layers == Layers::Whole {
+        print!("{reached}");
+    }
     println!(
         "{done} worlds of {} s in {elapsed:.1} s ({:.1} a second), {failures} failed",
         options.seconds,

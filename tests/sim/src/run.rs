@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, Once, PoisonError};
 
 use crate::Options;
+use crate::reach::Reached;
 use crate::seen::Seen;
 use crate::violation::Violation;
 use crate::world::World;
@@ -20,6 +21,7 @@ pub struct Report {
     pub events: u64,
     /// How often each notable event occurred.
     pub seen: Seen,
+    pub reached: Reached,
     /// The invariant that did not hold, if any.
     pub violation: Option<Violation>,
 }
@@ -45,6 +47,7 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
         trace_hash: world.ctx.trace.hash(),
         events: world.ctx.trace.events(),
         seen: world.ctx.seen,
+        reached: world.ctx.checks.reached,
         violation,
     }
 }

@@ -25,6 +25,7 @@ use folkmoot_test_kernel::native;
 use crate::MakeGuests;
 use crate::dice::Dice;
 use crate::invariants::rate_limits;
+use crate::yard::{Spare, TRAP};
 
 /// A recipe that the runtime can run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -119,7 +120,8 @@ impl Known {
     }
 
     fn of(digest: Digest) -> Option<Self> {
-        Self::ALL.into_iter().find(|known| known.digest() == digest)
+        let known = Self::ALL.into_iter().find(|known| known.digest() == digest);
+        known.or_else(|| Spare::passes(digest).then_some(Self::Ledger))
     }
 
     fn instance(self) -> Instance {
@@ -311,6 +313,7 @@ impl PluginRuntime for NativeRuntime {
         }
         self.last_call_micros = self.dice.delay(self.call_micros);
         let is_event = matches!(call, GuestCall::OnEvent { .. });
+        let traps = matches!(&call, GuestCall::Invoke { operation, .. } if operation == TRAP);
         let resync = GuestCall::OnEvent {
             event: MountEvent::Resync,
         };
@@ -344,7 +347,7 @@ impl PluginRuntime for NativeRuntime {
                 "a warm instance of {known:?} does {warm:?}, a fresh one {fresh:?}"
             ));
         }
-        if self.fails(is_event) {
+        if self.fails(is_event) || traps {
             self.faulted += 1;
             result = Err(fault(FaultKind::Trap, "simulated"));
         }

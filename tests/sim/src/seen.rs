@@ -243,6 +243,20 @@ events! {
     QuotaExceeded => "writes beyond a quota",
     /// A session was refused, because a role of its identity had all its sessions.
     SessionQuotaReached => "sessions beyond a quota",
+    /// A component got a further name.
+    ComponentShared => "components named again",
+    /// The first name of a component was removed, and the next one took its place.
+    ComponentInherited => "components inherited",
+    TimeToLivePassed => "times to live that passed",
+    ContainerDeleted => "empty containers deleted",
+    ZxidJumped => "jumps of the zxid",
+    ExpiredInSteps => "sessions that expired in steps",
+    ClosedInSteps => "sessions closed in steps",
+    /// The state changed while the changes for a checkpoint were being copied.
+    DeltaInSteps => "entries applied during the copy of a delta",
+    LockReentered => "locks acquired again",
+    /// A lock that was lost with a session was granted after its delay.
+    LockDelayed => "locks granted after a delay",
     /// The wall clock of a server jumped.
     ClockJump => "wall clock jumps",
 }

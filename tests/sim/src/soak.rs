@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use folkmoot_sim::{Layers, Options, run_seeds};
+use folkmoot_sim::{Layers, Options, Reached, run_seeds};
 
 use crate::{exit, print_failure};
 
@@ -28,8 +28,10 @@ pub(crate) fn run(length: Length) -> ExitCode {
     let seeds = first..first.saturating_add(length.worlds);
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let (started, mut worlds, mut failed) = (Instant::now(), 0_u64, 0_u64);
+    let mut reached = Reached::default();
     run_seeds(seeds, &options, threads, |report| {
         worlds += 1;
+        reached.add(&report.reached);
         failed += u64::from(report.violation.is_some());
         print_failure(&report, &options);
         let left = length.time.saturating_sub(started.elapsed());
@@ -38,6 +40,7 @@ pub(crate) fn run(length: Length) -> ExitCode {
         !left.is_zero()
     });
     eprintln!();
+    print!("{reached}");
     let end = first + worlds;
     let hours = (worlds * options.seconds) as f64 / 3600.0;
     println!("seeds {first}..{end}: {hours:.1} h simulated, {failed} failed");

@@ -1,6 +1,7 @@
 //! One world: a cluster, its clients and its faults, all from one seed.
 
 mod administrator;
+mod controls;
 mod documents;
 mod faults;
 mod operator;
@@ -13,7 +14,7 @@ use bytes::Bytes;
 use folkmoot_core::driver::{ConsensusInput, ExecutionInput};
 use folkmoot_core::execution::{ClientEvent, ConnectionId};
 use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
-use folkmoot_proto::limits::Limits;
+use folkmoot_proto::limits::{Limits, TXN_BYTES_MIN};
 use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::peer::PeerMessage;
 use folkmoot_proto::servers::Servers;
@@ -28,6 +29,7 @@ use crate::history::History;
 use crate::http::exchanges::Exchanges;
 use crate::http::{self, HttpClient, has_http_clients};
 use crate::invariants::Checks;
+use crate::invariants::at_end::{self, Due};
 use crate::invariants::audit::Audit;
 use crate::invariants::departures::Departures;
 use crate::invariants::grants::{Claim, Resource};
@@ -39,8 +41,10 @@ use crate::trace::Trace;
 use crate::violation::{Checked, Violation, violation};
 use crate::visitor::{Roads, Visitor};
 use crate::wires::{Blocked, ClientId, Up, Wires};
+use crate::yard::{TENANTS, Yard};
 use crate::{Layers, Options};
 use administrator::Administrator;
+use controls::Controls;
 use operator::Operator;
 use restore::Backup;
 
@@ -52,6 +56,7 @@ const HAPPENINGS_MAX: u64 = 5_000_000;
 pub(crate) struct World {
     pub(crate) ctx: Ctx,
     servers: Vec<Server>,
+    /// The tenants come last.
     clients: Vec<Client>,
     /// Clients of ZooKeeper.
     visitors: Vec<Visitor>,
@@ -59,6 +64,7 @@ pub(crate) struct World {
     schedule: Schedule,
     operator: Operator,
     administrator: Option<Administrator>,
+    controls: Option<Controls>,
     bootstrap: Bytes,
     backup: Option<Backup>,
     end: Moment,
@@ -78,6 +84,7 @@ pub(crate) struct World {
     orphans: BTreeSet<PartitionId>,
     /// Queue items that were due when the clients became quiet.
     overdue: Vec<String>,
+    due: Due,
     /// The last transaction when the clients became quiet.
     quiet_since: Zxid,
     /// Owners at that time whose clients have not held a lease for the partition since.
@@ -88,11 +95,11 @@ impl World {
     pub(crate) fn new(seed: u64, options: &Options) -> Self {
         let mut dice = Dice::new(seed, "world");
         let voters = dice.pick(&[1, 3, 3, 3, 3, 5]).copied().unwrap_or(3);
-        let limits = limits(seed);
-        let bootstrap = bootstrap_with(voters, limits);
+        let whole = options.layers == Layers::Whole;
+        let yard = Yard::of(seed).filter(|_| whole);
+        let bootstrap = bootstrap_with(voters, limits(seed, yard));
         let operator = Operator::new(seed, voters);
         let ids = (1..=operator.servers()).map(ServerId);
-        let whole = options.layers == Layers::Whole;
         let has_documents = whole && Administrator::works_in(seed);
         let has_http = whole && has_http_clients(seed);
         // HTTP clients take the place of another client, so that their worlds take no longer.
@@ -109,6 +116,9 @@ impl World {
         };
         let clients = (0..clients).map(|id| Client::new(seed, ClientId(id)));
         let mut clients: Vec<_> = clients.collect();
+        for (number, yard) in (0..TENANTS).zip(yard.iter().cycle()) {
+            clients.push(Client::tenant(seed, ClientId(clients.len()), number, *yard));
+        }
         let mut visitors: Vec<_> = (0..visitors).map(|id| Visitor::new(seed, id)).collect();
         let mut checks = Checks::new(first_servers(&bootstrap), whole);
         checks.audit = has_documents.then(Audit::default);
@@ -143,6 +153,7 @@ impl World {
                 .collect(),
             administrator: has_documents
                 .then(|| Administrator::new(seed, &mut clients, &mut visitors)),
+            controls: yard.map(|yard| Controls::new(seed, yard)),
             schedule: Schedule::new(seed, clients.len()),
             settled_at: vec![Moment::START; clients.len()],
             clients,
@@ -159,6 +170,7 @@ impl World {
             healed_at: None,
             orphans: BTreeSet::new(),
             overdue: Vec::new(),
+            due: Due::default(),
             quiet_since: Zxid(0),
             unserved: BTreeMap::new(),
         }
@@ -177,6 +189,7 @@ impl World {
             self.ctx.queue.push(at, Happening::Fault(Fault::BackUp));
         }
         self.administer()?;
+        self.control()?;
         for client in &mut self.clients {
             client.begin(&mut self.ctx);
         }
@@ -206,6 +219,8 @@ impl World {
         }
         self.ctx.now = self.end;
         self.progress()?;
+        self.due.check(&self.ctx.checks)?;
+        self.servers.iter_mut().try_for_each(at_end::check_server)?;
         self.ctx.history.check()
     }
 
@@ -463,7 +478,7 @@ impl World {
                 let input = ConsensusInput::Message(from, incarnation, message);
                 self.server(to).give_network(input);
             }
-            // The simulated servers have no limit of memory.
+            // Each simulated server has its own limit of memory, and sends no reports.
             PeerMessage::Room { .. } | PeerMessage::AskReport { .. } | PeerMessage::Report(_) => {}
             PeerMessage::Execution(_) if self.servers[place(to)].replaced(from, incarnation) => {}
             PeerMessage::Execution(message) => {
@@ -582,14 +597,14 @@ fn view(server: &Server) -> ServerView {
 
 /// Returns the limits of a world: the defaults, which it never reaches, or values so small that it
 /// does.
-fn limits(seed: u64) -> Limits {
+fn limits(seed: u64, yard: Option<Yard>) -> Limits {
     let mut dice = Dice::new(seed, "limits");
     let defaults = Limits::default();
     let mut one_of = |usual: u32, small: u32| match dice.chance(300) {
         true => small,
         false => usual,
     };
-    Limits {
+    let limits = Limits {
         session_replies_max: one_of(defaults.session_replies_max, 8),
         session_ephemerals_max: one_of(defaults.session_ephemerals_max, 6),
         session_waits_max: one_of(defaults.session_waits_max, 6),
@@ -598,6 +613,16 @@ fn limits(seed: u64) -> Limits {
         watch_history_bytes_max: one_of(defaults.watch_history_bytes_max, 16_384),
         mount_events_max: one_of(defaults.mount_events_max, 3),
         ..defaults
+    };
+    match yard.is_some_and(|yard| yard.has_long_names) {
+        // A few long names then exceed a transaction, and a few listings of them the views.
+        true => Limits {
+            txn_bytes_max: TXN_BYTES_MIN,
+            session_ephemerals_max: defaults.session_ephemerals_max,
+            views_max: 2,
+            ..limits
+        },
+        false => limits,
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use folkmoot_core::mutation::Mutation;
-use folkmoot_sim::{Event, Layers, Options, Seen, run_seed, run_seeds};
+use folkmoot_sim::{Event, Layers, Options, Reached, Seen, run_seed, run_seeds};
 
 const WORLD: Options = Options {
     seconds: 60,
@@ -22,26 +22,31 @@ fn give_way() {
     rustix::process::nice(19).expect("a lower priority");
 }
 
-/// Runs at least `worlds` worlds, and further ones until each of the events has happened.
+/// Runs at least `worlds` worlds, and further ones until each of the events has happened. Whole
+/// servers must also reach every operation and refusal.
 fn run_until_seen(worlds: u64, options: &Options, events: &[Event]) {
     give_way();
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let (mut seen, mut failures) = (Seen::default(), Vec::new());
+    let (mut reached, is_whole) = (Reached::default(), options.layers == Layers::Whole);
     let missing = |seen: &Seen| events.iter().find(|event| seen.of(**event) == 0);
     run_seeds(0..3 * worlds, options, threads, |report| {
         seen.add(&report.seen);
+        reached.add(&report.reached);
         let seed = report.seed;
         if let Some(violation) = report.violation {
             failures.push(format!(
                 "{violation}\nreproduce: cargo xtask sim --seed {seed}"
             ));
         }
-        seed + 1 < worlds || missing(&seen).is_some()
+        seed + 1 < worlds || missing(&seen).is_some() || (is_whole && !reached.missing().is_empty())
     });
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     if let Some(event) = missing(&seen) {
         panic!("none of these worlds has any {}:\n{seen}", event.name());
     }
+    assert!(!is_whole || reached.missing().is_empty(), "{reached}");
+    assert_eq!(reached.wrongly_excluded(), [""; 0]);
 }
 
 #[test]
@@ -173,6 +178,16 @@ fn whole_clusters_keep_every_promise() {
             Event::ResumeRefused,
             Event::QuotaExceeded,
             Event::SessionQuotaReached,
+            Event::ComponentShared,
+            Event::ComponentInherited,
+            Event::TimeToLivePassed,
+            Event::ContainerDeleted,
+            Event::ZxidJumped,
+            Event::ExpiredInSteps,
+            Event::ClosedInSteps,
+            Event::DeltaInSteps,
+            Event::LockReentered,
+            Event::LockDelayed,
             Event::ClockJump,
         ],
     );

@@ -7,6 +7,7 @@ pub(crate) mod identity;
 mod links;
 mod receive;
 mod session;
+mod tenant;
 pub(crate) mod watcher;
 pub(crate) mod worker;
 mod workload;
@@ -20,6 +21,7 @@ use self::identity::Identity;
 use self::links::Links;
 pub(crate) use self::receive::guard_of;
 use self::session::Session;
+use self::tenant::{Tenant, Upheaval};
 use self::worker::Worker;
 pub(crate) use self::workload::REGISTERS;
 use self::workload::Workload;
@@ -31,6 +33,7 @@ use crate::seen::Event;
 use crate::time::Moment;
 use crate::violation::Checked;
 use crate::wires::{Blocked, ClientId, Down, Up};
+use crate::yard::Yard;
 
 /// For each server, the number of the process that clients can connect to, if there is one.
 pub(crate) type Reach = [Option<u64>];
@@ -48,6 +51,8 @@ pub(crate) struct Client {
     turn: u64,
     gap: u64,
     workload: Workload,
+    /// The program of a tenant, which runs in place of the workload.
+    tenant: Option<Tenant>,
     /// The client starts no new work.
     quiet: bool,
 }
@@ -70,12 +75,25 @@ impl Client {
                 .copied()
                 .unwrap_or(40_000),
             workload: Workload::new(id, Dice::new(seed, &format!("workload {}", id.0)), seed),
+            tenant: None,
             dice,
             quiet: false,
         };
         for _ in 0..sessions {
             client.add_session();
         }
+        client
+    }
+
+    /// Creates the client of the tenant with this number. It has one session at a time.
+    pub(crate) fn tenant(seed: u64, id: ClientId, number: usize, yard: Yard) -> Self {
+        let mut client = Self {
+            sessions: Vec::new(),
+            gap: tenant::GAP,
+            tenant: Some(Tenant::new(seed, number, yard)),
+            ..Self::new(seed, id)
+        };
+        client.add_session();
         client
     }
 
@@ -88,6 +106,11 @@ impl Client {
         let mut secret = [0; 32];
         for bytes in secret.chunks_exact_mut(8) {
             bytes.copy_from_slice(&self.dice.bits().to_le_bytes());
+        }
+        if let Some(tenant) = &mut self.tenant {
+            let mut session = Session::new(SessionSecret(secret), tenant.timeout_ms(), None);
+            session.names_process = tenant.names_process;
+            return self.sessions.push(session);
         }
         let timeout_ms = self
             .dice
@@ -145,7 +168,16 @@ impl Client {
         self.tend_workers(ctx);
         if !self.quiet {
             self.replace_sessions();
-            self.work(ctx);
+            match self
+                .tenant
+                .as_mut()
+                .map(|of| of.work(ctx, &mut self.sessions[0]))
+            {
+                None => self.work(ctx),
+                Some(Some(Upheaval::Restart)) => self.crash(ctx),
+                Some(Some(Upheaval::Move)) => self.move_away(ctx),
+                Some(None) => {}
+            }
         } else {
             self.release_all();
         }
@@ -299,6 +331,9 @@ impl Client {
         let count = self.sessions.len();
         for session in std::mem::take(&mut self.sessions) {
             self.workload.remember_stale(&session);
+            if self.tenant.is_some() {
+                ctx.departures.add(ctx.now, session.secret.hash());
+            }
         }
         for _ in 0..count {
             self.add_session();

@@ -198,7 +198,7 @@ impl Client {
     ) {
         match &reply {
             Err(Refusal::GuardFailed { .. }) => ctx.seen.count(Event::StaleTokenRefused),
-            Err(refusal @ Refusal::TooLarge { .. }) if !refusal.is_quota_exceeded() => {
+            Err(refusal @ Refusal::TooLarge { .. }) if refusal.code() == "too-large" => {
                 ctx.seen.count(Event::CapReached)
             }
             Err(Refusal::WaitCancelled) => ctx.seen.count(Event::WaitCancelled),
@@ -393,7 +393,8 @@ impl Session {
         {
             return Ok(());
         }
-        ctx.checks.read(&read.query, (read.floor, zxid), &result)?;
+        let asked = (self.id.unwrap_or_default(), &read.query);
+        ctx.checks.read(asked, (read.floor, zxid), &result)?;
         ctx.seen.count(match read.linearizable {
             true => Event::LinearizableRead,
             false => Event::LocalRead,

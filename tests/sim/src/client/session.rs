@@ -119,6 +119,8 @@ pub(crate) struct Session {
     /// The connection to a server that did not serve the session.
     pub(super) avoid: Option<ConnectionId>,
     lease: Option<LeaseView>,
+    /// It is opened as by a client of version 3 or later.
+    pub(super) names_process: bool,
     /// The program has requested the session's end.
     pub(crate) closing: bool,
     pub(crate) asked: BTreeMap<RequestId, Asked>,
@@ -150,6 +152,7 @@ impl Session {
             attachment: None,
             avoid: None,
             lease: None,
+            names_process: true,
             closing: false,
             asked: BTreeMap::new(),
             sent: BTreeMap::new(),
@@ -213,7 +216,11 @@ impl Session {
 
     /// Submits a read. Its result must reflect at least the read's `floor`.
     pub(crate) fn read(&mut self, read: AskedRead) {
-        let id = self.core.submit_read(read.linearizable, read.query.clone());
+        let id = match read.query.clone() {
+            // The leader serves it, beside the order of the session.
+            query @ Query::Recording(_) => self.core.submit_read_at_once(false, query),
+            query => self.core.submit_read(read.linearizable, query),
+        };
         self.reads.insert(id, read);
     }
 
@@ -271,7 +278,9 @@ impl Session {
         let Some(attachment) = &mut self.attachment else {
             return;
         };
-        frame.name_process(|process| process.at(([10, 0, 0, 1], 1).into()));
+        if self.names_process {
+            frame.name_process(|process| process.at(([10, 0, 0, 1], 1).into()));
+        }
         match frame {
             ClientFrame::Request(request) => {
                 attachment.newest.0 = attachment.newest.0.max(request.id);

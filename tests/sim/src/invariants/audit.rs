@@ -52,16 +52,25 @@ impl Audit {
             let identity = oracle.credential(origin.session).identity.clone();
             (origin.session, identity, result.to_owned())
         });
-        let changed = txn.effects.iter().filter_map(|effect| match effect {
-            Effect::CreateNode { path, .. }
-            | Effect::SetNode { path, .. }
-            | Effect::DeleteNode { path, .. } => Some(path.clone()),
-            _ => None,
-        });
+        let mut changed = Vec::new();
+        for effect in &txn.effects {
+            match effect {
+                Effect::CreateNode { path, .. }
+                | Effect::SetNode { path, .. }
+                | Effect::DeleteNode { path, .. } => changed.push(path.clone()),
+                // The attributes of a node that was just written are part of that change.
+                Effect::SetAttributes { path, .. } | Effect::SetHistory { path, .. }
+                    if changed.last() != Some(path) =>
+                {
+                    changed.push(path.clone());
+                }
+                _ => {}
+            }
+        }
         self.expected.push_back(Facts {
             zxid,
             request,
-            changed: changed.collect(),
+            changed,
         });
     }
 

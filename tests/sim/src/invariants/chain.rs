@@ -1,8 +1,12 @@
 //! Batches are chained. Each one was executed on exactly the state that the previous one left (rule
 //! R3), in the term in which it is appended, and the log clock never goes back (rule R9).
 
+use folkmoot_proto::Zxid;
 use folkmoot_proto::batch::Batch;
+use folkmoot_proto::client::{Operation, Request};
+use folkmoot_proto::codec::Compact;
 use folkmoot_proto::entry::Entry;
+use folkmoot_proto::import::ADVANCE;
 
 use crate::oracle::Oracle;
 use crate::violation::{Checked, violation};
@@ -11,8 +15,19 @@ use crate::violation::{Checked, violation};
 /// only the time that its own clock has measured, and no fault of a world lasts longer.
 const LOG_CLOCK_STEP_MS_MAX: u64 = 60_000;
 
-/// Checks `batch`, the payload of `entry`, against the oracle's state.
-pub(crate) fn check(oracle: &Oracle, entry: &Entry, batch: &Batch) -> Checked {
+/// Returns the zxid beyond which a request asks the cluster to jump.
+pub(crate) fn floor_of(request: &Request) -> Option<Zxid> {
+    match &request.operation {
+        Operation::Invoke {
+            operation, payload, ..
+        } if operation == ADVANCE => Zxid::from_compact(payload).ok(),
+        _ => None,
+    }
+}
+
+/// Checks `batch`, the payload of `entry`, against the oracle's state. Its first transaction has
+/// accepted a jump beyond `floor`, if there is one.
+pub(crate) fn check(oracle: &Oracle, entry: &Entry, batch: &Batch, floor: Option<Zxid>) -> Checked {
     let wrong = |facts: String| Err(violation!("chain", "entry {}: {facts}", entry.index));
     if batch.term != entry.term {
         return wrong(format!(
@@ -20,13 +35,14 @@ pub(crate) fn check(oracle: &Oracle, entry: &Entry, batch: &Batch) -> Checked {
             batch.term, entry.term
         ));
     }
-    if batch.base_zxid != oracle.zxid || batch.first_zxid != batch.base_zxid.next() {
+    let before = batch.base_zxid.max(floor.unwrap_or_default());
+    if batch.base_zxid != oracle.zxid || batch.first_zxid != before.next() {
         return wrong(format!(
             "is based on zxid {} and begins with {}, but the state is at {}",
             batch.base_zxid, batch.first_zxid, oracle.zxid
         ));
     }
-    let last = batch.base_zxid.0 + batch.txns.len() as u64;
+    let last = before.0 + batch.txns.len() as u64;
     if batch.txns.is_empty() || last != entry.last_zxid.0 {
         return wrong(format!(
             "its {} transactions cannot end at zxid {}",

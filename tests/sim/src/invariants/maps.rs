@@ -40,10 +40,10 @@ pub(crate) fn logged(
     for effect in &txn.effects {
         match effect {
             Effect::Assign {
+                map,
                 partition,
                 assignment,
-                ..
-            } => {
+            } if Some(*map) == known => {
                 let Some(before) = oracle.maps.now.get(partition) else {
                     continue;
                 };
@@ -55,8 +55,10 @@ pub(crate) fn logged(
                     })?;
             }
             Effect::SplitPartition {
-                partition, parts, ..
-            } => {
+                map,
+                partition,
+                parts,
+            } if Some(*map) == known => {
                 let former = oracle.maps.now.get(partition).and_then(|of| of.owner);
                 for part in parts {
                     let owner = part.assignment.owner;

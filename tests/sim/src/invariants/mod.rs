@@ -2,21 +2,28 @@
 //! clients of a world from outside.
 
 pub(crate) mod access;
+pub(crate) mod at_end;
 pub(crate) mod audit;
 pub(crate) mod barriers;
 mod calls;
 mod chain;
+pub(crate) mod changes;
 mod committed_log;
+mod components;
 pub(crate) mod departures;
+mod endings;
 mod ephemerals;
 mod exactly_once;
 pub(crate) mod grants;
+mod inquiries;
 mod latches;
 mod leases;
 pub(crate) mod linearizable;
+mod lives;
 mod log_matching;
 pub(crate) mod logs;
 mod maps;
+mod memory;
 mod one_leader;
 pub(crate) mod plugins;
 mod queues;
@@ -26,15 +33,18 @@ pub(crate) mod rate_limits;
 mod read_barrier;
 mod reads;
 mod real_time;
+mod reentry;
 pub(crate) mod renewals;
 mod retention;
 pub(crate) mod servers;
 mod shadows;
 mod state_hash;
+mod transactions;
 pub(crate) mod truthful;
 mod waits;
 pub(crate) mod watch_order;
 mod watches;
+mod written;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,24 +52,22 @@ use folkmoot_client_core::FullMap;
 use folkmoot_core::consensus::PersistId;
 use folkmoot_core::execution::StreamId;
 use folkmoot_core::log::LogRecord;
-use folkmoot_proto::batch::{Batch, Txn};
 use folkmoot_proto::client::{
     Change, Query, ReadOutcome, ReadRefusal, Request, ServerFrame, SnapshotNode,
 };
-use folkmoot_proto::effect::Effect;
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::peer::{ConsensusMessage, ReadContext};
 use folkmoot_proto::reply::Reply;
 use folkmoot_proto::servers::Servers;
-use folkmoot_proto::session::REVOCATIONS;
 use folkmoot_proto::{
     LogIndex, LogTime, RequestId, ServerId, SessionId, Term, Ticket, WatchId, Zxid,
 };
 
 use crate::client::watcher::Watcher;
 use crate::client::worker::Worker;
-use crate::oracle::{Oracle, Place};
+use crate::oracle::Oracle;
+use crate::reach::Reached;
 use crate::seen::Event;
 use crate::server::engine::Applied;
 use crate::violation::{Checked, Violation, violation};
@@ -67,6 +75,7 @@ use committed_log::CommittedLog;
 pub(crate) use committed_log::First;
 use logs::Print;
 use read_barrier::Asked;
+pub(crate) use transactions::Proposal;
 
 /// The invariants of one world.
 #[derive(Clone, Debug)]
@@ -90,12 +99,19 @@ pub(crate) struct Checks {
     barriers: barriers::Barriers,
     latches: latches::Latches,
     rate_limits: rate_limits::RateLimits,
+    lives: lives::Lives,
+    reentry: reentry::Reentry,
+    /// The batches that may still be committed, by the hashes of their payloads.
+    proposals: BTreeMap<u64, Proposal>,
+    /// The zxid and the size of the newest state that a server has applied.
+    size: (Zxid, u64),
+    pub(crate) reached: Reached,
     /// Batches are real ones, which the oracle can decode.
     decodes_batches: bool,
     /// The requests that clients have sent.
     requests: BTreeMap<(SessionId, RequestId), Request>,
-    /// Committed transactions that expire sessions, to be compared with the clients' leases.
-    expiries: Vec<(Zxid, Txn)>,
+    /// Committed expiries, to be compared with the clients' leases.
+    expiries: Vec<(Zxid, SessionId)>,
     /// Notable events in the committed log, to be counted.
     events: Vec<Event>,
 }
@@ -121,6 +137,11 @@ impl Checks {
             barriers: barriers::Barriers::default(),
             latches: latches::Latches::default(),
             rate_limits: rate_limits::RateLimits::default(),
+            lives: lives::Lives::default(),
+            reentry: reentry::Reentry::default(),
+            proposals: BTreeMap::new(),
+            size: (Zxid::ZERO, 0),
+            reached: Reached::default(),
             decodes_batches,
             requests: BTreeMap::new(),
             expiries: Vec::new(),
@@ -142,6 +163,9 @@ impl Checks {
             barriers: self.barriers,
             latches: self.latches,
             rate_limits: self.rate_limits,
+            lives: self.lives,
+            reentry: self.reentry,
+            reached: former.reached,
             real_time: former.real_time,
             requests: former.requests,
             ..fresh
@@ -273,82 +297,15 @@ impl Checks {
         Ok(first)
     }
 
-    /// Checks a newly committed batch, and applies it to the oracle.
-    fn learn(&mut self, entry: &Entry) -> Checked {
-        let batch = Batch::decode(&entry.payload).map_err(|error| {
-            violation!("chain", "entry {} cannot be decoded: {error}", entry.index)
-        })?;
-        chain::check(&self.oracle, entry, &batch)?;
-        self.oracle.begin_batch(&batch);
-        let mut zxid = batch.first_zxid;
-        for txn in batch.txns {
-            self.learn_txn(zxid, entry.term, txn)?;
-            zxid = zxid.next();
-        }
-        Ok(())
-    }
-
-    fn learn_txn(&mut self, zxid: Zxid, term: Term, mut txn: Txn) -> Checked {
-        // These change nothing.
-        txn.effects.retain(|effect| {
-            !matches!(
-                effect,
-                Effect::Intent { .. } | Effect::Announce { .. } | Effect::ExplainExpiry { .. }
-            )
-        });
-        if let Some(audit) = &mut self.audit {
-            audit.logged(&self.oracle, zxid, &txn);
-        }
-        exactly_once::logged(&self.oracle, zxid, &txn)?;
-        waits::logged(&self.oracle, zxid, &txn)?;
-        let origin = txn.origin.as_ref();
-        let request = origin.and_then(|from| self.requests.get(&(from.session, from.request)));
-        self.events
-            .extend(access::writes::check(&self.oracle, zxid, &txn, request)?);
-        self.events
-            .extend(quotas::check(&self.oracle, zxid, &txn, request)?);
-        if let Some(request) = request {
-            truthful::check(&self.oracle, zxid, &txn, request)?;
-            plugins::check(&self.oracle, zxid, &txn, request)?;
-        }
-        queues::check(&self.oracle, zxid, &txn, request)?;
-        let at = (zxid, self.oracle.log_time);
-        self.events.extend(self.barriers.check(at, &txn, request)?);
-        self.events.extend(self.latches.check(at, &txn, request)?);
-        let awaited = self.rate_limits.check(at, &txn, request)?;
-        self.events.extend(awaited);
-        let shadow = shadows::check(zxid, &txn, |ticket| {
-            let wait = self.oracle.waits.get(&ticket)?;
-            self.requests.get(&(wait.session, wait.request))
-        })?;
-        self.events.extend(shadow);
-        let events = maps::logged(&self.oracle, zxid, &txn, request)?;
-        self.events.extend(events);
-        self.events
-            .extend(retention::check(&self.oracle, zxid, &txn)?);
-        self.oracle.apply(Place { zxid, term }, &txn)?;
-        ephemerals::check(&self.oracle, zxid, &txn)?;
-        waits::closed(&self.oracle, zxid, &txn)?;
-        let closes = |effect: &Effect| matches!(effect, Effect::CloseSession { expired: true, .. });
-        if txn.effects.iter().any(closes) {
-            let is_revoked = |effect: &Effect| matches!(effect, Effect::DeleteNode { path, .. } if path.starts_with(REVOCATIONS));
-            if txn.effects.iter().any(is_revoked) {
-                self.events.push(Event::RevokedSessionExpired);
-            }
-            self.expiries.push((zxid, txn));
-        }
-        Ok(())
-    }
-
     /// Checks the sessions that have expired since the last call, none of which may have a client
-    /// with a lease. Returns the number of transactions that expired them.
+    /// with a lease. Returns their number.
     pub(crate) fn expiries(
         &mut self,
         has_lease: impl Fn(SessionId) -> bool,
     ) -> Result<u64, Violation> {
         let expiries = std::mem::take(&mut self.expiries);
-        for (zxid, txn) in &expiries {
-            leases::check(*zxid, txn, &has_lease)?;
+        for (zxid, session) in &expiries {
+            leases::check(*zxid, *session, &has_lease)?;
         }
         Ok(expiries.len() as u64)
     }
@@ -439,6 +396,7 @@ impl Checks {
         applied: Zxid,
         frame: &ServerFrame,
     ) -> Checked {
+        self.reached.sent(frame);
         let event = self.streams.sent(&self.oracle, stream, applied, frame)?;
         self.events.extend(event);
         Ok(())
@@ -486,12 +444,15 @@ impl Checks {
 
     /// Checks the result of a client's read.
     pub(crate) fn read(
-        &self,
-        query: &Query,
+        &mut self,
+        (session, query): (SessionId, &Query),
         (floor, zxid): (Zxid, Zxid),
         result: &Result<ReadOutcome, ReadRefusal>,
     ) -> Checked {
-        reads::check(&self.oracle, query, (floor, zxid), result)
+        if result.is_ok() {
+            self.reached.read(query);
+        }
+        reads::check(&self.oracle, (session, query), (floor, zxid), result)
     }
 
     /// Checks a transaction that a watch has delivered.

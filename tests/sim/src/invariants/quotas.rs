@@ -101,7 +101,7 @@ pub(crate) fn check(
 }
 
 /// Returns whether a request deletes a node, or gives back what a standard recipe has granted.
-fn frees(request: &Request) -> bool {
+pub(crate) fn frees(request: &Request) -> bool {
     let releases = [
         (Known::Lock, "release"),
         (Known::Semaphore, "release"),

@@ -2,9 +2,10 @@
 //! the session has seen and what the read must follow. For a linearizable read, it also covers
 //! everything that any client had seen before the read was sent (rule R20).
 
-use folkmoot_proto::Zxid;
-use folkmoot_proto::client::{Query, ReadOutcome, ReadRefusal, Stat};
+use folkmoot_proto::client::{Query, ReadOutcome, ReadRefusal, RecordingEnd, Stat};
+use folkmoot_proto::{NodePath, SessionId, Zxid};
 
+use super::inquiries::Inquiry;
 use crate::oracle::Oracle;
 use crate::oracle::tree::NodeAt;
 use crate::violation::{Checked, violation};
@@ -12,7 +13,7 @@ use crate::violation::{Checked, violation};
 /// Checks a read that was answered at `zxid`, which must not be before `floor`.
 pub(crate) fn check(
     oracle: &Oracle,
-    query: &Query,
+    (session, query): (SessionId, &Query),
     (floor, zxid): (Zxid, Zxid),
     result: &Result<ReadOutcome, ReadRefusal>,
 ) -> Checked {
@@ -30,7 +31,36 @@ pub(crate) fn check(
     if zxid > oracle.zxid {
         return wrong(format!("only zxid {} is committed", oracle.zxid));
     }
+    let inquiry = Inquiry {
+        oracle,
+        zxid,
+        session,
+    };
     let fits = match (query, result) {
+        (_, Err(ReadRefusal::BadPath { path, .. })) => NodePath::check(path).is_err(),
+        // The check of frames decides whether this is due.
+        (
+            Query::Recording(_) | Query::ZooKeeper(_) | Query::Access(_) | Query::Ttl(_),
+            Err(refusal),
+        ) if refusal.is_access_denied() => true,
+        (Query::ZooKeeper(read), _) => inquiry.zookeeper(read, result),
+        (Query::Ttl(query), Ok(ReadOutcome::Ttl(page))) => inquiry.ttl(query, page),
+        (Query::Sessions(query), Ok(ReadOutcome::Sessions(listed))) => {
+            inquiry.open_sessions(**query, listed)
+        }
+        (Query::Sessions(query), Ok(ReadOutcome::EndedSessions(listed))) => {
+            inquiry.ended_sessions(**query, listed)
+        }
+        (Query::Access(query), Ok(ReadOutcome::Access(reply))) => {
+            inquiry.access(query, reply) == Some(true)
+        }
+        // A recording reflects the leader's overlay, which has no zxid in the log yet.
+        (Query::Recording(part), Ok(ReadOutcome::Recording { .. })) => part.from == 0,
+        (Query::Recording(part), Err(ReadRefusal::NotRecorded { reason })) => match reason {
+            RecordingEnd::UnknownMount { mount } => *mount == part.mount,
+            RecordingEnd::Busy | RecordingEnd::LeaderChanged => true,
+            RecordingEnd::TooSlow { .. } => false,
+        },
         (Query::Get { path }, Ok(ReadOutcome::Node { data, stat })) => oracle
             .tree
             .at(path, zxid)
@@ -44,8 +74,12 @@ pub(crate) fn check(
                 (node, stat) => node.is_none() && stat.is_none(),
             }
         }
-        (Query::Children { path, .. }, Ok(ReadOutcome::Children { names, more, .. })) => {
-            let expected = oracle.tree.children_at(path, zxid);
+        (Query::Children { path, after, limit }, Ok(ReadOutcome::Children { names, more, .. })) => {
+            let mut expected = oracle.tree.children_at(path, zxid);
+            expected.retain(|name| Some(name) > after.as_ref());
+            if *limit > 0 {
+                expected.truncate(*limit as usize);
+            }
             match more {
                 true => expected.starts_with(names),
                 false => expected == *names,
@@ -62,7 +96,7 @@ pub(crate) fn check(
     }
 }
 
-fn same(node: &NodeAt, stat: &Stat) -> bool {
+pub(crate) fn same(node: &NodeAt, stat: &Stat) -> bool {
     node.czxid == stat.czxid
         && node.mzxid == stat.mzxid
         && node.version == stat.version

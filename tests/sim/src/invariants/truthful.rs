@@ -3,15 +3,18 @@
 //! guards takes effect only while they hold.
 
 use folkmoot_proto::batch::Txn;
-use folkmoot_proto::client::{Guard, NodeKind, Operation, Request, TreeOperation};
+use folkmoot_proto::client::{Guard, NodeKind, Operation, Request, TreeOperation, WriteMode};
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::partition::partition_of_owner_path;
+use folkmoot_proto::group::{GroupOperation, live_path, members_path};
+use folkmoot_proto::partition::{MapOperation, partition_of_owner_path};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply, TreeOutcome};
-use folkmoot_proto::{SessionId, Zxid};
+use folkmoot_proto::{NodePath, SessionId, Zxid};
 
-use super::{access, maps};
+use super::{access, chain, maps};
 use crate::client::worker::GROUP;
 use crate::oracle::Oracle;
+use crate::oracle::access::matches;
+use crate::oracle::tree::is_kernels;
 use crate::violation::{Checked, violation};
 
 /// Checks `txn`, which answers `request` and is about to be applied.
@@ -29,8 +32,8 @@ pub(crate) fn check(oracle: &Oracle, zxid: Zxid, txn: &Txn, request: &Request) -
         return wrong(zxid, request, reply, &format!("{guard:?} does not hold"));
     }
     let true_refusal = match reply {
-        Err(refusal) => refused(oracle, origin.session, refusal),
-        Ok(_) => true,
+        Err(refusal) => refused(oracle, (origin.session, &request.operation), refusal),
+        Ok(_) => chain::floor_of(request).is_none_or(|floor| floor < zxid),
     };
     if !true_refusal {
         return wrong(zxid, request, reply, "the reason for the refusal is false");
@@ -69,9 +72,45 @@ fn wrong(zxid: Zxid, request: &Request, reply: &Reply, what: &str) -> Checked {
     ))
 }
 
-fn refused(oracle: &Oracle, session: SessionId, refusal: &Refusal) -> bool {
+/// Returns the session in which a member lives.
+fn live(oracle: &Oracle, group: &str, member: &str) -> Option<SessionId> {
+    oracle
+        .tree
+        .now(&format!("{}/{member}", live_path(group)))?
+        .owner
+}
+
+fn refused(
+    oracle: &Oracle,
+    (session, operation): (SessionId, &Operation),
+    refusal: &Refusal,
+) -> bool {
     let tree = &oracle.tree;
     match refusal {
+        Refusal::BadPath { path, .. } => NodePath::check(path).is_err(),
+        Refusal::Reserved { path } => is_kernels(path),
+        Refusal::Undeletable { path } => oracle.mounted.contains_key(path),
+        Refusal::UnknownMount { mount } => !oracle.mounted.contains_key(mount),
+        Refusal::MountExists { mount } => match operation {
+            Operation::Mount { path, .. } | Operation::CheckMount { path, .. } => {
+                let is_nested = path != mount && (matches(mount, path) || matches(path, mount));
+                is_nested && oracle.mounted.contains_key(mount)
+            }
+            _ => false,
+        },
+        Refusal::UnknownComponent { digest } => digest
+            .parse()
+            .is_ok_and(|digest| oracle.components.names(digest).is_none()),
+        Refusal::UnknownMap { group } => !oracle.maps.exists_for(group),
+        Refusal::MapExists { group } => oracle.maps.exists_for(group),
+        Refusal::MemberInUse { group, member } => live(oracle, group, member).is_some(),
+        Refusal::UnknownMember { group, member } => match operation {
+            Operation::Map {
+                operation: MapOperation::Report { .. },
+                ..
+            } => live(oracle, group, member) != Some(session),
+            _ => live(oracle, group, member).is_none(),
+        },
         Refusal::NoNode { path } => tree.now(path).is_none(),
         Refusal::NodeExists { path } => tree.exists(path),
         Refusal::NoParent { path } => !tree.exists(path),
@@ -119,7 +158,33 @@ fn done(oracle: &Oracle, operation: &Operation, outcome: &Outcome, effects: &[Ef
         (Operation::Shadow { .. }, Outcome::Waiting(_)) => {
             matches!(effects, [Effect::BeginWait { .. }])
         }
+        (
+            Operation::Group {
+                group,
+                member,
+                operation: GroupOperation::Forget,
+            },
+            Outcome::GroupChanged,
+        ) => {
+            let record = format!("{}/{member}", members_path(group));
+            let deletes = |effect: &Effect| matches!(effect, Effect::DeleteNode { path, .. } if *path == record);
+            live(oracle, group, member).is_none() && effects.iter().any(deletes)
+        }
         (Operation::Group { .. }, Outcome::GroupChanged) => true,
+        (
+            Operation::Map {
+                group,
+                operation: MapOperation::Remove,
+            },
+            Outcome::MapChanged,
+        ) => {
+            let removes = matches!(effects, [Effect::RemoveMap { map }] if oracle.maps.groups.get(map) == Some(group));
+            removes && !oracle.tree.has_children(&live_path(group))
+        }
+        (Operation::ZooKeeper(write), Outcome::Written(results)) => {
+            write.operations.len() == results.len()
+        }
+        (Operation::ZooKeeperCall(_), Outcome::Waiting(_)) => true,
         (Operation::SetDetector { .. }, Outcome::DetectorSet)
         | (Operation::CheckPolicy { .. }, Outcome::Waiting(_)) => true,
         (
@@ -130,8 +195,10 @@ fn done(oracle: &Oracle, operation: &Operation, outcome: &Outcome, effects: &[Ef
             | Outcome::Planned(_)
             | Outcome::Waiting(_),
         ) => true,
-        (Operation::Unmount { .. }, Outcome::Unmounted)
-        | (Operation::RemoveComponent { .. }, Outcome::ComponentRemoved) => true,
+        (Operation::Unmount { path }, Outcome::Unmounted) => {
+            matches!(effects.last(), Some(Effect::RemoveMount { mount }) if oracle.mounts.get(mount) == Some(path))
+        }
+        (Operation::RemoveComponent { .. }, Outcome::ComponentRemoved) => true,
         _ => false,
     }
 }
@@ -147,7 +214,28 @@ fn changed(
         let node = oracle.tree.now(path);
         node.is_some_and(|node| expected.is_none_or(|version| version == node.version))
     };
+    // The plugin of a mount gets an event, and `written` checks the attributes.
+    let is_mounted = oracle
+        .mounted
+        .keys()
+        .any(|of| matches(of, operation.path()));
+    let is_aside = |effect: &Effect| match effect {
+        Effect::QueueEvent { .. } | Effect::DequeueEvents { .. } => is_mounted,
+        Effect::SetAttributes { .. } => matches!(operation, TreeOperation::Write(_)),
+        _ => false,
+    };
+    let own = effects.iter().rposition(|effect| !is_aside(effect));
+    let effects = &effects[..own.map_or(0, |last| last + 1)];
     match (operation, outcome) {
+        (TreeOperation::Write(write), _) => {
+            let (path, data) = (write.path.as_str(), write.data.as_slice());
+            let plain = match write.mode {
+                WriteMode::Create(kind) => TreeOperation::create(path, data, kind),
+                WriteMode::Restore => TreeOperation::create(path, data, NodeKind::PERSISTENT),
+                WriteMode::Set { expected } => TreeOperation::set(path, data, expected),
+            };
+            changed(oracle, &plain, outcome, effects)
+        }
         (TreeOperation::Check { path, expected }, TreeOutcome::Checked) => {
             as_expected(path, expected) && effects.is_empty()
         }

@@ -20,11 +20,16 @@ pub(crate) fn logged(oracle: &Oracle, zxid: Zxid, txn: &Txn) -> Checked {
         })
         .collect();
     let completed: Vec<Ticket> = txn.completions.iter().map(|ended| ended.ticket).collect();
+    // The call of a ZooKeeper client can begin and end its wait in one transaction.
+    let mount_of = |ticket: &Ticket| match oracle.waits.get(ticket) {
+        Some(wait) => wait.ended.is_none().then_some(wait.mount),
+        None => txn.effects.iter().find_map(|effect| match effect {
+            Effect::BeginWait { mount, .. } if ticket.0 == zxid.0 => Some(*mount),
+            _ => None,
+        }),
+    };
     for ticket in &completed {
-        let open = oracle
-            .waits
-            .get(ticket)
-            .is_some_and(|wait| wait.ended.is_none());
+        let open = mount_of(ticket).is_some();
         if !open || !ended.contains(ticket) {
             return Err(violation!(
                 "waits",
@@ -34,7 +39,7 @@ pub(crate) fn logged(oracle: &Oracle, zxid: Zxid, txn: &Txn) -> Checked {
         }
     }
     for ended in &txn.completions {
-        let mount = oracle.waits.get(&ended.ticket).map(|wait| wait.mount);
+        let mount = mount_of(&ended.ticket);
         let fits = match (mount, &ended.reply) {
             (_, Err(_)) => true,
             (Some(MountId::ZERO), Ok(outcome)) => matches!(
@@ -59,11 +64,7 @@ pub(crate) fn logged(oracle: &Oracle, zxid: Zxid, txn: &Txn) -> Checked {
             .waits
             .get(ticket)
             .map(|wait| wait.session)
-            .is_some_and(|session| {
-                txn.effects.iter().any(|effect| {
-                matches!(effect, Effect::CloseSession { session: closed, .. } if *closed == session)
-            })
-            });
+            .is_some_and(|session| super::endings::ends(oracle, txn, session));
         if !completed.contains(ticket) && !gone {
             return Err(violation!(
                 "waits",

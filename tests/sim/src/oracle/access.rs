@@ -22,6 +22,10 @@ impl Documents {
         self.0.len() as u64
     }
 
+    pub(crate) fn version_at(&self, zxid: Zxid) -> u64 {
+        self.0.partition_point(|(since, _)| *since <= zxid) as u64
+    }
+
     pub(crate) fn now(&self) -> Rules<'_> {
         Rules(self.0.last().map(|(_, document)| document))
     }
@@ -78,6 +82,12 @@ impl<'a> Rules<'a> {
             patterns.any(|pattern| matches(pattern, target))
         };
         self.is_unlimited(identity) || self.roles(identity).any(grants)
+    }
+
+    /// Returns whether an identity manages any name with this prefix, such as `plugin:`.
+    pub(crate) fn manages_some(self, identity: &str, prefix: &str) -> bool {
+        let mut patterns = self.roles(identity).flat_map(|role| &role.manage);
+        self.is_unlimited(identity) || patterns.any(|on| on == "*" || on.starts_with(prefix))
     }
 
     /// Returns whether a path is, or is above, the target of a grant.

@@ -14,6 +14,8 @@ use crate::client::worker::GROUP;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Maps {
     pub(crate) map: Option<(MapId, MapRecord)>,
+    /// The groups of all maps.
+    pub(crate) groups: BTreeMap<MapId, String>,
     pub(crate) ledger: MapLedger,
     /// The current assignment of each partition.
     pub(crate) now: BTreeMap<PartitionId, Assignment>,
@@ -29,6 +31,10 @@ pub(crate) struct Maps {
 }
 
 impl Maps {
+    pub(crate) fn exists_for(&self, group: &str) -> bool {
+        self.groups.values().any(|of| of == group)
+    }
+
     pub(crate) fn name(&self, member: MemberIndex) -> Option<&str> {
         let (_, record) = self.map.as_ref()?;
         record.members.get(member.0 as usize).map(String::as_str)
@@ -77,10 +83,12 @@ impl Maps {
                 let below = path.strip_prefix(group_path(GROUP).as_str());
                 below.is_some_and(|below| below.starts_with('/'))
             }
-            Effect::PutMap { .. }
-            | Effect::SplitPartition { .. }
-            | Effect::AddPartitions { .. }
-            | Effect::RemovePartitions { .. } => true,
+            Effect::PutMap { map, .. }
+            | Effect::SplitPartition { map, .. }
+            | Effect::AddPartitions { map, .. }
+            | Effect::RemovePartitions { map, .. } => {
+                self.groups.get(map).is_some_and(|group| group == GROUP)
+            }
             _ => false,
         };
         if caused {
@@ -103,7 +111,13 @@ impl Maps {
 
     pub(crate) fn effect(&mut self, zxid: Zxid, effect: &Effect) -> Result<(), String> {
         let known = self.map.as_ref().map(|(map, _)| *map);
+        if let Effect::CreateMap { record, .. } = effect {
+            self.groups.insert(MapId(zxid.0), record.group.clone());
+        }
         match effect {
+            Effect::RemoveMap { map } => {
+                self.groups.remove(map).ok_or("the map does not exist")?;
+            }
             Effect::CreateMap { record, .. } if record.group != GROUP => {}
             Effect::PutMap { map, .. }
             | Effect::PutLedger { map, .. }

@@ -3,6 +3,7 @@
 //! and clients are compared with it.
 
 pub(crate) mod access;
+mod components;
 pub(crate) mod maps;
 pub(crate) mod tree;
 
@@ -12,13 +13,16 @@ use std::collections::BTreeMap;
 use folkmoot_proto::access::{CLIENT, Credential, Right};
 use folkmoot_proto::batch::{Batch, Txn};
 use folkmoot_proto::client::ChangeKind;
-use folkmoot_proto::effect::Effect;
+use folkmoot_proto::effect::{Effect, SessionEnd};
+use folkmoot_proto::group::member_of_live_path;
 use folkmoot_proto::reply::Reply;
 use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{
-    ConnEpoch, LogTime, MountId, RequestId, SecretHash, SessionId, Term, Ticket, Zxid,
+    ConnEpoch, Digest, LogTime, MountId, RequestId, SecretHash, SessionId, Term, Ticket, WallTime,
+    Zxid,
 };
 
+use crate::client::worker::GROUP;
 use crate::violation::{Checked, Violation, violation};
 use tree::{NodeAt, Tree, is_kernels};
 
@@ -42,6 +46,8 @@ pub(crate) struct SessionLife {
     pub(crate) epoch: ConnEpoch,
     pub(crate) last_id: RequestId,
     pub(crate) replies: BTreeMap<RequestId, (Zxid, Reply)>,
+    /// The first step of its end, if that takes several.
+    pub(crate) ending: Option<(Zxid, SessionEnd)>,
     /// The transaction that ended it, and whether it expired.
     pub(crate) ended: Option<(Zxid, bool)>,
 }
@@ -71,12 +77,18 @@ pub(crate) struct Oracle {
     /// The term of the last transaction.
     pub(crate) term: Term,
     pub(crate) log_time: LogTime,
+    pub(crate) wall_time: WallTime,
     pub(crate) tree: Tree,
     pub(crate) sessions: BTreeMap<SessionId, SessionLife>,
     pub(crate) waits: BTreeMap<Ticket, WaitLife>,
-    /// The paths of the mounts.
+    /// The paths of all mounts, including former ones.
     pub(crate) mounts: BTreeMap<MountId, String>,
+    /// The components of the present mounts, by their paths.
+    pub(crate) mounted: BTreeMap<String, Digest>,
+    pub(crate) components: components::Components,
     pub(crate) maps: maps::Maps,
+    /// The longest timeout of a session that has been a member of the group under test.
+    pub(crate) member_timeout_ms: u32,
     pub(crate) documents: access::Documents,
     /// The changes of nodes, by transaction.
     changes: BTreeMap<Zxid, Vec<Changed>>,
@@ -95,15 +107,8 @@ impl Oracle {
     pub(crate) fn new(listed: &Servers) -> Self {
         let mut oracle = Self::default();
         for server in &listed.servers {
-            let node = NodeAt {
-                czxid: Zxid::ZERO,
-                mzxid: Zxid::ZERO,
-                version: 0,
-                data: Vec::new(),
-                owner: None,
-            };
             let path = format!("/folkmoot/servers/{}", server.id);
-            oracle.tree.put(Zxid::ZERO, &path, Some(node));
+            oracle.tree.put(Zxid::ZERO, &path, Some(NodeAt::default()));
         }
         oracle
     }
@@ -131,9 +136,26 @@ impl Oracle {
         named.map_or_else(|| Cow::Owned(Credential::named(CLIENT)), Cow::Borrowed)
     }
 
-    /// Moves the clock to a batch's time.
+    /// Returns the identity by which the rights of a session were decided after transaction `zxid`.
+    pub(crate) fn identity_at(&self, session: SessionId, zxid: Zxid) -> &str {
+        let life = self
+            .sessions
+            .get(&session)
+            .filter(|of| of.is_named_at(zxid));
+        let named = life.and_then(|life| life.credential.as_ref());
+        named.map_or(CLIENT, |named| &named.identity)
+    }
+
+    /// Returns the sessions that were open after transaction `zxid`.
+    pub(crate) fn open_at(&self, zxid: Zxid) -> impl Iterator<Item = (SessionId, &SessionLife)> {
+        let opened = self.sessions.range(..=SessionId(zxid.0));
+        let open = opened.filter(move |(_, life)| life.ended.is_none_or(|(at, _)| at > zxid));
+        open.map(|(id, life)| (*id, life))
+    }
+
+    /// Moves the clocks to a batch's time.
     pub(crate) fn begin_batch(&mut self, batch: &Batch) {
-        self.log_time = batch.log_time;
+        (self.log_time, self.wall_time) = (batch.log_time, batch.wall_time);
     }
 
     /// Applies a transaction. Effects are strict (rule R6), so that their preconditions are checked
@@ -155,6 +177,15 @@ impl Oracle {
             };
             wait.ended = Some((place.zxid, place.term, completion.reply.clone()));
         }
+        for effect in &txn.effects {
+            // The first step of a session's end drops its waits without an outcome.
+            if let Effect::EndWait { ticket } = effect
+                && let Some(wait) = self.waits.get(ticket).filter(|wait| wait.ended.is_none())
+                && self.sessions[&wait.session].ending.is_some()
+            {
+                self.waits.remove(ticket);
+            }
+        }
         if let Some(origin) = &txn.origin
             && let Some(session) = self.sessions.get_mut(&origin.session)
         {
@@ -175,6 +206,7 @@ impl Oracle {
         changes: &mut Vec<Changed>,
     ) -> Result<(), String> {
         self.maps.membership(place.zxid, effect);
+        self.components.effect(effect)?;
         match effect {
             Effect::CreateNode {
                 path, data, owner, ..
@@ -194,6 +226,23 @@ impl Oracle {
                 self.delete(place.zxid, path)?;
                 changes.push(changed(path, ChangeKind::Deleted, &[], 0));
             }
+            Effect::SetAttributes { path, attributes } => {
+                let mut node = self.tree.now(path).ok_or("it does not exist")?.clone();
+                node.attributes = (**attributes).clone();
+                self.tree.put(place.zxid, path, Some(node));
+            }
+            Effect::SetHistory { path, history } => {
+                let mut node = self.tree.now(path).ok_or("it does not exist")?.clone();
+                if node.owner.is_some() || history.last_zxid() >= place.zxid {
+                    return Err("it could give a token a second time".to_owned());
+                }
+                (node.czxid, node.mzxid) = (history.czxid, history.mzxid);
+                (node.version, node.mtime) = (history.version.into(), history.mtime);
+                if let Some(change) = changes.last_mut().filter(|change| change.path == *path) {
+                    change.version = node.version;
+                }
+                self.tree.put(place.zxid, path, Some(node));
+            }
             Effect::OpenSession {
                 secret, timeout_ms, ..
             } => {
@@ -208,8 +257,27 @@ impl Oracle {
                 life.named_at.get_or_insert(place.zxid);
             }
             Effect::SetAccess { access } => self.documents.set(place.zxid, access.document())?,
-            Effect::PutMount { mount, path, .. } => {
+            Effect::PutMount {
+                mount,
+                path,
+                digest,
+                ..
+            } => {
+                self.components
+                    .names(*digest)
+                    .ok_or("it is not installed")?;
                 self.mounts.insert(*mount, path.clone());
+                self.mounted.insert(path.clone(), *digest);
+            }
+            Effect::RemoveMount { mount } => {
+                let removed = self
+                    .mounts
+                    .get(mount)
+                    .and_then(|of| self.mounted.remove(of));
+                removed.ok_or("the mount does not exist")?;
+            }
+            Effect::BeginSessionEnd { session, end } => {
+                self.open_mut(*session)?.ending = Some((place.zxid, *end))
             }
             Effect::AttachSession { session, epoch, .. } => {
                 let life = self.open_mut(*session)?;
@@ -270,14 +338,18 @@ impl Oracle {
             return Err("the parent is ephemeral".to_owned());
         }
         if let Some(owner) = owner {
-            self.open_mut(owner)?;
+            let timeout_ms = self.open_mut(owner)?.timeout_ms;
+            if matches!(member_of_live_path(path), Some((GROUP, _))) {
+                self.member_timeout_ms = self.member_timeout_ms.max(timeout_ms);
+            }
         }
         let node = NodeAt {
             czxid: zxid,
             mzxid: zxid,
-            version: 0,
             data: data.to_vec(),
             owner,
+            mtime: self.wall_time,
+            ..NodeAt::default()
         };
         self.tree.put(zxid, path, Some(node));
         Ok(())
@@ -292,6 +364,7 @@ impl Oracle {
             mzxid: zxid,
             version,
             data: data.to_vec(),
+            mtime: self.wall_time,
             ..before.clone()
         };
         self.tree.put(zxid, path, Some(node));
@@ -330,6 +403,7 @@ impl Oracle {
             epoch: ConnEpoch(1),
             last_id: RequestId::ZERO,
             replies: BTreeMap::new(),
+            ending: None,
             ended: None,
         };
         self.sessions.insert(SessionId(zxid.0), life);

@@ -2,16 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use folkmoot_proto::{SessionId, Zxid};
+use folkmoot_proto::zookeeper::Attributes;
+use folkmoot_proto::{SessionId, WallTime, Zxid};
 
 /// A node at some zxid.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NodeAt {
     pub(crate) czxid: Zxid,
     pub(crate) mzxid: Zxid,
     pub(crate) version: u64,
     pub(crate) data: Vec<u8>,
     pub(crate) owner: Option<SessionId>,
+    pub(crate) mtime: WallTime,
+    pub(crate) attributes: Attributes,
 }
 
 /// The node at a path from `since` on, if there is one.
@@ -57,6 +60,16 @@ impl Tree {
             .filter(|(_, path)| self.at(path, zxid).is_some())
             .map(|(name, _)| name.to_owned())
             .collect()
+    }
+
+    /// Returns all nodes below `path` after transaction `zxid`, sorted by their paths.
+    pub(crate) fn below_at(
+        &self,
+        path: &str,
+        zxid: Zxid,
+    ) -> impl Iterator<Item = (&str, &NodeAt)> + use<'_> {
+        let below = self.below(path);
+        below.filter_map(move |(_, path)| Some((path, self.at(path, zxid)?)))
     }
 
     pub(crate) fn has_children(&self, path: &str) -> bool {
@@ -108,7 +121,7 @@ impl Tree {
         }
     }
 
-    fn below<'a>(&'a self, path: &str) -> impl Iterator<Item = (&'a str, &'a str)> {
+    fn below<'a>(&'a self, path: &str) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
         let prefix = match path {
             "/" => "/".to_owned(),
             path => format!("{path}/"),
@@ -126,9 +139,7 @@ mod tests {
         NodeAt {
             czxid: Zxid(zxid),
             mzxid: Zxid(zxid),
-            version: 0,
-            data: Vec::new(),
-            owner: None,
+            ..NodeAt::default()
         }
     }
 

@@ -15,6 +15,7 @@ use super::PendingCheckpoint;
 use super::gateway_thread::GATEWAY;
 use super::plain::PlainEngine;
 use crate::dice::Dice;
+use crate::invariants::Proposal;
 use crate::runtime::NativeRuntime;
 use crate::seen::{Event, Seen};
 use crate::store::SimStore;
@@ -33,6 +34,8 @@ pub(crate) struct RealEngine {
     pub(crate) runtime: NativeRuntime,
     /// The number of transactions in the overlay after the last turn.
     overlay_txns: u64,
+    /// The circumstances of the batches that it executes.
+    pub(super) proposal: Proposal,
 }
 
 /// The position and the hash of a server's applied state.
@@ -57,6 +60,7 @@ pub(super) struct EngineOptions<'a> {
     pub(super) batches_in_flight: usize,
     pub(super) dirty_bytes: usize,
     pub(super) turn_inputs: usize,
+    pub(super) container_check_ms: u64,
 }
 
 impl Engine {
@@ -80,12 +84,17 @@ impl Engine {
         config.batches_in_flight_max = options.batches_in_flight;
         config.dirty_bytes_max = options.dirty_bytes;
         config.turn_inputs_max = options.turn_inputs;
+        config.container_check_ms = options.container_check_ms;
         let mut execution = Execution::new(config, state, options.now);
         execution.subscribe(GATEWAY, ROOT);
         Ok(Self::Real(Box::new(RealEngine {
             execution,
             runtime: NativeRuntime::new(Dice::new(options.seed, "plugins"), options.guests),
             overlay_txns: 0,
+            proposal: Proposal {
+                limit: u64::MAX,
+                wall: options.now.wall,
+            },
         })))
     }
 
@@ -187,7 +196,7 @@ impl Engine {
 }
 
 /// Returns the state in `store`, or none before the first checkpoint.
-fn load_state(store: &SimStore) -> Result<Option<State>, String> {
+pub(super) fn load_state(store: &SimStore) -> Result<Option<State>, String> {
     let Some((meta, records)) = store.load().map_err(|error| error.to_string())? else {
         return Ok(None);
     };
@@ -200,6 +209,15 @@ fn load_state(store: &SimStore) -> Result<Option<State>, String> {
 }
 
 impl RealEngine {
+    /// Prepares a turn. A new limit waits for an empty overlay, so that each batch has only one.
+    pub(super) fn prepare(&mut self, now: Now, limit: u64) {
+        self.proposal.wall = self.proposal.wall.max(now.wall);
+        if limit != self.proposal.limit && self.overlay_txns == 0 {
+            self.proposal.limit = limit;
+            self.execution.set_state_limit(limit);
+        }
+    }
+
     /// Counts the events of the plugin runtime.
     pub(super) fn count(&mut self, seen: &mut Seen) {
         for _ in 0..std::mem::take(&mut self.runtime.dropped) {

@@ -3,7 +3,8 @@
 
 use folkmoot_core::checkpoint::CheckpointStore as _;
 use folkmoot_core::driver::{ConsensusInput, ExecutionInput};
-use folkmoot_core::execution::{ExecutionAction, Progress, Recipient};
+use folkmoot_core::execution::{ClientEvent, ExecutionAction, Progress, Recipient};
+use folkmoot_core::state::View as _;
 use folkmoot_proto::batch::Batch;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::peer::PeerMessage;
@@ -15,6 +16,7 @@ use super::gateway_thread::{GATEWAY, ToGateway};
 use super::{PendingCheckpoint, Server, SnapshotParcel, Thread, ToExecution, ToLog};
 use crate::ctx::{Ctx, Happening};
 use crate::faults::Fault;
+use crate::reach::operations::FrameKind;
 use crate::seen::Event;
 use crate::violation::{Checked, Violation, violation};
 use crate::wires::Down;
@@ -42,9 +44,15 @@ impl Server {
         if let Some((audit, real)) = ctx.checks.audit.as_mut().zip(engine.real()) {
             audit.continues(self.id, real.execution.state());
         }
-        let before = engine.applied().zxid;
-        let turn = engine.turn(self.clock.now(ctx.now), &mut process.inbox);
+        let (now, before) = (self.clock.now(ctx.now), engine.applied().zxid);
+        if let Some(real) = engine.real() {
+            real.prepare(now, self.state_limit);
+        }
+        let turn = engine.turn(now, &mut process.inbox);
         let (due, applied) = (engine.poll_timeout(), engine.applied().zxid);
+        if applied > before && matches!(process.checkpoint, Some(PendingCheckpoint::Copying)) {
+            ctx.seen.count(Event::DeltaInSteps);
+        }
         let (actions, progress) = turn.map_err(|reason| {
             let facts = format!("server {}: {reason}", self.id);
             Violation::new("state_machine_safety", facts)
@@ -80,6 +88,9 @@ impl Server {
             (ToExecution::Input(input), _) => {
                 if let ExecutionInput::Client(event) = &input {
                     ctx.checks.streams.received(self.id, event);
+                    if let ClientEvent::Frame { frame, .. } = event {
+                        ctx.checks.reached.note::<FrameKind>(frame);
+                    }
                 }
                 process.inbox.push_back(input);
             }
@@ -111,6 +122,9 @@ impl Server {
                 panic!("only the gateway has subscribed")
             }
             ExecutionAction::Propose { batch } => {
+                if let Some(real) = self.real_engine() {
+                    ctx.checks.proposed(&batch.payload, real.proposal);
+                }
                 self.wake_holders(ctx, &batch.payload);
                 self.give_network(ctx, ConsensusInput::Propose(batch));
             }
@@ -230,6 +244,8 @@ impl Server {
         ctx.checks.applied(self.id, applied)?;
         if let Some(real) = engine.real() {
             real.count(&mut ctx.seen);
+            let bytes = real.execution.state().counters().bytes;
+            ctx.checks.measured(applied.zxid, bytes);
             ctx.checks
                 .recounts
                 .applied(self.id, real.execution.state())?;

@@ -91,9 +91,9 @@ impl Server {
                 Action::Close { client } => ctx.send_to_visitor(client, None),
                 // Nothing waits to be sent.
                 Action::Silence { .. } | Action::Keeps { .. } => {}
-                // Worlds fill disks and change documents, but their clients stay within all other limits.
+                // Worlds fill disks and memory, and change documents. Visitors stay within all other limits.
                 Action::Refused {
-                    limit: "disk" | "access" | "quota" | "sessions",
+                    limit: "disk" | "memory" | "access" | "quota" | "sessions",
                     ..
                 } => {}
                 Action::Refused { reason, .. } => panic!("a client has met a limit: {reason}"),

@@ -2,6 +2,7 @@
 //! connected as in the real one: network (consensus), execution and log. In a turn, a thread
 //! handles its waiting input. The seed decides when a turn comes.
 
+mod controls;
 pub(crate) mod engine;
 mod execution_thread;
 pub(crate) mod gateway_thread;
@@ -18,12 +19,13 @@ use bytes::Bytes;
 use folkmoot_core::checkpoint::CheckpointStore as _;
 use folkmoot_core::consensus::{Consensus, LogReadRequest, PersistId};
 use folkmoot_core::driver::{ConsensusInput, ExecutionInput};
+use folkmoot_core::execution::ExecutionConfig;
 use folkmoot_core::log::{DiskError, Log, LogOrigin, LogRecord, OpId};
 use folkmoot_core::state::Delta;
 use folkmoot_core::state::FEATURE_LEVEL;
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::record::{RecordChange, StateMeta};
-use folkmoot_proto::servers::{ChangeRefused, FIRST_FEATURE_LEVEL, ServerChange, Servers};
+use folkmoot_proto::servers::FIRST_FEATURE_LEVEL;
 use folkmoot_proto::{ClusterId, Digest, Incarnation, LogIndex, ServerId, Term, Tick};
 
 use crate::clock::Clock;
@@ -34,6 +36,7 @@ use crate::seen::Event;
 use crate::store::SimStore;
 use crate::time::Moment;
 use crate::violation::Checked;
+use crate::yard::Yard;
 use crate::{Layers, MakeGuests, Options};
 use engine::{Engine, RealEngine};
 use folkmoot_zookeeper::Gateway;
@@ -179,6 +182,8 @@ pub(crate) struct Server {
     /// Until then, only the execution thread stands still, as during a slow plugin call.
     stalled_until: Moment,
     wakes: [Option<Moment>; Thread::COUNT],
+    /// The size of the state for which its machine has memory.
+    state_limit: u64,
     personality: Personality,
 }
 
@@ -211,12 +216,16 @@ struct Personality {
     queue_requests: usize,
     /// Batches that execution may have proposed and not applied.
     batches_in_flight: usize,
+    /// The time between two searches for empty containers.
+    container_check_ms: u64,
 }
 
 impl Server {
     pub(crate) fn new(seed: u64, id: ServerId, bootstrap: Bytes, options: &Options) -> Self {
         let mut dice = Dice::new(seed, &format!("server {id}"));
-        let personality = Personality {
+        let yard = Yard::of(seed).filter(|_| options.layers == Layers::Whole);
+        let mut personality = Personality {
+            container_check_ms: yard.map_or(ExecutionConfig::CONTAINER_CHECK_MS, |_| 4_000),
             lag: dice.pick(&[5, 20, 60]).copied().unwrap_or(20),
             hiccups: dice.pick(&[0, 1, 5]).copied().unwrap_or(0),
             checkpoint_every: dice.pick(&[100, 300, 1_000]).copied().unwrap_or(300),
@@ -237,6 +246,9 @@ impl Server {
             dirty_bytes: dice.pick(&[16, 64, 1024]).copied().unwrap_or(1024) * 1024,
             unapplied_bytes: dice.pick(&[2, 8, 256]).copied().unwrap_or(256) * 1024,
         };
+        if yard.is_some_and(|yard| yard.has_long_names) {
+            personality.segment_bytes = 1024 * 1024;
+        }
         Self {
             id,
             clock: Clock::new(&mut dice, Moment::START),
@@ -263,6 +275,7 @@ impl Server {
             paused: false,
             stalled_until: Moment::START,
             wakes: [None; Thread::COUNT],
+            state_limit: u64::MAX,
             personality,
         }
     }
@@ -311,19 +324,12 @@ impl Server {
         consensus.is_some_and(|consensus| consensus.is_replaced(peer, incarnation))
     }
 
-    /// Changes the servers, as an operator requests it.
-    pub(crate) fn change_servers(
-        &mut self,
-        ctx: &mut Ctx,
-        change: &ServerChange,
-    ) -> Result<Servers, ChangeRefused> {
-        let tick = self.clock.tick(ctx.now);
-        let process = self.process.as_mut();
-        let consensus = process.and_then(|process| process.consensus.as_mut());
-        let refused = ChangeRefused::NotLeading { leader: None };
-        let changed = consensus.ok_or(refused)?.change_servers(tick, change);
-        self.wake(ctx, Thread::Network);
-        changed
+    /// Checks that the last checkpoint loads, which compares it with its hash.
+    pub(crate) fn load_checkpoint(&self) -> Result<(), String> {
+        match self.layers {
+            Layers::Whole => engine::load_state(&self.store).map(drop),
+            Layers::Consensus | Layers::Log => Ok(()),
+        }
     }
 
     pub(crate) fn is_up(&self) -> bool {

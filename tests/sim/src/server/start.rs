@@ -278,6 +278,7 @@ impl Server {
             queue_requests: self.personality.queue_requests,
             batches_in_flight: self.personality.batches_in_flight,
             dirty_bytes: self.personality.dirty_bytes,
+            container_check_ms: self.personality.container_check_ms,
             turn_inputs: self.personality.execution_inputs,
         };
         Engine::load(&options, &self.store)

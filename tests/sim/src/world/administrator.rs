@@ -45,14 +45,16 @@ impl Administrator {
     pub(super) fn new(seed: u64, clients: &mut [Client], visitors: &mut [Visitor]) -> Self {
         clients[ADMINISTRATOR.0].become_administrator();
         let mut identities = vec![CLIENT.to_owned()];
-        identities.extend((1..clients.len()).map(ClientId).map(name_of));
+        let first_tenant = clients.len() - TENANTS;
+        identities.extend((1..first_tenant).map(ClientId).map(name_of));
+        let tenants = (first_tenant..clients.len()).map(ClientId).map(name_of);
         identities.extend(visitors.iter_mut().map(Visitor::take_certificate));
         let mut dice = Dice::new(seed, "administrator");
         Self {
             gap: dice.pick(&[150_000, 600_000]).copied().unwrap_or(600_000),
             upgrades_at: Moment::START.plus_millis(dice.below(10_000)),
             dice,
-            files: Files::new(seed, identities),
+            files: Files::new(seed, identities, tenants.collect()),
             is_done: false,
             outcast: None,
             cut: BTreeMap::new(),
@@ -85,7 +87,7 @@ impl Administrator {
     fn finish(&mut self, clients: &mut [Client]) {
         self.is_done = true;
         self.files.permit_everything();
-        let outcast = self.dice.between(1, clients.len() as u64 - 1) as usize;
+        let outcast = self.dice.between(1, (clients.len() - TENANTS) as u64 - 1) as usize;
         let outcast = &mut clients[outcast];
         outcast.keep_credential();
         let Credential {
@@ -191,7 +193,8 @@ impl World {
         let Some(Administrator { dice, .. }) = &mut self.administrator else {
             return;
         };
-        let [thief, victim] = [(); 2].map(|()| dice.below(clients.len() as u64) as usize);
+        let [thief, victim] =
+            [(); 2].map(|()| dice.below((clients.len() - TENANTS) as u64) as usize);
         let credential = clients[thief].credential().clone();
         let has_document = ctx.checks.oracle.documents.version() > 0;
         if !has_document || credential.identity == clients[victim].credential().identity {

@@ -9,6 +9,7 @@ use crate::client::worker::GROUP;
 use crate::dice::Dice;
 use crate::invariants::quotas::PLAIN;
 use crate::runtime::Known;
+use crate::yard::{YARD, prefix_of};
 
 /// The targets of native clients, besides the mounts and the group. Some are below others, and `/se`
 /// covers nothing.
@@ -35,14 +36,17 @@ pub(super) struct Files {
     dice: Dice,
     /// Each of them has a role of its own, or none.
     identities: Vec<String>,
+    /// The identities of the tenants. Each manages its own names of components.
+    tenants: Vec<String>,
     document: Document,
 }
 
 impl Files {
-    pub(super) fn new(seed: u64, identities: Vec<String>) -> Self {
+    pub(super) fn new(seed: u64, identities: Vec<String>, tenants: Vec<String>) -> Self {
         let mut files = Self {
             dice: Dice::new(seed, "documents"),
             identities,
+            tenants,
             document: Document::default(),
         };
         files.permit_everything();
@@ -63,10 +67,48 @@ impl Files {
         for identity in self.identities.clone() {
             self.empty_role(&identity).manage.push("*".to_owned());
         }
+        for number in 0..self.tenants.len() {
+            self.let_to(number, "/zk", None);
+        }
+    }
+
+    /// Lets a tenant manage `top` and its names of components, which have a quota of `bytes`.
+    fn let_to(&mut self, number: usize, top: &str, bytes: Option<u64>) {
+        let names = format!("plugin:{}*", prefix_of(number));
+        let quota = Quota {
+            on: vec![names.clone()],
+            bytes,
+            ..Quota::default()
+        };
+        self.document.quota.insert(format!("t{number}"), quota);
+        let role = self.empty_role(&self.tenants[number].clone());
+        role.manage = vec![top.to_owned(), "group:yard*".to_owned(), names];
+    }
+
+    /// Changes the rights and quotas of a tenant.
+    fn change_tenant(&mut self) {
+        let dice = &mut self.dice;
+        let number = dice.below(self.tenants.len() as u64) as usize;
+        let top = dice.one_of(&["/zk", "/zk", "/zk", "/zk", "*", "cluster:servers"]);
+        let bytes = dice.chance(300).then(|| dice.below(7_000));
+        let yard = Quota {
+            on: vec![YARD.to_owned()],
+            nodes: dice.chance(300).then(|| dice.below(30)),
+            bytes: dice.chance(200).then(|| dice.below(8_000)),
+            mounts: dice.chance(200).then(|| dice.below(2)),
+        };
+        self.document.quota.insert("yard".to_owned(), yard);
+        self.let_to(number, top, bytes);
+        if self.dice.chance(200) {
+            self.limit_role(&self.tenants[number].clone());
+        }
     }
 
     /// Makes a random change. `keys` are those that clients use.
     pub(super) fn change(&mut self, keys: &[Digest]) {
+        if self.dice.chance(150) {
+            self.change_tenant();
+        }
         let identity = self.dice.pick(&self.identities).cloned();
         let identity = identity.expect("a world has clients");
         match self.dice.below(28) {

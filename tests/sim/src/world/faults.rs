@@ -111,6 +111,7 @@ impl World {
                 self.clients[id.0].block_link(&mut self.ctx, Blocked::Streams);
             }
             Fault::Operate => return self.operate(),
+            Fault::Control => return self.control(),
             Fault::Administer => return self.administer(),
             Fault::CutWire(connection) => self.ctx.cut_wire(connection),
             Fault::Retire => self.retire(),
@@ -119,6 +120,7 @@ impl World {
             Fault::Quiet => {
                 self.orphans = self.ctx.checks.orphans();
                 self.overdue = self.ctx.checks.overdue_items();
+                self.due = Due::of(&self.ctx.checks);
                 self.unserved = self.ctx.checks.owners();
                 self.quiet_since = self.ctx.checks.zxid();
                 for client in &mut self.clients {
@@ -255,6 +257,7 @@ impl World {
         let in_use = self.ctx.checks.servers.feature_level();
         for place in 0..self.servers.len() {
             self.servers[place].disk.heal();
+            self.servers[place].limit_state(u64::MAX);
             let id = ServerId(place as u64 + 1);
             // A former release was installed when the level had just risen, and that is undone.
             if self.servers[place].feature_level() < in_use {

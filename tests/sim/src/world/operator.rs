@@ -3,6 +3,9 @@
 use folkmoot_proto::servers::{ServerChange, ServerRole};
 
 use super::*;
+use crate::invariants::changes;
+use crate::reach::operations::ChangeKind;
+use crate::reach::refusals::ChangeRefusedKind;
 
 /// The number of servers that can be added to a world.
 const SPARES: u64 = 3;
@@ -92,22 +95,35 @@ impl World {
             2 | 3 => add(true, None),
             _ => add(true, Some(victim.0)),
         };
+        self.change_servers(leader, &change)
+    }
+
+    /// Asks a server for a change, and starts the server that it adds.
+    pub(super) fn change_servers(&mut self, id: ServerId, change: &ServerChange) -> Checked {
         let Self { ctx, servers, .. } = self;
-        let changed = servers[place(leader)].change_servers(ctx, &change);
-        let now = ctx.now;
-        ctx.trace.note(now, "operate", [leader.0], || {
+        let server = &mut servers[place(id)];
+        let Some(before) = server.consensus().map(|of| of.servers().clone()) else {
+            return Ok(());
+        };
+        let changed = server.change_servers(ctx, change);
+        // A leader can notice at this moment that it has lost its quorum.
+        let leads = server.leads();
+        ctx.trace.note(ctx.now, "operate", [id.0], || {
             format!("{change:?}: {changed:?}")
         });
-        if changed.is_ok() {
-            ctx.seen.count(Event::ServersChanged);
-        }
+        changes::check((&before, leads), change, &changed)?;
         match changed {
-            Ok(listed) if listed.last_id.0 == next => {
-                self.operator.last = next;
-                self.start(listed.last_id)
+            Ok(listed) => {
+                ctx.seen.count(Event::ServersChanged);
+                ctx.checks.reached.note::<ChangeKind>(change);
+                if listed.last_id.0 == self.operator.last + 1 {
+                    self.operator.last += 1;
+                    return self.start(listed.last_id);
+                }
             }
-            _ => Ok(()),
+            Err(refusal) => ctx.checks.reached.note::<ChangeRefusedKind>(&refusal),
         }
+        Ok(())
     }
 
     /// Stops the servers for good that are no longer part of the cluster. They had some time to

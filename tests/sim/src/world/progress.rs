@@ -41,8 +41,7 @@ impl World {
         self.ctx.departures.check(oracle, self.heal_at, self.end)?;
         // Half of the time without faults is longer than any delay of the map. But each process that
         // replaces a member makes its partitions wait for another lease.
-        let lease_ms = oracle.sessions.values().map(|life| life.timeout_ms).max();
-        let lease_ms = u64::from(lease_ms.unwrap_or(0));
+        let lease_ms = u64::from(oracle.member_timeout_ms);
         let latest = oracle.log_time.plus_millis(lease_ms + ANSWER_MS);
         let is_due = |orphan: &&PartitionId| {
             let until = self.ctx.checks.fenced_until(**orphan);

@@ -105,17 +105,20 @@ impl World {
     }
 }
 
+/// Returns the state in a backup, which must have the hash that `meta` gives.
+pub(super) fn state_of(meta: &StateMeta, records: &[RecordChange]) -> Result<State, Violation> {
+    let records = records.iter().cloned();
+    let records = records.filter_map(|record| Some((record.key, record.value?)));
+    State::from_records(meta, records).map_err(|error| violation!("restore", "{error}"))
+}
+
 /// Returns the state of the new cluster.
 fn renew(
     backup: &Backup,
     bootstrap: &Bytes,
     zxid: Zxid,
 ) -> Result<(StateMeta, Vec<RecordChange>), Violation> {
-    let failed = |error: &dyn std::error::Error| Violation::new("restore", error.to_string());
-    let records = backup.records.iter().cloned();
-    let records = records.filter_map(|record| Some((record.key, record.value?)));
-    let state = State::from_records(&backup.meta, records).map_err(|error| failed(&error))?;
-    let renewed = state.renewed(bootstrap.clone(), zxid);
-    let mut state = renewed.map_err(|error| failed(&error))?;
+    let renewed = state_of(&backup.meta, &backup.records)?.renewed(bootstrap.clone(), zxid);
+    let mut state = renewed.map_err(|error| violation!("restore", "{error}"))?;
     Ok(all_records(&mut state).expect("a new state has no views"))
 }

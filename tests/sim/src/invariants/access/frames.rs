@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use folkmoot_core::execution::{ClientEvent, StreamId};
-use folkmoot_proto::access::{Credential, Right};
+use folkmoot_proto::access::{AccessQuery, Credential, Right};
 use folkmoot_proto::client::{
     AttachRefused, ClientFrame, Query, ReadOutcome, ReadRefusal, ServerFrame, WatchEnd,
 };
 use folkmoot_proto::group::member_of_live_path;
 use folkmoot_proto::session::Revocations;
-use folkmoot_proto::zookeeper::{CALL_RESULTS, CONFIG, Found};
+use folkmoot_proto::zookeeper::{CALL_RESULTS, CONFIG, Found, ReadKind};
 use folkmoot_proto::{ReadId, SecretHash, ServerId, SessionId, Zxid};
 
 use crate::oracle::Oracle;
@@ -34,8 +34,42 @@ struct Stream {
     session: Option<SessionId>,
     /// The secret with which it has asked for a session.
     secret: Option<SecretHash>,
-    /// The paths of its reads.
-    reads: BTreeMap<ReadId, String>,
+    reads: BTreeMap<ReadId, Asked>,
+}
+
+/// The subject of a read, as far as it decides the right.
+#[derive(Clone, Debug)]
+enum Asked {
+    Node(String),
+    /// The calls of this mount.
+    Recording(String),
+    Sessions,
+    Document,
+    /// Something about the reader itself.
+    Own,
+}
+
+impl Asked {
+    fn of(query: &Query, reader: &str) -> Self {
+        match query {
+            Query::Get { path } | Query::Exists { path } | Query::Children { path, .. } => {
+                Self::Node(path.clone())
+            }
+            Query::ZooKeeper(read) if read.kind == ReadKind::Ephemerals => Self::Own,
+            Query::ZooKeeper(read) => Self::Node(read.path.clone()),
+            Query::Ttl(query) => Self::Node(query.path.clone()),
+            Query::Recording(part) => Self::Recording(part.mount.clone()),
+            Query::Sessions(_) => Self::Sessions,
+            Query::Access(query) => match &**query {
+                AccessQuery::Explain {
+                    identity: Some(other),
+                    ..
+                } if other != reader => Self::Document,
+                AccessQuery::Document | AccessQuery::Preview(_) => Self::Document,
+                AccessQuery::Whoami | AccessQuery::Usage | AccessQuery::Explain { .. } => Self::Own,
+            },
+        }
+    }
 }
 
 impl Streams {
@@ -62,15 +96,8 @@ impl Streams {
                 frame: ClientFrame::Read(read),
                 ..
             } => {
-                let path = match &read.query {
-                    Query::Get { path } | Query::Exists { path } | Query::Children { path, .. } => {
-                        path
-                    }
-                    Query::ZooKeeper(read) => &read.path,
-                    Query::Sessions(_) => return,
-                    other => panic!("no client of the simulator sends {other:?}"),
-                };
-                stream.reads.insert(read.id, path.clone());
+                let asked = Asked::of(&read.query, &stream.credential.identity);
+                stream.reads.insert(read.id, asked);
             }
             ClientEvent::Frame {
                 frame: ClientFrame::Open { secret, .. } | ClientFrame::Resume { secret, .. },
@@ -78,7 +105,10 @@ impl Streams {
             } => stream.secret = Some(secret.hash()),
             ClientEvent::Open { secret, .. } => stream.secret = Some(*secret),
             ClientEvent::Reads(reads) => {
-                let paths = reads.reads.iter().map(|read| read.path.clone());
+                let paths = reads
+                    .reads
+                    .iter()
+                    .map(|read| Asked::Node(read.path.clone()));
                 stream
                     .reads
                     .extend((reads.first.0..).map(ReadId).zip(paths));
@@ -174,17 +204,10 @@ impl Reader<'_> {
                     mount.is_none_or(|mount| self.has(rules, Right::Call, mount))
                 })
             }
-            ServerFrame::ReadReply { id, zxid, result } => {
-                match (self.stream.reads.get(id), result) {
-                    (Some(path), _) => self.is_answer(path, *zxid, result),
-                    // A relay asks about the session of the stream.
-                    (None, Ok(ReadOutcome::Sessions(listed))) => {
-                        let mut listed = listed.iter();
-                        listed.all(|of| Some(of.id) == self.stream.session)
-                    }
-                    (None, _) => result.is_err(),
-                }
-            }
+            ServerFrame::ReadReply { id, zxid, result } => match self.stream.reads.get(id) {
+                Some(asked) => self.may_learn(asked, *zxid, result),
+                None => result.is_err(),
+            },
             ServerFrame::Events { zxid, changes, .. } => self.since(*zxid, |rules| {
                 let mut changes = changes.iter();
                 changes.all(|change| self.may_see(rules, &change.path, *zxid))
@@ -227,6 +250,46 @@ impl Reader<'_> {
                 || (self.has(rules, Right::Call, path) && nodes.any(|of| of.owner == Some(session)))
         };
         self.may_read(rules, path) || self.stream.session.is_some_and(is_own)
+    }
+
+    fn may_learn(
+        &self,
+        asked: &Asked,
+        zxid: Zxid,
+        result: &Result<ReadOutcome, ReadRefusal>,
+    ) -> bool {
+        let (oracle, rules) = (self.oracle, self.oracle.documents.at(zxid));
+        let session = self.stream.session.unwrap_or_default();
+        let identity = oracle.identity_at(session, zxid);
+        let sees_all = rules.permits(identity, Right::Read, "cluster:access");
+        // A team learns of another's session only if that has, or has had, a node that it may read.
+        let may_know = |other: SessionId, at: Zxid| {
+            let mut nodes = oracle.tree.below_at("/", at);
+            sees_all
+                || oracle.identity_at(other, zxid) == identity
+                || nodes.any(|(path, node)| node.owner == Some(other) && self.may_read(rules, path))
+        };
+        match (asked, result) {
+            (Asked::Node(path), _) => self.is_answer(path, zxid, result),
+            // The leader decides once more, on its overlay.
+            (Asked::Recording(mount), _) => {
+                result.is_err() || {
+                    let mut rules = oracle.documents.between(Zxid::ZERO, zxid);
+                    rules.any(|rules| self.has(rules, Right::Manage, mount))
+                }
+            }
+            (Asked::Document, Err(refusal)) if refusal.is_access_denied() => !sees_all,
+            (_, Err(refusal)) => !refusal.is_access_denied(),
+            (Asked::Document, Ok(_)) => sees_all,
+            (Asked::Sessions, Ok(ReadOutcome::Sessions(listed))) => {
+                listed.iter().all(|of| may_know(of.id, zxid))
+            }
+            (Asked::Sessions, Ok(ReadOutcome::EndedSessions(listed))) => {
+                listed.iter().all(|of| may_know(of.id, Zxid(of.zxid.0 - 1)))
+            }
+            (Asked::Sessions, Ok(_)) => false,
+            (Asked::Own, Ok(_)) => true,
+        }
     }
 
     /// Returns whether a read has the result that the document at its zxid demands.

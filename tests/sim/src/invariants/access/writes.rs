@@ -1,19 +1,21 @@
 //! A write is denied exactly if the document just before its zxid does not permit it. Once the cluster
 //! has a document, a session keeps its identity.
 
+use folkmoot_core::access::KernelOperation;
 use folkmoot_proto::access::{Credential, Right};
 use folkmoot_proto::batch::{Origin, Txn};
 use folkmoot_proto::client::{Operation, Request, TreeOperation};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group::{GroupOperation, live_path};
+use folkmoot_proto::import::{CopiedNode, decode_items};
 use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::reply::{ACCESS_DENIED, Outcome, Refusal};
-use folkmoot_proto::session::{EXPIRE, KERNEL, REVOKE};
-use folkmoot_proto::zookeeper::GATEWAY_NODES;
+use folkmoot_proto::session::KERNEL;
+use folkmoot_proto::zookeeper::{GATEWAY_NODES, WriteOperation};
 use folkmoot_proto::{SessionId, Zxid};
 
 use super::{is_cut, may_read};
-use crate::client::worker::{GROUP, OTHER};
+use crate::invariants::components;
 use crate::oracle::Oracle;
 use crate::oracle::access::Rules;
 use crate::oracle::tree::is_kernels;
@@ -170,6 +172,16 @@ fn permits(oracle: &Oracle, session: SessionId, operation: &Operation) -> bool {
         TreeOperation::Check { path, .. } => has(Right::Read, path),
         other => has(Right::Write, other.path()),
     };
+    let on_zookeeper = |operation: &WriteOperation| match operation {
+        WriteOperation::Refused(_) => true,
+        WriteOperation::Check { path, .. } => has(Right::Read, path),
+        WriteOperation::Create(new) | WriteOperation::Copy(new) => has(Right::Write, &new.path),
+        WriteOperation::Delete { path, .. }
+        | WriteOperation::Set { path, .. }
+        | WriteOperation::SetAcl { path, .. }
+        | WriteOperation::CountChildren { path, .. } => has(Right::Write, path),
+    };
+    let manages_some = |prefix| rules.manages_some(&credential.identity, prefix);
     let is_of_same_identity = |other: &serde_json::Value| {
         let other = SessionId(other.as_u64().unwrap_or_default());
         let is_open = oracle
@@ -192,19 +204,48 @@ fn permits(oracle: &Oracle, session: SessionId, operation: &Operation) -> bool {
             payload,
         } if mount == KERNEL => {
             let arguments: serde_json::Value = serde_json::from_slice(payload).unwrap_or_default();
-            match operation.as_str() {
-                REVOKE => has(Right::Write, arguments["path"].as_str().unwrap_or("/")),
-                "add-partitions" | "drop-partitions" | "configure-group" => {
-                    on_group(Right::Manage, arguments["group"].as_str().unwrap_or("?"))
+            let on_copies = |right| {
+                let nodes = decode_items::<CopiedNode>(payload).unwrap_or_default();
+                nodes.iter().all(|node| has(right, &node.path))
+            };
+            match KernelOperation::named(operation) {
+                Some(KernelOperation::Revoke) => {
+                    has(Right::Write, arguments["path"].as_str().unwrap_or("/"))
                 }
-                EXPIRE if is_of_same_identity(&arguments["session"]) => true,
-                _ => has(Right::Manage, "cluster:access"),
+                Some(
+                    KernelOperation::AddPartitions
+                    | KernelOperation::DropPartitions
+                    | KernelOperation::ConfigureGroup,
+                ) => on_group(Right::Manage, arguments["group"].as_str().unwrap_or("?")),
+                Some(KernelOperation::Expire) if is_of_same_identity(&arguments["session"]) => true,
+                Some(KernelOperation::Expire | KernelOperation::SetAccess) | None => {
+                    has(Right::Manage, "cluster:access")
+                }
+                Some(KernelOperation::ImportAdvance) => has(Right::Manage, "cluster:servers"),
+                Some(KernelOperation::ImportCopy) => on_copies(Right::Write),
+                Some(KernelOperation::ImportCompare) => on_copies(Right::Read),
+                Some(KernelOperation::ImportRemove) => {
+                    let paths = decode_items::<String>(payload).unwrap_or_default();
+                    paths.iter().all(|path| has(Right::Write, path))
+                }
             }
         }
         Operation::Invoke { mount, .. } => has(Right::Call, mount),
+        Operation::ZooKeeperCall(call) => has(Right::Call, &call.mount),
+        Operation::ZooKeeper(write) => write.operations.iter().all(on_zookeeper),
+        Operation::Shadow { mount, .. } if !mount.starts_with('/') => {
+            on_group(Right::Manage, mount)
+        }
         Operation::Mount { path, .. }
         | Operation::CheckMount { path, .. }
+        | Operation::Unmount { path }
         | Operation::Shadow { mount: path, .. } => has(Right::Manage, path),
+        Operation::UploadChunk { .. } => manages_some("plugin:"),
+        Operation::Install { name, .. } => has(Right::Manage, &format!("plugin:{name}")),
+        Operation::RemoveComponent { digest } => match oracle.components.names(*digest) {
+            Some(names) => components::foreign(oracle, session, *digest).as_deref() != Some(names),
+            None => manages_some("plugin:"),
+        },
         Operation::Group {
             group,
             member,
@@ -226,11 +267,6 @@ fn permits(oracle: &Oracle, session: SessionId, operation: &Operation) -> bool {
         Operation::Map { group, .. } | Operation::SetDetector { group, .. } => {
             on_group(Right::Manage, group)
         }
-        Operation::CheckPolicy { .. } => {
-            let mut groups = ["", GROUP, OTHER].into_iter();
-            groups.any(|group| on_group(Right::Manage, group))
-        }
-        // Only the administrator sends the others.
-        _ => has(Right::Manage, "*"),
+        Operation::CheckPolicy { .. } => manages_some("group:") || on_group(Right::Manage, ""),
     }
 }

@@ -1,0 +1,83 @@
+//! A team gives a component its own names and takes only those away (rule R56). A component goes
+//! with its last name, and never while it is mounted (rule R31).
+
+use folkmoot_proto::access::Right;
+use folkmoot_proto::batch::Txn;
+use folkmoot_proto::client::{Operation, Request};
+use folkmoot_proto::effect::Effect;
+use folkmoot_proto::reply::{Outcome, Refusal};
+use folkmoot_proto::{Digest, SessionId, Zxid};
+
+use crate::oracle::Oracle;
+use crate::seen::Event;
+use crate::violation::{Violation, violation};
+
+/// Returns the names of a component that a session does not manage, if it is installed.
+pub(crate) fn foreign(oracle: &Oracle, session: SessionId, digest: Digest) -> Option<Vec<String>> {
+    let (rules, credential) = (oracle.documents.now(), oracle.credential(session));
+    let mut names = oracle.components.names(digest)?.to_vec();
+    names.retain(|name| {
+        !rules.permits(
+            &credential.identity,
+            Right::Manage,
+            &format!("plugin:{name}"),
+        )
+    });
+    Some(names)
+}
+
+/// Checks `txn`, which answers `request` and is about to be applied.
+pub(crate) fn check(
+    oracle: &Oracle,
+    zxid: Zxid,
+    txn: &Txn,
+    request: &Request,
+) -> Result<Option<Event>, Violation> {
+    let Some(origin) = &txn.origin else {
+        return Ok(None);
+    };
+    let is_mounted = |digest| oracle.mounted.values().any(|of| of == digest);
+    let (digest, expected) = match (&request.operation, &origin.reply) {
+        (Operation::Install { digest, name }, Ok(Outcome::Installed)) => {
+            let names = oracle.components.names(*digest);
+            let is_new = |names: &[String]| !names.contains(name);
+            let expected = names.map(|names| match oracle.documents.version() {
+                1.. if is_new(names) => [names, std::slice::from_ref(name)].concat(),
+                _ => names.to_vec(),
+            });
+            (digest, expected)
+        }
+        (Operation::RemoveComponent { digest }, Ok(_)) => {
+            let left = foreign(oracle, origin.session, *digest);
+            (
+                digest,
+                left.filter(|left| !left.is_empty() || !is_mounted(digest)),
+            )
+        }
+        (Operation::RemoveComponent { digest }, Err(Refusal::ComponentInUse { .. })) => {
+            let left = foreign(oracle, origin.session, *digest);
+            let is_true = left.is_some_and(|left| left.is_empty()) && is_mounted(digest);
+            let names = oracle.components.names(*digest).filter(|_| is_true);
+            (digest, names.map(<[String]>::to_vec))
+        }
+        _ => return Ok(None),
+    };
+    let before = oracle.components.names(*digest).unwrap_or_default();
+    let after = txn.effects.iter().find_map(|effect| match effect {
+        Effect::NameComponent { names, .. } => Some(names.as_slice()),
+        Effect::RemoveComponent { .. } => Some(&[][..]),
+        _ => None,
+    });
+    let after = after.unwrap_or(before);
+    if expected.as_deref() != Some(after) {
+        return Err(violation!(
+            "component_names",
+            "zxid {zxid}: {request:?} of {:?} has {txn:?}, but the names were {before:?}",
+            oracle.credential(origin.session)
+        ));
+    }
+    Ok(match after.first() {
+        Some(first) if before.first() != Some(first) => Some(Event::ComponentInherited),
+        _ => (after.len() > before.len()).then_some(Event::ComponentShared),
+    })
+}

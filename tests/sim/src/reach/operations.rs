@@ -1,0 +1,252 @@
+//! The kinds of everything that clients and operators can send.
+
+use folkmoot_core::access::KernelOperation;
+use folkmoot_proto::access::AccessQuery;
+use folkmoot_proto::client::{
+    ClientFrame, ControlRequest, Operation, Query, TreeOperation, WriteMode,
+};
+use folkmoot_proto::group::GroupOperation;
+use folkmoot_proto::partition::MapOperation;
+use folkmoot_proto::reply::{Refusal, Reply};
+use folkmoot_proto::servers::ServerChange;
+use folkmoot_proto::session::{KERNEL, SessionQuery};
+use folkmoot_proto::zookeeper::{Life, ReadKind, WriteOperation};
+
+use super::{Reached, names};
+
+kinds!(FrameKind of ClientFrame {
+    Open = ClientFrame::Open { .. },
+    OpenFor = ClientFrame::OpenFor { .. },
+    Resume = ClientFrame::Resume { .. },
+    WatchesResumed = ClientFrame::WatchesResumed,
+    Request = ClientFrame::Request(_),
+    Read = ClientFrame::Read(_),
+    More = ClientFrame::More { .. },
+    Watch = ClientFrame::Watch(_),
+    Unwatch = ClientFrame::Unwatch { .. },
+    WatchMap = ClientFrame::WatchMap { .. },
+    UnwatchMap = ClientFrame::UnwatchMap { .. },
+    Loads = ClientFrame::Loads { .. },
+});
+
+kinds!(WriteKind of Operation {
+    Tree = Operation::Tree(_),
+    Multi = Operation::Multi(_),
+    Sync = Operation::Sync,
+    Kernel = Operation::Invoke { mount, .. } if mount == KERNEL,
+    Invoke = Operation::Invoke { .. },
+    CancelWait = Operation::CancelWait { .. },
+    AcknowledgeCompletions = Operation::AcknowledgeCompletions { .. },
+    CloseSession = Operation::CloseSession,
+    UploadChunk = Operation::UploadChunk { .. },
+    Install = Operation::Install { .. },
+    Mount = Operation::Mount { .. },
+    Unmount = Operation::Unmount { .. },
+    RemoveComponent = Operation::RemoveComponent { .. },
+    Group = Operation::Group { .. },
+    Map = Operation::Map { .. },
+    SetDetector = Operation::SetDetector { .. },
+    CheckPolicy = Operation::CheckPolicy { .. },
+    CheckMount = Operation::CheckMount { .. },
+    Shadow = Operation::Shadow { .. },
+    ZooKeeper = Operation::ZooKeeper(_),
+    ZooKeeperCall = Operation::ZooKeeperCall(_),
+});
+
+kinds!(TreeKind of TreeOperation {
+    Check = TreeOperation::Check { .. },
+    Create = TreeOperation::Create { .. },
+    Set = TreeOperation::Set { .. },
+    Delete = TreeOperation::Delete { .. },
+    Write = TreeOperation::Write(_),
+});
+
+kinds!(ModeKind of WriteMode {
+    Create = WriteMode::Create(_),
+    Restore = WriteMode::Restore,
+    Set = WriteMode::Set { .. },
+});
+
+kinds!(KernelKind of KernelOperation {
+    Revoke = KernelOperation::Revoke,
+    Expire = KernelOperation::Expire,
+    SetAccess = KernelOperation::SetAccess,
+    AddPartitions = KernelOperation::AddPartitions,
+    DropPartitions = KernelOperation::DropPartitions,
+    ConfigureGroup = KernelOperation::ConfigureGroup,
+    ImportAdvance = KernelOperation::ImportAdvance,
+    ImportCopy = KernelOperation::ImportCopy,
+    ImportRemove = KernelOperation::ImportRemove,
+    ImportCompare = KernelOperation::ImportCompare,
+});
+
+kinds!(GroupKind of GroupOperation {
+    Join = GroupOperation::Join { .. },
+    Leave = GroupOperation::Leave,
+    Drain = GroupOperation::Drain { .. },
+    Report = GroupOperation::Report { .. },
+    Forget = GroupOperation::Forget,
+});
+
+kinds!(MapKind of MapOperation {
+    Create = MapOperation::Create { .. },
+    Configure = MapOperation::Configure { .. },
+    Remove = MapOperation::Remove,
+    Change = MapOperation::Change { .. },
+    Move = MapOperation::Move { .. },
+    CancelMove = MapOperation::CancelMove { .. },
+    Freeze = MapOperation::Freeze { .. },
+    Approve = MapOperation::Approve,
+    Split = MapOperation::Split { .. },
+    Plan = MapOperation::Plan { .. },
+    Permit = MapOperation::Permit { .. },
+    Report = MapOperation::Report { .. },
+    Label = MapOperation::Label { .. },
+});
+
+kinds!(ZooKeeperWriteKind of WriteOperation {
+    Create = WriteOperation::Create(_),
+    Delete = WriteOperation::Delete { .. },
+    Set = WriteOperation::Set { .. },
+    SetAcl = WriteOperation::SetAcl { .. },
+    Check = WriteOperation::Check { .. },
+    Refused = WriteOperation::Refused(_),
+    Copy = WriteOperation::Copy(_),
+    CountChildren = WriteOperation::CountChildren { .. },
+});
+
+kinds!(LifeKind of Life {
+    Unlimited = Life::Unlimited,
+    Container = Life::Container,
+    TimeToLive = Life::TimeToLive { .. },
+});
+
+kinds!(QueryKind of Query {
+    Get = Query::Get { .. },
+    Exists = Query::Exists { .. },
+    Children = Query::Children { .. },
+    Recording = Query::Recording(_),
+    ZooKeeper = Query::ZooKeeper(_),
+    Sessions = Query::Sessions(_),
+    Access = Query::Access(_),
+    Ttl = Query::Ttl(_),
+});
+
+kinds!(ZooKeeperReadKind of ReadKind {
+    Stat = ReadKind::Stat,
+    Exists = ReadKind::Exists,
+    Data = ReadKind::Data,
+    Children = ReadKind::Children,
+    Acl = ReadKind::Acl,
+    CountBelow = ReadKind::CountBelow,
+    Ephemerals = ReadKind::Ephemerals,
+});
+
+kinds!(SessionQueryKind of SessionQuery {
+    After = SessionQuery::After(_),
+    One = SessionQuery::One(_),
+    WithPaths = SessionQuery::WithPaths(_),
+    EndedBefore = SessionQuery::EndedBefore { .. },
+    Ended = SessionQuery::Ended(_),
+});
+
+kinds!(AccessQueryKind of AccessQuery {
+    Whoami = AccessQuery::Whoami,
+    Document = AccessQuery::Document,
+    Explain = AccessQuery::Explain { .. },
+    Preview = AccessQuery::Preview(_),
+    Usage = AccessQuery::Usage,
+});
+
+kinds!(ControlKind of ControlRequest {
+    Hello = ControlRequest::Hello { .. },
+    HelloWithToken = ControlRequest::HelloWithToken(_),
+    Heartbeat = ControlRequest::Heartbeat { .. },
+    Status = ControlRequest::Status,
+    Health = ControlRequest::Health,
+    ChangeServers = ControlRequest::ChangeServers(_),
+    TransferLeadership = ControlRequest::TransferLeadership { .. },
+    BackUp = ControlRequest::BackUp,
+    RenewCertificate = ControlRequest::RenewCertificate { .. },
+});
+
+kinds!(ChangeKind of ServerChange {
+    Add = ServerChange::Add { .. },
+    Remove = ServerChange::Remove { .. },
+    Move = ServerChange::Move { .. },
+});
+
+pub(super) fn all() -> Vec<&'static str> {
+    [
+        names::<FrameKind>(),
+        names::<WriteKind>(),
+        names::<TreeKind>(),
+        names::<ModeKind>(),
+        names::<KernelKind>(),
+        names::<GroupKind>(),
+        names::<MapKind>(),
+        names::<ZooKeeperWriteKind>(),
+        names::<LifeKind>(),
+        names::<QueryKind>(),
+        names::<ZooKeeperReadKind>(),
+        names::<SessionQueryKind>(),
+        names::<AccessQueryKind>(),
+        names::<ControlKind>(),
+        names::<ChangeKind>(),
+    ]
+    .concat()
+}
+
+impl Reached {
+    /// Records a committed write, unless it was refused.
+    pub(crate) fn written(&mut self, operation: &Operation, reply: &Reply) {
+        match (operation, reply) {
+            (_, Ok(_)) => self.note::<WriteKind>(operation),
+            // This one never succeeds.
+            (Operation::ZooKeeper(write), Err(Refusal::MultiRefused { index, .. })) => {
+                let refused = write.operations.get(*index as usize);
+                if let Some(refused @ WriteOperation::Refused(_)) = refused {
+                    self.note::<ZooKeeperWriteKind>(refused);
+                }
+                return;
+            }
+            (_, Err(_)) => return,
+        }
+        match operation {
+            Operation::Tree(operation) => {
+                self.note::<TreeKind>(operation);
+                if let TreeOperation::Write(write) = operation {
+                    self.note::<ModeKind>(&write.mode);
+                }
+            }
+            Operation::Invoke {
+                mount, operation, ..
+            } if mount == KERNEL => {
+                let known = KernelOperation::named(operation);
+                self.note::<KernelKind>(&known.expect("the kernel has executed it"));
+            }
+            Operation::Group { operation, .. } => self.note::<GroupKind>(operation),
+            Operation::Map { operation, .. } => self.note::<MapKind>(operation),
+            Operation::ZooKeeper(write) => {
+                for operation in &write.operations {
+                    self.note::<ZooKeeperWriteKind>(operation);
+                    if let WriteOperation::Create(new) = operation {
+                        self.note::<LifeKind>(&new.life);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Records a read that has a result.
+    pub(crate) fn read(&mut self, query: &Query) {
+        self.note::<QueryKind>(query);
+        match query {
+            Query::ZooKeeper(read) => self.note::<ZooKeeperReadKind>(&read.kind),
+            Query::Sessions(query) => self.note::<SessionQueryKind>(query),
+            Query::Access(query) => self.note::<AccessQueryKind>(query),
+            _ => {}
+        }
+    }
+}

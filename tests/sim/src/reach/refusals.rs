@@ -1,0 +1,223 @@
+//! The kinds of refusals, and the few that no world can reach.
+
+use folkmoot_proto::client::{
+    AttachRefused, NotAdmitted, ReadRefusal, RecordingEnd, ServerFrame, WatchEnd,
+};
+use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::servers::ChangeRefused;
+
+use super::{Kind, Reached, names};
+
+/// A refusal that no world can reach.
+#[derive(Clone, Copy, Debug)]
+pub struct Excluded {
+    pub name: &'static str,
+    pub reason: &'static str,
+    /// The file and the name of the test that stands in.
+    pub test: (&'static str, &'static str),
+}
+
+pub const EXCLUDED: &[Excluded] = &[
+    Excluded {
+        name: "Refusal::SessionEnded",
+        reason: "no server sends it: a session that ends gets the frame of that name",
+        test: ("kernel/proto/tests/batch.rs", "golden_encodings"),
+    },
+    Excluded {
+        name: "Refusal::BadTimeout",
+        reason: "no server sends it: a bad timeout refuses the attachment",
+        test: ("kernel/proto/tests/batch.rs", "golden_encodings"),
+    },
+    Excluded {
+        name: "Refusal::OwnerSessionClosed",
+        reason: "only a plugin gets it, for a node of another session",
+        test: (
+            "kernel/core/src/execution/tests/r56_plugins/sessions.rs",
+            "r56_a_session_of_another_team_looks_like_one_that_has_ended",
+        ),
+    },
+    Excluded {
+        name: "Refusal::InternalError",
+        reason: "only a bug causes it, and that is a violation",
+        test: (
+            "kernel/core/src/execution/tests/r63_panics.rs",
+            "r63_a_request_that_panics_costs_only_itself",
+        ),
+    },
+    Excluded {
+        name: "Refusal::TooManyPartitions",
+        reason: "it needs half a million partitions on each server",
+        test: (
+            "kernel/core/src/execution/tests/partitions/costs.rs",
+            "r5_the_partitions_of_all_maps_share_a_limit",
+        ),
+    },
+    Excluded {
+        name: "RecordingEnd::TooSlow",
+        reason: "it needs 16 MiB of recorded calls",
+        test: (
+            "kernel/core/src/execution/tests/recordings.rs",
+            "a_recording_ends_with_a_reason",
+        ),
+    },
+    Excluded {
+        name: "ChangeRefused::TooMany",
+        reason: "it needs 32 servers",
+        test: (
+            "kernel/proto/src/servers/tests.rs",
+            "the_number_of_servers_is_limited",
+        ),
+    },
+];
+
+kinds!(RefusalKind of Refusal {
+    BadPath = Refusal::BadPath { .. },
+    Reserved = Refusal::Reserved { .. },
+    NoNode = Refusal::NoNode { .. },
+    NodeExists = Refusal::NodeExists { .. },
+    NoParent = Refusal::NoParent { .. },
+    NotEmpty = Refusal::NotEmpty { .. },
+    Undeletable = Refusal::Undeletable { .. },
+    BadVersion = Refusal::BadVersion { .. },
+    GuardFailed = Refusal::GuardFailed { .. },
+    EphemeralParent = Refusal::EphemeralParent { .. },
+    OwnerSessionClosed = Refusal::OwnerSessionClosed,
+    MemoryFull = refusal @ Refusal::TooLarge { .. } if refusal.is_memory_full(),
+    QuotaExceeded = refusal @ Refusal::TooLarge { .. } if refusal.is_quota_exceeded(),
+    TooLarge = Refusal::TooLarge { .. },
+    MultiRefused = Refusal::MultiRefused { .. },
+    UnknownMount = Refusal::UnknownMount { .. },
+    MountExists = Refusal::MountExists { .. },
+    UnknownComponent = Refusal::UnknownComponent { .. },
+    ComponentInUse = Refusal::ComponentInUse { .. },
+    BadMember = Refusal::BadMember { .. },
+    MemberInUse = Refusal::MemberInUse { .. },
+    UnknownMember = Refusal::UnknownMember { .. },
+    BadMap = Refusal::BadMap { .. },
+    UnknownMap = Refusal::UnknownMap { .. },
+    MapExists = Refusal::MapExists { .. },
+    UnknownPartition = Refusal::UnknownPartition { .. },
+    PartitionBusy = Refusal::PartitionBusy { .. },
+    NotSafe = Refusal::NotSafe { .. },
+    WrongWorld = Refusal::WrongWorld { .. },
+    ComponentRefused = Refusal::ComponentRefused { .. },
+    UpgradeNeeded = Refusal::Rejected { code, .. } if code == "upgrade-needed",
+    InternalError = refusal @ Refusal::Rejected { .. } if refusal.is_internal_error(),
+    Rejected = Refusal::Rejected { .. },
+    PluginFault = Refusal::PluginFault { .. },
+    PluginLoading = Refusal::PluginLoading { .. },
+    MountThrottled = Refusal::MountThrottled { .. },
+    DeadlineExceeded = Refusal::DeadlineExceeded,
+    WaitCancelled = Refusal::WaitCancelled,
+    MountRemoved = Refusal::MountRemoved,
+    SessionEnded = Refusal::SessionEnded,
+    DiskFull = Refusal::DiskFull,
+    BadTimeout = Refusal::BadTimeout { .. },
+    TooManyPartitions = Refusal::TooManyPartitions { .. },
+    AccessDenied = refusal @ Refusal::Forbidden { .. } if refusal.is_access_denied(),
+    Forbidden = Refusal::Forbidden { .. },
+    BadAcl = Refusal::BadAcl,
+    BadArguments = Refusal::BadArguments { .. },
+});
+
+kinds!(ReadRefusalKind of ReadRefusal {
+    NoNode = ReadRefusal::NoNode { .. },
+    BadPath = ReadRefusal::BadPath { .. },
+    TooManyViews = ReadRefusal::TooManyViews,
+    TooManyReads = ReadRefusal::TooManyReads,
+    NoLeader = ReadRefusal::NoLeader,
+    NotRecorded = ReadRefusal::NotRecorded { .. },
+    AccessDenied = refusal @ ReadRefusal::Forbidden { .. } if refusal.is_access_denied(),
+    Forbidden = ReadRefusal::Forbidden { .. },
+});
+
+kinds!(RecordingEndKind of RecordingEnd {
+    UnknownMount = RecordingEnd::UnknownMount { .. },
+    Busy = RecordingEnd::Busy,
+    LeaderChanged = RecordingEnd::LeaderChanged,
+    TooSlow = RecordingEnd::TooSlow { .. },
+});
+
+kinds!(AttachRefusedKind of AttachRefused {
+    UnknownSession = AttachRefused::UnknownSession,
+    WrongSecret = AttachRefused::WrongSecret,
+    BadTimeout = AttachRefused::BadTimeout { .. },
+    TooManySessions = AttachRefused::TooManySessions,
+    NoLeader = AttachRefused::NoLeader,
+});
+
+kinds!(NotAdmittedKind of NotAdmitted {
+    Overloaded = NotAdmitted::Overloaded,
+    NoLeader = NotAdmitted::NoLeader,
+    SessionFull = NotAdmitted::SessionFull,
+});
+
+kinds!(WatchEndKind of WatchEnd {
+    CancelledByClient = WatchEnd::CancelledByClient,
+    Compacted = WatchEnd::Compacted { .. },
+    AccessDenied = &WatchEnd::ACCESS_DENIED,
+    TooSlow = WatchEnd::TooSlow { .. },
+    BadPath = WatchEnd::BadPath { .. },
+    TooMany = WatchEnd::TooMany,
+    SessionEnded = WatchEnd::SessionEnded,
+});
+
+kinds!(ChangeRefusedKind of ChangeRefused {
+    NotLeading = ChangeRefused::NotLeading { .. },
+    InProgress = ChangeRefused::InProgress,
+    UnknownServer = ChangeRefused::UnknownServer { .. },
+    NotAVoter = ChangeRefused::NotAVoter { .. },
+    LastVoter = ChangeRefused::LastVoter { .. },
+    AddressTaken = ChangeRefused::AddressTaken { .. },
+    BadAddress = ChangeRefused::BadAddress { .. },
+    TooMany = ChangeRefused::TooMany,
+    NoMajority = ChangeRefused::NoMajority { .. },
+    FewerFailures = ChangeRefused::FewerFailures { .. },
+    Outdated = ChangeRefused::Outdated { .. },
+    AlreadyReplaced = ChangeRefused::AlreadyReplaced { .. },
+});
+
+pub(super) fn all() -> Vec<&'static str> {
+    [
+        names::<RefusalKind>(),
+        names::<ReadRefusalKind>(),
+        names::<RecordingEndKind>(),
+        names::<AttachRefusedKind>(),
+        names::<NotAdmittedKind>(),
+        names::<WatchEndKind>(),
+        names::<ChangeRefusedKind>(),
+    ]
+    .concat()
+}
+
+impl Reached {
+    /// Records a committed refusal, and the one inside that of a `multi`.
+    pub(crate) fn refused(&mut self, refusal: &Refusal) {
+        self.note::<RefusalKind>(refusal);
+        if let Refusal::MultiRefused { code, .. } = refusal {
+            let name = format!("Refusal::{}", code.replace('-', ""));
+            let mut names = RefusalKind::ALL.iter().map(|kind| kind.name());
+            self.0
+                .extend(names.find(|of| of.eq_ignore_ascii_case(&name)));
+        }
+    }
+
+    /// Records the refusal in a frame, unless it is that of a write.
+    pub(crate) fn sent(&mut self, frame: &ServerFrame) {
+        match frame {
+            ServerFrame::AttachRefused(reason) => self.note::<AttachRefusedKind>(reason),
+            ServerFrame::NotAdmitted { reason, .. } => self.note::<NotAdmittedKind>(reason),
+            ServerFrame::WatchEnded { reason, .. } => self.note::<WatchEndKind>(reason),
+            ServerFrame::ReadReply {
+                result: Err(refusal),
+                ..
+            } => {
+                self.note::<ReadRefusalKind>(refusal);
+                if let ReadRefusal::NotRecorded { reason } = refusal {
+                    self.note::<RecordingEndKind>(reason);
+                }
+            }
+            _ => {}
+        }
+    }
+}
