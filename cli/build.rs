@@ -60,10 +60,14 @@ fn pack() -> xtask::Result<()> {
         None => build_plugins(root, &output)?,
     };
     println!("cargo::rerun-if-env-changed={PREBUILT}");
-    let mut source = "static COMPONENTS: &[(&str, &[u8])] = &[\n".to_owned();
+    let mut source = "static COMPONENTS: &[(&str, &str, &[u8])] = &[\n".to_owned();
     for guest in xtask::standard_guests() {
         let (name, file) = (name_of(guest), components.join(format!("{guest}.wasm")));
-        writeln!(source, "    ({name:?}, include_bytes!({file:?})),")?;
+        let version = version_of(&root.join("plugins").join(name).join("Cargo.toml"))?;
+        writeln!(
+            source,
+            "    ({name:?}, {version:?}, include_bytes!({file:?})),"
+        )?;
     }
     Ok(fs::write(output.join("standard.rs"), source + "];\n")?)
 }
@@ -104,6 +108,16 @@ fn prebuilt(directory: &Path) -> xtask::Result<PathBuf> {
         }
     }
     Ok(directory.to_path_buf())
+}
+
+/// Returns the version in the manifest of a standard plugin, which the plugin also reports.
+fn version_of(manifest: &Path) -> xtask::Result<String> {
+    watch(manifest);
+    let text = fs::read_to_string(manifest)?;
+    let mut lines = text.lines();
+    let version = lines.find_map(|line| line.strip_prefix("version = \"")?.strip_suffix('"'));
+    let missing = || format!("{} has no version of its own", manifest.display());
+    Ok(version.ok_or_else(missing)?.to_owned())
 }
 
 /// Returns the name of a guest without its directory.

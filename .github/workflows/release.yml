@@ -1,4 +1,4 @@
-# Builds and checks the packages of a tag such as v0.1.0, and attaches them to a draft of a release.
+# Builds and checks the packages of a tag such as v0.1.1, and attaches them to a draft of a release.
 name: release
 
 on:

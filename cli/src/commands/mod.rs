@@ -35,7 +35,8 @@ use server::{dev, join};
 
 /// Coordinate distributed systems: locks, leader election, membership, configuration, partitions.
 #[derive(Debug, Parser)]
-#[command(name = "folkmoot", version, after_help = crate::failure::help(), max_term_width = 100)]
+#[command(name = "folkmoot", version = folkmoot_commit::VERSION)]
+#[command(after_help = crate::failure::help(), max_term_width = 100)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) global: Global,

@@ -46,6 +46,7 @@ export interface Report {
   last_backup_ms: number | null;
   peers: { server: number; last_contact_ms: number | null }[];
   version: string;
+  commit?: string | null;
   feature_level?: number;
   state_bytes?: number;
   state_bytes_max?: number;

@@ -45,6 +45,8 @@ pub struct ServerOptions {
     pub problems: Problems,
     /// The metrics to update. Without them, the server measures nothing.
     pub metrics: Option<Metrics>,
+    /// The commit from which the program was built, for the status and the log.
+    pub commit: Option<&'static str>,
 }
 
 /// The conditions for a checkpoint. One is taken as soon as any of them is reached.
@@ -130,6 +132,7 @@ impl Server {
             server = %config.id,
             protocol = %config.newest_protocol(),
             feature_level = FEATURE_LEVEL,
+            commit = options.commit,
             "starting Folkmoot {}",
             env!("CARGO_PKG_VERSION")
         );

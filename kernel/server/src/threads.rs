@@ -57,6 +57,8 @@ pub(crate) struct Sockets {
 #[derive(Clone, Debug)]
 pub(crate) struct Services {
     pub(crate) server: ServerId,
+    /// The commit from which the program was built.
+    pub(crate) commit: Option<&'static str>,
     pub(crate) queue: ExecutionQueue,
     pub(crate) view: Arc<ExecutionView>,
     pub(crate) ensemble: EnsembleView,
@@ -249,6 +251,7 @@ fn create_execution(
     let directory = &parts.data.directory;
     let services = Services {
         server,
+        commit: parts.options.commit,
         queue,
         view: Arc::new(ExecutionView::new(&execution)),
         ensemble: EnsembleView::default(),
@@ -341,6 +344,7 @@ pub(crate) mod tests {
             let execution = Execution::new(config, empty_state(), clock::now());
             let services = Self {
                 server,
+                commit: None,
                 queue,
                 view: Arc::new(ExecutionView::new(&execution)),
                 ensemble: EnsembleView::default(),

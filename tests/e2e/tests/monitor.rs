@@ -2,6 +2,7 @@
 
 use std::io::{ErrorKind, Write as _};
 use std::net::TcpListener;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
 
@@ -270,6 +271,37 @@ fn the_metrics_count_what_clients_do_and_show_names_only_on_request() {
         Some(0.0),
         "the log was applied again"
     );
+}
+
+#[test]
+fn the_program_the_status_and_the_metrics_name_the_same_commit() {
+    let (cluster, monitors) = monitored(1);
+    let cluster = cluster.start_all();
+    let (cli, version) = (cluster.cli(), env!("CARGO_PKG_VERSION"));
+    let status = cli.ask(&["cluster", "status"])[0].clone();
+    assert_eq!(status["version"], version);
+    let commit = status["commit"].as_str();
+    let is_checkout = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../../.git")
+        .exists();
+    assert!(commit.is_some() || !is_checkout, "{status}");
+
+    let named = format!(
+        "folkmoot {version} ({})\n",
+        commit.unwrap_or("unknown commit")
+    );
+    assert_eq!(cli.text(&["--version"]), named);
+    let table = cli.text(&["cluster", "status"]);
+    let cells: Vec<_> = table.lines().nth(1).unwrap().split_whitespace().collect();
+    assert!(
+        cells.ends_with(&[version, commit.unwrap_or("-")]),
+        "{table}"
+    );
+    let labels = [
+        ("version", version),
+        ("commit", commit.unwrap_or("unknown")),
+    ];
+    assert_eq!(monitors[0].value("folkmoot_build_info", &labels), Some(1.0));
 }
 
 #[test]

@@ -66,9 +66,8 @@ fn a_new_user_takes_a_lock_and_creates_a_map() {
 fn each_command_installs_the_plugin_that_it_names() {
     let cluster = Cluster::start(1);
     let cli = cluster.cli();
-    let versioned = format!("mount add /tally counter@{}", env!("CARGO_PKG_VERSION"));
     for (command, name) in [
-        (versioned.as_str(), "counter"),
+        ("mount add /tally counter@0.1.0", "counter"),
         ("plugin shadow /tally barrier --seconds 0.1", "barrier"),
         ("mount upgrade /tally latch", "latch"),
         ("detector set --default fixed-timeout", "fixed-timeout"),

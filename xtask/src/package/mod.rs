@@ -222,7 +222,7 @@ fn stage(given: Option<PathBuf>, directories: &Directories) -> Result<()> {
     }
     let source = given.unwrap_or_else(|| target_directory().join("optimised/folkmoot"));
     let version = output(Command::new(&source).arg("--version"))?;
-    if version.trim() != format!("folkmoot {VERSION}") {
+    if !version.starts_with(&format!("folkmoot {VERSION} (")) {
         let source = source.display();
         return Err(
             format!("{source} is not folkmoot {VERSION}: build it from these sources").into(),

@@ -17,9 +17,9 @@ use crate::failure::Failure;
 use crate::ui::{Output, note};
 use args::Cluster;
 
-const HEADINGS: [&str; 13] = [
+const HEADINGS: [&str; 14] = [
     "ENDPOINT", "SERVER", "ROLE", "TERM", "LEADER", "COMMIT", "BEHIND", "ZXID", "HASH", "SESSIONS",
-    "NODES", "WATCHES", "VERSION",
+    "NODES", "WATCHES", "VERSION", "BUILD",
 ];
 
 pub(crate) async fn run(global: &Global, command: Cluster, out: Output) -> Result<(), Failure> {
@@ -125,5 +125,6 @@ fn row(endpoint: &Endpoint, leader: Option<&Server>) -> Vec<String> {
         server.nodes.to_string(),
         server.watches.to_string(),
         server.version.clone(),
+        server.commit.clone().unwrap_or_else(none),
     ]
 }

@@ -30,6 +30,8 @@ const LOADED_WITHIN: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy)]
 pub(crate) struct Standard {
     pub(crate) name: &'static str,
+    /// The plugin's own version. It does not follow that of the program, because scripts name it.
+    version: &'static str,
     pub(crate) component: &'static [u8],
 }
 
@@ -161,14 +163,19 @@ pub(super) async fn run(session: &Session, out: Output) -> Result<(), Failure> {
 impl Standard {
     pub(crate) fn all() -> impl Iterator<Item = Self> {
         let components = COMPONENTS.iter();
-        components.map(|&(name, component)| Self { name, component })
+        components.map(|&(name, version, component)| Self {
+            name,
+            version,
+            component,
+        })
     }
 
     /// Returns the plugin that `wanted` names, as NAME or as NAME@VERSION.
     pub(crate) fn named(wanted: &str) -> Option<Self> {
-        // The plugins have the version of the workspace, like this program.
-        let name = wanted.strip_suffix(concat!("@", env!("CARGO_PKG_VERSION")));
-        Self::all().find(|plugin| plugin.name == name.unwrap_or(wanted))
+        Self::all().find(|plugin| match wanted.split_once('@') {
+            Some(both) => both == (plugin.name, plugin.version),
+            None => wanted == plugin.name,
+        })
     }
 
     /// Returns the plugin that `wanted` names, or an error that lists all.
@@ -362,6 +369,13 @@ mod tests {
         ] {
             assert_eq!(mount_of(path), mount, "{path}");
         }
+    }
+
+    #[test]
+    fn a_plugin_is_named_with_its_own_version_or_without_one() {
+        let found = |wanted| Standard::named(wanted).map(|plugin| plugin.name);
+        assert_eq!(["lock", "lock@0.1.0"].map(found), [Some("lock"); 2]);
+        assert_eq!(["lock@0.0.9", "lock@", "@0.1.0"].map(found), [None; 3]);
     }
 
     #[test]

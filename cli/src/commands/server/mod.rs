@@ -12,6 +12,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::PathBuf;
 use std::pin::pin;
 
+use folkmoot_commit::COMMIT;
 use folkmoot_http::{Http, Listeners, Monitor};
 use folkmoot_proto::ServerId;
 use folkmoot_server::tls::CertificateError;
@@ -115,7 +116,7 @@ pub(crate) async fn start(
 ) -> Result<(Server, Option<Http>, Option<Monitor>), Failure> {
     tokio::spawn(log::watch_writes());
     let monitor = config.monitor.as_ref().map(|monitor| monitor.listen);
-    let metrics = monitor.map(|_| Metrics::new(&config, log::PROBLEMS.clone()));
+    let metrics = monitor.map(|_| Metrics::new(&config, log::PROBLEMS.clone(), COMMIT));
     let monitor = monitor.zip(metrics.clone());
     let monitor = monitor.map(|(address, metrics)| Monitor::start(address, metrics));
     let monitor = monitor.transpose().map_err(not_started)?;
@@ -132,6 +133,7 @@ pub(crate) async fn start(
         never_started,
         problems: log::PROBLEMS.clone(),
         metrics: metrics.clone(),
+        commit: COMMIT,
         ..ServerOptions::default()
     };
     let start = move || {

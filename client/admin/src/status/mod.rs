@@ -71,7 +71,10 @@ pub struct Server {
     pub last_backup_ms: Option<u64>,
     pub peers: Vec<Peer>,
     pub detectors: Vec<DetectorStatus>,
+    /// Without the commit.
     pub version: String,
+    /// The commit from which the program was built. `None` if the server reports none.
+    pub commit: Option<String>,
     /// `None` from a release that reports no health.
     #[serde(flatten)]
     pub health: Option<ServerHealth>,
@@ -286,6 +289,7 @@ impl Server {
             status,
         };
         let role = status.consensus_role();
+        let (version, commit) = split_version(&status.version);
         let servers: Vec<_> = status.members.into_iter().flatten().map(listed).collect();
         Self {
             cluster: status.cluster,
@@ -307,7 +311,8 @@ impl Server {
             last_backup_ms: status.last_backup_ms,
             peers: status.peers.into_iter().map(peer).collect(),
             detectors: status.detectors,
-            version: status.version,
+            version,
+            commit,
             health,
             member: status.server,
             members: servers.clone(),
@@ -318,6 +323,14 @@ impl Server {
     /// Returns the entry of a server in this server's list.
     pub fn listed(&self, server: ServerId) -> Option<&Listed> {
         self.servers.iter().find(|listed| listed.server == server)
+    }
+}
+
+/// Splits the version that a server reports into the release and the commit.
+fn split_version(reported: &str) -> (String, Option<String>) {
+    match reported.split_once('+') {
+        Some((version, commit)) => (version.to_owned(), Some(commit.to_owned())),
+        None => (reported.to_owned(), None),
     }
 }
 

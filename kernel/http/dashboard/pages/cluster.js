@@ -245,6 +245,7 @@ function server(status, id, trail) {
             'Version',
             report && [report.version, report.feature_level && faint(` · feature level ${report.feature_level}`)],
           ],
+          ['Commit', report?.commit],
           ['Watches', report?.watches],
           [
             'Last backup',

@@ -35,7 +35,7 @@ pub struct ServerStatus {
     /// The use of each plugin that was called since this server was elected; `None` unless it
     /// leads.
     pub plugins: Option<Vec<PluginUsage>>,
-    /// The version of the server's software.
+    /// The version of the server's software, as `0.1.0` or with its commit as `0.1.1+1a2b3c4d`.
     pub version: String,
     /// All servers of the cluster, as far as this server knows them; `None` from a server that uses
     /// version 1.

@@ -42,6 +42,7 @@ pub struct Metrics(Arc<Shared>);
 struct Shared {
     /// The labels of all series.
     labels: [(&'static str, String); 2],
+    commit: Option<&'static str>,
     shows_names: bool,
     backup_interval: Option<Duration>,
     started: SystemTime,
@@ -57,7 +58,7 @@ impl Metrics {
 
     /// Creates the metrics of a server. Reads its bootstrap file, for the id of the cluster.
     #[must_use]
-    pub fn new(config: &ServerConfig, problems: Problems) -> Self {
+    pub fn new(config: &ServerConfig, problems: Problems, commit: Option<&'static str>) -> Self {
         // The start of the server reports an unusable file.
         let bytes = config.read_bootstrap().unwrap_or_default();
         let cluster = Bootstrap::from_bytes(&bytes).map(|bootstrap| bootstrap.cluster.to_string());
@@ -67,6 +68,7 @@ impl Metrics {
                 ("cluster_id", cluster.unwrap_or_default()),
                 ("server_id", config.id.to_string()),
             ],
+            commit,
             shows_names: config.monitor.as_ref().is_some_and(|monitor| monitor.names),
             backup_interval: minutes.map(|minutes| Duration::from_mins(minutes.into())),
             started: SystemTime::now(),

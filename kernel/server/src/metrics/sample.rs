@@ -85,6 +85,7 @@ pub(super) struct Sample {
     pub(super) now: Tick,
     pub(super) figures: Figures,
     pub(super) problems: Vec<Problem>,
+    pub(super) commit: Option<&'static str>,
     pub(super) started: Option<SystemTime>,
     pub(super) backup_interval: Option<Duration>,
     /// `None` while the data loads, like `running`.
@@ -100,6 +101,7 @@ impl Sample {
             now: clock::now().tick,
             figures,
             problems: shared.problems.list(),
+            commit: shared.commit,
             started: Some(shared.started),
             backup_interval: shared.backup_interval,
             loaded_at: sources.map(|sources| sources.loaded_at),

@@ -178,8 +178,9 @@ fn disk(sample: &Sample) -> Vec<Family> {
 #[rustfmt::skip]
 fn process(sample: &Sample) -> Vec<Family> {
     let (process, used) = (sample.figures.process, clock_gettime(ClockId::ProcessCPUTime));
+    let build = [env!("CARGO_PKG_VERSION"), sample.commit.unwrap_or("unknown")].map(str::to_owned);
     vec![
-        gauge("folkmoot_build_info", "Always 1.").by(&["version"], [(env!("CARGO_PKG_VERSION"), true)]),
+        gauge("folkmoot_build_info", "Always 1. The commit is `unknown` if the build had none.").with(&["version", "commit"], [(build.into(), true)]),
         gauge("process_start_time_seconds", "The start of the process, in Unix time.").of(sample.started),
         counter("process_cpu_seconds_total", "The processor time.").of(Duration::try_from(used).ok()),
         gauge("process_resident_memory_bytes", "The resident memory.").of(process.and_then(|of| of.resident_bytes)),

@@ -117,7 +117,7 @@ impl NetworkThread {
                 })
                 .collect(),
             plugins: execution.plugins.map(|plugins| plugins.to_vec()),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: version(self.services.commit),
             members: Some(
                 self.consensus
                     .servers()
@@ -130,6 +130,16 @@ impl NetworkThread {
             last_backup_ms: self.services.last_backup.age_ms(),
         }
     }
+}
+
+/// Returns the version with the commit as its build metadata. The frame has no other place for the
+/// commit that clients of all releases can decode.
+fn version(commit: Option<&str>) -> String {
+    let version = env!("CARGO_PKG_VERSION");
+    commit.map_or_else(
+        || version.to_owned(),
+        |commit| format!("{version}+{commit}"),
+    )
 }
 
 fn listed(record: &ServerRecord) -> ListedServer {
