@@ -31,7 +31,9 @@ impl Language {
             .collect()
     }
 
-    fn is_installed(self) -> bool {
+    /// Returns whether the tools are installed. Panics in CI if they are not.
+    #[must_use]
+    pub fn is_installed(self) -> bool {
         let (tool, argument) = match self {
             Self::Rust => return true,
             Self::Python => ("python3", "--version"),
@@ -93,7 +95,9 @@ impl Program {
         }
     }
 
-    fn python(script: &str) -> Self {
+    /// Prepares a script of the repository, with the Python client of the working tree.
+    #[must_use]
+    pub fn python(script: &str) -> Self {
         let built = tempfile::tempdir().expect("a temporary directory");
         let package = built.path().join("folkmoot");
         let mut copy = Command::new("cp");
@@ -107,7 +111,8 @@ impl Program {
     }
 
     /// Builds a module. `overlay` is the file that replaces sources, as `go help build` describes.
-    pub(crate) fn go(module: &str, overlay: Option<&Path>) -> Self {
+    #[must_use]
+    pub fn go(module: &str, overlay: Option<&Path>) -> Self {
         let built = tempfile::tempdir().expect("a temporary directory");
         let file = built.path().join("program");
         let mut go = Command::new("go");

@@ -1,8 +1,11 @@
 //! Opens the fixtures of a release, for the tests and for the program that writes the fixtures.
 
+pub mod auto;
+pub mod chart;
 pub mod script;
 
 use std::fs;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -11,7 +14,7 @@ use anyhow::{Context as _, Result, bail};
 use folkmoot_client::{
     Call, Client, ClientConfig, ContextChoice, Session, SnapshotNode, WatchOptions,
 };
-use folkmoot_e2e::{Address, Cli, Cluster, PATIENCE, Process, free_ports, server};
+use folkmoot_e2e::{Address, Cli, Cluster, PATIENCE, Process, free_ports, server, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -20,6 +23,18 @@ use tempfile::TempDir;
 pub const PARTS: [&str; 2] = ["early", "late"];
 /// The user of ZooKeeper's scheme `digest` who owns the private nodes.
 pub const ZOOKEEPER_USER: &[u8] = b"alice:secret";
+
+/// The addresses that the servers in the fixtures advertise. No test gets these ports.
+pub const UNUSED: Address = Address {
+    host: IpAddr::V4(Ipv4Addr::LOCALHOST),
+    name: None,
+    peer: 1,
+    client: 2,
+};
+/// The JSON pointer to the last zxid that `audit verify` has proved.
+pub const AUDITED: &str = "/clusters/0/proved/0/last";
+/// The keys of `[http]` with which scripts send requests without a credential.
+pub const HTTP: &str = "anonymous = 'client'";
 
 /// The directory with the fixtures of a release.
 #[derive(Debug)]
@@ -45,10 +60,30 @@ impl Release {
         Ok(folder)
     }
 
-    /// Starts a new cluster for `commands.txt`, beside the files of the release.
+    /// Gives a client the release's helper programs, and the address of HTTP in `$API`.
+    #[must_use]
+    pub fn scripted(&self, cli: Cli, endpoint: &str) -> Cli {
+        let path = std::env::var("PATH").unwrap_or_default();
+        let path = format!("{}:{path}", self.file("bin").display());
+        cli.with("PATH", path)
+            .with("API", format!("http://{endpoint}"))
+    }
+
+    /// Returns the client of a new cluster's scripts, which finds unused addresses in `$FREE` and
+    /// `$MOVED`.
+    #[must_use]
+    pub fn operator(&self, cluster: &Cluster) -> Cli {
+        let address = || Address::free().to_string();
+        let cli = self.scripted(cluster.cli(), &cluster.endpoint(1));
+        cli.with("FREE", address()).with("MOVED", address())
+    }
+
+    /// Starts a new cluster for a script, beside the files of the release.
     pub fn new_cluster(&self, servers: usize) -> Result<Cluster> {
         let options = ["--segment-bytes", "8388608"];
-        Ok(Cluster::init_in(self.unpack()?, servers, &options).start_all())
+        let cluster = Cluster::init_in(self.unpack()?, servers, &options);
+        cluster.serve_http(HTTP);
+        Ok(cluster.start_all())
     }
 }
 
@@ -57,6 +92,7 @@ impl Release {
 pub struct Opened {
     _server: Process,
     folder: TempDir,
+    cli: Cli,
     endpoint: String,
     /// The address for ZooKeeper's clients.
     pub gateway: String,
@@ -75,13 +111,20 @@ impl Opened {
             let listen = config.get_mut(name).and_then(|of| of.get_mut("listen"));
             *listen.context(name)? = address.as_str().into();
         }
+        let [_, endpoint, gateway] = addresses.try_into().ok().context("three addresses")?;
+        if let Some(listen) = config.get_mut("http").and_then(|of| of.get_mut("listen")) {
+            *listen = endpoint.as_str().into();
+        }
         fs::write(&file, config.to_string())?;
         let process = server(&file);
         process.note("a server that serves clients", |line| {
             line.contains("serves clients")
         });
-        let [_, endpoint, gateway] = addresses.try_into().ok().context("three addresses")?;
+        let cli = Cli::at_home(folder.path())
+            .with("FOLKMOOT_CONTEXT", "old/context.toml")
+            .with("FOLKMOOT_ENDPOINTS", &endpoint);
         Ok(Self {
+            cli: release.scripted(cli, &endpoint),
             _server: process,
             folder,
             endpoint,
@@ -92,9 +135,7 @@ impl Opened {
     /// A client with the release's context file and certificate.
     #[must_use]
     pub fn cli(&self) -> Cli {
-        Cli::at_home(self.folder.path())
-            .with("FOLKMOOT_CONTEXT", "old/context.toml")
-            .with("FOLKMOOT_ENDPOINTS", &self.endpoint)
+        self.cli.clone()
     }
 
     /// The configuration of the same client for the library.
@@ -138,12 +179,13 @@ pub async fn begin_wait(
     Ok(call)
 }
 
-/// Returns the client of `commands.txt`, which finds unused addresses in `$FREE` and `$MOVED`.
-#[must_use]
-pub fn operator(cluster: &Cluster) -> Cli {
-    let address = || Address::free().to_string();
-    let cli = cluster.cli();
-    cli.with("FREE", address()).with("MOVED", address())
+/// Repeats a command until it succeeds, and its output has at least `zxid` at this JSON pointer.
+pub fn await_verified(cli: &Cli, command: &[&str], pointer: &str, zxid: u64) {
+    let reached = || {
+        let ran = Some(cli.run(command)).filter(|ran| ran.code == Some(0))?;
+        (ran.json().pointer(pointer)?.as_u64()? >= zxid).then_some(())
+    };
+    wait_until(&command.join(" "), reached, || cli.run(command).to_string());
 }
 
 /// Reads the nodes that must not change when their files are opened.

@@ -55,6 +55,14 @@ pub fn record(file: &Path, cli: &Cli) -> Result<()> {
     Ok(fs::write(file, lines.join("\n") + "\n")?)
 }
 
+/// Runs one command of a script, which must succeed.
+pub fn run_ok(command: &str, cli: &Cli) -> Result<()> {
+    let output = run(command, cli, &mut Vec::new())?;
+    let failed = output.last().is_some_and(|line| line.starts_with("! "));
+    ensure!(!failed, "`{command}` failed: {output:?}");
+    Ok(())
+}
+
 fn is_output(line: &str) -> bool {
     !line.is_empty() && !line.starts_with(['#', '$', '~'])
 }

@@ -1,6 +1,8 @@
 //! Lets the program of a release write its fixtures. `tests/released/README.md` describes them.
 
+mod level_2;
 mod state;
+mod volumes;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,15 +10,20 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
-use folkmoot_client::NodeKind;
-use folkmoot_e2e::{Cluster, Process, Signal, use_folkmoot, wait_until};
-use folkmoot_released::{Opened, PARTS, Release, config, lasting_nodes, operator, script};
+use folkmoot_client::{Multi, NodeKind, cluster_status};
+use folkmoot_e2e::{Cli, Cluster, Process, Signal, use_folkmoot, wait_until};
+use folkmoot_released::{
+    AUDITED, HTTP, Opened, PARTS, Release, UNUSED, await_verified, chart, config, lasting_nodes,
+    script,
+};
 
+use crate::level_2::Large;
 use crate::state::Clients;
 
-/// The addresses that the server advertises in the end. No test gets these ports.
-const PEER: &str = "127.0.0.1:1";
-const CLIENT_PORT: &str = "2";
+/// The feature level of the release.
+const LEVEL: u64 = 2;
+/// Nodes of 900 kB each. More than 4 MiB of changed state cause a checkpoint.
+const BALLAST: [&str; 5] = ["/a", "/b", "/c", "/d", "/e"];
 
 /// Write the fixtures of a release, and record the output of its scripts.
 #[derive(Debug, Parser)]
@@ -26,9 +33,14 @@ struct Arguments {
     /// The program of the release.
     #[arg(long, value_name = "FILE")]
     folkmoot: PathBuf,
-    /// The standard components of the release. Without them, only the scripts are recorded.
+    /// The components of the release. With them, the files are written.
     #[arg(long, value_name = "DIR")]
     guests: Option<PathBuf>,
+    /// The chart of the release. With it, its objects are recorded.
+    #[arg(long, value_name = "DIR")]
+    chart: Option<PathBuf>,
+    /// The scripts whose output is recorded, such as contents.txt.
+    scripts: Vec<String>,
 }
 
 fn main() -> Result<()> {
@@ -38,36 +50,53 @@ fn main() -> Result<()> {
     if let Some(guests) = &arguments.guests {
         write_files(&release, guests)?;
     }
-    println!("Recording the scripts");
-    let opened = Opened::start(&release)?;
-    script::record(&release.file("contents.txt"), &opened.cli())?;
-    let cluster = release.new_cluster(3)?;
-    script::record(&release.file("commands.txt"), &operator(&cluster))
+    if let Some(directory) = &arguments.chart {
+        chart::record(&release.file("chart"), directory)?;
+    }
+    for name in &arguments.scripts {
+        println!("Recording {name}");
+        if name == "contents.txt" || name == "resumed.txt" {
+            let opened = Opened::start(&release)?;
+            script::record(&release.file(name), &opened.cli())?;
+        } else {
+            let cluster = release.new_cluster(1)?;
+            await_level(&cluster.cli());
+            script::record(&release.file(name), &release.operator(&cluster))?;
+        }
+    }
+    Ok(())
+}
+
+/// Waits until a new cluster has the level of the release.
+fn await_level(cli: &Cli) {
+    await_verified(cli, &["cluster", "status"], "/0/feature_level", LEVEL);
 }
 
 fn write_files(release: &Release, guests: &Path) -> Result<()> {
     let mut cluster = Cluster::init(1);
     let home = cluster.folder().parent().context("no parent")?.to_owned();
+    volumes::write(&home)?;
     let gateway = cluster.serve_zookeeper().concat();
+    cluster.serve_http(HTTP);
     cluster.configure(1, |config| {
-        let backups = toml::toml! { directory = "../../archive" };
-        config.insert("backups".to_owned(), backups.into());
+        config.extend(toml::toml! {
+            backups = { directory = "../../archive" }
+            audit = { directory = "../../audit", file_bytes = "1MiB" }
+        });
         set(config, "zookeeper", "timeout_max_ms", 300_000);
     });
-    let cli = cluster.cli();
+    let cli = release.operator(&cluster);
     let logs = cli.clone().with("FOLKMOOT_LOG", "folkmoot_server=debug");
     let server = logs.start(&["server", "--config", "cluster/server-1/server.toml"]);
-    cluster.leader();
-    let archived = || {
-        let verified = cli.run(&["backup", "verify", "archive"]).stdout;
-        let verified: serde_json::Value = serde_json::from_str(&verified).ok()?;
-        verified.get("zxid")?.as_u64()
-    };
+    await_level(&cli);
+    let archived = |zxid| await_verified(&cli, &["backup", "verify", "archive"], "/zxid", zxid);
     // The archive then has all further transactions in its log.
-    wait_until("the first backup", archived, String::new);
+    archived(0);
 
     println!("Installing the plugins");
     state::install(&cli, guests, &home.join("components"))?;
+    fs::create_dir(home.join("access"))?;
+    fs::write(home.join("access/all.toml"), cli.text(&["auth", "export"]))?;
     // The sessions need their heartbeats while this thread waits for commands.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -76,46 +105,47 @@ fn write_files(release: &Release, guests: &Path) -> Result<()> {
     std::thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
     let config = config(&cluster.folder(), &cluster.endpoint(1))?;
     let mut clients = tasks.block_on(Clients::connect(config, &gateway))?;
+    let session = clients.holder.clone();
+    let write = |clients: &mut Clients, name, (_source, from): (Cluster, String)| {
+        println!("Writing the state {name}");
+        tasks.block_on(clients.write(name))?;
+        tasks.block_on(level_2::write(clients, &cli, &home, name))?;
+        cli.run_ok(&["import", "--from-zookeeper", &from, "--once"]);
+        tasks.block_on(Large::open(&gateway, &session, name))
+    };
 
-    println!("Writing the state");
     let [early, late] = PARTS;
-    tasks.block_on(clients.write(early))?;
-    let checkpoints = || server.stderr().matches("wrote a checkpoint").count();
-    let before = checkpoints();
-    // More than 4 MiB of changed state cause a checkpoint.
-    let ballast = ["/a", "/b", "/c", "/d", "/e"];
-    for path in ballast {
-        let zeros = vec![0; 900_000];
-        tasks.block_on(clients.holder.create(path, zeros, NodeKind::PERSISTENT))?;
-    }
-    let written = || Some(checkpoints()).filter(|count| *count > before);
-    let written = wait_until("a checkpoint", written, || server.stderr());
-    for path in ballast {
-        tasks.block_on(clients.holder.delete(path, None))?;
-    }
+    let large = write(&mut clients, early, level_2::source_of_import(early)?)?;
+    // The next checkpoint follows after a minute, so the late part has no time for this.
+    let source = level_2::source_of_import(late)?;
+    let checkpoint = tasks.block_on(checkpoint_within_end(&clients, large, &server))?;
     let mut recording = cli.start(&["plugin", "record", "/locks", "--seconds", "600"]);
     recording.note("the start", |line| line.contains("locks.recording"));
-    tasks.block_on(clients.write(late))?;
+    let large = write(&mut clients, late, source)?;
+    tasks.block_on(session.expire_session_now(large.id))?;
+    tasks.block_on(large.until_ended(&session))?;
     recording.signal(Signal::INT);
     let _ = recording.end().succeeded();
 
-    let nodes = tasks.block_on(lasting_nodes(&clients.holder))?;
+    let nodes = tasks.block_on(lasting_nodes(&session))?;
     let lines: Vec<_> = nodes.iter().map(|node| format!("{node}\n")).collect();
     fs::write(release.file("nodes.jsonl"), lines.concat())?;
-    let last = tasks.block_on(clients.holder.sync())?.0;
     cli.run_ok(&["backup", "create", "today.backup"]);
-    let complete = || archived().filter(|zxid| *zxid >= last);
-    wait_until("the whole archive", complete, String::new);
-    cli.run_ok(&["cluster", "move", "1", &format!("{PEER}/{CLIENT_PORT}")]);
+    let last = tasks.block_on(session.sync())?.0;
+    archived(last);
+    await_verified(&cli, &["audit", "verify", "audit"], AUDITED, last);
+    cli.run_ok(&["cluster", "move", "1", &UNUSED.to_string()]);
     let log = server.kill().stderr;
+    let lines = log.lines().filter(|line| line.contains("a checkpoint"));
+    let lines = Vec::from_iter(lines).join("\n");
     ensure!(
-        log.matches("wrote a checkpoint").count() == written,
-        "a checkpoint covers the end of the log: try again"
+        last_checkpoint(&log) == Some(checkpoint),
+        "a checkpoint follows that of entry {checkpoint}: try again\n{lines}"
     );
     cluster.configure(1, |config| {
-        let client = format!("127.0.0.1:{CLIENT_PORT}");
-        set(config, "peer", "advertise", PEER);
-        set(config, "client", "advertise", client);
+        for (listener, port) in [("peer", UNUSED.peer), ("client", UNUSED.client)] {
+            set(config, listener, "advertise", format!("127.0.0.1:{port}"));
+        }
     });
 
     println!("Packing the files");
@@ -124,6 +154,49 @@ fn write_files(release: &Release, guests: &Path) -> Result<()> {
     // Dropped grants would try to reach the server.
     std::mem::forget(clients);
     Ok(())
+}
+
+/// Returns the entry of the last checkpoint in the log of a server.
+fn last_checkpoint(log: &str) -> Option<u64> {
+    let (_, rest) = log.rsplit_once("wrote a checkpoint index=")?;
+    rest.split(' ').next()?.parse().ok()
+}
+
+/// Ends a large session, and causes a checkpoint between its steps. Returns that checkpoint's entry.
+async fn checkpoint_within_end(clients: &Clients, large: Large, server: &Process) -> Result<u64> {
+    let session = &clients.holder;
+    let applied = async || -> Result<u64> {
+        let server = cluster_status(clients.config.clone()).await?.pop();
+        Ok(server.context("no server")?.status?.applied_index.0)
+    };
+    let after = |entry: u64| {
+        let written = || last_checkpoint(&server.stderr()).filter(|index| *index > entry);
+        wait_until("a checkpoint", written, || server.stderr())
+    };
+    // A small write of children later changes all of the ballast.
+    let (mut touch, mut remove) = (Multi::new(), Multi::new());
+    for path in BALLAST {
+        let (child, kind) = (format!("{path}/child"), NodeKind::PERSISTENT);
+        session.create(path, vec![0; 900_000], kind).await?;
+        touch = touch.create(&child, "", kind).delete(&child, None);
+        remove = remove.delete(path, None);
+    }
+    let before = applied().await?;
+    session.multi(touch.clone()).await?;
+    after(before);
+
+    let before = applied().await?;
+    let (ending, touched) =
+        tokio::join!(session.expire_session_now(large.id), session.multi(touch));
+    let (_, _) = (ending?, touched?);
+    large.until_ended(session).await?;
+    let (ended, checkpoint) = (applied().await?, after(before));
+    ensure!(
+        checkpoint < ended,
+        "the session has ended before the checkpoint: try again"
+    );
+    session.multi(remove).await?;
+    Ok(checkpoint)
 }
 
 fn set(config: &mut toml::Table, section: &str, key: &str, value: impl Into<toml::Value>) {
@@ -144,6 +217,7 @@ fn pack(home: &Path, archive: &Path) {
     ]);
     tar.args(["components", "today.backup", "locks.recording"]);
     // A large dictionary stores the copies of each component only once.
+    tar.args(["access", "secrets", "audit", "auto"]);
     tar.args(["archive", "old"]).env("XZ_OPT", "-9 -T1");
     let _ = Process::start(&mut tar).end().succeeded();
 }

@@ -1,4 +1,4 @@
-//! The state in the fixtures.
+//! The kinds of state that feature level 1 has.
 
 use std::any::Any;
 use std::fs;
@@ -11,17 +11,19 @@ use folkmoot_client::{
     MemberSpec, Multi, NodeKind, PartitionChange, PartitionHandler, PartitionId, PartitionMap,
     PolicyConfig, PutOptions, Queue, RateLimit, Semaphore, Session,
 };
-use folkmoot_e2e::Cli;
+use folkmoot_e2e::{Cli, LOADING};
 use folkmoot_released::{ZOOKEEPER_USER, begin_wait, open_session};
 use serde_json::{Value, json};
 use zookeeper_client::{Acls, CreateMode};
 
+use crate::level_2::EXAMPLES;
+
 /// The longest timeout of a session. It begins again when a test starts the server.
-const LONGEST: Duration = Duration::from_secs(300);
+pub(crate) const LONGEST: Duration = Duration::from_secs(300);
 /// The timeout of the session whose expiry the tests await.
 const SHORT: Duration = Duration::from_secs(4);
 /// A time that no test reaches on the cluster's clock.
-const DAY: Duration = Duration::from_secs(86_400);
+pub(crate) const DAY: Duration = Duration::from_secs(86_400);
 
 /// The mounts: plugin, path and configuration.
 const MOUNTS: [(&str, &str, &str); 9] = [
@@ -54,10 +56,16 @@ pub(crate) fn install(cli: &Cli, guests: &Path, components: &Path) -> Result<()>
         let component = without_paths(fs::read(directory.join(&file))?)?;
         fs::write(components.join(&file), component)?;
         let file = format!("components/{file}");
-        cli.run_ok(&["plugin", "install", &file, "--timeout", "50"]);
+        let install = cli.start(&["plugin", "install", &file, "--timeout", "300"]);
+        let _ = install.end_within(LOADING).succeeded();
     }
     for (name, path, config) in MOUNTS {
         cli.run_ok(&["mount", "add", path, name, "--config", config]);
+    }
+    for (_, name) in EXAMPLES {
+        let file = format!("{name}.wasm");
+        let component = without_paths(fs::read(guests.join("examples").join(&file))?)?;
+        fs::write(components.join(&file), component)?;
     }
     cli.run_ok(&["create", "/zk"]);
     Ok(())
@@ -79,6 +87,8 @@ fn without_paths(mut component: Vec<u8>) -> Result<Vec<u8>> {
 
 /// The sessions that are open when the server is killed.
 pub(crate) struct Clients {
+    /// The configuration of further sessions that last.
+    pub(crate) config: ClientConfig,
     pub(crate) holder: Session,
     waiter: Session,
     expiring: Session,
@@ -98,11 +108,12 @@ impl Clients {
             waiter: open_session(&lasting).await?,
             expiring: open_session(&config.session_timeout(SHORT)).await?,
             zookeeper: zookeeper.connect(gateway).await?,
+            config: lasting,
             kept: Vec::new(),
         })
     }
 
-    /// Writes state of every kind under this name.
+    /// Writes state of every kind of level 1 under this name.
     pub(crate) async fn write(&mut self, name: &str) -> Result<()> {
         self.nodes(name).await?;
         self.grants(name).await?;
@@ -111,7 +122,7 @@ impl Clients {
         self.zookeeper_nodes(name).await
     }
 
-    fn keep(&mut self, held: impl Any) {
+    pub(crate) fn keep(&mut self, held: impl Any) {
         self.kept.push(Box::new(held));
     }
 

@@ -1,6 +1,4 @@
-//! The working tree opens the files of release 6c3d24b, and runs its programs and command lines.
-
-#![cfg(test)]
+//! Checks that a cluster has the state in the files of a release.
 
 use std::fs;
 use std::time::Duration;
@@ -8,83 +6,38 @@ use std::time::Duration;
 use folkmoot_client::{
     ClientConfig, GrantGuard, Guard, Lock, NodeKind, Session, SessionId, WatchOptions, Zxid,
 };
-use folkmoot_e2e::{Cli, Cluster, PATIENCE, Process, wait_until};
+use folkmoot_e2e::{Cli, Cluster, PATIENCE};
 use folkmoot_released::{
-    Opened, PARTS, Release, ZOOKEEPER_USER, begin_wait, config, lasting_nodes, open_session,
-    operator, script,
+    HTTP, Opened, PARTS, Release, ZOOKEEPER_USER, await_verified, begin_wait, config,
+    lasting_nodes, open_session, script,
 };
 use serde_json::{Value, json};
 use zookeeper_client::{Acls, CreateMode, Error};
 
-fn release() -> Release {
-    Release::named("6c3d24b")
-}
-
-#[test]
-fn the_files_of_a_cluster_open_whole() {
-    let opened = Opened::start(&release()).unwrap();
+/// Starts a server on the data directory. It must also continue the archive. Returns the zxid of
+/// the last write.
+pub(crate) fn check_opened(release: &Release) -> (Opened, u64) {
+    let opened = Opened::start(release).unwrap();
     let cli = opened.cli();
-    check_contents(&opened.config().unwrap(), &cli, &opened.gateway);
-
-    // The server continues the archive of the release.
+    check_contents(release, &opened.config().unwrap(), &cli, &opened.gateway);
     let last = cli.ask(&["create", "/last"])["zxid"].as_u64().unwrap();
-    let verify = || cli.run(&["backup", "verify", "archive"]);
-    let archived = || {
-        let verified: Value = serde_json::from_str(&verify().stdout).ok()?;
-        (verified["zxid"].as_u64()? >= last).then_some(())
-    };
-    wait_until("the archived write", archived, || verify().to_string());
+    await_verified(&cli, &["backup", "verify", "archive"], "/zxid", last);
+    (opened, last)
 }
 
-#[test]
-fn the_lock_of_the_release_accepts_slashes_after_the_upgrade_that_its_error_names() {
-    let opened = Opened::start(&release()).unwrap();
-    let cli = opened.cli();
-    let lock = ["lock", "/locks/db/migrate", "--", "true"];
-    let upgrade = ["mount", "upgrade", "/locks", "lock", "--standard"];
-    cli.run(&lock).failed(1, "bad-name", &upgrade.join(" "));
-    let holders = cli.children("/locks/holders");
-    assert!(!holders.is_empty());
-    cli.run_ok(&upgrade);
-    cli.run_ok(&lock);
-    assert_eq!(cli.children("/locks/holders"), holders);
-}
-
-#[test]
-fn a_backup_is_restored_whole() {
-    check_restored("today.backup");
-}
-
-#[test]
-fn an_archive_is_restored_whole() {
-    check_restored("archive");
-}
-
-#[test]
-fn command_lines_keep_their_output() {
-    let cluster = release().new_cluster(3).unwrap();
-    script::check(&release().file("commands.txt"), &operator(&cluster)).unwrap();
-}
-
-#[test]
-fn the_client_program_runs() {
-    let cluster = release().new_cluster(1).unwrap();
-    let mut program = cluster.cli().command_of("client-6c3d24b", &["components"]);
-    let ran = Process::start(&mut program).end_within(3 * PATIENCE);
-    assert!(ran.succeeded().stdout.ends_with("operations work\n"));
-}
-
-fn check_restored(source: &str) {
-    let mut cluster = Cluster::restore_in(release().unpack().unwrap(), 1, source);
+/// Restores a backup or an archive, with these options of `folkmoot restore`.
+pub(crate) fn check_restored(release: &Release, source: &str, options: &[&str]) {
+    let mut cluster = Cluster::restore_with(release.unpack().unwrap(), 1, source, options);
+    cluster.serve_http(HTTP);
     let gateway = cluster.serve_zookeeper().concat();
     let cluster = cluster.start_all();
     let config = config(&cluster.folder(), &cluster.endpoint(1)).unwrap();
-    check_contents(&config, &cluster.cli(), &gateway);
+    check_contents(release, &config, &release.operator(&cluster), &gateway);
 }
 
 /// Checks that a cluster has the whole state of the fixtures, and continues from it.
-fn check_contents(config: &ClientConfig, cli: &Cli, gateway: &str) {
-    let lines = fs::read_to_string(release().file("nodes.jsonl")).unwrap();
+fn check_contents(release: &Release, config: &ClientConfig, cli: &Cli, gateway: &str) {
+    let lines = fs::read_to_string(release.file("nodes.jsonl")).unwrap();
     let nodes: Vec<Value> = lines.lines().map(|line| line.parse().unwrap()).collect();
     block_on(async {
         let session = open_session(config).await.unwrap();
@@ -97,7 +50,7 @@ fn check_contents(config: &ClientConfig, cli: &Cli, gateway: &str) {
             check_zookeeper(gateway, part).await;
         }
     });
-    script::check(&release().file("contents.txt"), cli).unwrap();
+    script::check(&release.file("contents.txt"), cli).unwrap();
     block_on(async {
         let session = open_session(config).await.unwrap();
         let other = open_session(config).await.unwrap();

@@ -1,0 +1,7 @@
+//! The working tree opens the files of each release, and runs its programs and command lines.
+
+#![cfg(test)]
+
+mod contents;
+mod release_6c3d24b;
+mod release_c9ed6cbd;
