@@ -101,6 +101,12 @@ impl Load {
         self.shared.check()
     }
 
+    /// Returns the errors and notes of the commands that hold a lock throughout.
+    pub(crate) fn notes_of_holders(&self) -> String {
+        let notes = |of: &Clients| format!("{} holder: {}", of.version.name, of.holder.stderr());
+        Vec::from_iter(self.clients.iter().map(notes)).join("\n")
+    }
+
     /// Runs `during` while no request is in flight.
     pub(crate) fn paused<T>(&self, during: impl FnOnce() -> T) -> T {
         let _paused = self.shared.running.write();

@@ -1,6 +1,6 @@
 //! Upgrades three servers from the last release to the working tree, under load from old and new
 //! clients, as `docs/operate/upgrade.md` describes it. One server goes back before the last is
-//! upgraded. Then the cluster gets its first access document.
+//! upgraded. The cluster has an access document throughout.
 
 mod load;
 mod release;
@@ -118,6 +118,7 @@ fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
     }
     report("Starting old and new clients, which write, lock and watch");
     let load = Load::start([old, new], &folder)?;
+    rights::apply(old, &folder)?;
 
     for (id, version, step) in [
         (1, new, "Upgrading server 1"),
@@ -127,9 +128,6 @@ fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
         (3, new, "Upgrading server 3"),
         (1, new, "Restarting server 1 with all servers upgraded"),
     ] {
-        if id == 3 {
-            rights::check_refused(new, &folder)?;
-        }
         report(step);
         version.insist(&["cluster", "upgrade-check"]);
         stop(cluster, id)?;
@@ -142,6 +140,7 @@ fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
             version.insist(&["cluster", "transfer", "--to", &leader.to_string()]);
             load.await_progress()?;
         }
+        rights::check([old, new]).with_context(|| load.notes_of_holders())?;
         write_checkpoints(cluster)?;
         let (zxid, hash) = load.paused(|| cluster.wait_for_agreement());
         let versions = Vec::from_iter(running.values().copied()).join(" ");
@@ -151,21 +150,10 @@ fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
         ));
     }
 
-    report("Applying an access document");
-    rights::apply(new)?;
+    report("Changing the access document");
+    rights::change(new, &folder)?;
     load.await_progress()?;
-    rights::check([old, new])?;
-    // The sessions of both programs attach to other servers under the document.
-    for id in 1..=3 {
-        new.insist(&["--context", "ops/context.toml", "cluster", "upgrade-check"]);
-        if id == 1 {
-            write_checkpoints(cluster)?;
-        }
-        stop(cluster, id)?;
-        new.start_server(cluster, id);
-        load.await_progress()?;
-    }
-    rights::check([old, new])?;
+    rights::check([old, new]).with_context(|| load.notes_of_holders())?;
 
     report("Checking the writes, locks and watches");
     let summary = load.finish()?;

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 
 /// The release that the servers run first.
-pub(crate) const RELEASE: &str = "6c3d24b";
+pub(crate) const RELEASE: &str = "c9ed6cbd";
 
 /// Builds the program below the target directory, unless it is already there. Returns its path.
 pub(crate) fn build(target: &Path) -> Result<PathBuf> {

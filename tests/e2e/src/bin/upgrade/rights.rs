@@ -1,4 +1,4 @@
-//! The first access document of an upgraded cluster.
+//! The access document of a cluster during its upgrade.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 
 use crate::Version;
 
-/// The roles: the shared certificate may do only what the load needs.
+/// The roles: the shared certificate may do only what the load and the upgrade need.
 const DOCUMENT: &str = r#"
 [role.admin]
 members = ["ops"]
@@ -17,19 +17,40 @@ manage = ["*"]
 members = ["client"]
 write = ["/writes", "/library", "/a", "/b", "/c", "/d", "/e"]
 call = ["/locks", "/counter"]
-"#;
-const APPLY: [&str; 3] = ["auth", "apply", "cluster/access.toml"];
+manage = ["cluster:servers"]
 
-/// Checks that the document is refused while server 3 has the release.
-pub(crate) fn check_refused(new: &Version, folder: &Path) -> Result<()> {
-    fs::write(folder.join("access.toml"), DOCUMENT)?;
-    expect_failure(new, &APPLY, "server 3 at")
+[quota.load]
+on = ["/writes", "/locks", "plugin:*"]
+bytes = "1 GiB"
+"#;
+/// The role that the new program adds.
+const ADDED: &str = r#"
+[role.auditor]
+members = ["auditor"]
+read = ["/"]
+"#;
+
+/// Applies the first document.
+pub(crate) fn apply(version: &Version, folder: &Path) -> Result<()> {
+    version.ask(&["certificate", "client", "--name", "ops", "--out", "ops"])?;
+    replace(version, folder, DOCUMENT)
 }
 
-/// Applies the document, which must cut off no session.
-pub(crate) fn apply(new: &Version) -> Result<()> {
-    new.ask(&["certificate", "client", "--name", "ops", "--out", "ops"])?;
-    let ran = new.ask(&[&APPLY[..], &["--authority", "cluster"]].concat())?;
+/// Applies a second document.
+pub(crate) fn change(version: &Version, folder: &Path) -> Result<()> {
+    replace(version, folder, &[DOCUMENT, ADDED].concat())
+}
+
+/// Applies a document, which must cut off no session.
+fn replace(version: &Version, folder: &Path, document: &str) -> Result<()> {
+    fs::write(folder.join("access.toml"), document)?;
+    let ran = version.ask(&[
+        "auth",
+        "apply",
+        "cluster/access.toml",
+        "--authority",
+        "cluster",
+    ])?;
     let is_harmless = ran.json().get("cut").is_some_and(|cut| cut == 0);
     ensure!(is_harmless, "sessions are cut off: {ran}");
     Ok(())
