@@ -34,8 +34,13 @@ impl Target {
     pub fn has_test(&self, name: &str) -> bool {
         self.sources.iter().any(|(path, text)| {
             let modules = path.trim_end_matches(".rs").trim_end_matches("/mod");
-            let modules = modules.replace('/', "::");
-            let inner = lines_after(text, "mod ").map(first_word);
+            let modules = match modules {
+                "lib" | "main" => String::new(),
+                path => path.replace('/', "::"),
+            };
+            let inner = text
+                .lines()
+                .filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(" {"));
             let scopes = inner.map(|inner| format!("{modules}::{inner}"));
             let scopes: Vec<String> = scopes.chain([modules.clone()]).collect();
             let has = |test| {
@@ -140,14 +145,14 @@ fn sources_in(top: &Path, below: &str) -> Result<Vec<(String, String)>> {
 
 /// Returns the names of the functions that have a test's attribute.
 fn tests_in(text: &str) -> impl Iterator<Item = &str> {
-    let attributed = ["#[test]", "#[tokio::test"].map(|attribute| text.split(attribute).skip(1));
-    let functions = attributed.into_iter().flatten();
-    functions.filter_map(|rest| Some(first_word(rest.split_once("fn ")?.1)))
-}
-
-fn lines_after<'a>(text: &'a str, start: &'a str) -> impl Iterator<Item = &'a str> {
-    text.lines()
-        .filter_map(move |line| line.strip_prefix(start))
+    let mut is_test = false;
+    text.lines().filter_map(move |line| {
+        let line = line.trim_start();
+        is_test |= line.starts_with("#[test]") || line.starts_with("#[tokio::test");
+        let (_, name) = line.split_once("fn ").filter(|_| is_test)?;
+        is_test = false;
+        Some(first_word(name))
+    })
 }
 
 fn first_word(text: &str) -> &str {

@@ -40,9 +40,13 @@ pub(crate) fn prepare(arguments: &[String]) -> Result<Command> {
         build_programs(&all, &selected)?;
     }
     let mut commands: Vec<Command> = selected.iter().map(|of| select(runner, of)).collect();
-    let last = commands.pop().ok_or("no tests")?;
+    let (mut last, mut results) = (commands.pop().ok_or("no tests")?, Vec::new());
     for command in &mut commands {
-        run(command.args(arguments))?;
+        results.push(run(command.args(arguments)));
+    }
+    if let Some(error) = results.into_iter().find_map(Result::err) {
+        let _ = run(last.args(arguments));
+        return Err(error);
     }
     Ok(last)
 }
@@ -75,7 +79,9 @@ fn build_programs(all: &[Target], selected: &[&Target]) -> Result<()> {
         programs.filter(|name| !TOOLS.contains(name)),
     ));
     // The libraries include the native module of the Python client.
-    if selected.iter().any(|target| target.mentions("_native")) {
+    let uses_python =
+        |target: &&Target| target.mentions("_native") || target.mentions("folkmoot_conformance");
+    if selected.iter().any(uses_python) {
         build.arg("--lib");
     }
     run(&mut build)
@@ -90,9 +96,5 @@ fn select(runner: &[&str], target: &Target) -> Command {
         Kind::Program => command.args(["--workspace", "--bin", &target.name]),
         Kind::Tests => command.args(["--workspace", "--test", &target.name]),
     };
-    // The sources only suggest that the target has the test.
-    if runner.contains(&"nextest") {
-        command.arg("--no-tests=warn");
-    }
     command
 }

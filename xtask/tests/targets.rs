@@ -21,6 +21,7 @@ fn a_name_selects_only_the_targets_that_have_such_a_test() {
         selected("rights::document::"),
         [("e2e".to_owned(), Kind::Tests)]
     );
+    assert_eq!(selected("lib::tests"), []);
     assert_eq!(selected("no_test_has_this_name"), []);
 }
 
@@ -34,6 +35,16 @@ fn each_program_of_tests_is_declared_under_a_name_of_its_own() {
         .collect();
     let names: BTreeSet<_> = tests.iter().map(|target| &target.name).collect();
     assert_eq!(names.len(), tests.len(), "{names:?}");
+    for (path, text) in crate::files("", "Cargo.toml") {
+        let directory = format!("{}tests/", path.trim_end_matches("Cargo.toml"));
+        let is_crate = text.contains("[package]") && xtask::root().join(&directory).is_dir();
+        let has_tests = is_crate && !crate::files(&directory, ".rs").is_empty();
+        let is_member = text.contains("workspace = true");
+        assert!(
+            !has_tests || !is_member || text.contains("[[test]]"),
+            "{path}"
+        );
+    }
 }
 
 #[test]
