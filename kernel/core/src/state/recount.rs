@@ -108,9 +108,13 @@ impl State {
         }
     }
 
-    /// Counts up to `records_max` further records. Returns whether the recount is over.
+    /// Counts `records_max` further records, and as many more for each MiB of old values.
+    /// Returns whether the recount is over.
     pub(crate) fn continue_recount(&mut self, recount: &mut Recount, records_max: usize) -> bool {
-        recount.is_overrun = self.views.kept_bytes(recount.view) > KEPT_BYTES_MAX;
+        let kept_bytes = self.views.kept_bytes(recount.view);
+        recount.is_overrun = kept_bytes > KEPT_BYTES_MAX;
+        // On a busy server, the recount hurries to end within its limit.
+        let records_max = records_max * (1 + (kept_bytes >> 20) as usize);
         let mut done = 0;
         recount.is_overrun
             || self.walk_view(recount.view, &mut |state, key, found| {
