@@ -245,7 +245,7 @@ fn a_client_waits_for_a_server_that_has_restarted_from_before_its_role() {
     cluster
         .process(1)
         .note("the refusal", |line| line.contains(reason));
-    whoami("1").end().failed(3, "no-server-reachable", reason);
+    whoami("5").end().failed(3, "no-server-reachable", reason);
     cluster.start_server(2);
     assert!(waiting.end().succeeded().stdout.contains("pay/api"));
 }
