@@ -61,10 +61,6 @@ impl<'a> Rules<'a> {
         key.is_some_and(|(document, key)| document.revoked.contains(&key))
     }
 
-    pub(crate) fn revokes_any(self) -> bool {
-        self.0.is_some_and(|document| !document.revoked.is_empty())
-    }
-
     pub(crate) fn has_role(self, identity: &str, is_it: impl Fn(&Role) -> bool) -> bool {
         self.roles(identity).any(is_it)
     }

@@ -41,6 +41,8 @@ pub(crate) struct SessionLife {
     pub(crate) timeout_ms: u32,
     /// None until it is attached at feature level 2.
     pub(crate) credential: Option<Credential>,
+    /// The credentials with which it was attached before.
+    pub(crate) former_credentials: Vec<Credential>,
     /// The transaction with its first credential.
     named_at: Option<Zxid>,
     pub(crate) epoch: ConnEpoch,
@@ -253,7 +255,8 @@ impl Oracle {
                 credential,
             } => {
                 let life = self.open_mut(*session)?;
-                life.credential = Some((**credential).clone());
+                let former = life.credential.replace((**credential).clone());
+                (life.former_credentials).extend(former.filter(|former| *former != **credential));
                 life.named_at.get_or_insert(place.zxid);
             }
             Effect::SetAccess { access } => self.documents.set(place.zxid, access.document())?,
@@ -399,6 +402,7 @@ impl Oracle {
             secret,
             timeout_ms,
             credential: None,
+            former_credentials: Vec::new(),
             named_at: None,
             epoch: ConnEpoch(1),
             last_id: RequestId::ZERO,

@@ -1,7 +1,7 @@
 //! A server refuses a map watch or a session only if a document that it has applied demands that.
 
 use folkmoot_core::execution::StreamId;
-use folkmoot_proto::access::{CLIENT, Credential, Proof, Right};
+use folkmoot_proto::access::{CLIENT, Credential, Right};
 use folkmoot_proto::client::ServerFrame;
 use folkmoot_proto::reply::DENIED;
 use folkmoot_proto::{ServerId, SessionId, Zxid};
@@ -45,6 +45,10 @@ impl Streams {
             .any(is_unnamed)
             .then(|| Credential::named(CLIENT));
         let credentials = || [Some(own), unnamed.as_ref()].into_iter().flatten();
+        let keys = || {
+            let lives = sessions.iter().filter_map(|id| oracle.sessions.get(id));
+            lives.flat_map(|life| life.former_credentials.iter().chain(&life.credential))
+        };
         let is_due = |rules: Rules<'_>| match (frame, reason.starts_with(DENIED)) {
             (ServerFrame::MapRefused { group, .. }, true) => {
                 let target = format!("group:{group}");
@@ -53,8 +57,8 @@ impl Streams {
             (ServerFrame::MapRefused { .. }, false) => {
                 rules.has_role(&own.identity, |role| role.watches.is_some())
             }
-            // The oracle keeps only the last key of a session, and a former one can be revoked.
-            (_, true) if own.proof != Proof::None && rules.revokes_any() => true,
+            // The server can still have the session under another of its keys.
+            (_, true) if keys().any(|key| rules.revokes(key)) => true,
             (_, true) => credentials().any(|of| {
                 let is_cut =
                     |id: &SessionId| has_lost_right(oracle, rules, (*id, &of.identity), turn);
