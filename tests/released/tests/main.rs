@@ -3,5 +3,6 @@
 #![cfg(test)]
 
 mod contents;
+mod quota_drift;
 mod release_6c3d24b;
 mod release_c9ed6cbd;
