@@ -11,6 +11,7 @@ use folkmoot_proto::{ServerId, SessionSecret, Term};
 use folkmoot_relay::CallId;
 
 use crate::ambushes::{Ambushes, Opening};
+use crate::bugs::PlantedBug;
 use crate::carriage::round_trip;
 use crate::dice::Dice;
 use crate::faults::Fault;
@@ -123,6 +124,8 @@ pub(crate) struct Ctx {
     pub(crate) dice: Dice,
     pub(crate) ambushes: Ambushes,
     pub(crate) seen: Seen,
+    /// None once all faults have ended.
+    pub(crate) bug: Option<PlantedBug>,
     pub(crate) trace: Trace,
     pub(crate) checks: Checks,
     pub(crate) history: History,

@@ -13,6 +13,7 @@
 )]
 
 mod ambushes;
+mod bugs;
 mod carriage;
 mod client;
 mod clock;

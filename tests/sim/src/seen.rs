@@ -62,6 +62,8 @@ events! {
     DamageFound => "damaged logs found",
     SyncFailed => "syncs failed",
     DiskFull => "disks full",
+    RequestPanicked => "planted panics in requests",
+    OwnWorkPanicked => "planted panics in the leader's own work",
     /// The data directory of a server was emptied.
     Wiped => "servers wiped",
     /// A server with an emptied data directory does not vote, because a peer has recorded its

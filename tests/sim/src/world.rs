@@ -17,10 +17,11 @@ use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::limits::{Limits, TXN_BYTES_MIN};
 use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::peer::PeerMessage;
-use folkmoot_proto::servers::Servers;
+use folkmoot_proto::servers::{FEATURE_LEVEL, Servers};
 use folkmoot_proto::{LogIndex, ServerId, WallTime, Zxid};
 
 use crate::ambushes::Ambushes;
+use crate::bugs::PlantedBug;
 use crate::client::{Client, REGISTERS};
 use crate::ctx::{Ctx, Happening};
 use crate::dice::Dice;
@@ -97,7 +98,9 @@ impl World {
         let voters = dice.pick(&[1, 3, 3, 3, 3, 5]).copied().unwrap_or(3);
         let whole = options.layers == Layers::Whole;
         let yard = Yard::of(seed).filter(|_| whole);
-        let bootstrap = bootstrap_with(voters, limits(seed, yard));
+        // The other worlds have a cluster that an earlier release has created.
+        let level = (whole && seed % 4 < 2).then_some(FEATURE_LEVEL);
+        let bootstrap = bootstrap_at(level, voters, limits(seed, yard));
         let operator = Operator::new(seed, voters);
         let ids = (1..=operator.servers()).map(ServerId);
         let has_documents = whole && Administrator::works_in(seed);
@@ -137,6 +140,7 @@ impl World {
                 dice,
                 ambushes: Ambushes::new(seed),
                 seen: Seen::default(),
+                bug: whole.then(|| PlantedBug::of(seed)).flatten(),
                 trace: Trace::new(options.verbose),
                 checks,
                 history: History::new(REGISTERS + 1),
@@ -636,6 +640,10 @@ pub(crate) fn bootstrap(voters: u64) -> Bytes {
 }
 
 pub(crate) fn bootstrap_with(voters: u64, limits: Limits) -> Bytes {
+    bootstrap_at(None, voters, limits)
+}
+
+fn bootstrap_at(feature_level: Option<u32>, voters: u64, limits: Limits) -> Bytes {
     let servers = (1..=voters).map(|id| BootstrapServer {
         id: ServerId(id),
         peer_address: format!("server-{id}:1"),
@@ -647,7 +655,7 @@ pub(crate) fn bootstrap_with(voters: u64, limits: Limits) -> Bytes {
         servers: servers.collect(),
         limits,
         restored: None,
-        feature_level: None,
+        feature_level,
     };
     bootstrap.to_bytes().into()
 }

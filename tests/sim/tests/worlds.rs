@@ -69,6 +69,8 @@ fn whole_clusters_keep_every_promise() {
             Event::AllDisksSlow,
             Event::SyncFailed,
             Event::DiskFull,
+            Event::RequestPanicked,
+            Event::OwnWorkPanicked,
             Event::Wiped,
             Event::WipeDetected,
             Event::Restored,

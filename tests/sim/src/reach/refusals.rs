@@ -37,14 +37,6 @@ pub const EXCLUDED: &[Excluded] = &[
         ),
     },
     Excluded {
-        name: "Refusal::InternalError",
-        reason: "only a bug causes it, and that is a violation",
-        test: (
-            "kernel/core/src/execution/tests/r63_panics.rs",
-            "r63_a_request_that_panics_costs_only_itself",
-        ),
-    },
-    Excluded {
         name: "Refusal::TooManyPartitions",
         reason: "it needs half a million partitions on each server",
         test: (

@@ -78,6 +78,7 @@ impl Engine {
         };
         let mut config = ExecutionConfig::new(options.server, options.run);
         config.hash_interval = 64;
+        config.contains_panics = true;
         // Small steps, so that the state changes during a recount.
         (config.recount_interval_ms, config.recount_records_max) = (10_000, 32);
         config.queue_requests_max = options.queue_requests;

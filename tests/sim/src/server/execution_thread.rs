@@ -194,7 +194,11 @@ impl Server {
                 ));
             }
             ExecutionAction::ReportBug(bug) => {
-                return Err(violation!("bug", "server {} reports: {bug}", self.id));
+                let Some(event) = ctx.bug.as_ref().and_then(|planted| planted.reported(&bug))
+                else {
+                    return Err(violation!("bug", "server {} reports: {bug}", self.id));
+                };
+                ctx.seen.count(event);
             }
             ExecutionAction::ForgetComponent { .. } | ExecutionAction::GuestLog { .. } => {}
         }

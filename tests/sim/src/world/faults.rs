@@ -130,7 +130,10 @@ impl World {
                     client.become_quiet();
                 }
             }
-            Fault::Heal => return self.heal(),
+            Fault::Heal => {
+                self.ctx.bug = None;
+                return self.heal();
+            }
         }
         Ok(())
     }
