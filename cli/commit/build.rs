@@ -1,18 +1,20 @@
 //! Finds the commit of the sources.
 
 use std::env;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 /// The variable with which packagers name the commit of sources without git.
 const GIVEN: &str = "FOLKMOOT_COMMIT";
 const BYTES_MAX: usize = 64;
+/// The repository, from the package in which cargo runs this script. With absolute paths, a copy of
+/// a checkout and its target directory would watch the original.
+const ROOT: &str = "../..";
 
 fn main() {
     println!("cargo::rerun-if-env-changed={GIVEN}");
-    let package = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
     let given = env::var(GIVEN).ok().filter(|given| !given.is_empty());
-    let commit = given.or_else(|| checked_out(package.parent()?.parent()?));
+    let commit = given.or_else(|| checked_out(Path::new(ROOT)));
     if let Some(commit) = &commit {
         // Servers report it as the build metadata of a semantic version.
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
@@ -28,12 +30,26 @@ fn main() {
     println!("cargo::rustc-env=FOLKMOOT_FOUND_VERSION={version} ({commit})");
 }
 
-/// Returns the commit that is checked out, and makes cargo run this script again when it changes.
+/// Returns the commit that is checked out. Warns if git does not name it.
 fn checked_out(root: &Path) -> Option<String> {
     // Unpacked sources can lie within another repository.
     if !root.join(".git").exists() {
         return None;
     }
+    let commit = ask_git(root);
+    if commit.is_none() {
+        println!(
+            "cargo::warning=the version will say `unknown commit`, because git is missing or \
+             fails: make `git rev-parse HEAD` work, or set {GIVEN}"
+        );
+        // This file does not exist, so the next build asks git again.
+        println!("cargo::rerun-if-changed=unknown-commit");
+    }
+    commit
+}
+
+/// Returns the commit of `HEAD`, and makes cargo run this script again when it changes.
+fn ask_git(root: &Path) -> Option<String> {
     let git = |arguments: &[&str]| {
         let mut git = Command::new("git");
         git.arg("rev-parse").args(arguments).current_dir(root);
