@@ -224,7 +224,10 @@ pub(crate) async fn find_or_install(session: &Session, wanted: &str) -> Result<D
     let installed = plugin.install(session).await?;
     match plugin.among(&installed).as_slice() {
         [renamed] if renamed.name != plugin.name => Ok(renamed.digest),
-        _ => find(&installed, wanted),
+        _ => {
+            let nearest = plugin.nearest(wanted, installed.iter().map(label));
+            find(&installed, nearest.as_deref().unwrap_or(wanted))
+        }
     }
 }
 

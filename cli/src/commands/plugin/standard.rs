@@ -25,6 +25,8 @@ const TURN_WITHIN: Duration = Duration::from_secs(360);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// The time for which a new leader can load a plugin before its mount fails.
 const LOADED_WITHIN: Duration = Duration::from_secs(60);
+/// The first version of each standard plugin.
+const FIRST_VERSION: [u64; 3] = [0, 1, 0];
 
 /// A standard plugin.
 #[derive(Clone, Copy)]
@@ -170,12 +172,29 @@ impl Standard {
         })
     }
 
-    /// Returns the plugin that `wanted` names, as NAME or as NAME@VERSION.
+    /// Returns the plugin that `wanted` names, as NAME or as NAME@VERSION. The version can be an
+    /// earlier one, because scripts outlast it.
     pub(crate) fn named(wanted: &str) -> Option<Self> {
-        Self::all().find(|plugin| match wanted.split_once('@') {
-            Some(both) => both == (plugin.name, plugin.version),
-            None => wanted == plugin.name,
-        })
+        Self::all().find(|plugin| wanted == plugin.name || plugin.version_in(wanted).is_some())
+    }
+
+    /// Returns the version in NAME@VERSION, if that names this plugin or an earlier version of it.
+    fn version_in(self, label: &str) -> Option<[u64; 3]> {
+        let version = numbers(label.strip_prefix(self.name)?.strip_prefix('@')?)?;
+        let known = FIRST_VERSION..=numbers(self.version)?;
+        known.contains(&version).then_some(version)
+    }
+
+    /// Returns the label that stands for NAME@VERSION: that of the same version, or else that of
+    /// the next later one.
+    pub(super) fn nearest(
+        self,
+        wanted: &str,
+        labels: impl Iterator<Item = String>,
+    ) -> Option<String> {
+        let least = self.version_in(wanted)?;
+        let later = labels.filter(|label| self.version_in(label) >= Some(least));
+        later.min_by_key(|label| self.version_in(label))
     }
 
     /// Returns the plugin that `wanted` names, or an error that lists all.
@@ -301,6 +320,12 @@ impl Standard {
     }
 }
 
+/// Returns the numbers of a version such as `0.1.0`.
+fn numbers(version: &str) -> Option<[u64; 3]> {
+    let numbers: Option<Vec<u64>> = version.split('.').map(|part| part.parse().ok()).collect();
+    numbers?.try_into().ok()
+}
+
 /// Mounts a plugin on a node that this function creates. A mount alone would adopt a node that
 /// another client has created meanwhile.
 async fn mount_on_new_node(
@@ -376,6 +401,33 @@ mod tests {
         let found = |wanted| Standard::named(wanted).map(|plugin| plugin.name);
         assert_eq!(["lock", "lock@0.1.0"].map(found), [Some("lock"); 2]);
         assert_eq!(["lock@0.0.9", "lock@", "@0.1.0"].map(found), [None; 3]);
+        for Standard { name, version, .. } in Standard::all() {
+            let label = format!("{name}@{version}");
+            assert!(Standard::named(&label).is_some(), "{label}");
+        }
+    }
+
+    #[test]
+    fn an_earlier_version_stands_for_the_nearest_installed_one() {
+        let lock = Standard {
+            name: "lock",
+            version: "0.10.0",
+            component: &[],
+        };
+        let installed = ["latch@0.1.0", "lock@0.10.0", "lock@0.2.0", "lock@7.0.0"];
+        for (wanted, found) in [
+            ("lock@0.1.0", Some("lock@0.2.0")),
+            ("lock@0.2.0", Some("lock@0.2.0")),
+            ("lock@0.9.1", Some("lock@0.10.0")),
+            ("lock@0.10.0", Some("lock@0.10.0")),
+            ("lock@0.10.1", None),
+            ("lock@0.0.9", None),
+            ("lock@0.1", None),
+            ("lock", None),
+        ] {
+            let nearest = lock.nearest(wanted, installed.into_iter().map(str::to_owned));
+            assert_eq!(nearest.as_deref(), found, "{wanted}");
+        }
     }
 
     #[test]
