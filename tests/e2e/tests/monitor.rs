@@ -281,10 +281,18 @@ fn the_program_the_status_and_the_metrics_name_the_same_commit() {
     let status = cli.ask(&["cluster", "status"])[0].clone();
     assert_eq!(status["version"], version);
     let commit = status["commit"].as_str();
-    let is_checkout = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../.git")
-        .exists();
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let is_checkout = root.join(".git").exists();
     assert!(commit.is_some() || !is_checkout, "{status}");
+    // Outside CI, a commit can follow the build.
+    let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    if is_checkout && is_set("CI") && !is_set("FOLKMOOT_COMMIT") {
+        let mut git = Command::new("git");
+        git.args(["rev-parse", "HEAD"]).current_dir(&root);
+        let head = Process::start(&mut git).end().succeeded().stdout;
+        let is_head = commit.is_some_and(|commit| commit.len() >= 8 && head.starts_with(commit));
+        assert!(is_head, "{commit:?} is not the beginning of {head}");
+    }
 
     let named = format!(
         "folkmoot {version} ({})\n",
