@@ -14,9 +14,11 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
 use folkmoot_client::NodeKind;
 use folkmoot_e2e::{Cli, Cluster, Process, Ran, program, use_folkmoot, wait_until};
+use folkmoot_proto::servers::FEATURE_LEVEL;
+use serde_json::Value;
 
 use crate::load::Load;
-use crate::release::RELEASE;
+use crate::release::{RELEASE, RELEASE_LEVEL};
 
 /// Nodes of 1 MB each. More than 4 MiB of changed state cause a checkpoint.
 const BALLAST: [&str; 5] = ["/a", "/b", "/c", "/d", "/e"];
@@ -143,10 +145,16 @@ fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
         rights::check([old, new]).with_context(|| load.notes_of_holders())?;
         write_checkpoints(cluster)?;
         let (zxid, hash) = load.paused(|| cluster.wait_for_agreement());
+        let is_mixed = running.values().any(|name| *name == old.name);
+        let level = match is_mixed {
+            true => RELEASE_LEVEL,
+            false => FEATURE_LEVEL,
+        };
+        await_level(new, level);
         let versions = Vec::from_iter(running.values().copied()).join(" ");
         let requests = load.requests();
         report(&format!(
-            "  servers {versions}: hash {hash} at zxid {zxid}, after {requests} requests"
+            "  servers {versions}: level {level}, hash {hash} at zxid {zxid}, after {requests} requests"
         ));
     }
 
@@ -163,6 +171,19 @@ fn upgrade(cluster: &mut Cluster, old: &Version, new: &Version) -> Result<()> {
     }
     report(&format!("No request failed: {summary}"));
     Ok(())
+}
+
+/// Waits until all servers report this feature level. A level never falls, so one that has risen too
+/// early fails here.
+fn await_level(version: &Version, level: u32) {
+    let status = || version.run(&["cluster", "status"]);
+    let reached = || {
+        let servers: [Value; 3] = serde_json::from_str(&status().stdout).ok()?;
+        let has_level = |server: &Value| server.get("feature_level").is_some_and(|of| of == level);
+        servers.iter().all(has_level).then_some(())
+    };
+    let what = format!("feature level {level} on all servers");
+    wait_until(&what, reached, || status().to_string());
 }
 
 fn stop(cluster: &mut Cluster, id: u64) -> Result<()> {

@@ -8,6 +8,8 @@ use anyhow::{Context as _, Result, ensure};
 
 /// The release that the servers run first.
 pub(crate) const RELEASE: &str = "c9ed6cbd";
+/// The feature level of that release.
+pub(crate) const RELEASE_LEVEL: u32 = 2;
 
 /// Builds the program below the target directory, unless it is already there. Returns its path.
 pub(crate) fn build(target: &Path) -> Result<PathBuf> {

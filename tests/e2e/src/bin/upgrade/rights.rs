@@ -15,13 +15,17 @@ manage = ["*"]
 
 [role.load]
 members = ["client"]
-write = ["/writes", "/library", "/a", "/b", "/c", "/d", "/e"]
+write = ["/writes", "/library", "/full", "/a", "/b", "/c", "/d", "/e"]
 call = ["/locks", "/counter"]
 manage = ["cluster:servers"]
 
 [quota.load]
 on = ["/writes", "/locks", "plugin:*"]
 bytes = "1 GiB"
+
+[quota.full]
+on = ["/full"]
+nodes = 1
 "#;
 /// The role that the new program adds.
 const ADDED: &str = r#"
@@ -30,10 +34,11 @@ members = ["auditor"]
 read = ["/"]
 "#;
 
-/// Applies the first document.
+/// Applies the first document, and fills its quota `full`.
 pub(crate) fn apply(version: &Version, folder: &Path) -> Result<()> {
     version.ask(&["certificate", "client", "--name", "ops", "--out", "ops"])?;
-    replace(version, folder, DOCUMENT)
+    replace(version, folder, DOCUMENT)?;
+    version.ask(&["create", "/full"]).map(drop)
 }
 
 /// Applies a second document.
@@ -56,13 +61,15 @@ fn replace(version: &Version, folder: &Path, document: &str) -> Result<()> {
     Ok(())
 }
 
-/// Checks that the rights hold for both programs, also against a holder from before the upgrade.
+/// Checks that the rights and the full quota hold for both programs, also against a holder from
+/// before the upgrade.
 pub(crate) fn check(versions: [&Version; 2]) -> Result<()> {
     for version in versions {
         for (command, needed) in [
             (["delete", "/locks/holders/old"], "but needs write"),
             (["get", "/locks/holders/old"], "but needs read"),
             (["create", "/elsewhere"], "needs write on /elsewhere"),
+            (["create", "/full/more"], "quota-exceeded"),
         ] {
             expect_failure(version, &command, needed)?;
         }
