@@ -5,8 +5,8 @@ use folkmoot_proto::access::{
     AccessQuery, Decision, Preview, SetAccess, Usages, Versioned, Whoami,
 };
 use folkmoot_proto::client::{NodeTtl, ReadOutcome, ReadRefusal, TtlPage, TtlQuery};
-use folkmoot_proto::ended::EndedSession;
-use folkmoot_proto::session::{SessionInfo, SessionQuery};
+use folkmoot_proto::ended::{EndCause, EndedSession};
+use folkmoot_proto::session::{Revocations, SessionInfo, SessionQuery};
 use folkmoot_proto::zookeeper::{self, AclStat, Found, ReadKind, permission, permits};
 use folkmoot_proto::{SessionId, Zxid};
 
@@ -125,7 +125,17 @@ impl Inquiry<'_> {
             let begun = life.and_then(|life| life.ending);
             let begun = begun.map(|(zxid, end)| (zxid, end.expired));
             let ended = begun.or_else(|| life?.ended);
-            of.zxid <= self.zxid && ended == Some((of.zxid, of.cause.is_expiry()))
+            // The cause is the operator even if the client has closed its session on that demand.
+            let demands = self
+                .oracle
+                .tree
+                .at(&Revocations::path(of.id), Zxid(of.zxid.0 - 1));
+            let is_demanded = demands.is_some_and(|node| Revocations::parse(&node.data).expiring);
+            let is_cause = |expired| match expired {
+                false if is_demanded && of.cause == (EndCause::Operator { now: false }) => true,
+                _ => expired == of.cause.is_expiry(),
+            };
+            of.zxid <= self.zxid && ended.is_some_and(|(at, how)| at == of.zxid && is_cause(how))
         };
         let is_asked = match query {
             SessionQuery::EndedBefore { zxid, limit } => {

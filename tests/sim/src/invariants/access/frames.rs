@@ -100,7 +100,10 @@ impl Streams {
                 stream.reads.insert(read.id, asked);
             }
             ClientEvent::Frame {
-                frame: ClientFrame::Open { secret, .. } | ClientFrame::Resume { secret, .. },
+                frame:
+                    ClientFrame::Open { secret, .. }
+                    | ClientFrame::OpenFor { secret, .. }
+                    | ClientFrame::Resume { secret, .. },
                 ..
             } => stream.secret = Some(secret.hash()),
             ClientEvent::Open { secret, .. } => stream.secret = Some(*secret),
