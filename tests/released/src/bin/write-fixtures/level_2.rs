@@ -67,6 +67,9 @@ until folkmoot member list $PART-removed | grep -qx '\[\]'; do sleep 0.05; done
 request POST /sessions '{"timeout_ms":300000,"program":"script"}' > secrets/session-$PART
 SESSION=secrets/session-$PART NUMBER=1 request POST /call/locks '{"operation":"acquire","argument":{"name":"'$PART'"}}' | grep -q 202
 SESSION=secrets/session-$PART NUMBER=2 request POST /nodes/$PART/http '{"ephemeral":true}' | grep -q zxid
+request POST /sessions '{"timeout_ms":1000,"program":"silent"}' > secrets/silent-$PART
+echo '{"path":"/'$PART'/jump","nodes":[{"path":"/'$PART'/jump","data":""},{"path":"/'$PART'/jump/job-00000000000000000007","data":"job"}]}' | folkmoot import -
+until folkmoot session show $(value id secrets/silent-$PART) | grep -q '"cause":"silent"'; do sleep 0.05; done
 "#;
 
 /// Writes state of every kind of level 2 under this name, except that of [`Large`].
