@@ -512,7 +512,7 @@ impl Drop for Cluster {
         for process in self.servers.iter().flat_map(|server| &server.process) {
             let log = process.stderr();
             let is_bug =
-                |line: &&str| line.contains("panicked at") || line.contains("a recount gives");
+                |line: &&str| line.contains("' panicked at") || line.contains("a recount gives");
             let bug = log
                 .lines()
                 .filter(is_bug)
