@@ -200,7 +200,7 @@ mod tests {
     use folkmoot_proto::{Incarnation, Tick};
 
     use super::*;
-    use crate::consensus::{ConsensusConfig, Leader};
+    use crate::consensus::{ConsensusConfig, Leadership};
 
     fn of_roles(roles: &[ServerRole]) -> Configuration {
         let record = |(id, role): (u64, &ServerRole)| ServerRecord {
@@ -249,7 +249,7 @@ mod tests {
     #[test]
     fn r45_a_voter_without_progress_does_not_count_as_the_leader() {
         let config = ConsensusConfig::new(ServerId(1), Incarnation(1), 1);
-        let leader = Leader::new(&config, LogIndex(2), &[], Tick::ZERO);
+        let leader = Leadership::new(&config, LogIndex(2), &[], Tick::ZERO);
         assert_eq!(leader.quorum_value(&of(1), 9, |_| 9), Some(9));
         assert_eq!(leader.quorum_value(&of(3), 9, |_| 9), None);
     }

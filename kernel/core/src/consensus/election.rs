@@ -5,7 +5,7 @@ use folkmoot_proto::peer::ConsensusMessage;
 use folkmoot_proto::{LogIndex, ServerId, Term, Tick};
 use rand_core::Rng as _;
 
-use super::replication::Leader;
+use super::replication::Leadership;
 use super::role_change::{Cause, Change, RoleChange};
 use super::{Consensus, ConsensusEvent, RoleState};
 use crate::mutation::{self, Mutation};
@@ -295,7 +295,7 @@ impl Consensus {
     /// together with one of the new term (Raft §5.4.2, §8). The no-op uses no zxid (rule R3).
     fn become_leader(&mut self) {
         let first_index = self.log.last_index().next();
-        let leader = Leader::new(
+        let leader = Leadership::new(
             &self.config,
             first_index,
             &self.membership.peers(),

@@ -5,7 +5,7 @@
 
 use folkmoot_proto::{LogIndex, Term};
 
-use super::replication::Leader;
+use super::replication::Leadership;
 use super::{Consensus, RoleState};
 
 /// The positions that must not go back, as of the last check.
@@ -96,7 +96,7 @@ fn check_role(state: &Consensus) {
     );
 }
 
-fn check_leader(state: &Consensus, leader: &Leader) {
+fn check_leader(state: &Consensus, leader: &Leadership) {
     let (term, first, last) = (state.term, leader.first_index, state.log.last_index());
     let (announced, durable) = (leader.announced, state.out.durable());
     assert!(

@@ -15,7 +15,7 @@ use folkmoot_proto::{Incarnation, LogIndex, ServerId, Tick};
 use super::configuration::{Configuration, Configurations};
 use super::outbox::Outbox;
 use super::progress::Progress;
-use super::replication::Leader;
+use super::replication::Leadership;
 use super::{Action, ConsensusConfig, RecoverError};
 use crate::log::RecoveredLog;
 use crate::mutation::{self, Mutation};
@@ -40,7 +40,7 @@ pub(super) struct Membership {
 /// The facts on which a leader decides about a change.
 #[derive(Clone, Copy)]
 pub(super) struct Leading<'a> {
-    pub(super) leader: &'a Leader,
+    pub(super) leader: &'a Leadership,
     pub(super) now: Tick,
     pub(super) commit: LogIndex,
 }

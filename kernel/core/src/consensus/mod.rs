@@ -80,7 +80,7 @@ use self::invariants::Checked;
 use self::log_view::LogView;
 use self::membership::Membership;
 use self::outbox::{DurableEvent, Outbox};
-use self::replication::Leader;
+use self::replication::Leadership;
 use self::role_change::RoleChanges;
 use self::silence::LeaderChecks;
 use crate::log::LogRecord;
@@ -157,7 +157,7 @@ enum RoleState {
         /// Set if the leader has requested this election.
         transfer: bool,
     },
-    Leader(Box<Leader>),
+    Leader(Box<Leadership>),
 }
 
 impl Consensus {

@@ -29,7 +29,7 @@ const RESEND_AFTER_HEARTBEATS: u64 = 3;
 
 /// The state of a leader, for one term.
 #[derive(Debug)]
-pub(super) struct Leader {
+pub(super) struct Leadership {
     server: ServerId,
     /// The no-op entry that began the term.
     pub(super) first_index: LogIndex,
@@ -54,7 +54,7 @@ pub(super) struct Leader {
     undelivered: Backlog,
 }
 
-impl Leader {
+impl Leadership {
     pub(super) fn new(
         config: &ConsensusConfig,
         first_index: LogIndex,
