@@ -293,7 +293,11 @@ fn r63_a_timer_is_not_blamed_for_another_in_its_transaction() {
     };
     assert_eq!(suspended(&cluster), [work.name()]);
     assert_eq!(panics(&mut cluster), [Work::Deadlines, work.clone(), work]);
-    assert_eq!(cluster.server(server(1)).plugins.received.len(), 2);
+    let state = cluster.state(server(3));
+    assert_eq!(state.timers_of_mount(mount, 9), ["t2"]);
+    let children = state.children("/hostile", None, 9);
+    let handled = children.iter().filter(|name| name.starts_with("handled"));
+    assert_eq!(handled.count(), 2, "{children:?}");
 }
 
 #[test]
