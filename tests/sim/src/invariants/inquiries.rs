@@ -97,7 +97,7 @@ impl Inquiry<'_> {
         owned.map(|(path, _)| path.to_owned()).collect()
     }
 
-    /// Under a document, a list can lack what belongs to others.
+    /// Under a document, a list can lack what belongs to other identities.
     pub(crate) fn open_sessions(self, query: SessionQuery, listed: &[SessionInfo]) -> bool {
         let range = match query {
             SessionQuery::After(id) => SessionId(id.0 + 1)..=SessionId(u64::MAX),
@@ -115,7 +115,13 @@ impl Inquiry<'_> {
                 |paths: &Vec<String>| !is_whole || sorted(paths) == self.owned_by(info.id);
             open.contains(&(info.id, info.timeout_ms)) && info.paths.as_ref().is_none_or(is_owned)
         };
-        listed.iter().all(is_true) && (!is_whole || listed.len() == open.len())
+        let identity = |id| self.oracle.identity_at(id, self.zxid);
+        let mut own = open
+            .iter()
+            .filter(|(id, _)| identity(*id) == identity(self.session));
+        listed.iter().all(is_true)
+            && own.all(|(id, _)| listed.iter().any(|info| info.id == *id))
+            && (!is_whole || listed.len() == open.len())
     }
 
     /// A server lists only the ends that it has applied itself. One in steps counts from the first.

@@ -77,6 +77,8 @@ use logs::Print;
 use read_barrier::Asked;
 pub(crate) use transactions::Proposal;
 
+type Requests = BTreeMap<(SessionId, RequestId), Request>;
+
 /// The invariants of one world.
 #[derive(Clone, Debug)]
 pub(crate) struct Checks {
@@ -109,7 +111,7 @@ pub(crate) struct Checks {
     /// Batches are real ones, which the oracle can decode.
     decodes_batches: bool,
     /// The requests that clients have sent.
-    requests: BTreeMap<(SessionId, RequestId), Request>,
+    requests: Requests,
     /// Committed expiries, to be compared with the clients' leases.
     expiries: Vec<(Zxid, SessionId)>,
     /// Notable events in the committed log, to be counted.
@@ -397,7 +399,8 @@ impl Checks {
         frame: &ServerFrame,
     ) -> Checked {
         self.reached.sent(frame);
-        let event = self.streams.sent(&self.oracle, stream, applied, frame)?;
+        let known = (&self.oracle, &self.requests);
+        let event = self.streams.sent(known, stream, applied, frame)?;
         self.events.extend(event);
         Ok(())
     }

@@ -133,7 +133,7 @@ fn full_role<'a>(oracle: &'a Oracle, opener: &Credential) -> Option<&'a String> 
     let full = roles.find(|(_, role)| {
         let is_member = |of: &Credential| role.members.iter().any(|is| matches(is, &of.identity));
         let open = oracle.sessions.values().filter(|life| life.ended.is_none());
-        let own = open.filter(|life| life.credential.as_ref().is_some_and(is_member));
+        let own = open.filter(|life| life.credential().is_some_and(is_member));
         is_member(opener) && role.sessions.is_some_and(|most| own.count() as u64 >= most)
     });
     full.map(|(name, _)| name)

@@ -37,7 +37,9 @@ pub(crate) fn check(
         session,
     };
     let fits = match (query, result) {
-        (_, Err(ReadRefusal::BadPath { path, .. })) => NodePath::check(path).is_err(),
+        (_, Err(ReadRefusal::BadPath { path, .. })) => {
+            path_of(query) == Some(path) && NodePath::check(path).is_err()
+        }
         // The check of frames decides whether this is due.
         (
             Query::Recording(_) | Query::ZooKeeper(_) | Query::Access(_) | Query::Ttl(_),
@@ -93,6 +95,15 @@ pub(crate) fn check(
     match fits {
         true => Ok(()),
         false => wrong("the tree was different".to_owned()),
+    }
+}
+
+fn path_of(query: &Query) -> Option<&String> {
+    match query {
+        Query::Get { path } | Query::Exists { path } | Query::Children { path, .. } => Some(path),
+        Query::ZooKeeper(read) => Some(&read.path),
+        Query::Ttl(query) => Some(&query.path),
+        Query::Recording(_) | Query::Sessions(_) | Query::Access(_) => None,
     }
 }
 

@@ -14,7 +14,7 @@ use crate::oracle::Place;
 pub(crate) struct Proposal {
     /// The limit of the state's size.
     pub(crate) limit: u64,
-    /// The latest time that the leader's wall clock has shown.
+    /// The latest time that the leader's wall clock has shown since its overlay was empty.
     pub(crate) wall: WallTime,
 }
 
@@ -123,6 +123,11 @@ impl Checks {
         if let Some((origin, request)) = origin.zip(request) {
             written::check(&self.oracle, zxid, &txn, request)?;
             self.reached.written(&request.operation, &origin.reply);
+        }
+        for completion in &txn.completions {
+            if let Some(request) = self.requests.get(&(completion.session, completion.request)) {
+                self.reached.written(&request.operation, &completion.reply);
+            }
         }
         let completed = txn.completions.iter().map(|completion| &completion.reply);
         let replies = completed.chain(origin.map(|origin| &origin.reply));

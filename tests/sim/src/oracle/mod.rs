@@ -39,12 +39,8 @@ pub(crate) struct Changed {
 pub(crate) struct SessionLife {
     pub(crate) secret: SecretHash,
     pub(crate) timeout_ms: u32,
-    /// None until it is attached at feature level 2.
-    pub(crate) credential: Option<Credential>,
-    /// The credentials with which it was attached before.
-    pub(crate) former_credentials: Vec<Credential>,
-    /// The transaction with its first credential.
-    named_at: Option<Zxid>,
+    /// Each credential with the transaction that set it. The first needs feature level 2.
+    credentials: Vec<(Zxid, Credential)>,
     pub(crate) epoch: ConnEpoch,
     pub(crate) last_id: RequestId,
     pub(crate) replies: BTreeMap<RequestId, (Zxid, Reply)>,
@@ -56,7 +52,30 @@ pub(crate) struct SessionLife {
 
 impl SessionLife {
     pub(crate) fn is_named_at(&self, zxid: Zxid) -> bool {
-        self.named_at.is_some_and(|named| named <= zxid)
+        self.credential_at(zxid).is_some()
+    }
+
+    /// Returns the latest credential.
+    pub(crate) fn credential(&self) -> Option<&Credential> {
+        self.credentials.last().map(|(_, credential)| credential)
+    }
+
+    /// Returns the credential after transaction `zxid`.
+    pub(crate) fn credential_at(&self, zxid: Zxid) -> Option<&Credential> {
+        let last = self.credentials.iter().rfind(|(since, _)| *since <= zxid);
+        last.map(|(_, credential)| credential)
+    }
+
+    /// Returns the credential after transaction `from`, and all further ones up to `to`.
+    pub(crate) fn credentials_between(
+        &self,
+        from: Zxid,
+        to: Zxid,
+    ) -> impl Iterator<Item = &Credential> {
+        let later = self.credentials.iter();
+        let later = later.filter(move |(since, _)| from < *since && *since <= to);
+        let first = self.credential_at(from).into_iter();
+        first.chain(later.map(|(_, credential)| credential))
     }
 }
 
@@ -134,17 +153,14 @@ impl Oracle {
     /// Returns the credential by which the rights of a session are decided.
     pub(crate) fn credential(&self, session: SessionId) -> Cow<'_, Credential> {
         let life = self.sessions.get(&session);
-        let named = life.and_then(|life| life.credential.as_ref());
+        let named = life.and_then(SessionLife::credential);
         named.map_or_else(|| Cow::Owned(Credential::named(CLIENT)), Cow::Borrowed)
     }
 
     /// Returns the identity by which the rights of a session were decided after transaction `zxid`.
     pub(crate) fn identity_at(&self, session: SessionId, zxid: Zxid) -> &str {
-        let life = self
-            .sessions
-            .get(&session)
-            .filter(|of| of.is_named_at(zxid));
-        let named = life.and_then(|life| life.credential.as_ref());
+        let life = self.sessions.get(&session);
+        let named = life.and_then(|life| life.credential_at(zxid));
         named.map_or(CLIENT, |named| &named.identity)
     }
 
@@ -255,9 +271,7 @@ impl Oracle {
                 credential,
             } => {
                 let life = self.open_mut(*session)?;
-                let former = life.credential.replace((**credential).clone());
-                (life.former_credentials).extend(former.filter(|former| *former != **credential));
-                life.named_at.get_or_insert(place.zxid);
+                life.credentials.push((place.zxid, (**credential).clone()));
             }
             Effect::SetAccess { access } => self.documents.set(place.zxid, access.document())?,
             Effect::PutMount {
@@ -401,9 +415,7 @@ impl Oracle {
         let life = SessionLife {
             secret,
             timeout_ms,
-            credential: None,
-            former_credentials: Vec::new(),
-            named_at: None,
+            credentials: Vec::new(),
             epoch: ConnEpoch(1),
             last_id: RequestId::ZERO,
             replies: BTreeMap::new(),

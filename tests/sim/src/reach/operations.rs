@@ -6,8 +6,8 @@ use folkmoot_proto::client::{
     ClientFrame, ControlRequest, Operation, Query, TreeOperation, WriteMode,
 };
 use folkmoot_proto::group::GroupOperation;
-use folkmoot_proto::partition::MapOperation;
-use folkmoot_proto::reply::{Refusal, Reply};
+use folkmoot_proto::partition::{Layout, MapOperation, PartitionReport};
+use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::servers::ServerChange;
 use folkmoot_proto::session::{KERNEL, SessionQuery};
 use folkmoot_proto::zookeeper::{Life, ReadKind, WriteOperation};
@@ -104,6 +104,16 @@ kinds!(MapKind of MapOperation {
     Label = MapOperation::Label { .. },
 });
 
+kinds!(LayoutKind of Layout {
+    Ranges = Layout::Ranges(_),
+    Names = Layout::Names(_),
+});
+
+kinds!(ReportKind of PartitionReport {
+    Ready = PartitionReport::Ready { .. },
+    Released = PartitionReport::Released { .. },
+});
+
 kinds!(ZooKeeperWriteKind of WriteOperation {
     Create = WriteOperation::Create(_),
     Delete = WriteOperation::Delete { .. },
@@ -185,6 +195,8 @@ pub(super) fn all() -> Vec<&'static str> {
         names::<KernelKind>(),
         names::<GroupKind>(),
         names::<MapKind>(),
+        names::<LayoutKind>(),
+        names::<ReportKind>(),
         names::<ZooKeeperWriteKind>(),
         names::<LifeKind>(),
         names::<QueryKind>(),
@@ -198,9 +210,10 @@ pub(super) fn all() -> Vec<&'static str> {
 }
 
 impl Reached {
-    /// Records a committed write, unless it was refused.
+    /// Records a committed write at its reply or its completion, if that is a success.
     pub(crate) fn written(&mut self, operation: &Operation, reply: &Reply) {
         match (operation, reply) {
+            (_, Ok(Outcome::Waiting(_))) => return,
             (_, Ok(_)) => self.note::<WriteKind>(operation),
             // This one never succeeds.
             (Operation::ZooKeeper(write), Err(Refusal::MultiRefused { index, .. })) => {
@@ -226,7 +239,17 @@ impl Reached {
                 self.note::<KernelKind>(&known.expect("the kernel has executed it"));
             }
             Operation::Group { operation, .. } => self.note::<GroupKind>(operation),
-            Operation::Map { operation, .. } => self.note::<MapKind>(operation),
+            Operation::Map { operation, .. } => {
+                self.note::<MapKind>(operation);
+                if let MapOperation::Create { layout, .. } = operation {
+                    self.note::<LayoutKind>(layout);
+                }
+                if let MapOperation::Report { reports, .. } = operation {
+                    for report in reports {
+                        self.note::<ReportKind>(report);
+                    }
+                }
+            }
             Operation::ZooKeeper(write) => {
                 for operation in &write.operations {
                     self.note::<ZooKeeperWriteKind>(operation);

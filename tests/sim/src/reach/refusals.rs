@@ -3,7 +3,7 @@
 use folkmoot_proto::client::{
     AttachRefused, NotAdmitted, ReadRefusal, RecordingEnd, ServerFrame, WatchEnd,
 };
-use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::reply::{DENIED, Refusal};
 use folkmoot_proto::servers::ChangeRefused;
 
 use super::{Kind, Reached, names};
@@ -154,6 +154,25 @@ kinds!(WatchEndKind of WatchEnd {
     SessionEnded = WatchEnd::SessionEnded,
 });
 
+kinds!(ServerFrameKind of ServerFrame {
+    Attached = ServerFrame::Attached { .. },
+    AttachRefused = ServerFrame::AttachRefused(_),
+    Reply = ServerFrame::Reply { .. },
+    Completion = ServerFrame::Completion { .. },
+    ReadReply = ServerFrame::ReadReply { .. },
+    NotAdmitted = ServerFrame::NotAdmitted { .. },
+    Rewind = ServerFrame::Rewind { .. },
+    Events = ServerFrame::Events { .. },
+    WatchSnapshot = ServerFrame::WatchSnapshot { .. },
+    Progress = ServerFrame::Progress { .. },
+    WatchEnded = ServerFrame::WatchEnded { .. },
+    Map = ServerFrame::Map(_),
+    MapRefused = ServerFrame::MapRefused { .. },
+    SessionEnded = ServerFrame::SessionEnded { .. },
+    ClosingDenied = ServerFrame::Closing { reason } if reason.starts_with(DENIED),
+    Closing = ServerFrame::Closing { .. },
+});
+
 kinds!(ChangeRefusedKind of ChangeRefused {
     NotLeading = ChangeRefused::NotLeading { .. },
     InProgress = ChangeRefused::InProgress,
@@ -177,6 +196,7 @@ pub(super) fn all() -> Vec<&'static str> {
         names::<AttachRefusedKind>(),
         names::<NotAdmittedKind>(),
         names::<WatchEndKind>(),
+        names::<ServerFrameKind>(),
         names::<ChangeRefusedKind>(),
     ]
     .concat()
@@ -194,8 +214,9 @@ impl Reached {
         }
     }
 
-    /// Records the refusal in a frame, unless it is that of a write.
+    /// Records a frame, and the refusal in it unless that is of a write.
     pub(crate) fn sent(&mut self, frame: &ServerFrame) {
+        self.note::<ServerFrameKind>(frame);
         match frame {
             ServerFrame::AttachRefused(reason) => self.note::<AttachRefusedKind>(reason),
             ServerFrame::NotAdmitted { reason, .. } => self.note::<NotAdmittedKind>(reason),
@@ -209,7 +230,18 @@ impl Reached {
                     self.note::<RecordingEndKind>(reason);
                 }
             }
-            _ => {}
+            ServerFrame::Attached { .. }
+            | ServerFrame::Reply { .. }
+            | ServerFrame::Completion { .. }
+            | ServerFrame::ReadReply { result: Ok(_), .. }
+            | ServerFrame::Rewind { .. }
+            | ServerFrame::Events { .. }
+            | ServerFrame::WatchSnapshot { .. }
+            | ServerFrame::Progress { .. }
+            | ServerFrame::Map(_)
+            | ServerFrame::MapRefused { .. }
+            | ServerFrame::SessionEnded { .. }
+            | ServerFrame::Closing { .. } => {}
         }
     }
 }

@@ -212,7 +212,11 @@ pub(super) fn load_state(store: &SimStore) -> Result<Option<State>, String> {
 impl RealEngine {
     /// Prepares a turn. A new limit waits for an empty overlay, so that each batch has only one.
     pub(super) fn prepare(&mut self, now: Now, limit: u64) {
-        self.proposal.wall = self.proposal.wall.max(now.wall);
+        // Only a transaction in the overlay can have seen the clock before it jumped back.
+        self.proposal.wall = match self.overlay_txns {
+            0 => now.wall,
+            _ => self.proposal.wall.max(now.wall),
+        };
         if limit != self.proposal.limit && self.overlay_txns == 0 {
             self.proposal.limit = limit;
             self.execution.set_state_limit(limit);

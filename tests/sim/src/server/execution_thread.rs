@@ -16,6 +16,7 @@ use super::gateway_thread::{GATEWAY, ToGateway};
 use super::{PendingCheckpoint, Server, SnapshotParcel, Thread, ToExecution, ToLog};
 use crate::ctx::{Ctx, Happening};
 use crate::faults::Fault;
+use crate::invariants::access::frames::Arrival;
 use crate::reach::operations::FrameKind;
 use crate::seen::Event;
 use crate::violation::{Checked, Violation, violation};
@@ -85,9 +86,14 @@ impl Server {
         };
         let real = process.engine.as_mut().and_then(Engine::real);
         match (input, real) {
-            (ToExecution::Input(input), _) => {
+            (ToExecution::Input(input), real) => {
                 if let ExecutionInput::Client(event) = &input {
-                    ctx.checks.streams.received(self.id, event);
+                    let applied = real.map(|real| real.execution.state().position().zxid);
+                    let arrival = Arrival {
+                        applied: applied.unwrap_or_default(),
+                        is_from_relay: process.relay.has_sent(event),
+                    };
+                    ctx.checks.streams.received(self.id, event, arrival);
                     if let ClientEvent::Frame { frame, .. } = event {
                         ctx.checks.reached.note::<FrameKind>(frame);
                     }

@@ -91,11 +91,14 @@ impl Server {
                 Action::Close { client } => ctx.send_to_visitor(client, None),
                 // Nothing waits to be sent.
                 Action::Silence { .. } | Action::Keeps { .. } => {}
-                // Worlds fill disks and memory, and change documents. Visitors stay within all other limits.
+                // Worlds fill disks, and change documents. Visitors stay within all other limits.
                 Action::Refused {
-                    limit: "disk" | "memory" | "access" | "quota" | "sessions",
+                    limit: "disk" | "access" | "quota" | "sessions",
                     ..
                 } => {}
+                Action::Refused {
+                    limit: "memory", ..
+                } if self.personality.limits_memory => {}
                 Action::Refused { reason, .. } => panic!("a client has met a limit: {reason}"),
                 Action::NotAuthenticated { .. } => panic!("simulated clients do not use SASL"),
                 Action::Event(event) => {

@@ -218,6 +218,8 @@ struct Personality {
     batches_in_flight: usize,
     /// The time between two searches for empty containers.
     container_check_ms: u64,
+    /// Whether its world limits the size of the state at times.
+    limits_memory: bool,
 }
 
 impl Server {
@@ -226,6 +228,7 @@ impl Server {
         let yard = Yard::of(seed).filter(|_| options.layers == Layers::Whole);
         let mut personality = Personality {
             container_check_ms: yard.map_or(ExecutionConfig::CONTAINER_CHECK_MS, |_| 4_000),
+            limits_memory: yard.is_some_and(|yard| yard.limits_memory),
             lag: dice.pick(&[5, 20, 60]).copied().unwrap_or(20),
             hiccups: dice.pick(&[0, 1, 5]).copied().unwrap_or(0),
             checkpoint_every: dice.pick(&[100, 300, 1_000]).copied().unwrap_or(300),

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use folkmoot_core::execution::{ConnectionId, StreamId};
+use folkmoot_core::execution::{ClientEvent, ConnectionId, StreamId};
 use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{ControlRequest, ServerFrame};
 use folkmoot_proto::{ServerId, Tick};
@@ -60,6 +60,10 @@ impl RelayThread {
 
     pub(super) fn is_idle(&self) -> bool {
         self.relay.is_empty() && self.inputs.is_empty()
+    }
+
+    pub(super) fn has_sent(&self, event: &ClientEvent) -> bool {
+        matches!(event, ClientEvent::Frame { connection, .. } if Some(*connection) == self.connection)
     }
 
     fn handle(&mut self, ctx: &mut Ctx, now: Tick, input: ToRelay) {

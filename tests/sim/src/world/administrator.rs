@@ -113,7 +113,7 @@ impl Administrator {
                 return Err(violation!(
                     "cut_sessions_end",
                     "session {session} of {:?} is cut since {since}, and still open",
-                    life.credential
+                    life.credential()
                 ));
             }
         }
@@ -206,7 +206,7 @@ impl World {
                 .oracle
                 .sessions
                 .get(&session)
-                .is_some_and(|life| life.credential.is_some())
+                .is_some_and(|life| life.credential().is_some())
         };
         let mut leaked = clients[victim].leak();
         leaked.retain(|of| credential.proof.hash().is_some() || of.session.is_some_and(is_named));

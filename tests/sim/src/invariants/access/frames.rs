@@ -10,15 +10,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use folkmoot_core::execution::{ClientEvent, StreamId};
-use folkmoot_proto::access::{AccessQuery, Credential, Right};
+use folkmoot_proto::access::{AccessQuery, CLIENT, Credential, Right, SET_ACCESS, SetAccess};
 use folkmoot_proto::client::{
-    AttachRefused, ClientFrame, Query, ReadOutcome, ReadRefusal, ServerFrame, WatchEnd,
+    AttachRefused, ClientFrame, Operation, Query, ReadOutcome, ReadRefusal, ServerFrame, WatchEnd,
 };
 use folkmoot_proto::group::member_of_live_path;
 use folkmoot_proto::session::Revocations;
 use folkmoot_proto::zookeeper::{CALL_RESULTS, CONFIG, Found, ReadKind};
-use folkmoot_proto::{ReadId, SecretHash, ServerId, SessionId, Zxid};
+use folkmoot_proto::{ReadId, RequestId, SecretHash, ServerId, SessionId, Zxid};
 
+use crate::invariants::Requests;
 use crate::oracle::Oracle;
 use crate::oracle::access::Rules;
 use crate::seen::Event;
@@ -37,20 +38,30 @@ struct Stream {
     reads: BTreeMap<ReadId, Asked>,
 }
 
+/// The circumstances in which an event of a client reaches execution.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Arrival {
+    /// The last transaction that the server has applied.
+    pub(crate) applied: Zxid,
+    pub(crate) is_from_relay: bool,
+}
+
 /// The subject of a read, as far as it decides the right.
 #[derive(Clone, Debug)]
 enum Asked {
     Node(String),
-    /// The calls of this mount.
-    Recording(String),
+    /// The calls of this mount, with the server's zxid at the arrival of the read.
+    Recording(String, Zxid),
     Sessions,
+    /// A relay asks only about the session of the stream.
+    OwnSession,
     Document,
     /// Something about the reader itself.
     Own,
 }
 
 impl Asked {
-    fn of(query: &Query, reader: &str) -> Self {
+    fn of(query: &Query, reader: &str, arrival: Arrival) -> Self {
         match query {
             Query::Get { path } | Query::Exists { path } | Query::Children { path, .. } => {
                 Self::Node(path.clone())
@@ -58,7 +69,8 @@ impl Asked {
             Query::ZooKeeper(read) if read.kind == ReadKind::Ephemerals => Self::Own,
             Query::ZooKeeper(read) => Self::Node(read.path.clone()),
             Query::Ttl(query) => Self::Node(query.path.clone()),
-            Query::Recording(part) => Self::Recording(part.mount.clone()),
+            Query::Recording(part) => Self::Recording(part.mount.clone(), arrival.applied),
+            Query::Sessions(_) if arrival.is_from_relay => Self::OwnSession,
             Query::Sessions(_) => Self::Sessions,
             Query::Access(query) => match &**query {
                 AccessQuery::Explain {
@@ -74,7 +86,7 @@ impl Asked {
 
 impl Streams {
     /// Records what a listener passes to execution.
-    pub(crate) fn received(&mut self, server: ServerId, event: &ClientEvent) {
+    pub(crate) fn received(&mut self, server: ServerId, event: &ClientEvent, arrival: Arrival) {
         let (stream, credential) = match event {
             ClientEvent::Frame {
                 stream, credential, ..
@@ -96,7 +108,7 @@ impl Streams {
                 frame: ClientFrame::Read(read),
                 ..
             } => {
-                let asked = Asked::of(&read.query, &stream.credential.identity);
+                let asked = Asked::of(&read.query, &stream.credential.identity, arrival);
                 stream.reads.insert(read.id, asked);
             }
             ClientEvent::Frame {
@@ -123,7 +135,7 @@ impl Streams {
     /// Checks a frame that a server sends after it has applied everything up to `applied`.
     pub(crate) fn sent(
         &mut self,
-        oracle: &Oracle,
+        (oracle, requests): (&Oracle, &Requests),
         (server, stream): (ServerId, StreamId),
         applied: Zxid,
         frame: &ServerFrame,
@@ -135,8 +147,7 @@ impl Streams {
             stream.session = Some(*session);
             // A server that replays its log can reach a session before its name.
             let owner = oracle.sessions.get(session);
-            let owner = owner.filter(|life| life.is_named_at(*zxid));
-            if let Some(owner) = owner.and_then(|life| life.credential.as_ref())
+            if let Some(owner) = owner.and_then(|life| life.credential_at(*zxid))
                 && owner.identity != stream.credential.identity
             {
                 return Err(violation!(
@@ -148,6 +159,7 @@ impl Streams {
         }
         let reader = Reader {
             oracle,
+            requests,
             stream,
             applied,
         };
@@ -185,6 +197,7 @@ fn event_of(frame: &ServerFrame) -> Option<Event> {
 
 struct Reader<'a> {
     oracle: &'a Oracle,
+    requests: &'a Requests,
     stream: &'a Stream,
     applied: Zxid,
 }
@@ -274,12 +287,15 @@ impl Reader<'_> {
         };
         match (asked, result) {
             (Asked::Node(path), _) => self.is_answer(path, zxid, result),
-            // The leader decides once more, on its overlay.
-            (Asked::Recording(mount), _) => {
-                result.is_err() || {
-                    let mut rules = oracle.documents.between(Zxid::ZERO, zxid);
-                    rules.any(|rules| self.has(rules, Right::Manage, mount))
-                }
+            (Asked::Recording(mount, arrived), Err(refusal)) if refusal.is_access_denied() => {
+                self.can_be_denied(mount, *arrived)
+            }
+            (Asked::Recording(mount, arrived), _) => {
+                let mut rules = oracle.documents.between(*arrived, zxid);
+                rules.any(|rules| {
+                    self.may_record(rules, mount, (*arrived, zxid))
+                        .any(|may| may)
+                })
             }
             (Asked::Document, Err(refusal)) if refusal.is_access_denied() => !sees_all,
             (_, Err(refusal)) => !refusal.is_access_denied(),
@@ -290,9 +306,57 @@ impl Reader<'_> {
             (Asked::Sessions, Ok(ReadOutcome::EndedSessions(listed))) => {
                 listed.iter().all(|of| may_know(of.id, Zxid(of.zxid.0 - 1)))
             }
-            (Asked::Sessions, Ok(_)) => false,
+            (Asked::OwnSession, Ok(ReadOutcome::Sessions(listed))) => {
+                listed.iter().all(|of| of.id == session)
+            }
+            (Asked::Sessions | Asked::OwnSession, Ok(_)) => false,
             (Asked::Own, Ok(_)) => true,
         }
+    }
+
+    /// Returns whether the session may record a mount, for each credential that it has had in a period.
+    fn may_record(
+        &self,
+        rules: Rules<'_>,
+        mount: &str,
+        (from, to): (Zxid, Zxid),
+    ) -> impl Iterator<Item = bool> {
+        let life = self
+            .stream
+            .session
+            .and_then(|id| self.oracle.sessions.get(&id));
+        let is_unnamed = life.is_none_or(|life| !life.is_named_at(from));
+        let unnamed = is_unnamed.then(|| rules.permits(CLIENT, Right::Manage, mount));
+        let named = life
+            .into_iter()
+            .flat_map(move |life| life.credentials_between(from, to));
+        let may = move |of: &Credential| {
+            rules.admits(of) && rules.permits(&of.identity, Right::Manage, mount)
+        };
+        named.map(may).chain(unnamed)
+    }
+
+    /// Returns whether a document since `arrived` denies the recording of a mount. The leader decides
+    /// once more, on its overlay, which can have a document that a client has only requested.
+    fn can_be_denied(&self, mount: &str, arrived: Zxid) -> bool {
+        let (documents, now) = (&self.oracle.documents, self.oracle.zxid);
+        let denies = |rules: Rules<'_>| {
+            self.may_record(rules, mount, (arrived, now))
+                .any(|may| !may)
+        };
+        let is_unanswered = |(session, request): &(SessionId, RequestId)| {
+            let life = self.oracle.sessions.get(session);
+            life.is_some_and(|life| life.ended.is_none() && life.last_id < *request)
+        };
+        let unanswered = self.requests.iter().filter(|(key, _)| is_unanswered(key));
+        let mut changes = unanswered.filter_map(|(_, request)| match &request.operation {
+            Operation::Invoke {
+                operation, payload, ..
+            } if operation == SET_ACCESS => serde_json::from_slice::<SetAccess>(payload).ok(),
+            _ => None,
+        });
+        documents.between(arrived, now).any(denies)
+            || changes.any(|change| denies(Rules(Some(&change.document))))
     }
 
     /// Returns whether a read has the result that the document at its zxid demands.

@@ -16,9 +16,9 @@ use folkmoot_proto::{SessionId, Zxid};
 
 use super::{is_cut, may_read};
 use crate::invariants::components;
-use crate::oracle::Oracle;
 use crate::oracle::access::Rules;
 use crate::oracle::tree::is_kernels;
+use crate::oracle::{Oracle, SessionLife};
 use crate::seen::Event;
 use crate::violation::{Checked, Violation, violation};
 
@@ -67,13 +67,13 @@ fn identified(
 ) -> Result<Option<Event>, Violation> {
     let rules = oracle.documents.now();
     let life = oracle.sessions.get(&session);
-    let keeps_identity = match life.map(|life| &life.credential) {
+    let keeps_identity = match life.map(SessionLife::credential) {
         None => true,
         Some(Some(former)) if rules.0.is_some() => former.identity == credential.identity,
         // Without a document, the built-in identities are equal, and the others have no sessions.
         Some(_) => Rules(None).admits(credential),
     };
-    let former = life.and_then(|life| life.credential.as_ref());
+    let former = life.and_then(SessionLife::credential);
     if !keeps_identity {
         let facts = format!("zxid {zxid} gives session {session} of {former:?} to {credential:?}");
         return Err(Violation::new("same_identity", facts));

@@ -47,7 +47,7 @@ impl Streams {
         let credentials = || [Some(own), unnamed.as_ref()].into_iter().flatten();
         let keys = || {
             let lives = sessions.iter().filter_map(|id| oracle.sessions.get(id));
-            lives.flat_map(|life| life.former_credentials.iter().chain(&life.credential))
+            lives.flat_map(|life| life.credentials_between(turn.0, turn.1))
         };
         let is_due = |rules: Rules<'_>| match (frame, reason.starts_with(DENIED)) {
             (ServerFrame::MapRefused { group, .. }, true) => {
@@ -97,13 +97,13 @@ fn has_lost_right(
     (session, identity): (SessionId, &str),
     (from, to): Turn,
 ) -> bool {
-    let mut waits = oracle.waits.iter().filter(|(ticket, wait)| {
+    let waits = oracle.waits.iter().filter(|(ticket, wait)| {
         let lasts = wait.ended.as_ref().is_none_or(|(end, ..)| *end > from);
         wait.session == session && ticket.0 <= to.0 && lasts
     });
-    // The oracle forgets the path of a mount that is removed.
-    let may_call = |mount: &String| rules.permits(identity, Right::Call, mount);
+    // A wait for the kernel itself has no mount, and needs no right.
+    let mut mounts = waits.filter_map(|(_, wait)| oracle.mounts.get(&wait.mount));
     let mut nodes = oracle.tree.owned_between(session, from, to);
-    waits.any(|(_, wait)| !oracle.mounts.get(&wait.mount).is_some_and(may_call))
+    mounts.any(|mount| !rules.permits(identity, Right::Call, mount))
         || nodes.any(|path| !may_own(rules, identity, path))
 }
