@@ -224,7 +224,8 @@ impl Client {
             // A rejection by the plugin means that the grant has ended. After any other refusal, it
             // still lasts.
             (Purpose::Release(hold), Err(refusal))
-                if !matches!(refusal, Refusal::Rejected { .. })
+                if (refusal.is_internal_error()
+                    || !matches!(refusal, Refusal::Rejected { .. }))
                     && !self.sessions[place].closing =>
             {
                 let session = &mut self.sessions[place];

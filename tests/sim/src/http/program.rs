@@ -361,6 +361,7 @@ impl Program {
                     is_cancelled: false,
                 };
             }
+            (Purpose::Release, Err(refusal)) if refusal.is_internal_error() => {}
             (Purpose::Release, Ok(_) | Err(Refusal::Rejected { .. })) => self.run.lock = Lock::Free,
             (Purpose::Acknowledge, Ok(_)) => self.run.unacknowledged = None,
             (Purpose::Join, Ok(_)) => {
