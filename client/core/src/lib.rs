@@ -267,7 +267,7 @@ impl SessionCore {
         });
     }
 
-    /// Ends a session whose lease has expired, and that no server accepts any more.
+    /// Ends a session whose lease has expired, and that no server accepts or closes any more.
     pub fn give_up(&mut self) {
         if !self.is_over() {
             self.end(!self.closing);
@@ -401,12 +401,17 @@ impl SessionCore {
             ServerFrame::Reply { id, zxid, reply } => {
                 self.last_seen = self.last_seen.max(zxid);
                 let executed = reply.is_ok().then_some(zxid);
+                let stays_open = reply.is_err() && self.requests.awaits_close(id);
                 let answer = self.requests.handle_reply(id, zxid, reply)?;
                 self.maps.handle_answer(id, executed);
                 self.outputs.extend(answer.map(|reply| match reply {
                     FirstReply::Answer(answer) => Output::Answer(answer),
                     FirstReply::Waits(id) => Output::Waits(id),
                 }));
+                // The program has given up its grants, and heartbeats would keep them for ever.
+                if stays_open {
+                    self.give_up();
+                }
             }
             ServerFrame::Completion {
                 ticket,

@@ -172,6 +172,12 @@ impl Requests {
         Some(request)
     }
 
+    /// Returns whether this request is the next to be answered, and closes the session.
+    pub(crate) fn awaits_close(&self, id: RequestId) -> bool {
+        let next = self.pending.front().filter(|_| id == self.answered.next());
+        next.is_some_and(|next| next.operation == Operation::CloseSession)
+    }
+
     /// Handles the first reply to a request. Returns `None` for a repeated reply, or if there is no
     /// caller.
     pub(crate) fn handle_reply(

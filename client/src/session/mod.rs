@@ -311,7 +311,8 @@ impl Session {
     ///
     /// # Errors
     ///
-    /// The session had already expired, or no reply arrived in time.
+    /// The session had already expired, or no reply arrived in time. If the cluster refuses the
+    /// request, the session expires after its timeout.
     pub async fn close(&self) -> Result<(), WriteError> {
         // It needs no permit, so that unanswered requests cannot keep a session open.
         let mut handle = self.submit(Operation::CloseSession, Vec::new())?;

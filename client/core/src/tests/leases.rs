@@ -32,6 +32,29 @@ fn closing_a_session_ends_its_lease() {
     assert_eq!(script.states(), []);
 }
 
+/// Otherwise, its heartbeats would keep locks that nobody releases.
+#[test]
+fn a_session_that_the_cluster_refuses_to_close_is_left_to_expire() {
+    let refusal = || Err(folkmoot_proto::reply::Refusal::internal_error());
+    let mut script = Script::open();
+    script.core.submit(Operation::Sync, Vec::new());
+    script.core.submit(Operation::CloseSession, Vec::new());
+    assert_eq!(script.sent_ids(), [1, 2]);
+    script.receive(reply(1, refusal()));
+    script.receive(reply(1, refusal()));
+    assert!(!script.core.is_over());
+    script.outputs();
+    script.receive(reply(2, refusal()));
+    let outputs = script.outputs();
+    assert!(
+        matches!(
+            &outputs[..],
+            [Output::Answer(_), .., Output::Ended { expired: false }]
+        ),
+        "{outputs:?}"
+    );
+}
+
 #[test]
 fn the_client_leaves_a_server_that_does_not_acknowledge_heartbeats() {
     let mut script = Script::open();
