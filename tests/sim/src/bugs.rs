@@ -22,6 +22,19 @@ const EFFECTS: [&str; 8] = [
     "QueueEvent",
 ];
 
+thread_local! {
+    static IS_SPARED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs work that only some runs of a seed do. It draws nothing from the bug's dice, so that the
+/// bug strikes at the same effects in all of them.
+pub(crate) fn spare<R>(work: impl FnOnce() -> R) -> R {
+    IS_SPARED.set(true);
+    let result = work();
+    IS_SPARED.set(false);
+    result
+}
+
 #[derive(Debug)]
 pub(crate) struct PlantedBug {
     /// Whether it can strike.
@@ -42,9 +55,11 @@ impl PlantedBug {
         let is_armed = Rc::new(Cell::new(true));
         let trigger = is_armed.clone();
         planted::plant_with(move |place, subject| {
-            spared = spared.saturating_sub(u64::from(place == Place::Execute));
-            place == Place::Execute
-                && spared == 0
+            if place != Place::Execute || IS_SPARED.get() {
+                return false;
+            }
+            spared = spared.saturating_sub(1);
+            spared == 0
                 && dice.chance(per_mille)
                 && format!("{subject:?}").starts_with(effect)
                 && trigger.replace(false)

@@ -326,7 +326,7 @@ impl PluginRuntime for NativeRuntime {
         let mut result = match &mut self.guests {
             Some(Guests(guests)) if known.is_standard() => {
                 let native = view.dry_run(|view| {
-                    let result = native::call(instance, call.clone(), view);
+                    let result = crate::bugs::spare(|| native::call(instance, call.clone(), view));
                     Done::of(&result, view)
                 });
                 let result;
