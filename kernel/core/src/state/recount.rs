@@ -139,7 +139,7 @@ impl State {
         }
     }
 
-    /// Derives all data outside the hash anew, as the restore of a checkpoint does.
+    /// Rebuilds all data that the hash does not cover, just as restoring a checkpoint does.
     pub(super) fn repair(&mut self) {
         drop(
             self.records

@@ -214,7 +214,7 @@ impl Speculative {
         }
     }
 
-    /// Derives the sums and indexes of the committed state anew (rule R62). See
+    /// Rebuilds the sums and indexes of the committed state (rule R62). See
     /// [`Speculative::is_stale`].
     pub(crate) fn repair(&mut self) {
         self.base.repair();

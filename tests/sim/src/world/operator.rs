@@ -106,7 +106,7 @@ impl World {
             return Ok(());
         };
         let changed = server.change_servers(ctx, change);
-        // A leader can notice at this moment that it has lost its quorum.
+        // The call may be what makes the leader notice that it has lost its quorum.
         let leads = server.leads();
         ctx.trace.note(ctx.now, "operate", [id.0], || {
             format!("{change:?}: {changed:?}")

@@ -9,7 +9,7 @@ impl Tree {
         self.count_below(id) == self.count_from_children(id)
     }
 
-    /// Counts the nodes below each node anew, and clears the marks of attributes.
+    /// Recounts each node's descendants, and clears the attribute marks.
     pub(in crate::state) fn derive_anew(&mut self) {
         let (mut nodes, mut done) = (vec![ROOT], 0);
         while let Some(&id) = nodes.get(done) {
