@@ -97,6 +97,15 @@ impl Listings {
         }
     }
 
+    /// Ends a listing whose next page would overtake events (rule R28). The client repeats its read,
+    /// which waits for the watches without keeping a view.
+    pub(super) fn repeat(&mut self, cx: &mut Context, stream: StreamId, id: ReadId) {
+        if let Some(listing) = self.open.remove(&(stream, id)) {
+            cx.state_mut().close_view(listing.view);
+            cx.send_read(stream, id, Err(ReadRefusal::NoLeader));
+        }
+    }
+
     /// Reads the next page, and keeps the listing if more follow.
     fn page(
         &mut self,

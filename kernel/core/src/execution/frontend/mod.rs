@@ -233,6 +233,9 @@ impl Frontend {
             ClientFrame::Read(read) => self.read(cx, stream, session, read),
             ClientFrame::Watch(watch) => self.watch(cx, (stream, session), &watch),
             ClientFrame::Unwatch { watch } => self.unwatch(cx, stream, watch),
+            ClientFrame::More { read } if self.watches.holds_back(stream) => {
+                self.listings.repeat(cx, stream, read);
+            }
             ClientFrame::More { read } => self.listings.send_more(cx, stream, read),
             ClientFrame::WatchMap {
                 group,
@@ -317,7 +320,10 @@ impl Frontend {
                 sessions,
                 revoked,
             } => self.handle_touch_ack(cx, sequence, sessions, revoked),
-            FrontendMessage::Recording(part) => self.recordings.answered(cx, part.0, part.1),
+            FrontendMessage::Recording(part) => {
+                let is_held = self.watches.holds_back(StreamId(part.0.stream));
+                self.recordings.answered(cx, part.0, part.1, is_held);
+            }
         }
     }
 

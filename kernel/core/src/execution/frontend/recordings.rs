@@ -77,13 +77,19 @@ impl Recordings {
         }
     }
 
-    /// Handles the leader's reply.
+    /// Handles the leader's reply. If the stream is held back, the reply would overtake events (rule
+    /// R28), so the client is asked to repeat its read.
     pub(super) fn answered(
         &mut self,
         cx: &mut Context,
         reader: RecordingReader,
         result: Result<ReadOutcome, ReadRefusal>,
+        is_held: bool,
     ) {
+        let result = match result {
+            Ok(_) if is_held => Err(ReadRefusal::NoLeader),
+            result => result,
+        };
         if self.0.remove(&reader).is_some() {
             cx.send_read(StreamId(reader.stream), reader.read, result);
         }

@@ -2,8 +2,8 @@
 //! reflects.
 
 use folkmoot_proto::client::{
-    ClientFrame, NodeKind, Operation, Query, ReadOutcome, ServerFrame, TreeOperation, Watch,
-    WatchEnd, WatchScope,
+    ClientFrame, NodeKind, Operation, Query, ReadOutcome, ReadRefusal, RecordingPart, ServerFrame,
+    TreeOperation, Watch, WatchEnd, WatchScope,
 };
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::{ReadId, RequestId, WatchId, Zxid};
@@ -361,4 +361,37 @@ fn a_listing_ends_at_its_limit_and_an_abandoned_one_is_dropped() {
     let read = ReadId(1);
     cluster.tell(&client, ClientFrame::More { read });
     assert_eq!(cluster.frames(&client), []);
+}
+
+/// A client begins a watch from an old zxid between two pages, and does not take its events.
+#[test]
+fn r28_pages_of_listings_and_recordings_do_not_overtake_a_watch() {
+    let (mut cluster, mut client) = Cluster::with_mount("lock", "/lock");
+    cluster.call_ok(&mut client, create("/d"));
+    make_children(&mut cluster, &mut client, 0..5000);
+    let before = cluster.last_zxid();
+    for name in 0..12 {
+        let create = create_sized(&format!("/{name}"), 900_000);
+        cluster.call_ok(&mut client, create);
+    }
+    list(&mut cluster, &client, 0);
+    assert_matches!(page(&mut cluster, &client), (_, true));
+    cluster.tell(&client, ClientFrame::Watch(children("/", Some(before))));
+    cluster.frames(&client);
+
+    cluster.tell(&client, ClientFrame::More { read: ReadId(1) });
+    let part = RecordingPart {
+        mount: "/lock".to_owned(),
+        recording: 1,
+        from: 0,
+    };
+    cluster.tell(&client, local_read(2, Query::Recording(Box::new(part))));
+    cluster.pass_ms(100);
+    let repeat = |id| ServerFrame::ReadReply {
+        id: ReadId(id),
+        zxid: cluster.last_zxid(),
+        result: Err(ReadRefusal::NoLeader),
+    };
+    let expected = [repeat(1), repeat(2)];
+    assert_eq!(cluster.frames(&client), expected);
 }
