@@ -165,12 +165,12 @@ impl Recorder {
         session: SessionId,
         part: &RecordingPart,
     ) -> Result<ReadOutcome, ReadRefusal> {
-        crate::access::recording(view, session, &part.mount)?;
-        let refused = |reason| Err(ReadRefusal::NotRecorded { reason });
-        // A session that has ended has no identity, and so it has passed the check as `client`.
+        // A session that has ended has no identity, and would be checked as `client`.
         if view.session(session).is_none() {
             return Err(ReadRefusal::NoLeader);
         }
+        crate::access::recording(view, session, &part.mount)?;
+        let refused = |reason| Err(ReadRefusal::NotRecorded { reason });
         let team = Team::of(view, session, Target::Path(&part.mount));
         let reader = (session, part.recording);
         let is_own = |recording: &Recording| recording.reader.0 == session;

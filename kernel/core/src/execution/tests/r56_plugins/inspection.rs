@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use folkmoot_proto::client::{Operation, RecordingEnd};
+use folkmoot_proto::client::{Operation, ReadRefusal, RecordingEnd};
 use folkmoot_proto::group::{GroupOperation, MemberSpec};
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{Digest, SessionId};
 
 use super::super::clients::{create_ephemeral, invoke, of_member};
+use super::super::cluster::Proposals;
 use super::super::policies::{policy_config, strings, table, trapped, u64s};
 use super::super::recordings::{Reader, ended};
 use super::super::shadow::{report, shadow};
@@ -66,6 +67,19 @@ fn r56_each_team_has_a_recording_of_its_own() {
     assert!(root.read(&mut cluster, "/pay").is_ok());
     let other = root.read(&mut cluster, "/shop");
     assert_eq!(other, ended(RecordingEnd::LeaderChanged));
+}
+
+/// The leader has executed the end of the session, and the server that forwards the read has not.
+#[test]
+fn r56_the_reader_of_a_recording_is_not_denied_for_the_end_of_its_session() {
+    let (mut cluster, _) = with_mounts();
+    let mut client = open(&mut cluster, "pay/a");
+    let mut reader = Reader::new(client.clone());
+    assert!(reader.read(&mut cluster, "/pay").is_ok());
+    cluster.proposals = Proposals::Hold;
+    cluster.submit(&mut client, Operation::CloseSession);
+    let read = reader.read(&mut cluster, "/pay");
+    assert_eq!(read, Err(ReadRefusal::NoLeader));
 }
 
 #[test]
