@@ -115,8 +115,10 @@ struct State {
     partial: Option<(Zxid, Vec<Change>)>,
     /// The servers that no longer have the events after `position`.
     compacted_at: BTreeSet<ServerId>,
-    /// The number of `compacted` answers, including repeated ones from the same server.
+    /// The number of streams without these events, including repeated ones to the same server.
     compacted_answers: usize,
+    /// Whether that number includes the current stream.
+    is_compacted_here: bool,
     sent: bool,
 }
 
@@ -149,6 +151,7 @@ impl Watches {
             partial: None,
             compacted_at: BTreeSet::new(),
             compacted_answers: 0,
+            is_compacted_here: false,
             sent: false,
             watch,
         };
@@ -170,7 +173,7 @@ impl Watches {
         for state in self.states.values_mut() {
             state.partial = None;
             state.nodes.clear();
-            state.sent = false;
+            (state.sent, state.is_compacted_here) = (false, false);
         }
     }
 
@@ -280,13 +283,14 @@ impl Watches {
         servers: &Servers,
     ) -> WatchOutput {
         let mut output = WatchOutput::default();
-        let Some(state) = self.states.get_mut(&id) else {
+        if let WatchEnd::Compacted { floor } = reason {
+            self.count_compacted(id, at, floor);
+        }
+        let Some(state) = self.states.get(&id) else {
             return output;
         };
         let error = match reason {
             WatchEnd::Compacted { floor } => {
-                state.compacted_at.insert(at);
-                state.compacted_answers += 1;
                 // The client moves to another server if it can reach one. After as many answers as
                 // there are servers, the servers that have not answered are unreachable.
                 let all_compacted = servers.iter().all(|at| state.compacted_at.contains(at));
@@ -301,6 +305,18 @@ impl Watches {
         self.states.remove(&id);
         output.events.push((id, WatchEvent::Ended(error)));
         output
+    }
+
+    /// Counts a server's answer to the watch `id` for all watches before `floor`. Their own answers
+    /// can be lost with the stream, and each of them would then make the session visit all servers.
+    fn count_compacted(&mut self, id: WatchId, at: ServerId, floor: Zxid) {
+        for (other, state) in &mut self.states {
+            let is_before = *other == id || state.position.is_some_and(|position| position < floor);
+            if is_before && !std::mem::replace(&mut state.is_compacted_here, true) {
+                state.compacted_at.insert(at);
+                state.compacted_answers += 1;
+            }
+        }
     }
 
     /// Removes all watches, because the session has ended.
@@ -330,6 +346,7 @@ impl State {
         );
         self.position = Some(zxid);
         self.compacted_at.clear();
+        self.is_compacted_here = false;
         self.compacted_answers = 0;
         output.seen = Some(zxid);
     }

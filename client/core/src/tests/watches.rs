@@ -159,6 +159,39 @@ fn every_server_is_tried_before_a_watch_ends_as_compacted() {
     );
 }
 
+/// The answers to the other watches are lost when the session leaves a server.
+#[test]
+fn one_visit_of_each_server_ends_all_compacted_watches() {
+    let mut script = Script::open();
+    for from in [3, 4, 50] {
+        script.core.submit_watch(recursive(Some(from), false));
+    }
+    let floor = Zxid(50);
+    let ended = |watch| ServerFrame::WatchEnded {
+        watch: WatchId(watch),
+        reason: WatchEnd::Compacted { floor },
+    };
+    for next in [2, 3] {
+        script.sent();
+        script.receive(ended(1));
+        script.reconnect(next, 7, 0);
+    }
+    script.outputs();
+    script.receive(ended(1));
+    script.receive(ended(2));
+    let end = |watch| {
+        Output::Watch(
+            WatchId(watch),
+            WatchEvent::Ended(WatchError::Compacted { floor }),
+        )
+    };
+    assert_eq!(script.outputs(), [end(1), end(2)]);
+    // The first two servers have the events of the third watch.
+    script.receive(ended(3));
+    let outputs = script.outputs();
+    assert!(matches!(&outputs[..], [Output::Move { .. }]), "{outputs:?}");
+}
+
 #[test]
 fn an_unreachable_server_does_not_keep_a_watch_from_ending_as_compacted() {
     // Server 3 is down.
