@@ -25,7 +25,7 @@ use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::ControlReply;
 use folkmoot_proto::peer::{ExecutionMessage, PeerHello, PeerMessage};
 use folkmoot_proto::servers::{ServerRecord, ServerRole, Servers};
-use folkmoot_proto::{Incarnation, ServerId, Tick};
+use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Tick};
 use folkmoot_storage::{LogCommand, LogSpace};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::Instant;
@@ -100,6 +100,8 @@ pub(crate) enum NetworkEvent {
     PeerEnded(ServerId),
     /// The ordered stream to or from a peer was lost or replaced.
     PeerStreamLost(ServerId),
+    /// A snapshot that ends with this entry is being sent to a peer, and needs the present term.
+    SnapshotBegun(ServerId, LogIndex, oneshot::Sender<Term>),
     Consensus(ConsensusInput),
 }
 
@@ -361,6 +363,10 @@ impl NetworkThread {
                     .execution
                     .push(ExecutionInput::PeerStreamLost(peer).into());
             }
+            NetworkEvent::SnapshotBegun(peer, last, reply) => {
+                state.inbox.push(ConsensusInput::SnapshotBegun(peer, last));
+                let _ = reply.send(self.consensus.status().term);
+            }
             NetworkEvent::Consensus(input) => state.inbox.push(input),
         }
     }
@@ -428,8 +434,8 @@ impl NetworkThread {
                         self.peer_socket.probe(connection.remote_address());
                     }
                 }
-                Action::SnapshotNeeded { to, term } => {
-                    self.snapshots.send(to, term, state.peers.connection(to));
+                Action::SnapshotNeeded { to, .. } => {
+                    self.snapshots.send(to, state.peers.connection(to));
                 }
                 Action::DiscardSnapshot { meta } => {
                     tracing::info!(index = %meta.index, "discarded a snapshot: the log does not need it");

@@ -8,8 +8,8 @@ pub(crate) mod transfer;
 use std::sync::Arc;
 
 use folkmoot_core::driver::ConsensusInput;
-use folkmoot_proto::{ServerId, Term};
-use tokio::sync::{Mutex, mpsc};
+use folkmoot_proto::ServerId;
+use tokio::sync::{Mutex, mpsc, oneshot};
 
 use crate::network::NetworkEvent;
 use crate::peers::LocalServer;
@@ -30,7 +30,7 @@ pub(crate) struct Snapshots {
 impl Snapshots {
     /// Begins to send the state to a peer. If another peer is being served, or this one cannot be
     /// reached, consensus receives a failure, and tries again when the peer answers.
-    pub(crate) fn send(&self, to: ServerId, term: Term, connection: Option<quinn::Connection>) {
+    pub(crate) fn send(&self, to: ServerId, connection: Option<quinn::Connection>) {
         let turn = self.turn.clone().try_lock_owned().ok();
         let Some((connection, turn)) = connection.zip(turn) else {
             self.notify_consensus(ConsensusInput::SnapshotFailed(to));
@@ -40,10 +40,11 @@ impl Snapshots {
         let (own, state, events) = (self.own.clone(), self.services.state(), self.events.clone());
         self.services.fatal.spawn(async move {
             let begun = async |index| {
-                let input = ConsensusInput::SnapshotBegun(to, index);
-                let _ = events.send(NetworkEvent::Consensus(input)).await;
+                let (reply, term) = oneshot::channel();
+                let _ = events.send(NetworkEvent::SnapshotBegun(to, index, reply)).await;
+                term.await.ok()
             };
-            let input = match transfer::send(connection, &own, term, &state, begun, turn).await {
+            let input = match transfer::send(connection, &own, &state, begun, turn).await {
                 Ok(meta) => {
                     tracing::info!(%to, index = %meta.index, "sent a snapshot to a peer");
                     ConsensusInput::SnapshotSent(to)

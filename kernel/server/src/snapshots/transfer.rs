@@ -62,14 +62,15 @@ pub(crate) enum SnapshotError {
 }
 
 /// Streams this server's state to a peer. `begun` receives the last entry in the snapshot before
-/// any data is sent; from then on, the peer needs the log after that entry. `turn` is released
-/// after the last byte, so that another transfer need not wait for this receiver's answer.
+/// any data is sent; from then on, the peer needs the log after that entry. It returns this
+/// server's present term, because the entry may be committed in a later term than the one that
+/// asked for the snapshot. `turn` is released after the last byte, so that another transfer need
+/// not wait for this receiver's answer.
 pub(crate) async fn send(
     connection: quinn::Connection,
     own: &LocalServer,
-    term: Term,
     state: &StateAccess,
-    begun: impl AsyncFnOnce(LogIndex),
+    begun: impl AsyncFnOnce(LogIndex) -> Option<Term>,
     turn: OwnedMutexGuard<()>,
 ) -> Result<StateMeta, SnapshotError> {
     let version = peer_version(&connection).ok_or(SnapshotError::Ended)?;
@@ -78,7 +79,7 @@ pub(crate) async fn send(
     let _ = stream.set_priority(PRIORITY);
     let view = state.open_view().await?;
     let meta = view.meta().clone();
-    begun(meta.index).await;
+    let term = begun(meta.index).await.ok_or(SnapshotError::Ended)?;
     let mut frames = Vec::new();
     frame::encode(&own.hello(StreamPurpose::Snapshot), version, &mut frames)?;
     send_view(&mut stream, term, view, frames, None).await?;
