@@ -1,6 +1,6 @@
 //! Rule R62: a server recounts its derived data, and repairs what differs.
 
-use folkmoot_proto::client::TreeOperation;
+use folkmoot_proto::client::{NodeKind, Operation, TreeOperation};
 use folkmoot_proto::{ServerId, SessionId, Ticket};
 
 use super::clients::{Client, create, create_ephemeral, create_sized, invoke};
@@ -145,6 +145,15 @@ fn r62_a_recount_keeps_a_limited_amount_of_old_values() {
     let paths = Vec::from_iter((0..40).map(|number| format!("/z{number}")));
     for path in &paths {
         cluster.call_ok(&mut client, create_sized(path, 1_000_000));
+    }
+    // Even a recount that hurries needs many steps for these.
+    for chunk in 0..20 {
+        let small =
+            |number| TreeOperation::create(format!("/s{chunk}-{number}"), "", NodeKind::PERSISTENT);
+        cluster.call_ok(
+            &mut client,
+            Operation::Multi((0..1000).map(small).collect()),
+        );
     }
     demand_recount(&mut cluster, 1);
     for path in paths {
