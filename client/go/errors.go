@@ -31,6 +31,8 @@ const (
 	ErrCompacted     Code = "compacted"
 	ErrQuotaExceeded Code = "quota-exceeded"
 	ErrAccessDenied  Code = "access-denied"
+	// ErrInternal means that the leader met a bug, and the request had no effect.
+	ErrInternal Code = "internal-error"
 	// ErrUnauthenticated means that the credential is missing, invalid or revoked.
 	ErrUnauthenticated Code = "unauthenticated"
 )

@@ -190,7 +190,9 @@ func (s *Session) insist(wanted context.Context, r request) (result response) {
 	var pause backoff
 	for {
 		s.execute(&write{request: r, wanted: wanted, isOwed: true}, func(reply response) { result = reply })
-		isTemporary := result.isReply() && result.err != nil && (result.err.Retryable || result.err.Code == ErrPluginFault)
+		// A bug of the leader may depend on the state, or be gone with the next leader.
+		isBug := result.status == http.StatusInternalServerError
+		isTemporary := result.isReply() && result.err != nil && (result.err.Retryable || result.err.Code == ErrPluginFault || isBug)
 		if !isTemporary || !pause.wait(s.ctx, retryPause) {
 			return result
 		}

@@ -127,6 +127,16 @@ func TestAGrantInALateReplyIsReleased(t *testing.T) {
 	m.expect(2, "release")
 }
 
+func TestAReleaseIsRepeatedAfterABugOfTheLeader(t *testing.T) {
+	m := newMock(t, 1)
+	grant := m.grant(granted)
+	released := make(chan error)
+	go func() { released <- grant.Release(background) }()
+	m.expect(2, "release").reply(500, refusal(ErrInternal, false, false))
+	m.expect(3, "release").reply(200, `{"reply":{}}`)
+	Is(t, <-released, nil)
+}
+
 func TestAReleaseIsSentWithAnEndedContext(t *testing.T) {
 	m := newMock(t, 1)
 	grant := m.grant(granted)

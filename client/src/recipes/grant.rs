@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{Guard, Operation};
-use folkmoot_proto::reply::{Outcome, Refusal};
+use folkmoot_proto::reply::{Outcome, Refusal, is_internal_error};
 use serde_json::{Map, Value};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ use crate::plugins::call::{Call, json, parse};
 use crate::session::Session;
 use crate::session::pending::{FollowUp, OnAbandoned};
 
-/// The pause before a release is repeated, after a temporary refusal or a plugin fault.
+/// The pause before a release is repeated, after a temporary refusal, a fault or a bug.
 pub(crate) const RELEASE_PAUSE: Duration = Duration::from_millis(250);
 
 /// A request for something that a recipe grants to a session: a lock, permits, or whatever your own
@@ -289,7 +289,12 @@ pub(crate) fn invoke(mount: &str, operation: &str, payload: Vec<u8>) -> Operatio
 
 /// Returns whether a failed release can succeed later. Until then, the grant still lasts.
 pub(crate) fn may_be_released_later(error: &CallError) -> bool {
-    error.is_retryable() || matches!(error, CallError::Fault { .. })
+    match error {
+        CallError::Fault { .. } => true,
+        // The kernel's bug may depend on the state, or be gone with the next leader.
+        CallError::Rejected { code, details, .. } => is_internal_error(code, details),
+        other => other.is_retryable(),
+    }
 }
 
 /// Returns the follow-up to a release whose caller has given up: another release, if the first one

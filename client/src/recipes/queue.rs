@@ -12,7 +12,9 @@ use tokio::time::Instant;
 
 use crate::error::{CallError, WriteError};
 use crate::plugins::call::{json, parse};
-use crate::recipes::grant::{Grant, RELEASE_PAUSE, invoke, may_be_released_later, within};
+use crate::recipes::grant::{
+    Grant, RELEASE_PAUSE, invoke, may_be_released_later, release_again, within,
+};
 use crate::session::Session;
 use crate::session::driver::Command;
 use crate::session::multi::{Multi, MultiResult};
@@ -432,10 +434,11 @@ impl Drop for Delivery {
         if self.ended {
             return;
         }
+        let operation = release_of(&self.queue.mount, &self.grant);
         let command = Command::Request {
-            operation: release_of(&self.queue.mount, &self.grant),
+            pending: PendingRequest::detached(release_again(operation.clone(), None)),
+            operation,
             guards: Vec::new(),
-            pending: PendingRequest::detached(Box::new(|_| None)),
         };
         // This fails only if the session has ended, which gives the item back.
         let _ = self.queue.session.command(command);
@@ -491,8 +494,10 @@ mod tests {
         assert!(delivery.item::<String>().is_err());
         assert_eq!(delivery.guard().path, "/queues/hidden/7");
         drop(delivery);
-        let (asks, _) = request(&mut inbox).await;
+        let (asks, release) = request(&mut inbox).await;
         assert_eq!(asks, r#"release {"token":9,"guard":"hidden/7"}"#);
+        let bug = Err(folkmoot_proto::reply::Refusal::internal_error().into());
+        assert!(release.answer(bug).is_some(), "the release is repeated");
     }
 
     #[tokio::test]

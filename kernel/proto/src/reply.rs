@@ -319,6 +319,15 @@ pub const INTERNAL_ERROR: &str = "internal-error";
 /// The detail that tells the kernel's `internal-error` from a plugin's.
 const FROM_KERNEL: (&str, &str) = ("source", "kernel");
 
+/// Returns whether a rejection with this code and these details is the kernel's `internal-error`.
+#[must_use]
+pub fn is_internal_error(code: &str, details: &[(String, String)]) -> bool {
+    code == INTERNAL_ERROR
+        && details
+            .iter()
+            .any(|(name, text)| (&**name, &**text) == FROM_KERNEL)
+}
+
 /// The `what` of the refusal with the code `memory-full`.
 const STATE_BYTES: &str = "bytes of the cluster's state";
 /// Joins a measure and a name in the `what` of the refusal with the code `quota-exceeded`.
@@ -399,8 +408,7 @@ impl Refusal {
     /// probably meets the same bug.
     #[must_use]
     pub fn is_internal_error(&self) -> bool {
-        matches!(self, Self::Rejected { code, details, .. } if code == INTERNAL_ERROR
-            && details.iter().any(|(name, text)| (&**name, &**text) == FROM_KERNEL))
+        matches!(self, Self::Rejected { code, details, .. } if is_internal_error(code, details))
     }
 
     /// Returns the refusal of a `multi` whose operation at `index` is refused in this way.

@@ -55,6 +55,10 @@ impl Client {
             self.report(limit, reason, cx);
         }
         if let Some(result) = self.results.remove(&id) {
+            // The client may only wait for this node. Its next connection gets the result again.
+            if reply.as_ref().is_err_and(Refusal::is_internal_error) {
+                return self.close(cx);
+            }
             let error = reply.map_or_else(|refusal| errors::of_refusal(&refusal).0, |_| 0);
             if error == 0 || error == errors::NODE_EXISTS {
                 let tickets = vec![result.ticket];

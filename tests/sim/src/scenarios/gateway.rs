@@ -42,6 +42,7 @@ struct Connected {
     /// The last touch of the session.
     touch: u64,
     sent: Vec<u8>,
+    is_closed: bool,
 }
 
 impl Connected {
@@ -53,6 +54,7 @@ impl Connected {
             gateway,
             touch: 0,
             sent: Vec::new(),
+            is_closed: false,
         };
         this.run(at(0));
         this.frame(
@@ -80,6 +82,7 @@ impl Connected {
         while let Some(action) = self.gateway.poll_action() {
             match action {
                 Action::Send { bytes, .. } => self.sent.extend(bytes),
+                Action::Close { .. } => self.is_closed = true,
                 Action::Event(ClientEvent::Heartbeat { sequence, .. }) => self.touch = sequence,
                 Action::Event(ClientEvent::Reads(ReadsAtOnce { first: id, .. })) => {
                     let found = Found::Stat(AclStat::default());
@@ -202,4 +205,25 @@ pub(super) fn a_client_that_may_have_missed_an_event_is_disconnected() -> Result
         }
     }
     Ok(())
+}
+
+/// The client has got a lock, and only watches the node of its result (rule R63).
+#[test]
+fn a_client_whose_result_meets_a_bug_is_disconnected() {
+    use folkmoot_proto::Ticket;
+    use folkmoot_proto::reply::{Outcome, Refusal};
+
+    let mut connected = Connected::new();
+    let (id, zxid) = (RequestId(1), Zxid(8));
+    let completion = ServerFrame::Completion {
+        ticket: Ticket(8),
+        id,
+        zxid,
+        reply: Ok(Outcome::Invoked(Vec::new())),
+    };
+    connected.frame(at(0), completion);
+    assert!(!connected.is_closed);
+    let reply = Err(Refusal::internal_error());
+    connected.frame(at(0), ServerFrame::Reply { id, zxid, reply });
+    assert!(connected.is_closed);
 }
