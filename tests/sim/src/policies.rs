@@ -187,16 +187,16 @@ fn plan(call: &PolicyCall, dice: &mut Dice) -> PolicyAnswer {
                 code: rejection.code,
                 message: rejection.message,
             })?,
-        Planner::Random => each(&input, |_| dice.below(u64::MAX)),
-        Planner::OneForAll => each(&input, |_| 0),
+        Planner::Random => each(&input, |_| Some(dice.below(u64::MAX))),
+        Planner::OneForAll => each(&input, |_| Some(0)),
         Planner::Nonsense => nonsense(&input, dice),
     };
     Ok(plan.into_tables().into_iter().map(from_sdk).collect())
 }
 
 /// Returns a plan that assigns each partition to consecutive members, starting at the one that
-/// `place` picks.
-fn each(input: &Input, mut place: impl FnMut(PartitionRow) -> u64) -> Plan {
+/// `place` picks, if any.
+fn each(input: &Input, mut place: impl FnMut(PartitionRow) -> Option<u64>) -> Plan {
     let mut plan = Plan::new();
     let members: Vec<MemberRow> = input
         .members()
@@ -208,7 +208,10 @@ fn each(input: &Input, mut place: impl FnMut(PartitionRow) -> u64) -> Plan {
         return plan;
     }
     for partition in input.partitions() {
-        let first = place(partition.row) as usize % members.len();
+        let Some(first) = place(partition.row) else {
+            continue;
+        };
+        let first = first as usize % members.len();
         let wanted = (partition.spec.copies as usize).min(members.len());
         let chosen = members.iter().cycle().skip(first).take(wanted);
         plan.assign(
@@ -221,10 +224,13 @@ fn each(input: &Input, mut place: impl FnMut(PartitionRow) -> u64) -> Plan {
     plan
 }
 
+/// Returns a plan with random rows. It is valid now and then, so it also places all other
+/// partitions: the kernel follows a valid plan that leaves one without an owner.
 fn nonsense(input: &Input, dice: &mut Dice) -> Plan {
-    let mut plan = Plan::new();
-    for _ in 0..dice.between(1, 6) {
-        let partition = PartitionRow::at(dice.below(input.partitions().len() as u64 + 2) as usize);
+    let (count, rows) = (dice.between(1, 6), input.partitions().len() as u64 + 2);
+    let drawn = Vec::from_iter((0..count).map(|_| PartitionRow::at(dice.below(rows) as usize)));
+    let mut plan = each(input, |row| (!drawn.contains(&row)).then_some(0));
+    for partition in drawn {
         let members = input.members().len() as u64 + 2;
         let member = MemberRow::at(dice.below(members) as usize);
         let other = MemberRow::at(dice.below(members) as usize);

@@ -221,6 +221,14 @@ impl Session {
                 });
                 return Ok(true);
             }
+            // The client sends no more heartbeats, and tries again until the session has expired.
+            (
+                Ask::Close,
+                Ok(Response::Replied {
+                    reply: Err(refusal),
+                    ..
+                }),
+            ) if refusal.is_internal_error() => {}
             (Ask::Heartbeat(_), Ok(Response::Renewed(renewal))) => {
                 if open.renewed(ctx, (sent, tick), &renewal)? {
                     self.program.renewed(ctx, &renewal)?;
