@@ -82,7 +82,9 @@ impl Leader {
             Work::Wait { .. } | Work::PolicyRequests => {
                 self.policy_requests = PolicyRequests::default();
             }
-            Work::Node { .. } | Work::Nodes => self.lives = Lives::default(),
+            // A new search after each panic would keep all other nodes waiting.
+            Work::Node { path } => self.lives.examine_again(path, cx.now().wall),
+            Work::Nodes => self.lives = Lives::default(),
             Work::Map { map } => self.maps.forget(*map),
             Work::Maps => self.maps = Maps::default(),
             Work::Members { .. } | Work::Retention => self.retention = Retention::default(),

@@ -73,7 +73,7 @@ impl Lives {
         let tick = turn.tick();
         let is_due = |searched| tick.millis_since(searched) >= interval_ms;
         if self.searched.is_none_or(is_due) && turn.may_execute() {
-            self.search(turn);
+            self.search(turn, now);
         }
         for _ in 0..EXAMINED_MAX {
             let next = self.queue.first().filter(|(end, _)| *end <= now);
@@ -83,17 +83,21 @@ impl Lives {
             // A write that is not applied yet can have moved the deadline.
             let end = expiry(turn.view(), path.as_str());
             self.schedule(path.as_str(), end.filter(|end| *end > now));
-            if end.is_some_and(|end| end <= now) {
+            if end.is_some_and(|end| end <= now) || is_empty_container(turn.view(), path.as_str()) {
                 delete(turn, path.as_str());
             }
         }
     }
 
-    fn search(&mut self, turn: &mut impl Turn) {
+    /// Examines a node again, after all those that are due.
+    pub(super) fn examine_again(&mut self, path: &str, now: WallTime) {
+        self.schedule(path, Some(WallTime(now.0.saturating_add(1))));
+    }
+
+    fn search(&mut self, turn: &impl Turn, now: WallTime) {
         let after = self.after.take();
         let from = Key::Attributes(after.clone().unwrap_or_else(|| PathKey::new("/")));
         let mut examined = 0;
-        let mut containers = Vec::new();
         let view = turn.view();
         view.scan(&from, &mut |key, value| {
             let (Key::Attributes(path), Value::Attributes(attributes)) = (key, value) else {
@@ -106,7 +110,9 @@ impl Lives {
                 Life::TimeToLive { .. } => {
                     self.schedule(path.as_str(), expiry(view, path.as_str()))
                 }
-                Life::Container if is_emptied(view, path.as_str()) => containers.push(path.clone()),
+                Life::Container if is_emptied(view, path.as_str()) => {
+                    self.schedule(path.as_str(), Some(now))
+                }
                 Life::Container | Life::Unlimited => {}
             }
             examined += 1;
@@ -118,9 +124,6 @@ impl Lives {
         });
         if self.after.is_none() {
             self.searched = Some(turn.tick());
-        }
-        for path in containers {
-            delete(turn, path.as_str());
         }
     }
 
@@ -148,6 +151,11 @@ fn expiry(view: &impl View, path: &str) -> Option<WallTime> {
     let stat = view.node(path)?.stat;
     let end = stat.mtime.0.saturating_add(millis).saturating_add(1);
     (stat.num_children == 0).then_some(WallTime(end))
+}
+
+fn is_empty_container(view: &impl View, path: &str) -> bool {
+    let life = view.attributes(path).map(|attributes| attributes.life);
+    life == Some(Life::Container) && is_emptied(view, path)
 }
 
 fn is_emptied(view: &impl View, path: &str) -> bool {

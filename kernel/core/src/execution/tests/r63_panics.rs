@@ -161,6 +161,22 @@ pub(super) fn r63_no_later_leader_repeats_a_deletion_that_panics() {
 }
 
 #[test]
+fn r63_a_deletion_is_tried_again_after_all_others_that_are_due() {
+    let (mut cluster, mut client) = start();
+    plant(Place::Execute, "DeleteNode { path: \"/doomed");
+    let paths = ["/doomed1", "/doomed2", "/doomed3"];
+    for path in paths {
+        cluster.call_ok(&mut client, with_ttl(path, 100));
+    }
+    cluster.pass_ms(200);
+    cluster.pass_ms(10);
+    let work = paths.map(|path| Work::Node {
+        path: path.to_owned(),
+    });
+    assert_eq!(panics(&mut cluster), [work.clone(), work].concat());
+}
+
+#[test]
 fn r63_a_suspension_ends_with_its_subject() {
     let (mut cluster, mut client) = start();
     plant(Place::Execute, "DeleteNode { path: \"/doomed\"");
