@@ -89,10 +89,28 @@ fn start_writer() {
         return;
     }
     // The default hook writes to stderr itself.
-    std::panic::set_hook(Box::new(|panic| {
-        let thread = std::thread::current();
+    let places = Mutex::<HashMap<String, Repeats>>::default();
+    std::panic::set_hook(Box::new(move |panic| {
+        // A server survives some panics, and a client can then repeat one without end.
+        let place = panic
+            .location()
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        let mut places = places.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(end) = places
+            .entry(place.clone())
+            .or_default()
+            .admit(Instant::now())
+        else {
+            return;
+        };
+        drop(places);
+        let (thread, message) = (std::thread::current(), panic.payload_as_str().unwrap_or(""));
+        let thread = thread.name().unwrap_or("");
         let error = |text: &str| line(Level::ERROR, text);
-        error(&format!("thread '{}' {panic}", thread.name().unwrap_or("")));
+        error(&format!(
+            "thread '{thread}' panicked at {place}: {message}{end}"
+        ));
         let backtrace = Backtrace::capture();
         if backtrace.status() == BacktraceStatus::Captured {
             backtrace.to_string().lines().for_each(error);
