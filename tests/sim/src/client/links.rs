@@ -61,6 +61,11 @@ impl Links {
         if choices.len() > 1 {
             choices.retain(|server| Some(*server) != self.left);
         }
+        // The client library tries all servers within moments, but this client only one at each step.
+        let is_up = |server: &ServerId| reach[server.0 as usize - 1].is_some();
+        if self.left.is_some_and(|left| !is_up(&left)) && choices.iter().any(is_up) {
+            choices.retain(is_up);
+        }
         let server = dice.pick(&choices).copied()?;
         let Some(life) = reach[server.0 as usize - 1] else {
             self.left = Some(server);
