@@ -10,6 +10,7 @@ use folkmoot_proto::client::Operation;
 use folkmoot_proto::limits::CHUNK_BYTES_MAX;
 use folkmoot_proto::partition::PolicyConfig;
 use folkmoot_proto::reply::{NodeChanges, Outcome};
+use folkmoot_proto::session::{KERNEL, REMOVE_NAME, RemoveName};
 use folkmoot_proto::{Digest, MountId, Zxid};
 
 use crate::error::{InstallError, ReadError, WriteError};
@@ -242,7 +243,7 @@ impl Session {
 
     /// Removes an installed component. To mount it again, install it again.
     ///
-    /// If it also has names that this identity does not manage, it stays installed under those.
+    /// It loses all names that this identity manages, and stays installed under any others.
     ///
     /// # Errors
     ///
@@ -250,6 +251,25 @@ impl Session {
     pub async fn remove_plugin(&self, digest: Digest) -> Result<Zxid, WriteError> {
         match self.request(Operation::RemoveComponent { digest }).await? {
             (zxid, Outcome::ComponentRemoved) => Ok(zxid),
+            (_, other) => Err(unexpected_reply(&other).into()),
+        }
+    }
+
+    /// Removes one name of an installed component. The last name takes the component with it.
+    ///
+    /// # Errors
+    ///
+    /// The component has no such name, or it is its last one and the component is in use. A leader
+    /// of a release before 0.1.1 refuses this request.
+    pub async fn remove_plugin_name(&self, digest: Digest, name: &str) -> Result<Zxid, WriteError> {
+        let name = name.to_owned();
+        let remove = Operation::Invoke {
+            mount: KERNEL.to_owned(),
+            operation: REMOVE_NAME.to_owned(),
+            payload: call::json(&RemoveName { digest, name }),
+        };
+        match self.request(remove).await? {
+            (zxid, Outcome::Invoked(_)) => Ok(zxid),
             (_, other) => Err(unexpected_reply(&other).into()),
         }
     }

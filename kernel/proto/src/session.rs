@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::access::Proof;
-use crate::{LogTime, ServerId, SessionId, WallTime, Zxid};
+use crate::{Digest, LogTime, ServerId, SessionId, WallTime, Zxid};
 
 /// The mount whose operations the kernel executes itself.
 pub const KERNEL: &str = "/folkmoot";
@@ -15,6 +15,8 @@ pub const KERNEL: &str = "/folkmoot";
 pub const REVOKE: &str = "revoke";
 /// The operation of [`KERNEL`] that takes an [`Expire`].
 pub const EXPIRE: &str = "expire";
+/// The operation of [`KERNEL`] that takes a [`RemoveName`].
+pub const REMOVE_NAME: &str = "remove-name";
 
 /// The parent of the nodes with [`Revocations`]. The kernel creates it with the first one.
 pub const REVOCATIONS: &str = "/folkmoot/revocations";
@@ -162,6 +164,14 @@ pub struct Revoke {
     pub path: String,
     /// The grant's token, so that a later grant is never revoked in its place.
     pub token: Zxid,
+}
+
+/// Takes one name from a component. The last name takes the component with it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RemoveName {
+    pub digest: Digest,
+    pub name: String,
 }
 
 /// Ends another session.

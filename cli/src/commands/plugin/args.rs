@@ -67,6 +67,9 @@ pub(crate) enum Plugin {
     /// an error, and the file contains the calls until then.
     Record(super::record::Record),
     /// Remove a plugin that is not in use.
+    ///
+    /// If several teams have installed it, this removes only the given name. A digest removes all
+    /// names that you manage.
     Remove {
         /// Installed plugin: NAME, NAME@VERSION, or the first digits of its digest.
         plugin: String,

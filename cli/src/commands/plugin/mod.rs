@@ -61,8 +61,17 @@ pub(crate) async fn run(global: &Global, command: Plugin, out: Output) -> Result
             out.print(&digest.to_string(), &Done::Installed { name, digest })
         }
         Plugin::Remove { plugin } => {
-            let digest = find(&session.plugins().await?, &plugin)?;
-            let zxid = session.remove_plugin(digest).await?;
+            let plugins = session.plugins().await?;
+            let digest = find(&plugins, &plugin)?;
+            let names = Vec::from_iter(plugins.iter().filter(|other| other.digest == digest));
+            let named = names
+                .iter()
+                .find(|one| one.name == plugin || label(one) == plugin);
+            // Leaders of earlier releases can remove only all names.
+            let zxid = match named.filter(|_| names.len() > 1) {
+                Some(named) => session.remove_plugin_name(digest, &named.name).await?,
+                None => session.remove_plugin(digest).await?,
+            };
             let text = format!("removed the plugin {plugin}");
             out.print_at(&text, zxid, Changed::Plugin { digest })
         }
@@ -126,9 +135,12 @@ async fn install(
     let plugins = session.plugins().await.unwrap_or_default();
     if let Some(first) = with_digest(&plugins, digest).filter(|first| first.name != name) {
         let first = &first.name;
-        note(format!(
-            "this component is already installed as {first}, and keeps that name"
-        ));
+        let is_added =
+            (plugins.iter()).any(|plugin| plugin.digest == digest && plugin.name == name);
+        note(match is_added {
+            true => format!("this component is also installed as {first}"),
+            false => format!("this component is already installed as {first}, and keeps that name"),
+        });
     }
     Ok((name, digest))
 }

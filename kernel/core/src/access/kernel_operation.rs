@@ -3,7 +3,7 @@
 use folkmoot_proto::access::SET_ACCESS;
 use folkmoot_proto::group_call::{ADD_PARTITIONS, CONFIGURE_GROUP, DROP_PARTITIONS};
 use folkmoot_proto::import::{ADVANCE, COMPARE, COPY, REMOVE};
-use folkmoot_proto::session::{EXPIRE, REVOKE};
+use folkmoot_proto::session::{EXPIRE, REMOVE_NAME, REVOKE};
 
 /// An operation of the kernel's own mount. The leader executes only these, so a new one does not
 /// compile without a right, or without a place in the simulator's worlds.
@@ -11,6 +11,7 @@ use folkmoot_proto::session::{EXPIRE, REVOKE};
 pub enum KernelOperation {
     Revoke,
     Expire,
+    RemoveName,
     SetAccess,
     AddPartitions,
     DropPartitions,
@@ -28,6 +29,7 @@ impl KernelOperation {
         Some(match name {
             REVOKE => Self::Revoke,
             EXPIRE => Self::Expire,
+            REMOVE_NAME => Self::RemoveName,
             SET_ACCESS => Self::SetAccess,
             ADD_PARTITIONS => Self::AddPartitions,
             DROP_PARTITIONS => Self::DropPartitions,

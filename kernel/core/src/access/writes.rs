@@ -11,7 +11,7 @@ use folkmoot_proto::import::{CopiedNode, decode_items};
 use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::servers::JOIN_SECRET_PREFIX;
-use folkmoot_proto::session::{Expire, KERNEL, Revoke};
+use folkmoot_proto::session::{Expire, KERNEL, RemoveName, Revoke};
 use folkmoot_proto::zookeeper::{self, CALL_RESULTS, Identity, NewNode, SUPER, WriteOperation};
 use folkmoot_proto::{NodePath, SessionId, split_last};
 
@@ -341,6 +341,10 @@ impl<V: View> Writer<'_, V> {
                     }
                 })
             }
+            KernelOperation::RemoveName => serde_json::from_slice(payload)
+                .map_or(Ok(()), |RemoveName { digest: _, name }| {
+                    self.needs(Right::Manage, Target::Plugin(&name))
+                }),
             KernelOperation::ImportAdvance => {
                 self.needs(Right::Manage, Target::Cluster(ClusterPart::Servers))
             }

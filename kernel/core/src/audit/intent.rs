@@ -7,7 +7,7 @@ use folkmoot_proto::group_call::{CONFIGURE_GROUP, GroupCall};
 use folkmoot_proto::intent::Intent;
 use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::reply::{Outcome, Reply, TreeOutcome};
-use folkmoot_proto::session::{EXPIRE, Expire, KERNEL, REVOKE, Revoke};
+use folkmoot_proto::session::{EXPIRE, Expire, KERNEL, REMOVE_NAME, REVOKE, RemoveName, Revoke};
 use folkmoot_proto::zookeeper::WriteOperation;
 use serde::de::DeserializeOwned;
 
@@ -124,6 +124,14 @@ fn describe_kernel_call(operation: &str, payload: &[u8], intent: &mut Intent) {
         EXPIRE => {
             let session = arguments::<Expire>(payload).map(|expire| expire.session.to_string());
             intent.set(operation, &session.unwrap_or_default(), None);
+        }
+        REMOVE_NAME => {
+            let removed = arguments::<RemoveName>(payload);
+            let digest = removed.as_ref().map(|removed| removed.digest.to_string());
+            let target = removed
+                .as_ref()
+                .map(|removed| Target::Plugin(&removed.name).text());
+            intent.set("uninstall", &digest.unwrap_or_default(), target.as_deref());
         }
         _ if import::is_operation(operation) => intent.set(operation, "", None),
         _ => intent.set("call", operation, [KERNEL]),

@@ -6,6 +6,7 @@ use folkmoot_proto::limits::{
     CHUNK_BYTES_MAX, COMPONENTS_MAX, SESSION_UPLOADS_MAX, UPLOAD_CHUNK_BYTES_MIN, UPLOADS_MAX,
 };
 use folkmoot_proto::reply::{Outcome, Refusal};
+use folkmoot_proto::session::RemoveName;
 use folkmoot_proto::{Digest, RequestId, SessionId, Ticket};
 
 use super::policies::{Memo, memo_of};
@@ -14,7 +15,7 @@ use super::{KERNEL_MOUNT, TransactionBuilder, component_names, detectors};
 use crate::access::party_of;
 use crate::mutation::{self, Mutation};
 use crate::policy::PolicyWorld;
-use crate::state::{Upload, View};
+use crate::state::{Component, Upload, View};
 
 /// Time limit for the examination of a component, in milliseconds: ten times what the largest one
 /// needs to compile.
@@ -192,8 +193,7 @@ pub(crate) fn begin_install(
     Ok(Outcome::Waiting(ticket))
 }
 
-/// Removes the names of a component that a session manages. The last name takes the component with
-/// it, which no mount, partition map or failure detector may use then (rule R31).
+/// Removes the names of a component that a session manages.
 pub(crate) fn remove(
     draft: &mut TransactionBuilder,
     session: SessionId,
@@ -205,15 +205,41 @@ pub(crate) fn remove(
         });
     };
     let names = component_names::foreign(draft.view(), session, component);
+    keep_names(draft, digest, names)?;
+    Ok(Outcome::ComponentRemoved)
+}
+
+/// Removes one name of a component.
+pub(crate) fn remove_name(
+    draft: &mut TransactionBuilder,
+    RemoveName { digest, name }: &RemoveName,
+) -> Result<Outcome, Refusal> {
+    let has_name = |component: &&Component| component.names().any(|known| known == name);
+    let Some(component) = draft.view().component(*digest).filter(has_name) else {
+        return Err(Refusal::UnknownComponent {
+            digest: digest.to_string(),
+        });
+    };
+    let others = component.names().filter(|other| other != name);
+    let others = others.map(str::to_owned).collect();
+    keep_names(draft, *digest, others)?;
+    Ok(Outcome::Invoked(b"{}".to_vec()))
+}
+
+/// Leaves a component these names. The last name takes the component with it, which no mount,
+/// partition map or failure detector may use then (rule R31).
+fn keep_names(
+    draft: &mut TransactionBuilder,
+    digest: Digest,
+    names: Vec<String>,
+) -> Result<(), Refusal> {
     if !names.is_empty() {
-        draft.effect(Effect::NameComponent { digest, names })?;
-        return Ok(Outcome::ComponentRemoved);
+        return draft.effect(Effect::NameComponent { digest, names });
     }
     if let Some(by) = user_of(draft.view(), digest) {
         return Err(Refusal::ComponentInUse { by });
     }
-    draft.effect(Effect::RemoveComponent { digest })?;
-    Ok(Outcome::ComponentRemoved)
+    draft.effect(Effect::RemoveComponent { digest })
 }
 
 /// Returns a user of the component, as text for a refusal.

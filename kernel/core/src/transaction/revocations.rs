@@ -147,7 +147,7 @@ fn node_of(view: &impl View, session: SessionId) -> Option<String> {
     Some(Revocations::path(session)).filter(|path| view.node(path).is_some())
 }
 
-fn arguments<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Refusal> {
+pub(crate) fn arguments<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Refusal> {
     serde_json::from_slice(payload).map_err(|error| bad_arguments(&error))
 }
 

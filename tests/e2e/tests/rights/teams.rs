@@ -96,6 +96,23 @@ fn a_team_installs_and_mounts_only_in_its_own_area() {
 }
 
 #[test]
+fn the_removal_of_a_plugin_takes_only_the_given_name() {
+    let cluster = cluster_with(&[]);
+    let (root, (pay, _)) = (cluster.cli(), teams(&cluster));
+    let install = format!("plugin install {} --name", guest("counter").display());
+    for name in ["pay.a", "pay.b", "shop.a", "shop.b"] {
+        permitted(&root, &[&format!("{install} {name}")]);
+    }
+    denied(&pay, &[("plugin remove shop.b", "manage on plugin:shop.b")]);
+    permitted(&pay, &["plugin remove pay.a"]);
+    permitted(&root, &["plugin remove shop.a"]);
+    assert_eq!(
+        listed(&root, "plugin list", "name"),
+        json!(["pay.b", "shop.b"])
+    );
+}
+
+#[test]
 fn a_caller_takes_a_lock_but_cannot_remove_its_holder() {
     let cluster = cluster_with(&[]);
     cluster.cli().install("lock");

@@ -6,6 +6,7 @@ use folkmoot_proto::batch::Txn;
 use folkmoot_proto::client::{Operation, Request};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::reply::{Outcome, Refusal};
+use folkmoot_proto::session::{KERNEL, REMOVE_NAME, RemoveName};
 use folkmoot_proto::{Digest, SessionId, Zxid};
 
 use crate::oracle::Oracle;
@@ -37,8 +38,33 @@ pub(crate) fn check(
         return Ok(None);
     };
     let is_mounted = |digest| oracle.mounted.values().any(|of| of == digest);
-    let (digest, expected) = match (&request.operation, &origin.reply) {
-        (Operation::Install { digest, name }, Ok(Outcome::Installed)) => {
+    let one_name: Option<RemoveName> = match &request.operation {
+        Operation::Invoke {
+            mount,
+            operation,
+            payload,
+        } if mount == KERNEL && operation == REMOVE_NAME => serde_json::from_slice(payload).ok(),
+        _ => None,
+    };
+    // The component of a removal, and the names that must be left of it.
+    let removal = match (&request.operation, &one_name) {
+        (Operation::RemoveComponent { digest }, _) => {
+            Some((digest, foreign(oracle, origin.session, *digest)))
+        }
+        (_, Some(RemoveName { digest, name })) => {
+            let names = oracle
+                .components
+                .names(*digest)
+                .filter(|names| names.contains(name));
+            let others = |names: &[String]| {
+                Vec::from_iter(names.iter().filter(|other| *other != name).cloned())
+            };
+            Some((digest, names.map(others)))
+        }
+        _ => None,
+    };
+    let (digest, expected) = match (&request.operation, &origin.reply, removal) {
+        (Operation::Install { digest, name }, Ok(Outcome::Installed), _) => {
             let names = oracle.components.names(*digest);
             let is_new = |names: &[String]| !names.contains(name);
             let expected = names.map(|names| match oracle.documents.version() {
@@ -47,15 +73,11 @@ pub(crate) fn check(
             });
             (digest, expected)
         }
-        (Operation::RemoveComponent { digest }, Ok(_)) => {
-            let left = foreign(oracle, origin.session, *digest);
-            (
-                digest,
-                left.filter(|left| !left.is_empty() || !is_mounted(digest)),
-            )
-        }
-        (Operation::RemoveComponent { digest }, Err(Refusal::ComponentInUse { .. })) => {
-            let left = foreign(oracle, origin.session, *digest);
+        (_, Ok(_), Some((digest, left))) => (
+            digest,
+            left.filter(|left| !left.is_empty() || !is_mounted(digest)),
+        ),
+        (_, Err(Refusal::ComponentInUse { .. }), Some((digest, left))) => {
             let is_true = left.is_some_and(|left| left.is_empty()) && is_mounted(digest);
             let names = oracle.components.names(*digest).filter(|_| is_true);
             (digest, names.map(<[String]>::to_vec))

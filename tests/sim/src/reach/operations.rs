@@ -70,6 +70,7 @@ kinds!(ModeKind of WriteMode {
 kinds!(KernelKind of KernelOperation {
     Revoke = KernelOperation::Revoke,
     Expire = KernelOperation::Expire,
+    RemoveName = KernelOperation::RemoveName,
     SetAccess = KernelOperation::SetAccess,
     AddPartitions = KernelOperation::AddPartitions,
     DropPartitions = KernelOperation::DropPartitions,

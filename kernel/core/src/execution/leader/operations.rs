@@ -96,6 +96,9 @@ fn call_kernel(
         KernelOperation::Revoke | KernelOperation::Expire => {
             revocations::call(draft, session, name, payload)
         }
+        KernelOperation::RemoveName => {
+            components::remove_name(draft, &revocations::arguments(payload)?)
+        }
         KernelOperation::SetAccess => access::set(draft, session, payload),
         KernelOperation::AddPartitions
         | KernelOperation::DropPartitions

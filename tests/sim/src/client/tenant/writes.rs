@@ -9,7 +9,7 @@ use folkmoot_proto::group_call::{
 };
 use folkmoot_proto::import::{ADVANCE, COMPARE, COPY, REMOVE, ZXID_MAX};
 use folkmoot_proto::limits::UPLOAD_CHUNK_BYTES_MIN;
-use folkmoot_proto::session::{EXPIRE, KERNEL, REVOKE};
+use folkmoot_proto::session::{EXPIRE, KERNEL, REMOVE_NAME, REVOKE};
 use folkmoot_proto::zookeeper::Call;
 use folkmoot_proto::{Digest, RequestId, Ticket, Zxid};
 use serde_json::json;
@@ -201,6 +201,7 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
     let group = groups::group(dice);
     let kind = KernelKind::draw_by(dice, |kind| match kind {
         KernelKind::ImportCopy => 8,
+        KernelKind::RemoveName => 4,
         KernelKind::SetAccess | KernelKind::Revoke => 1,
         _ => 2,
     });
@@ -217,6 +218,12 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
             let session = nodes.find_map(|(_, node)| node.owner)?;
             let expire = json!({"session": session, "now": dice.chance(500)});
             (EXPIRE, expire.to_string().into_bytes())
+        }
+        KernelKind::RemoveName => {
+            let digest = Spare::draw(dice).digest();
+            let name = dice.pick(oracle.components.names(digest)?)?;
+            let remove = json!({"digest": digest, "name": name});
+            (REMOVE_NAME, remove.to_string().into_bytes())
         }
         KernelKind::SetAccess => (SET_ACCESS, same_document(oracle)),
         KernelKind::AddPartitions => {

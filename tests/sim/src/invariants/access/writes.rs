@@ -221,6 +221,10 @@ fn permits(oracle: &Oracle, session: SessionId, operation: &Operation) -> bool {
                 Some(KernelOperation::Expire | KernelOperation::SetAccess) | None => {
                     has(Right::Manage, "cluster:access")
                 }
+                Some(KernelOperation::RemoveName) => {
+                    let name = arguments["name"].as_str().unwrap_or("?");
+                    has(Right::Manage, &format!("plugin:{name}"))
+                }
                 Some(KernelOperation::ImportAdvance) => has(Right::Manage, "cluster:servers"),
                 Some(KernelOperation::ImportCopy) => on_copies(Right::Write),
                 Some(KernelOperation::ImportCompare) => on_copies(Right::Read),

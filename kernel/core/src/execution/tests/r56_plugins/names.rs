@@ -2,9 +2,10 @@
 
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
+use folkmoot_proto::session::{KERNEL, REMOVE_NAME};
 use folkmoot_proto::{Digest, Ticket};
 
-use super::super::clients::{completed, upload_chunk};
+use super::super::clients::{completed, invoke_with, upload_chunk};
 use super::*;
 use crate::state::{View, decode_recorded, encode_recorded, usage};
 
@@ -214,4 +215,35 @@ fn a_component_that_imports_callers_needs_feature_level_2() {
     cluster.raise_feature_level();
     let mut client = cluster.open(server(1));
     cluster.install(&mut client, "with-callers");
+}
+
+#[test]
+fn r56_the_removal_of_one_name_leaves_all_others() {
+    let (mut cluster, mut root) = two_teams();
+    let mut pay = open(&mut cluster, "pay/a");
+    for name in ["pay.a", "pay.b", "shop.a", "shop.b"] {
+        assert_eq!(
+            install(&mut cluster, &mut root, name),
+            Ok(Outcome::Installed)
+        );
+    }
+    cluster.mount(&mut root, "/pay", lock());
+    let remove = |name: &str| {
+        let arguments = serde_json::json!({"digest": lock(), "name": name});
+        invoke_with(KERNEL, REMOVE_NAME, arguments.to_string().into_bytes())
+    };
+    let refused = cluster.call(&mut pay, remove("shop.a"));
+    assert_matches!(refused, Err(Refusal::Forbidden { .. }));
+    cluster.call_ok(&mut pay, remove("pay.a"));
+    let refused = cluster.call(&mut pay, remove("pay.a"));
+    assert_matches!(refused, Err(Refusal::UnknownComponent { .. }));
+    cluster.call_ok(&mut root, remove("shop.a"));
+    assert_eq!(names(&cluster), ["pay.b", "shop.b"]);
+    cluster.call_ok(&mut root, remove("shop.b"));
+    let refused = cluster.call(&mut pay, remove("pay.b"));
+    assert_matches!(refused, Err(Refusal::ComponentInUse { .. }));
+    let path = "/pay".to_owned();
+    cluster.call_ok(&mut root, Operation::Unmount { path });
+    cluster.call_ok(&mut pay, remove("pay.b"));
+    assert_eq!(names(&cluster), [""; 0]);
 }
