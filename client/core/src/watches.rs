@@ -312,7 +312,10 @@ impl Watches {
     fn count_compacted(&mut self, id: WatchId, at: ServerId, floor: Zxid) {
         for (other, state) in &mut self.states {
             let is_before = *other == id || state.position.is_some_and(|position| position < floor);
-            if is_before && !std::mem::replace(&mut state.is_compacted_here, true) {
+            if !is_before {
+                // This server can be reached, and has the events.
+                state.compacted_answers = 0;
+            } else if !std::mem::replace(&mut state.is_compacted_here, true) {
                 state.compacted_at.insert(at);
                 state.compacted_answers += 1;
             }

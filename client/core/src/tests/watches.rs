@@ -192,6 +192,28 @@ fn one_visit_of_each_server_ends_all_compacted_watches() {
     assert!(matches!(&outputs[..], [Output::Move { .. }]), "{outputs:?}");
 }
 
+/// Only server 2 has the events of the second watch, and the first one makes the session leave it.
+#[test]
+fn a_compacted_watch_does_not_end_another_whose_events_a_server_has() {
+    let mut script = Script::open();
+    for from in [3, 40] {
+        script.core.submit_watch(recursive(Some(from), false));
+    }
+    let ended = |watch, floor| ServerFrame::WatchEnded {
+        watch: WatchId(watch),
+        reason: WatchEnd::Compacted { floor: Zxid(floor) },
+    };
+    for (watch, floor, next) in [(1, 50, 2), (1, 20, 3), (1, 50, 1)] {
+        script.sent();
+        script.receive(ended(watch, floor));
+        script.reconnect(next, 7, 0);
+    }
+    script.outputs();
+    script.receive(ended(2, 50));
+    let outputs = script.outputs();
+    assert!(matches!(&outputs[..], [Output::Move { .. }]), "{outputs:?}");
+}
+
 #[test]
 fn an_unreachable_server_does_not_keep_a_watch_from_ending_as_compacted() {
     // Server 3 is down.
