@@ -184,6 +184,9 @@ func (s *Session) poll(ctx context.Context, path string) (response, bool) {
 	}
 }
 
+// bugPause is long, because each panic costs the leader the instances of all plugins.
+const bugPause = 5 * time.Second
+
 // insist executes a write that frees something, and repeats it after temporary refusals. The context only
 // cancels its wait.
 func (s *Session) insist(wanted context.Context, r request) (result response) {
@@ -191,8 +194,11 @@ func (s *Session) insist(wanted context.Context, r request) (result response) {
 	for {
 		s.execute(&write{request: r, wanted: wanted, isOwed: true}, func(reply response) { result = reply })
 		// A bug of the leader may depend on the state, or be gone with the next leader.
-		isBug := result.status == http.StatusInternalServerError
-		isTemporary := result.isReply() && result.err != nil && (result.err.Retryable || result.err.Code == ErrPluginFault || isBug)
+		isBug := result.isReply() && result.status == http.StatusInternalServerError
+		if isBug && sleep(s.ctx, bugPause) {
+			continue
+		}
+		isTemporary := result.isReply() && result.err != nil && (result.err.Retryable || result.err.Code == ErrPluginFault)
 		if !isTemporary || !pause.wait(s.ctx, retryPause) {
 			return result
 		}

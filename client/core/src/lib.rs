@@ -402,7 +402,7 @@ impl SessionCore {
                 self.last_seen = self.last_seen.max(zxid);
                 let executed = reply.is_ok().then_some(zxid);
                 let stays_open = reply.is_err() && self.requests.awaits_close(id);
-                let answer = self.requests.handle_reply(now, id, zxid, reply)?;
+                let answer = self.requests.handle_reply(id, zxid, reply)?;
                 self.maps.handle_answer(id, executed);
                 self.outputs.extend(answer.map(|reply| match reply {
                     FirstReply::Answer(answer) => Output::Answer(answer),

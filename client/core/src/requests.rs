@@ -64,8 +64,6 @@ pub(crate) struct Requests {
     acknowledge_at: Option<Tick>,
     /// Requests that this client sends for itself, without a caller.
     internal: Vec<RequestId>,
-    /// Whether the last acknowledgement was refused, so that even a full batch waits.
-    was_refused: bool,
     backoff: Backoff,
     /// The session is being closed, so that completions need no acknowledgement.
     closing: bool,
@@ -184,7 +182,6 @@ impl Requests {
     /// caller.
     pub(crate) fn handle_reply(
         &mut self,
-        now: Tick,
         id: RequestId,
         zxid: Zxid,
         reply: Reply,
@@ -206,15 +203,6 @@ impl Requests {
         self.backoff = Backoff::default();
         if let Some(place) = self.internal.iter().position(|internal| *internal == id) {
             self.internal.swap_remove(place);
-            // Unacknowledged completions count against the session's limit of waits.
-            if let (Operation::AcknowledgeCompletions { tickets }, Err(_)) =
-                (pending.operation, reply)
-            {
-                self.was_refused = true;
-                tickets
-                    .into_iter()
-                    .for_each(|ticket| self.acknowledge_later(now, ticket));
-            }
             return Ok(None);
         }
         match reply {
@@ -237,17 +225,13 @@ impl Requests {
         zxid: Zxid,
         reply: Reply,
     ) -> Option<Answer> {
-        self.acknowledge_later(now, ticket);
-        let is_new = self.waits.remove(&id).is_some() || self.complete_pending(id);
-        is_new.then_some(Answer { id, zxid, reply })
-    }
-
-    fn acknowledge_later(&mut self, now: Tick, ticket: Ticket) {
         if !self.closing && !self.unacknowledged.contains(&ticket) {
             self.unacknowledged.push(ticket);
             self.acknowledge_at
                 .get_or_insert(now.plus_millis(ACKNOWLEDGE_AFTER_MS));
         }
+        let is_new = self.waits.remove(&id).is_some() || self.complete_pending(id);
+        is_new.then_some(Answer { id, zxid, reply })
     }
 
     fn complete_pending(&mut self, id: RequestId) -> bool {
@@ -265,8 +249,8 @@ impl Requests {
         if self.closing {
             return;
         }
-        if due || (self.unacknowledged.len() >= ACKNOWLEDGE_BATCH && !self.was_refused) {
-            (self.acknowledge_at, self.was_refused) = (None, false);
+        if due || self.unacknowledged.len() >= ACKNOWLEDGE_BATCH {
+            self.acknowledge_at = None;
             let tickets = std::mem::take(&mut self.unacknowledged);
             let id = self.submit(Operation::AcknowledgeCompletions { tickets }, Vec::new());
             self.internal.push(id);

@@ -20,8 +20,10 @@ use crate::plugins::call::{Call, json, parse};
 use crate::session::Session;
 use crate::session::pending::{FollowUp, OnAbandoned};
 
-/// The pause before a release is repeated, after a temporary refusal, a fault or a bug.
+/// The pause before a release is repeated, after a temporary refusal or a plugin fault.
 pub(crate) const RELEASE_PAUSE: Duration = Duration::from_millis(250);
+/// The same after a bug of the leader, because each panic costs it the instances of all plugins.
+const BUG_PAUSE: Duration = Duration::from_secs(5);
 
 /// A request for something that a recipe grants to a session: a lock, permits, or whatever your own
 /// plugin grants. [`Lock`](crate::Lock), [`Semaphore`](crate::Semaphore) and
@@ -289,11 +291,17 @@ pub(crate) fn invoke(mount: &str, operation: &str, payload: Vec<u8>) -> Operatio
 
 /// Returns whether a failed release can succeed later. Until then, the grant still lasts.
 pub(crate) fn may_be_released_later(error: &CallError) -> bool {
+    error.is_retryable() || matches!(error, CallError::Fault { .. })
+}
+
+/// Returns the pause before a failed release is repeated, if it can succeed later. That includes a
+/// bug of the leader, which may depend on the state, or be gone with the next leader.
+fn pause_before_repeat(error: &CallError) -> Option<Duration> {
     match error {
-        CallError::Fault { .. } => true,
-        // The kernel's bug may depend on the state, or be gone with the next leader.
-        CallError::Rejected { code, details, .. } => is_internal_error(code, details),
-        other => other.is_retryable(),
+        CallError::Rejected { code, details, .. } if is_internal_error(code, details) => {
+            Some(BUG_PAUSE)
+        }
+        other => may_be_released_later(other).then_some(RELEASE_PAUSE),
     }
 }
 
@@ -303,12 +311,12 @@ pub(crate) fn may_be_released_later(error: &CallError) -> bool {
 pub(crate) fn release_again(operation: Operation, turn: Turn) -> OnAbandoned {
     Box::new(move |result| {
         let error = result.map_err(CallError::from).err();
-        if !error.as_ref().is_some_and(may_be_released_later) {
+        let Some(after) = error.as_ref().and_then(pause_before_repeat) else {
             drop(turn);
             return None;
-        }
+        };
         Some(FollowUp {
-            after: RELEASE_PAUSE,
+            after,
             on_abandoned: release_again(operation.clone(), turn),
             operation,
         })
@@ -337,13 +345,13 @@ pub(crate) async fn release(
         let Err(error) = call.reply().await else {
             return Ok(());
         };
-        let again = may_be_released_later(&error);
-        *released = !again;
+        let pause = pause_before_repeat(&error);
+        *released = pause.is_none();
         let bound = session.request_timeout();
-        if !again || bound.is_some_and(|bound| begun.elapsed() >= bound) {
-            return Err(error);
+        match pause.filter(|_| bound.is_none_or(|bound| begun.elapsed() < bound)) {
+            Some(pause) => tokio::time::sleep(pause).await,
+            None => return Err(error),
         }
-        tokio::time::sleep(RELEASE_PAUSE).await;
     }
 }
 

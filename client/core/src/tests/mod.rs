@@ -387,18 +387,9 @@ fn completions_are_acknowledged_together() {
         "{sent:?}"
     );
     script.outputs();
-    // The replies to acknowledgements have no caller, and a refused one is repeated.
-    script.receive(reply(
-        3,
-        Err(folkmoot_proto::reply::Refusal::internal_error()),
-    ));
-    assert_eq!(script.sent(), []);
-    script.pass(1000);
-    assert_eq!(script.sent_ids(), [4]);
-    script.receive(reply(4, Ok(Outcome::Acknowledged)));
+    // The reply to the acknowledgement has no caller.
+    script.receive(reply(3, Ok(Outcome::Acknowledged)));
     assert_eq!(script.answers(), []);
-    script.pass(1000);
-    assert_eq!(script.sent(), []);
 }
 
 #[test]
