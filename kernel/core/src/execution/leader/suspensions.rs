@@ -93,9 +93,17 @@ impl Suspensions {
             |path: String| Some((serde_json::from_slice(view.node(&path)?.data).ok()?, path));
         let former = core::mem::replace(&mut self.logged, paths.filter_map(read).collect());
         (self.unlogged).retain(|work| !self.logged.contains_key(work) && work.has_subject(view));
-        (self.strikes).retain(|_, at| now.millis_since(*at) < STRIKE_MS);
+        self.forget_old_strikes(now);
         let lifted = former.into_keys();
         lifted.filter(|work| !self.contains(work)).collect()
+    }
+
+    fn forget_old_strikes(&mut self, now: Tick) {
+        // The second attempt of a deletion follows all other deletions, however long those fail.
+        let is_recent = |at: &Tick| now.millis_since(*at) < STRIKE_MS;
+        let is_node = |work: &Work| matches!(work, Work::Node { .. });
+        let nodes_fail = (self.strikes.iter()).any(|(work, at)| is_node(work) && is_recent(at));
+        (self.strikes).retain(|work, at| is_recent(at) || (nodes_fail && is_node(work)));
     }
 
     /// Returns the nodes to create, and those to delete because their subject is gone.
@@ -127,6 +135,29 @@ impl Change {
                 suspensions::add(draft, &work.name(), work.to_string().into_bytes())
             }
             Self::Remove(path) => suspensions::lift(draft, &path, None),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn r63_the_panic_of_a_deletion_counts_while_other_deletions_fail() {
+        let node = |path: &str| Work::Node {
+            path: path.to_owned(),
+        };
+        let at = |millis| Tick::ZERO.plus_millis(millis);
+        let mut suspensions = Suspensions::default();
+        for work in [node("/a"), Work::Maps] {
+            suspensions.strike(&work, at(0));
+        }
+        suspensions.strike(&node("/b"), at(1));
+        for (millis, counts) in [(STRIKE_MS, true), (STRIKE_MS + 1, false)] {
+            suspensions.forget_old_strikes(at(millis));
+            assert_eq!(suspensions.has_panicked(&node("/a")), counts);
+            assert!(!suspensions.has_panicked(&Work::Maps));
         }
     }
 }

@@ -5,11 +5,13 @@ use folkmoot_proto::client::{
 };
 use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::zookeeper::{Life, NewNode, WriteOperation};
 
 use super::clients::{
     Client, completed, create, create_ephemeral, created, invoke, invoke_with, local_read, replies,
 };
 use super::cluster::{Cluster, Proposals, assert_same_state, server};
+use super::zookeeper::{node, write};
 use crate::execution::{Bug, Work};
 use crate::mutation::planted::{Place, plant, uproot};
 use crate::state::View;
@@ -174,6 +176,29 @@ fn r63_a_deletion_is_tried_again_after_all_others_that_are_due() {
         path: path.to_owned(),
     });
     assert_eq!(panics(&mut cluster), [work.clone(), work].concat());
+}
+
+#[test]
+fn r63_a_container_whose_deletion_panics_holds_up_no_other() {
+    let (mut cluster, mut client) = start();
+    plant(Place::Execute, "DeleteNode { path: \"/doomed\"");
+    for path in ["/doomed", "/healthy"] {
+        let container = NewNode {
+            life: Life::Container,
+            ..node(path)
+        };
+        cluster.call_ok(&mut client, write(&[], WriteOperation::Create(container)));
+        let child = format!("{path}/child");
+        cluster.call_ok(&mut client, create(&child));
+        cluster.call_ok(&mut client, TreeOperation::delete(child, None).into());
+    }
+    cluster.pass_ms(61_000);
+    cluster.pass_ms(10);
+    assert!(exists(&cluster, "/doomed") && !exists(&cluster, "/healthy"));
+    assert_eq!(
+        (panics(&mut cluster).len(), suspended(&cluster).len()),
+        (2, 1)
+    );
 }
 
 #[test]

@@ -25,7 +25,7 @@ pub(super) fn node(path: &str) -> NewNode {
     }
 }
 
-fn write(identities: &[Identity], operation: WriteOperation) -> Operation {
+pub(super) fn write(identities: &[Identity], operation: WriteOperation) -> Operation {
     Operation::ZooKeeper(Box::new(Write {
         identities: identities.to_vec().into(),
         operations: vec![operation],
