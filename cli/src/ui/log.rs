@@ -40,6 +40,8 @@ static IS_JSON: AtomicBool = AtomicBool::new(false);
 static LOST: AtomicU64 = AtomicU64::new(0);
 /// Rises before and after each write, so it is odd during one.
 static WRITES: AtomicU64 = AtomicU64::new(0);
+/// The last panic that was left out of the log. It may be the one that ends the process.
+static PANIC_LEFT_OUT: Mutex<Option<String>> = Mutex::new(None);
 
 enum Queued {
     Line(String),
@@ -97,20 +99,22 @@ fn start_writer() {
             .map(ToString::to_string)
             .unwrap_or_default();
         let mut places = places.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(end) = places
+        let end = places
             .entry(place.clone())
             .or_default()
-            .admit(Instant::now())
-        else {
-            return;
-        };
+            .admit(Instant::now());
         drop(places);
         let (thread, message) = (std::thread::current(), panic.payload_as_str().unwrap_or(""));
         let thread = thread.name().unwrap_or("");
+        let text = format!("thread '{thread}' panicked at {place}: {message}");
+        let Some(end) = end else {
+            *PANIC_LEFT_OUT
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner) = Some(text);
+            return;
+        };
         let error = |text: &str| line(Level::ERROR, text);
-        error(&format!(
-            "thread '{thread}' panicked at {place}: {message}{end}"
-        ));
+        error(&(text + &end));
         let backtrace = Backtrace::capture();
         if backtrace.status() == BacktraceStatus::Captured {
             backtrace.to_string().lines().for_each(error);
@@ -205,6 +209,13 @@ pub(crate) async fn watch_writes() {
 
 /// Waits until the queued lines are written, unless that takes too long.
 pub(crate) fn flush() {
+    let left_out = PANIC_LEFT_OUT.lock().map(|mut text| text.take());
+    if let Ok(Some(text)) = left_out {
+        line(
+            Level::ERROR,
+            &format!("{text} (the last one that was left out)"),
+        );
+    }
     let (mark, passed) = mpsc::sync_channel(0);
     if QUEUE
         .get()

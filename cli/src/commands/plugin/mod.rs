@@ -63,15 +63,7 @@ pub(crate) async fn run(global: &Global, command: Plugin, out: Output) -> Result
         Plugin::Remove { plugin } => {
             let plugins = session.plugins().await?;
             let digest = find(&plugins, &plugin)?;
-            let names = Vec::from_iter(plugins.iter().filter(|other| other.digest == digest));
-            let named = names
-                .iter()
-                .find(|one| one.name == plugin || label(one) == plugin);
-            // Leaders of earlier releases can remove only all names.
-            let zxid = match named.filter(|_| names.len() > 1) {
-                Some(named) => session.remove_plugin_name(digest, &named.name).await?,
-                None => session.remove_plugin(digest).await?,
-            };
+            let zxid = remove(session, &plugins, digest, &plugin).await?;
             let text = format!("removed the plugin {plugin}");
             out.print_at(&text, zxid, Changed::Plugin { digest })
         }
@@ -197,6 +189,23 @@ fn encode(module: &[u8]) -> Result<Vec<u8>, String> {
 /// Returns the name of a file without its extension.
 pub(crate) fn stem(file: &Path) -> String {
     file.file_stem().unwrap_or_default().display().to_string()
+}
+
+/// Removes the name of a component that `wanted` gives, or all that this identity manages if it
+/// gives none.
+pub(crate) async fn remove(
+    session: &Session,
+    plugins: &[PluginInfo],
+    digest: Digest,
+    wanted: &str,
+) -> Result<Zxid, Failure> {
+    let names = Vec::from_iter(plugins.iter().filter(|other| other.digest == digest));
+    let named = (names.iter()).find(|one| one.name == wanted || label(one) == wanted);
+    // Leaders of earlier releases can remove only all names.
+    Ok(match named.filter(|_| names.len() > 1) {
+        Some(named) => session.remove_plugin_name(digest, &named.name).await?,
+        None => session.remove_plugin(digest).await?,
+    })
 }
 
 /// Removes a plugin that was not installed before. This is refused if somebody else uses it by now.

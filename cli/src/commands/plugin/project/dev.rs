@@ -8,7 +8,7 @@ use super::component::{self, Component};
 use super::sources::Sources;
 use crate::args::{self, Global};
 use crate::commands::partition;
-use crate::commands::plugin::{mount_at, with_digest};
+use crate::commands::plugin::{mount_at, remove, with_digest};
 use crate::commands::server::dev;
 use crate::connect::{Interrupts, with_session};
 use crate::failure::{Code, Failure};
@@ -91,7 +91,7 @@ async fn install(session: &Session, component: &Component, arguments: &Dev) -> R
     };
     for digest in former {
         // It remains if something else uses it.
-        let _ = session.remove_plugin(digest).await;
+        let _ = remove(session, &plugins, digest, name).await;
     }
     let version = plugin.version().unwrap_or_default();
     let size = bytes.len().div_ceil(1000);
