@@ -392,6 +392,10 @@ impl Reader<'_> {
             }
             // The node of another session must look like a missing one.
             Ok(ReadOutcome::Exists(None)) => self.has(rules, Right::Call, path),
+            // A caller may ask for a node, and so learns that its own text is no path.
+            Err(ReadRefusal::BadPath { .. }) => {
+                folkmoot_proto::NodePath::check(path).is_err() && self.has(rules, Right::Call, path)
+            }
             Ok(ReadOutcome::ZooKeeper(found)) => match &**found {
                 Found::Children(names, stat) => {
                     are_on_the_way(names) && stat.stat == Default::default()

@@ -148,8 +148,18 @@ fn answered(
     // A missing right can also look like an existing ancestor.
     let is_masked = match (&origin.reply, &request.operation) {
         (Err(Refusal::NodeExists { path }), _) => rules.leads_to_grant(identity, path),
-        (Err(Refusal::MultiRefused { index, code, .. }), Operation::Multi(all)) => {
-            code == "node-exists" && rules.leads_to_grant(identity, all[*index as usize].path())
+        (Err(Refusal::MultiRefused { index, code, .. }), Operation::Multi(all))
+            if code == "node-exists" =>
+        {
+            rules.leads_to_grant(identity, all[*index as usize].path())
+        }
+        // A server that is still at level 1 forwards only its refusal, which needs no right.
+        (Err(refusal @ Refusal::MultiRefused { .. }), operation) => {
+            let mut forwarded = operation.clone();
+            forwarded.refuse_node_writes();
+            forwarded != *operation
+                && *refusal == Refusal::upgrade_needed().in_multi(0)
+                && effects.is_empty()
         }
         _ => false,
     };
