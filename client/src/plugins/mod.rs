@@ -259,8 +259,8 @@ impl Session {
     ///
     /// # Errors
     ///
-    /// The component has no such name, or it is its last one and the component is in use. A leader
-    /// of a release before 0.1.1 refuses this request.
+    /// The component has no such name (the rejection `unknown-name`), or it is its last one and the
+    /// component is in use. A leader of a release before 0.1.1 refuses this request.
     pub async fn remove_plugin_name(&self, digest: Digest, name: &str) -> Result<Zxid, WriteError> {
         let name = name.to_owned();
         let remove = Operation::Invoke {

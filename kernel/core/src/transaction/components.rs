@@ -11,11 +11,11 @@ use folkmoot_proto::{Digest, RequestId, SessionId, Ticket};
 
 use super::policies::{Memo, memo_of};
 use super::tree::{check_count, check_limit};
-use super::{KERNEL_MOUNT, TransactionBuilder, component_names, detectors};
+use super::{KERNEL_MOUNT, TransactionBuilder, component_names, detectors, revocations};
 use crate::access::party_of;
 use crate::mutation::{self, Mutation};
 use crate::policy::PolicyWorld;
-use crate::state::{Component, Upload, View};
+use crate::state::{Upload, View};
 
 /// Time limit for the examination of a component, in milliseconds: ten times what the largest one
 /// needs to compile.
@@ -214,12 +214,15 @@ pub(crate) fn remove_name(
     draft: &mut TransactionBuilder,
     RemoveName { digest, name }: &RemoveName,
 ) -> Result<Outcome, Refusal> {
-    let has_name = |component: &&Component| component.names().any(|known| known == name);
-    let Some(component) = draft.view().component(*digest).filter(has_name) else {
+    let Some(component) = draft.view().component(*digest) else {
         return Err(Refusal::UnknownComponent {
             digest: digest.to_string(),
         });
     };
+    if component.names().all(|known| known != name) {
+        let message = "the component does not have this name: see `folkmoot plugin list`";
+        return Err(revocations::rejected("unknown-name", message.to_owned()));
+    }
     let others = component.names().filter(|other| other != name);
     let others = others.map(str::to_owned).collect();
     keep_names(draft, *digest, others)?;
