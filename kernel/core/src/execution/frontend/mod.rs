@@ -404,6 +404,7 @@ impl Frontend {
             self.next_round = cx.tick().plus_millis(ROUND_MS);
             self.rewind_lost(cx);
             self.ask_due(cx);
+            self.recordings.repeat_overdue(cx);
             self.listings.end_idle(cx);
             self.end_idle_snapshots(cx);
             self.mark_watches(cx);

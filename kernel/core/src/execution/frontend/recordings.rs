@@ -6,7 +6,7 @@ use folkmoot_proto::access::{CLIENT, Credential};
 use folkmoot_proto::client::{ReadOutcome, ReadRefusal, RecordingPart};
 use folkmoot_proto::intent::Intent;
 use folkmoot_proto::peer::{LeaderMessage, RecordingReader};
-use folkmoot_proto::{ReadId, ServerId, SessionId};
+use folkmoot_proto::{ReadId, ServerId, SessionId, Tick};
 
 use super::announcements::Announcements;
 use crate::execution::StreamId;
@@ -16,9 +16,21 @@ use crate::state::View;
 /// Reads of a stream that can wait. A client needs two: it can give up one and send the next.
 const OF_STREAM_MAX: usize = 4;
 
-/// The reads without a reply. One that is not forwarded yet has the number of its announcement.
+/// The time after which an announcement counts as lost, in milliseconds. A leader whose queue is
+/// full drops it without an answer.
+const ANNOUNCEMENT_MS: u64 = 2_000;
+
+/// The reads without a reply.
 #[derive(Debug, Default)]
-pub(super) struct Recordings(BTreeMap<RecordingReader, Option<(u64, RecordingPart)>>);
+pub(super) struct Recordings(BTreeMap<RecordingReader, Option<Unannounced>>);
+
+/// A read that is forwarded after its announcement is applied.
+#[derive(Debug)]
+struct Unannounced {
+    number: u64,
+    sent_at: Tick,
+    part: RecordingPart,
+}
 
 impl Recordings {
     /// Removes the reads of a stream that ended.
@@ -53,7 +65,15 @@ impl Recordings {
             let credential = credential.unwrap_or_else(|| Credential::named(CLIENT));
             let intent = Intent::new("record", "", &part.mount);
             let number = announcements.send(cx, leader, (credential, Some(session)), intent);
-            self.0.insert(reader, Some((number, part)));
+            let sent_at = cx.tick();
+            self.0.insert(
+                reader,
+                Some(Unannounced {
+                    number,
+                    sent_at,
+                    part,
+                }),
+            );
             return;
         }
         self.0.insert(reader, None);
@@ -64,14 +84,28 @@ impl Recordings {
     /// Returns the read that has waited for this announcement, to be forwarded.
     pub(super) fn announced(&mut self, number: u64) -> Option<LeaderMessage> {
         self.0.iter_mut().find_map(|(reader, held)| {
-            let (_, part) = held.take_if(|(awaited, _)| *awaited == number)?;
+            let part = held.take_if(|held| held.number == number)?.part;
             Some(LeaderMessage::ReadRecording(Box::new((*reader, part))))
         })
     }
 
     /// Asks clients to repeat the reads that wait for an announcement, which may be lost.
     pub(super) fn repeat_unannounced(&mut self, cx: &mut Context) {
-        for (reader, _) in self.0.extract_if(.., |_, held| held.is_some()) {
+        self.repeat_older(cx, 0);
+    }
+
+    /// The same for the announcements that have taken too long.
+    pub(super) fn repeat_overdue(&mut self, cx: &mut Context) {
+        self.repeat_older(cx, ANNOUNCEMENT_MS);
+    }
+
+    fn repeat_older(&mut self, cx: &mut Context, age_ms: u64) {
+        let now = cx.tick();
+        let is_old = |held: &Unannounced| now.millis_since(held.sent_at) >= age_ms;
+        for (reader, _) in self
+            .0
+            .extract_if(.., |_, held| held.as_ref().is_some_and(is_old))
+        {
             let stream = StreamId(reader.stream);
             cx.send_read(stream, reader.read, Err(ReadRefusal::NoLeader));
         }

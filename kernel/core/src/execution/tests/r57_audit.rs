@@ -293,6 +293,30 @@ fn r57_with_a_document_a_recording_begins_after_its_line() {
 }
 
 #[test]
+fn r57_a_recording_whose_line_a_full_queue_has_dropped_is_asked_for_again() {
+    let (mut cluster, mut client) = cluster();
+    cluster.install_and_mount(&mut client, "lock", "/lock");
+    apply_document(&mut cluster, &mut client);
+    cluster
+        .server(server(1))
+        .execution
+        .cx
+        .config
+        .queue_requests_max = 0;
+    let part = RecordingPart {
+        mount: "/lock".to_owned(),
+        recording: 1,
+        from: 0,
+    };
+    cluster.tell(&client, local_read(1, Query::Recording(Box::new(part))));
+    cluster.pass_ms(1_999);
+    assert_eq!(cluster.frames(&client), []);
+    cluster.pass_ms(1_000);
+    let result = Err(folkmoot_proto::client::ReadRefusal::NoLeader);
+    assert_matches!(cluster.next_frame(&client), Some(ServerFrame::ReadReply { result: sent, .. }) if sent == result);
+}
+
+#[test]
 fn r57_changes_of_partitions_and_removals_of_members_name_their_group() {
     use super::partitions::{names, retention};
     let (mut cluster, mut client) = cluster();
