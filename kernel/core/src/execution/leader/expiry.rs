@@ -24,6 +24,8 @@ const DUE_PER_STEP: usize = 1024;
 pub(super) struct Deadlines {
     by_time: BTreeSet<(Tick, SessionId)>,
     by_session: BTreeMap<SessionId, Tick>,
+    /// The sessions whose last expiry was the immediate repetition of a discarded one.
+    repeated: BTreeSet<SessionId>,
 }
 
 impl Deadlines {
@@ -48,15 +50,29 @@ impl Deadlines {
         }
     }
 
+    /// Sets the deadline of a session whose expiry was discarded. A large transaction may fit into
+    /// the log's queues only now, while they are empty, so the next attempt is due at once. If that
+    /// is discarded too, consensus refuses everything, and the session gets a full timeout.
+    fn repeat(&mut self, session: SessionId, active: Tick, timeout_ms: u32) {
+        if self.repeated.remove(&session) {
+            self.arm(session, active, timeout_ms);
+        } else {
+            self.repeated.insert(session);
+            self.extend(session, Tick::ZERO);
+        }
+    }
+
     /// Forgets sessions that only a discarded overlay contained: their ids can be used again.
     pub(super) fn retain(&mut self, exists: impl Fn(SessionId) -> bool) {
         self.by_session.retain(|session, _| exists(*session));
+        self.repeated.retain(|session| exists(*session));
         self.by_time.retain(|(_, session)| exists(*session));
     }
 
     pub(super) fn remove(&mut self, session: SessionId) {
         self.end(session);
         self.by_session.remove(&session);
+        self.repeated.remove(&session);
     }
 
     /// Returns the sessions whose deadline is at or before `active`, earliest deadline first.
@@ -96,19 +112,20 @@ impl Leader {
             || access::cut(cx.overlay(), session).is_some()
     }
 
-    /// Starts a full timeout for every session that has no deadline: this term has begun, or the
-    /// transaction that ended it was discarded.
+    /// Gives every session without a deadline one: this term has begun, or its expiry was discarded.
     pub(super) fn arm_all(&mut self, cx: &Context) {
         let active = self.executor.active();
         for id in cx.state().sessions() {
             if let Some(session) = cx.state().session(id)
                 && !self.deadlines.is_armed(id)
             {
-                if !self.deadlines.is_known(id) {
+                if self.deadlines.is_known(id) {
+                    self.deadlines.repeat(id, active, session.timeout_ms);
+                } else {
                     let at = (session.server, active);
                     self.detection.inherited(id, at, session.timeout_ms);
+                    self.deadlines.arm(id, active, session.timeout_ms);
                 }
-                self.deadlines.arm(id, active, session.timeout_ms);
             }
         }
     }

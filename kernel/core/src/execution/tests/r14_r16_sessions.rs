@@ -391,12 +391,14 @@ pub(super) fn r16_a_stall_of_the_leader_expires_no_session() {
     assert!(cluster.state(server(1)).session(client.session).is_some());
 }
 
-/// The overlay with an expiry is discarded. The session exists again, and expires later.
+/// The overlay with an expiry is discarded, and so is its repetition. The session exists again, and expires later.
 #[test]
 pub(super) fn r16_a_lost_expiry_is_repeated() {
     let (mut cluster, client) = Cluster::with_client(3, server(2));
     cluster.proposals = Proposals::Hold;
     cluster.pass_ms(10_100);
+    cluster.refuse_one();
+    cluster.pass_ms(10);
     cluster.refuse_one();
     cluster.proposals = Proposals::Commit;
     cluster.run();

@@ -71,3 +71,19 @@ pub(super) fn r16_no_session_expires_before_a_round_that_began_after_its_deadlin
     cluster.pass_ms(2_000);
     assert!(cluster.state(server(1)).session(client.session).is_none());
 }
+
+/// Consensus refuses a large batch while another one is in flight. After a new timeout, a busy
+/// leader would have one in flight again.
+#[test]
+fn r53_a_refused_expiry_is_repeated_at_once() {
+    let mut cluster = Cluster::new(3);
+    let dead = cluster.open_for(server(2), 2_000);
+    let is_open = |cluster: &Cluster| cluster.state(server(1)).session(dead.session).is_some();
+    cluster.proposals = Proposals::Hold;
+    cluster.pass_ms(3 * 2_000 + 100);
+    cluster.proposals = Proposals::Commit;
+    assert!(is_open(&cluster));
+    cluster.refuse_one();
+    cluster.pass_ms(100);
+    assert!(!is_open(&cluster));
+}

@@ -313,7 +313,7 @@ fn r57_a_recording_whose_line_a_full_queue_has_dropped_is_asked_for_again() {
     assert_eq!(cluster.frames(&client), []);
     cluster.pass_ms(1_000);
     let result = Err(folkmoot_proto::client::ReadRefusal::NoLeader);
-    assert_matches!(cluster.next_frame(&client), Some(ServerFrame::ReadReply { result: sent, .. }) if sent == result);
+    assert_matches!(cluster.next_frame(&client), Some(ServerFrame::ReadReply { result: ref sent, .. }) if *sent == result);
 }
 
 #[test]

@@ -236,7 +236,7 @@ fn r56_the_removal_of_one_name_leaves_all_others() {
     assert_matches!(refused, Err(Refusal::Forbidden { .. }));
     cluster.call_ok(&mut pay, remove("pay.a"));
     let refused = cluster.call(&mut pay, remove("pay.a"));
-    assert_matches!(refused, Err(Refusal::Rejected { code, .. }) if code == "unknown-name");
+    assert_matches!(refused, Err(Refusal::Rejected { ref code, .. }) if code == "unknown-name");
     cluster.call_ok(&mut root, remove("shop.a"));
     assert_eq!(names(&cluster), ["pay.b", "shop.b"]);
     cluster.call_ok(&mut root, remove("shop.b"));
