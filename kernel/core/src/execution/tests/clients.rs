@@ -2,8 +2,8 @@
 
 use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{
-    ClientFrame, ControlReply, Guard, NodeKind, Operation, Query, Read, Request, ServerFrame,
-    TreeOperation, Watch,
+    ClientFrame, ControlReply, Guard, NodeKind, Operation, Query, Read, RecordingPart, Request,
+    ServerFrame, TreeOperation, Watch,
 };
 use folkmoot_proto::group::{GroupOperation, MemberSpec};
 use folkmoot_proto::partition::MapOperation;
@@ -445,4 +445,14 @@ pub(super) fn replies(frames: &[ServerFrame]) -> Vec<(u64, Reply)> {
         _ => None,
     };
     frames.iter().filter_map(reply).collect()
+}
+
+/// Returns the read that begins a session's first recording.
+pub(super) fn begin_recording(id: u64, mount: &str) -> ClientFrame {
+    let part = RecordingPart {
+        mount: mount.to_owned(),
+        recording: 1,
+        from: 0,
+    };
+    local_read(id, Query::Recording(Box::new(part)))
 }

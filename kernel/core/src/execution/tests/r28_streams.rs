@@ -2,13 +2,15 @@
 //! reflects.
 
 use folkmoot_proto::client::{
-    ClientFrame, NodeKind, Operation, Query, ReadOutcome, ReadRefusal, RecordingPart, ServerFrame,
-    TreeOperation, Watch, WatchEnd, WatchScope,
+    ClientFrame, NodeKind, Operation, Query, ReadOutcome, ReadRefusal, ServerFrame, TreeOperation,
+    Watch, WatchEnd, WatchScope,
 };
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::{ReadId, RequestId, WatchId, Zxid};
 
-use super::clients::{Client, create, create_sized, get, invoke, local_read, replies};
+use super::clients::{
+    Client, begin_recording, create, create_sized, get, invoke, local_read, replies,
+};
 use super::cluster::{Cluster, server};
 use crate::execution::ClientEvent;
 use crate::state::Span;
@@ -380,12 +382,7 @@ fn r28_pages_of_listings_and_recordings_do_not_overtake_a_watch() {
     cluster.frames(&client);
 
     cluster.tell(&client, ClientFrame::More { read: ReadId(1) });
-    let part = RecordingPart {
-        mount: "/lock".to_owned(),
-        recording: 1,
-        from: 0,
-    };
-    cluster.tell(&client, local_read(2, Query::Recording(Box::new(part))));
+    cluster.tell(&client, begin_recording(2, "/lock"));
     cluster.pass_ms(100);
     let repeat = |id| ServerFrame::ReadReply {
         id: ReadId(id),

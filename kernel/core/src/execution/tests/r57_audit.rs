@@ -2,9 +2,7 @@
 
 use folkmoot_proto::access::{Credential, SET_ACCESS};
 use folkmoot_proto::batch::{Batch, Txn};
-use folkmoot_proto::client::{
-    NodeKind, Operation, Query, RecordingPart, ServerFrame, TreeOperation,
-};
+use folkmoot_proto::client::{NodeKind, Operation, ServerFrame, TreeOperation};
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::import::ADVANCE;
@@ -14,7 +12,7 @@ use folkmoot_proto::{WallTime, Zxid};
 use serde_json::{Value, json};
 
 use super::clients::{
-    Client, create, create_ephemeral, invoke, invoke_with, join_at, local_read, of_member,
+    Client, begin_recording, create, create_ephemeral, invoke, invoke_with, join_at, of_member,
 };
 use super::cluster::{Cluster, Proposals, server};
 use crate::audit::{Auditor, BadEntry, Line, time_text};
@@ -276,12 +274,7 @@ fn r57_with_a_document_a_recording_begins_after_its_line() {
     cluster.install_and_mount(&mut client, "lock", "/lock");
     apply_document(&mut cluster, &mut client);
     cluster.proposals = Proposals::Hold;
-    let part = RecordingPart {
-        mount: "/lock".to_owned(),
-        recording: 1,
-        from: 0,
-    };
-    cluster.tell(&client, local_read(1, Query::Recording(Box::new(part))));
+    cluster.tell(&client, begin_recording(1, "/lock"));
     cluster.pass_ms(100);
     assert_eq!(cluster.frames(&client), []);
     cluster.commit_one();
@@ -303,12 +296,7 @@ fn r57_a_recording_whose_line_a_full_queue_has_dropped_is_asked_for_again() {
         .cx
         .config
         .queue_requests_max = 0;
-    let part = RecordingPart {
-        mount: "/lock".to_owned(),
-        recording: 1,
-        from: 0,
-    };
-    cluster.tell(&client, local_read(1, Query::Recording(Box::new(part))));
+    cluster.tell(&client, begin_recording(1, "/lock"));
     cluster.pass_ms(1_999);
     assert_eq!(cluster.frames(&client), []);
     cluster.pass_ms(1_000);
