@@ -1,4 +1,4 @@
-//! The files in `examples/monitoring` use series that exist, and link to the manual.
+//! The files in `deploy/monitoring` use series that exist, and link to the manual.
 
 use xtask::root;
 
@@ -18,7 +18,7 @@ fn rules_and_board_use_documented_series() {
     let is_series = |word: &&str| word.starts_with("folkmoot_") || word.starts_with("process_");
     let (mut used, mut unknown) = (0, Vec::new());
     for file in ["rules.yml", "rules-test.yml", "grafana.json"] {
-        for series in words(&read(&format!("examples/monitoring/{file}"))).filter(is_series) {
+        for series in words(&read(&format!("deploy/monitoring/{file}"))).filter(is_series) {
             used += 1;
             let name = series.strip_suffix("_bucket").unwrap_or(series);
             if !words(&page).any(|word| word == name) {
@@ -32,8 +32,8 @@ fn rules_and_board_use_documented_series() {
 
 #[test]
 fn each_alert_links_to_its_section_and_has_a_test() {
-    let rules = read("examples/monitoring/rules.yml");
-    let tests = read("examples/monitoring/rules-test.yml");
+    let rules = read("deploy/monitoring/rules.yml");
+    let tests = read("deploy/monitoring/rules-test.yml");
     let page = read("docs/operate/alerts.md");
     let (mut alerts, mut problems) = (0, Vec::new());
     for rule in rules.split("- alert: ").skip(1) {

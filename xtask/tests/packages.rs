@@ -35,7 +35,7 @@ fn wrong_arguments_are_named() {
 #[test]
 fn the_chart_has_the_present_version() {
     let version = env!("CARGO_PKG_VERSION");
-    let (_, chart) = files("cli/package/chart/", "Chart.yaml").pop().unwrap();
+    let (_, chart) = files("deploy/chart/", "Chart.yaml").pop().unwrap();
     let expected = format!("\nversion: {version}\nappVersion: {version}\n");
     assert!(chart.contains(&expected), "{chart}");
 }
@@ -44,7 +44,7 @@ fn the_chart_has_the_present_version() {
 fn the_image_is_named_with_the_present_version() {
     let version = env!("CARGO_PKG_VERSION");
     let (mut named, mut outdated) = (0, Vec::new());
-    for (path, text) in [files("docs/", ".md"), files("cli/package/", "compose.yaml")].concat() {
+    for (path, text) in [files("docs/", ".md"), files("deploy/", "compose.yaml")].concat() {
         for tag in text.split("localhost/folkmoot:").skip(1) {
             named += 1;
             if tag.starts_with(char::is_numeric) && !tag.starts_with(version) {

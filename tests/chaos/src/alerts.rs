@@ -236,7 +236,7 @@ mod tests {
     #[test]
     fn the_manual_names_shipped_alerts_for_each_fault() {
         let manual = shipped(MANUAL).unwrap();
-        let rules = shipped("examples/monitoring/rules.yml").unwrap();
+        let rules = shipped("deploy/monitoring/rules.yml").unwrap();
         for fault in ALL {
             for name in alerts_of(&manual, fault).unwrap() {
                 let is_code = !name.starts_with("Folkmoot");

@@ -1,4 +1,4 @@
-//! A real Prometheus with the files of `examples/monitoring`, on the loopback of this namespace.
+//! A real Prometheus with the files of `deploy/monitoring`, on the loopback of this namespace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -82,7 +82,7 @@ impl Prometheus {
     /// Checks that each query of the Grafana board finds data of the only cluster. Returns their
     /// number.
     pub(crate) fn check_board(&self) -> Result<usize> {
-        let board: Value = serde_json::from_str(&shipped("examples/monitoring/grafana.json")?)?;
+        let board: Value = serde_json::from_str(&shipped("deploy/monitoring/grafana.json")?)?;
         let server = self
             .query("folkmoot_build_info")?
             .pop()
@@ -106,10 +106,10 @@ impl Prometheus {
 
 /// Writes the shipped files, with other targets.
 fn configure(folder: &Path, targets: &[String]) -> Result<()> {
-    let config = shipped("examples/monitoring/prometheus.yml")?;
+    let config = shipped("deploy/monitoring/prometheus.yml")?;
     let (before, _) = config.split_once("targets:").context("targets")?;
     let config = format!("{before}targets: {targets:?}\n");
     fs::write(folder.join("prometheus.yml"), config)?;
-    let rules = shipped("examples/monitoring/rules.yml")?;
+    let rules = shipped("deploy/monitoring/rules.yml")?;
     Ok(fs::write(folder.join("rules.yml"), rules)?)
 }

@@ -113,6 +113,6 @@ fn values_of_the_chart_keep_their_objects() {
         }
         output => assert!(output.expect("helm").status.success()),
     }
-    let present = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../cli/package/chart");
+    let present = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/chart");
     chart::check(&release().file("chart"), &present).unwrap();
 }

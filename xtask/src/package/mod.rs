@@ -1,5 +1,5 @@
 //! `cargo xtask package`: wraps one program in each kind of package, from the inputs in
-//! `cli/package`.
+//! `deploy`.
 
 mod image;
 mod parts;
@@ -270,7 +270,7 @@ fn write_sums(out: &Path) -> Result<()> {
 }
 
 fn input(name: &str) -> PathBuf {
-    root().join("cli/package").join(name)
+    root().join("deploy").join(name)
 }
 
 /// Runs a command that must succeed, and returns its standard output.

@@ -1,1 +1,0 @@
-../../../../examples/monitoring/rules.yml
