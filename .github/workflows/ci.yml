@@ -1,0 +1,48 @@
+# Runs `.ci/run` for each pull request, and on main, which fills the cache for the pull requests.
+name: ci
+
+on:
+  pull_request:
+  push:
+    branches: [main]
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  run:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    # `.ci/run` installs Debian's packages as root, and its chaos test creates network namespaces.
+    container:
+      image: rust:bookworm
+      options: --init --privileged
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      # The checkout belongs to another user, and the build asks git for the commit.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: client/go/go.mod
+          cache: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 22
+      - uses: azure/setup-helm@v4
+      - name: Install Python and the toolchain of rust-toolchain.toml
+        run: |
+          apt-get update
+          apt-get install --yes python3-venv
+          rustup toolchain install
+      # Keeps the compiled dependencies and the programs of `cargo install`.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      - run: cargo install --locked cargo-nextest
+      - run: bash .ci/run
