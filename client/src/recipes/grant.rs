@@ -21,7 +21,7 @@ use crate::session::Session;
 use crate::session::pending::{FollowUp, OnAbandoned};
 
 /// The pause before a release is repeated, after a temporary refusal or a plugin fault.
-pub(crate) const RELEASE_PAUSE: Duration = Duration::from_millis(250);
+const RELEASE_PAUSE: Duration = Duration::from_millis(250);
 /// The same after a bug of the leader, because each panic costs it the instances of all plugins.
 const BUG_PAUSE: Duration = Duration::from_secs(5);
 
@@ -289,19 +289,15 @@ pub(crate) fn invoke(mount: &str, operation: &str, payload: Vec<u8>) -> Operatio
     }
 }
 
-/// Returns whether a failed release can succeed later. Until then, the grant still lasts.
-pub(crate) fn may_be_released_later(error: &CallError) -> bool {
-    error.is_retryable() || matches!(error, CallError::Fault { .. })
-}
-
 /// Returns the pause before a failed release is repeated, if it can succeed later. That includes a
 /// bug of the leader, which may depend on the state, or be gone with the next leader.
-fn pause_before_repeat(error: &CallError) -> Option<Duration> {
+pub(crate) fn pause_before_repeat(error: &CallError) -> Option<Duration> {
     match error {
         CallError::Rejected { code, details, .. } if is_internal_error(code, details) => {
             Some(BUG_PAUSE)
         }
-        other => may_be_released_later(other).then_some(RELEASE_PAUSE),
+        CallError::Fault { .. } => Some(RELEASE_PAUSE),
+        other => other.is_retryable().then_some(RELEASE_PAUSE),
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::error::{CallError, WriteError};
 use crate::plugins::call::{json, parse};
 use crate::recipes::grant::{
-    Grant, RELEASE_PAUSE, invoke, may_be_released_later, release_again, within,
+    Grant, invoke, pause_before_repeat, release_again, within,
 };
 use crate::session::Session;
 use crate::session::driver::Command;
@@ -421,10 +421,9 @@ impl Delivery {
     /// Waits until a request can be repeated after a temporary error. Returns any other one.
     async fn pause_after(&self, error: CallError, begun: Instant) -> Result<(), CallError> {
         let bound = self.queue.session.request_timeout();
-        if !may_be_released_later(&error) || bound.is_some_and(|limit| begun.elapsed() >= limit) {
-            return Err(error);
-        }
-        tokio::time::sleep(RELEASE_PAUSE).await;
+        let is_late = bound.is_some_and(|limit| begun.elapsed() >= limit);
+        let pause = pause_before_repeat(&error).filter(|_| !is_late);
+        tokio::time::sleep(pause.ok_or(error)?).await;
         Ok(())
     }
 }
@@ -514,6 +513,20 @@ mod tests {
         ack.answer(Ok((Zxid(10), Outcome::Invoked(b"{}".to_vec()))));
         assert_eq!(working.await.unwrap(), Ok(()));
         assert!(inbox.try_recv().is_err(), "nothing follows");
+    }
+
+    #[tokio::test]
+    async fn a_release_is_repeated_after_a_bug_of_the_leader() {
+        let (session, mut inbox) = unattended(None);
+        let queue = Queue::new(&session, "/queues", "mail");
+        let releasing = async move { queue.take().await?.release(Duration::ZERO).await };
+        let releasing = tokio::spawn(releasing);
+        request(&mut inbox).await.1.answer(delivered(&[7]));
+        let bug = Err(folkmoot_proto::reply::Refusal::internal_error().into());
+        request(&mut inbox).await.1.answer(bug);
+        let done = Ok((Zxid(10), Outcome::Invoked(b"{}".to_vec())));
+        request(&mut inbox).await.1.answer(done);
+        assert_eq!(releasing.await.unwrap(), Ok(()));
     }
 
     #[tokio::test]

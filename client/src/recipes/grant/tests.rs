@@ -323,5 +323,5 @@ async fn a_release_that_is_dropped_between_two_attempts_continues() {
     assert_eq!(asks, "release {\"token\":9,\"guard\":\"holders/l\"}");
     assert!(release.answer(throttled()).is_some(), "it is repeated");
     let ended: WriteError = NoResponse::RuntimeStopped.into();
-    assert!(!may_be_released_later(&ended.into()));
+    assert_eq!(pause_before_repeat(&ended.into()), None);
 }
