@@ -1,17 +1,16 @@
 //! Identities and their rights: who you are, what you may do, and the document that decides it.
 
-use folkmoot_proto::access::{AccessQuery, Applied, CONFLICT, SET_ACCESS, SetAccess};
+use folkmoot_proto::access::{AccessQuery, Applied, SetAccess};
 pub use folkmoot_proto::access::{
     Credential, CutSession, Decision, Document, Gauge, Preview, Proof, Quota, QuotaUsage, Right,
     Role, RoleUsage, Token, Usages, Versioned, Whoami,
 };
-use folkmoot_proto::client::{Query, ReadOutcome};
-use folkmoot_proto::session::KERNEL;
+use folkmoot_proto::client::{KernelOperation, Query, ReadOutcome};
 use serde::de::DeserializeOwned;
 
 use crate::plugins::call::json;
 use crate::session::unexpected_reply;
-use crate::{CallError, ReadError, ReadRefusal, Refusal, Session};
+use crate::{CallError, ErrorKind, ReadError, ReadRefusal, Refusal, Session};
 
 /// The access document of a cluster. All reads are linearizable.
 ///
@@ -70,8 +69,11 @@ impl From<CallError> for AccessError {
         match error {
             // An earlier release lacks the kernel's mount.
             CallError::Refused(Refusal::UnknownMount { .. }) => Self::UpgradeNeeded,
-            CallError::Rejected { code, .. } if code == "upgrade-needed" => Self::UpgradeNeeded,
-            CallError::Rejected { code, .. } if code == CONFLICT => Self::Changed,
+            error if error.kind() == ErrorKind::UpgradeNeeded => Self::UpgradeNeeded,
+            // A leader of c9ed6cbd does not mark this rejection as the kernel's.
+            CallError::Rejected { code, .. } if code == ErrorKind::DocumentChanged.code() => {
+                Self::Changed
+            }
             error => Self::Replace(error),
         }
     }
@@ -155,8 +157,11 @@ impl AccessControl {
     /// The document has changed, the new one is invalid, or the identity lacks `manage` on
     /// `cluster:access` in either of them.
     pub async fn replace(&self, expected: u64, document: &Document) -> Result<u64, AccessError> {
-        let payload = payload(expected, document);
-        let reply = self.session.call(KERNEL, SET_ACCESS, payload).await?;
+        let json = payload(expected, document);
+        let reply = self
+            .session
+            .kernel_operation(KernelOperation::SetAccess { json })
+            .await?;
         let applied = serde_json::from_slice::<Applied>(&reply).map_err(|error| {
             let reason = error.to_string();
             CallError::BadReply { reason }

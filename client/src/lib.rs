@@ -72,8 +72,7 @@ pub use error::{
 pub use folkmoot_client_core::{CLOCK_DRIFT_PERMILLE, Grant, SessionState, WatchError};
 pub use folkmoot_proto::client::{
     AttachRefused, CalledPlugin, Change, ChangeKind, DetectorStatus, Guard, ListedServer, NodeKind,
-    PeerStatus, PluginUsage, ReadRefusal, RecordingEnd, ServerStatus, SnapshotNode, Stat, WatchEnd,
-    WatchScope,
+    PeerStatus, PluginUsage, RecordingEnd, ServerStatus, SnapshotNode, Stat, WatchScope,
 };
 pub use folkmoot_proto::ended::{EndCause, EndedSession, LastConnection};
 pub use folkmoot_proto::group::{GroupConfig, MemberRecord, MemberSpec, MemberState};
@@ -83,12 +82,13 @@ pub use folkmoot_proto::partition::{
     Layout, MapConfig, MovePhase, MoveReason, PartitionChange, PartitionId, PartitionKey,
     PolicyConfig, key_hash, owner_path,
 };
-pub use folkmoot_proto::reply::{NodeChanges, Refusal, TreeOutcome};
+pub use folkmoot_proto::released::{ReadRefusal, Refusal, WatchEnd};
+pub use folkmoot_proto::reply::{NodeChanges, TreeOutcome};
 pub use folkmoot_proto::servers::{ChangeRefused, ServerChange};
 pub use folkmoot_proto::session::{ClientProcess, SessionInfo};
 pub use folkmoot_proto::{
-    ClusterId, Digest, LogIndex, LogTime, MountId, NodePath, ServerId, SessionId, Term, WallTime,
-    Zxid,
+    ClusterId, Digest, ErrorKind, LogIndex, LogTime, MountId, NodePath, ServerId, SessionId, Term,
+    WallTime, Zxid,
 };
 pub use groups::detectors::DetectorInfo;
 pub use groups::group::{Discovery, Group, GroupView, Member, MemberInfo};

@@ -29,7 +29,7 @@ use std::collections::VecDeque;
 
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::client::{
-    AttachRefused, ClientFrame, Guard, NotAdmitted, Operation, Query, ServerFrame, Watch,
+    AttachRefused, ClientFrame, Closure, Guard, NotAdmitted, Operation, Query, ServerFrame, Watch,
 };
 use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::{
@@ -314,7 +314,7 @@ impl SessionCore {
                 Ok(())
             }
             (_, ServerFrame::Closing { reason }) => {
-                self.request_move(format!("the server is closing the stream: {reason}"));
+                self.request_move(reason);
                 Ok(())
             }
             (
@@ -378,7 +378,7 @@ impl SessionCore {
     fn refuse(&mut self, refused: AttachRefused) {
         match (refused, self.session) {
             (AttachRefused::NoLeader, _) => {
-                self.request_move(AttachRefused::NoLeader.to_string());
+                self.request_move(Closure::Other(AttachRefused::NoLeader.to_string()));
             }
             (AttachRefused::UnknownSession, Some(_)) => self.end(!self.closing),
             (refused, None) => {
@@ -387,7 +387,7 @@ impl SessionCore {
                 self.drain(false);
             }
             // A correct server does not refuse an existing session for any of the other reasons.
-            (refused, Some(_)) => self.request_move(refused.to_string()),
+            (refused, Some(_)) => self.request_move(Closure::Other(refused.to_string())),
         }
     }
 
@@ -477,7 +477,7 @@ impl SessionCore {
                 reason,
             } => {
                 let map = MapKey { group, detail };
-                let output = self.maps.handle_refused(map, reason);
+                let output = self.maps.handle_refused(map, reason.to_string());
                 self.emit_map_output(output);
             }
             ServerFrame::Attached { .. }
@@ -494,7 +494,8 @@ impl SessionCore {
         self.outputs
             .extend(events.map(|(watch, event)| Output::Watch(watch, event)));
         if output.try_elsewhere {
-            self.request_move("the server no longer has the events that a watch needs".to_owned());
+            let reason = "the server no longer has the events that a watch needs";
+            self.request_move(Closure::Other(reason.to_owned()));
         }
     }
 
@@ -532,7 +533,7 @@ impl SessionCore {
                 Phase::Attached { .. } => "heartbeats are not acknowledged",
                 _ => "the session was not attached in time",
             };
-            self.request_move(reason.to_owned());
+            self.request_move(Closure::Other(reason.to_owned()));
         }
     }
 
@@ -627,7 +628,7 @@ impl SessionCore {
         self.outputs.pop_front()
     }
 
-    fn request_move(&mut self, reason: String) {
+    fn request_move(&mut self, reason: Closure) {
         if !std::mem::replace(&mut self.move_requested, true) {
             self.outputs.push_back(Output::Move { reason });
         }

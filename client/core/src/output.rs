@@ -1,6 +1,7 @@
 //! The results of a session, and the violations that end a stream.
 
 use folkmoot_proto::client::AttachRefused;
+use folkmoot_proto::client::Closure;
 use folkmoot_proto::codec::DecodeError;
 use folkmoot_proto::partition::PartitionId;
 use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, WatchId, Zxid};
@@ -73,7 +74,7 @@ pub enum Output {
     /// The lease changed.
     Lease(LeaseView),
     /// The server cannot serve the session: connect to another one.
-    Move { reason: String },
+    Move { reason: Closure },
     /// The cluster refused to open the session.
     OpenRefused(AttachRefused),
     /// The session has ended.

@@ -132,8 +132,8 @@ impl Reads {
                 let names = std::mem::take(&mut pending.names);
                 Ok(ReadOutcome::Children { names, stat, more })
             }
-            // During an election, the read is repeated after a pause, like a request.
-            Err(ReadRefusal::NoLeader) => {
+            // The read is repeated after a pause, like a request during an election.
+            Err(ReadRefusal::NoLeader | ReadRefusal::BehindWatch) => {
                 pending.names.clear();
                 pending.in_flight = false;
                 self.unsent.push_back(id);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use folkmoot_proto::client::{Change, SnapshotNode, Watch, WatchEnd};
-use folkmoot_proto::{ServerId, WatchId, Zxid};
+use folkmoot_proto::{ErrorKind, ServerId, WatchId, Zxid, released};
 
 use super::{Servers, Violation};
 
@@ -20,9 +20,9 @@ pub enum WatchError {
         /// The oldest zxid from which a watch could resume.
         floor: Zxid,
     },
-    /// The server ended the watch. [`WatchEnd::ACCESS_DENIED`] means that the identity lacks `read`.
+    /// The server ended the watch. [`WatchError::kind`] tells a denial from a slow client.
     #[error(transparent)]
-    Ended(WatchEnd),
+    Ended(released::WatchEnd),
     /// The program did not read the events fast enough. Retry from the last position; read faster,
     /// or watch fewer nodes.
     #[error(
@@ -52,19 +52,24 @@ pub enum WatchError {
 }
 
 impl WatchError {
+    /// Returns the cause.
+    #[must_use]
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::Compacted { .. } => ErrorKind::Compacted,
+            Self::Ended(end) => end.kind(),
+            Self::ConsumerTooSlow { .. } => ErrorKind::WatchEnded,
+            Self::TimedOut { .. } => ErrorKind::NoAnswer,
+            Self::SessionEnded { .. } | Self::RuntimeStopped => ErrorKind::SessionEnded,
+        }
+    }
+
     /// Returns whether a new watch from the last `Watch::position` can succeed.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::ConsumerTooSlow { .. } | Self::TimedOut { .. } => true,
-            Self::Ended(end) => match end {
-                WatchEnd::TooSlow { .. } => *end != WatchEnd::ACCESS_DENIED,
-                WatchEnd::CancelledByClient
-                | WatchEnd::Compacted { .. }
-                | WatchEnd::BadPath { .. }
-                | WatchEnd::TooMany
-                | WatchEnd::SessionEnded => false,
-            },
+            Self::Ended(end) => matches!(WatchEnd::from(end.clone()), WatchEnd::TooSlow { .. }),
             Self::Compacted { .. } | Self::SessionEnded { .. } | Self::RuntimeStopped => false,
         }
     }
@@ -300,7 +305,7 @@ impl Watches {
                 }
                 WatchError::Compacted { floor }
             }
-            reason => WatchError::Ended(reason),
+            reason => WatchError::Ended(reason.into()),
         };
         self.states.remove(&id);
         output.events.push((id, WatchEvent::Ended(error)));

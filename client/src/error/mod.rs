@@ -1,11 +1,13 @@
 //! The errors: one enum for each family of operations.
 //!
-//! Two methods show callers what to do next:
+//! Three methods show callers what to do next:
 //!
+//! - `kind()`: the cause. The enums here never change, so only this method names later causes.
 //! - `is_retryable()`: the same call can succeed later, and it is safe to repeat it even if the
 //!   first one took effect.
 //! - `outcome_is_unknown()`: the request may have taken effect, although no reply confirms it.
 
+mod kinds;
 #[cfg(test)]
 mod tests;
 
@@ -13,9 +15,10 @@ use std::time::Duration;
 
 use folkmoot_client_core::WatchError;
 use folkmoot_proto::ClusterId;
-use folkmoot_proto::client::{AttachRefused, ReadRefusal, RecordingEnd};
+use folkmoot_proto::client::{self, AttachRefused, Closure, RecordingEnd};
 use folkmoot_proto::partition::PartitionId;
-use folkmoot_proto::reply::{DENIED, Refusal};
+use folkmoot_proto::released::{ReadRefusal, Refusal, denial_in, is_not_caught_up};
+use folkmoot_proto::reply;
 use folkmoot_proto::servers::ChangeRefused;
 
 /// The reason a client configuration is not usable. Retrying does not help: correct the
@@ -206,9 +209,15 @@ fn validity_advice(reason: &str) -> Option<&'static str> {
     is_early.then_some("it is not valid yet, so compare the clocks of the machines")
 }
 
-/// Returns the part of a server's text that says why an identity is refused.
-pub(crate) fn denial_in(text: &str) -> Option<&str> {
-    text.get(text.find(DENIED)?..)
+impl From<Closure> for AttemptError {
+    fn from(closure: Closure) -> Self {
+        match closure {
+            Closure::OtherCluster { actual, expected } => Self::OtherCluster { expected, actual },
+            other => Self::Failed {
+                reason: other.to_string(),
+            },
+        }
+    }
 }
 
 impl AttemptError {
@@ -300,9 +309,7 @@ impl ConnectError {
     /// Returns whether a server answers, but cannot decide on the identity before it has a leader.
     pub(crate) fn awaits_leader(&self) -> bool {
         let awaits = |attempt: &Attempt| match &attempt.error {
-            AttemptError::Failed { reason } => {
-                reason.contains(folkmoot_proto::reply::NOT_CAUGHT_UP)
-            }
+            AttemptError::Failed { reason } => is_not_caught_up(reason),
             _ => false,
         };
         matches!(self, Self::NoServerReachable { attempts } if attempts.iter().any(awaits))
@@ -356,9 +363,9 @@ pub enum NoResponse {
     /// The session's background task was stopped, because its Tokio runtime was shut down.
     #[error("the session's runtime was shut down{}", unknown(true))]
     RuntimeStopped,
-    /// The reply does not match the request. This is a bug in the server or in the client: please
-    /// report it.
-    #[error("the reply does not match the request: {reply}")]
+    /// The reply does not match the request, or says that a read has met a bug. This is a bug in the
+    /// server or in the client: please report it.
+    #[error("a bug has caused the reply {reply}: report this, with the server's log")]
     UnexpectedReply {
         /// The reply, in Rust's debug format.
         reply: String,
@@ -396,6 +403,12 @@ pub enum WriteError {
     /// No reply arrived. See [`WriteError::outcome_is_unknown`].
     #[error(transparent)]
     NoResponse(#[from] NoResponse),
+}
+
+impl From<reply::Refusal> for WriteError {
+    fn from(refusal: reply::Refusal) -> Self {
+        Self::Refused(refusal.into())
+    }
 }
 
 impl WriteError {
@@ -543,6 +556,17 @@ fn of_read(unanswered: &NoResponse) -> String {
 impl From<NoResponse> for ReadError {
     fn from(unanswered: NoResponse) -> Self {
         Self::NoResponse(unanswered)
+    }
+}
+
+impl From<client::ReadRefusal> for ReadError {
+    fn from(refusal: client::ReadRefusal) -> Self {
+        match refusal {
+            bug @ client::ReadRefusal::InternalError => {
+                crate::session::unexpected_reply(&bug).into()
+            }
+            other => Self::Refused(other.into()),
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Tests of which errors can be retried, and which leave the outcome unknown.
 
-use folkmoot_proto::client::WatchEnd;
+use folkmoot_proto::released::WatchEnd;
 use folkmoot_proto::{PathError, Zxid};
 
 use super::*;

@@ -1,10 +1,11 @@
 //! The configuration of a group, and the calls that need feature level 2.
 
 use folkmoot_proto::Zxid;
-use folkmoot_proto::client::ReadRefusal;
+use folkmoot_proto::client::KernelOperation;
 use folkmoot_proto::group::{GroupConfig, group_path};
-use folkmoot_proto::group_call::{ConfigureGroup, GroupCall};
-use folkmoot_proto::reply::{Outcome, Refusal};
+use folkmoot_proto::group_call::ConfigureGroup;
+use folkmoot_proto::released::{ReadRefusal, Refusal};
+use folkmoot_proto::reply::Outcome;
 use serde::de::DeserializeOwned;
 
 use super::group::Group;
@@ -33,14 +34,14 @@ impl Group {
     /// A value exceeds its limit, or a server has an earlier release (a rejection `upgrade-needed`).
     pub async fn configure(&self, config: GroupConfig) -> Result<Zxid, WriteError> {
         let group = self.name().to_owned();
-        let call = GroupCall::Configure(ConfigureGroup { group, config });
+        let call = KernelOperation::ConfigureGroup(ConfigureGroup { group, config });
         let (zxid, _) = self.call::<GroupConfig>(call).await?;
         Ok(zxid)
     }
 
     pub(crate) async fn call<T: DeserializeOwned>(
         &self,
-        call: GroupCall,
+        call: KernelOperation,
     ) -> Result<(Zxid, T), WriteError> {
         let (zxid, outcome) = match self.session().request(call.into()).await {
             // A leader of an earlier release has no operations of its own.

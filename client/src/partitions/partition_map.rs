@@ -5,10 +5,9 @@ mod view;
 use std::time::Duration;
 
 use folkmoot_client_core::{FullMap, SharedCopy};
+use folkmoot_proto::client::KernelOperation;
 use folkmoot_proto::client::Operation;
-use folkmoot_proto::group_call::{
-    AddPartitions, DropPartitions, GroupCall, NewPartition, Partitions,
-};
+use folkmoot_proto::group_call::{AddPartitions, DropPartitions, NewPartition, Partitions};
 use folkmoot_proto::partition::{
     Layout, MapConfig, MapDetail, MapOperation, PartitionChange, PartitionId, PolicyConfig,
 };
@@ -119,8 +118,11 @@ impl PartitionMap {
         partitions: Vec<NewPartition>,
     ) -> Result<ChangedPartitions, WriteError> {
         let group = self.group.name().to_owned();
-        self.call(GroupCall::Add(AddPartitions { group, partitions }))
-            .await
+        self.call(KernelOperation::AddPartitions(AddPartitions {
+            group,
+            partitions,
+        }))
+        .await
     }
 
     /// Begins to drop up to 4,096 named partitions: all of them, or none. Each is removed once its
@@ -137,8 +139,11 @@ impl PartitionMap {
         names: Vec<String>,
     ) -> Result<ChangedPartitions, WriteError> {
         let group = self.group.name().to_owned();
-        self.call(GroupCall::Drop(DropPartitions { group, names }))
-            .await
+        self.call(KernelOperation::DropPartitions(DropPartitions {
+            group,
+            names,
+        }))
+        .await
     }
 
     /// Waits until the partitions of [`PartitionMap::drop_partitions`] are removed. Then no member
@@ -326,7 +331,7 @@ impl PartitionMap {
             })
     }
 
-    async fn call(&self, call: GroupCall) -> Result<ChangedPartitions, WriteError> {
+    async fn call(&self, call: KernelOperation) -> Result<ChangedPartitions, WriteError> {
         let (zxid, Partitions { partitions }) = self.group.call(call).await?;
         Ok(ChangedPartitions { zxid, partitions })
     }

@@ -81,9 +81,7 @@ impl Call {
         }
         match self.reply().await {
             Ok(reply) => Ok(CancelOutcome::Completed(reply)),
-            Err(CallError::Refused(folkmoot_proto::reply::Refusal::WaitCancelled)) => {
-                Ok(CancelOutcome::Cancelled)
-            }
+            Err(CallError::Refused(crate::Refusal::WaitCancelled)) => Ok(CancelOutcome::Cancelled),
             Err(error) => Err(error),
         }
     }

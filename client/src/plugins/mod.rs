@@ -6,11 +6,12 @@ pub(crate) mod recording;
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use folkmoot_proto::client::KernelOperation;
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::limits::CHUNK_BYTES_MAX;
 use folkmoot_proto::partition::PolicyConfig;
 use folkmoot_proto::reply::{NodeChanges, Outcome};
-use folkmoot_proto::session::{KERNEL, REMOVE_NAME, RemoveName};
+use folkmoot_proto::session::RemoveName;
 use folkmoot_proto::{Digest, MountId, Zxid};
 
 use crate::error::{InstallError, ReadError, WriteError};
@@ -263,11 +264,7 @@ impl Session {
     /// component is in use. A leader of a release before 0.1.1 refuses this request.
     pub async fn remove_plugin_name(&self, digest: Digest, name: &str) -> Result<Zxid, WriteError> {
         let name = name.to_owned();
-        let remove = Operation::Invoke {
-            mount: KERNEL.to_owned(),
-            operation: REMOVE_NAME.to_owned(),
-            payload: call::json(&RemoveName { digest, name }),
-        };
+        let remove = KernelOperation::RemoveName(RemoveName { digest, name }).into();
         match self.request(remove).await? {
             (zxid, Outcome::Invoked(_)) => Ok(zxid),
             (_, other) => Err(unexpected_reply(&other).into()),

@@ -130,7 +130,7 @@ impl Drop for Participant {
 #[cfg(test)]
 mod tests {
     use folkmoot_proto::Zxid;
-    use folkmoot_proto::reply::Refusal;
+    use folkmoot_proto::released::Refusal;
 
     use super::*;
     use crate::session::tests::unattended;

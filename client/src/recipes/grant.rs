@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{Guard, Operation};
-use folkmoot_proto::reply::{Outcome, Refusal, is_internal_error};
+use folkmoot_proto::released::Refusal;
+use folkmoot_proto::reply::Outcome;
 use serde_json::{Map, Value};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
@@ -293,9 +294,7 @@ pub(crate) fn invoke(mount: &str, operation: &str, payload: Vec<u8>) -> Operatio
 /// bug of the leader, which may depend on the state, or be gone with the next leader.
 pub(crate) fn pause_before_repeat(error: &CallError) -> Option<Duration> {
     match error {
-        CallError::Rejected { code, details, .. } if is_internal_error(code, details) => {
-            Some(BUG_PAUSE)
-        }
+        bug if bug.kind() == crate::ErrorKind::InternalError => Some(BUG_PAUSE),
         CallError::Fault { .. } => Some(RELEASE_PAUSE),
         other => other.is_retryable().then_some(RELEASE_PAUSE),
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::released::Refusal;
 
 use crate::error::CallError;
 use crate::plugins::call::{json, parse};

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{Guard, Operation};
-use folkmoot_proto::reply::{Outcome, Refusal};
+use folkmoot_proto::released::Refusal;
+use folkmoot_proto::reply::Outcome;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
@@ -12,9 +13,7 @@ use tokio::time::Instant;
 
 use crate::error::{CallError, WriteError};
 use crate::plugins::call::{json, parse};
-use crate::recipes::grant::{
-    Grant, invoke, pause_before_repeat, release_again, within,
-};
+use crate::recipes::grant::{Grant, invoke, pause_before_repeat, release_again, within};
 use crate::session::Session;
 use crate::session::driver::Command;
 use crate::session::multi::{Multi, MultiResult};

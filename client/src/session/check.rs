@@ -3,11 +3,11 @@
 
 use folkmoot_client_core::WatchError;
 use folkmoot_proto::PathError;
-use folkmoot_proto::client::{Guard, Operation, Query, ReadRefusal, WatchEnd, request_bytes};
+use folkmoot_proto::client::{Guard, Operation, Query, request_bytes};
 use folkmoot_proto::limits::{
     GUARDS_MAX, PATH_BYTES_MAX, REQUEST_BYTES_MAX, SHORT_PATH_BYTES_MAX, TXN_EFFECTS_MAX,
 };
-use folkmoot_proto::reply::Refusal;
+use folkmoot_proto::released::{ReadRefusal, Refusal, WatchEnd};
 
 /// Rejects a request that a server would refuse by closing the stream.
 pub(crate) fn request(operation: &Operation, guards: &[Guard]) -> Result<(), Refusal> {
@@ -81,6 +81,7 @@ fn path_of(operation: &Operation) -> Option<&str> {
         Operation::Multi(_)
         | Operation::ZooKeeper(_)
         | Operation::ZooKeeperCall(_)
+        | Operation::Kernel(_)
         | Operation::Install { .. }
         | Operation::RemoveComponent { .. }
         | Operation::Group { .. }
@@ -161,7 +162,12 @@ mod tests {
     }
 
     fn fits(frame: &ClientFrame) -> bool {
-        frame::encode_for_all(frame, &mut Vec::new()).is_ok()
+        frame::encode(
+            frame,
+            folkmoot_proto::handshake::Version::NEWEST,
+            &mut Vec::new(),
+        )
+        .is_ok()
     }
 
     #[test]

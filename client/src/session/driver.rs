@@ -15,7 +15,7 @@ use folkmoot_client_core::{
     Grants, LeaseView, MapEvent, MapKey, Output, OwnerEvent, OwnershipTracker, SessionCore,
     WatchEvent,
 };
-use folkmoot_proto::client::{ClientFrame, Query, ReadOutcome, ServerFrame};
+use folkmoot_proto::client::{ClientFrame, Closure, Query, ReadOutcome, ServerFrame};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::{ConnEpoch, RequestId, SessionId, Tick, WatchId, Zxid};
@@ -402,7 +402,7 @@ impl Driver {
                 Output::Answer(answer) => {
                     let zxid = answer.zxid;
                     let result = answer.reply.map(|outcome| (zxid, outcome));
-                    self.answer(answer.id, result.map_err(WriteError::Refused));
+                    self.answer(answer.id, result.map_err(WriteError::from));
                 }
                 Output::Waits(id) => {
                     if let Some(pending) = self.pending.get_mut(&id) {
@@ -417,7 +417,7 @@ impl Driver {
                     let zxid = answer.zxid;
                     let result = answer.result.map(|outcome| (zxid, outcome));
                     self.reads
-                        .answer(answer.id, result.map_err(ReadError::Refused));
+                        .answer(answer.id, result.map_err(ReadError::from));
                 }
                 Output::ReadUnanswered { id, sent } => {
                     let ended = self.ended(sent);
@@ -441,7 +441,11 @@ impl Driver {
                     self.lease.send_replace(view);
                 }
                 Output::Move { reason } => {
-                    self.handle_refusal(&reason);
+                    let (is_denied, reason) = (
+                        matches!(reason, Closure::AccessDenied(_)),
+                        reason.to_string(),
+                    );
+                    self.handle_refusal(is_denied.then_some(&reason));
                     self.detach(&reason);
                 }
                 Output::OpenRefused(refused) => {

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use folkmoot_client_core::{Guards, LeaseView, SessionState};
-use folkmoot_proto::client::{Guard, Operation, Query};
+use folkmoot_proto::client::{Guard, KernelOperation, Operation, Query};
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::{SessionId, Zxid};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
@@ -296,12 +296,23 @@ impl Session {
         operation: &str,
         payload: impl Into<Vec<u8>>,
     ) -> Result<Call, CallError> {
-        let operation = Operation::Invoke {
-            mount: mount.to_owned(),
-            operation: operation.to_owned(),
-            payload: payload.into(),
-        };
+        let operation = Operation::call(mount.to_owned(), operation.to_owned(), payload.into());
         self.submit_call(operation, None).await
+    }
+
+    /// Sends an operation of the kernel, like [`Session::begin_call`].
+    #[doc(hidden)]
+    pub async fn begin_kernel_operation(
+        &self,
+        operation: KernelOperation,
+    ) -> Result<Call, CallError> {
+        self.submit_call(operation.into(), None).await
+    }
+
+    /// Executes an operation of the kernel, and returns its reply.
+    #[doc(hidden)]
+    pub async fn kernel_operation(&self, operation: KernelOperation) -> Result<Vec<u8>, CallError> {
+        self.begin_kernel_operation(operation).await?.reply().await
     }
 
     /// Closes the session. The cluster deletes its ephemeral nodes in the same transaction.
@@ -343,7 +354,11 @@ impl Session {
             pending: pending.holding(permit),
         })?;
         match handle.reply(self.request_timeout()).await {
-            Err(WriteError::Refused(refusal)) if is_native => Err(refusal.of_native_write().into()),
+            Err(WriteError::Refused(refusal)) if is_native => {
+                Err(folkmoot_proto::reply::Refusal::from(refusal)
+                    .for_native_write()
+                    .into())
+            }
             result => result,
         }
     }

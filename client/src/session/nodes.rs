@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{
-    NodeKind, NodeTtl, Operation, Query, ReadOutcome, ReadRefusal, Stat, TreeOperation, TtlQuery,
-    WriteMode,
+    NodeKind, NodeTtl, Operation, Query, ReadOutcome, Stat, TreeOperation, TtlQuery, WriteMode,
 };
 use folkmoot_proto::reply::{Outcome, TreeOutcome};
 use folkmoot_proto::zookeeper::{Identity, SUPER, Write, WriteOperation, Written};
@@ -115,7 +114,7 @@ impl Session {
                 Ok((_, ReadOutcome::Ttl(page))) => *page,
                 Ok((_, other)) => return Err(unexpected_reply(&other).into()),
                 // Only the replacement of this read for an earlier release is refused in this way.
-                Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => return Ok(nodes),
+                Err(ReadError::Refused(crate::ReadRefusal::NoNode { .. })) => return Ok(nodes),
                 Err(error) => return Err(error),
             };
             nodes.extend(page.nodes);

@@ -2,15 +2,12 @@
 
 use std::sync::LazyLock;
 
-use folkmoot_proto::client::{Guard, Query, ReadOutcome};
+use folkmoot_proto::client::{Guard, KernelOperation, Query, ReadOutcome};
 use folkmoot_proto::ended::EndedSession;
-use folkmoot_proto::session::{
-    ClientProcess, EXPIRE, Expire, KERNEL, REVOKE, Revoke, SessionInfo, SessionQuery,
-};
+use folkmoot_proto::session::{ClientProcess, Expire, Revoke, SessionInfo, SessionQuery};
 use folkmoot_proto::{SessionId, Zxid};
 
 use crate::error::{CallError, ReadError};
-use crate::plugins::call::json;
 use crate::session::{Session, unexpected_reply};
 
 impl Session {
@@ -131,8 +128,8 @@ impl Session {
     ///   a server has an earlier release.
     pub async fn revoke(&self, grant: &Guard) -> Result<(), CallError> {
         let Guard { path, token } = grant.clone();
-        let revoke = json(&Revoke { path, token });
-        self.call(KERNEL, REVOKE, revoke).await.map(drop)
+        let revoke = KernelOperation::Revoke(Revoke { path, token });
+        self.kernel_operation(revoke).await.map(drop)
     }
 
     /// Lets another session expire, and returns while it still lasts. The cluster stops extending
@@ -143,8 +140,8 @@ impl Session {
     /// A rejection `unknown-session`, and those of [`Session::revoke`] about earlier releases.
     pub async fn expire_session(&self, session: SessionId) -> Result<(), CallError> {
         let now = false;
-        let expire = json(&Expire { session, now });
-        self.call(KERNEL, EXPIRE, expire).await.map(drop)
+        let expire = KernelOperation::Expire(Expire { session, now });
+        self.kernel_operation(expire).await.map(drop)
     }
 
     /// Ends another session immediately. Its client can still rely on its locks and partitions while
@@ -155,8 +152,8 @@ impl Session {
     /// See [`Session::expire_session`].
     pub async fn expire_session_now(&self, session: SessionId) -> Result<(), CallError> {
         let now = true;
-        let expire = json(&Expire { session, now });
-        self.call(KERNEL, EXPIRE, expire).await.map(drop)
+        let expire = KernelOperation::Expire(Expire { session, now });
+        self.kernel_operation(expire).await.map(drop)
     }
 }
 

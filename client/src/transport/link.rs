@@ -117,7 +117,7 @@ impl Greeted {
             }),
             _ => None,
         });
-        let welcome = welcome.await.map_err(recognise_other_cluster)?;
+        let welcome = welcome.await?;
         let actual = welcome.cluster;
         if let Some(expected) = cluster.filter(|expected| *expected != actual) {
             return Err(AttemptError::OtherCluster { expected, actual });
@@ -233,20 +233,6 @@ impl Link {
     /// Removes this attachment of the session from the heartbeats.
     pub(crate) fn unregister(&self, session: SessionId, epoch: ConnEpoch) {
         let _ = self.control.send(Control::Unregister { session, epoch });
-    }
-}
-
-/// Gives its own error to the refusal of a server that belongs to another cluster.
-fn recognise_other_cluster(error: AttemptError) -> AttemptError {
-    let recognise = |reason: &str| {
-        let ids = reason.strip_prefix("this server belongs to cluster ")?;
-        let (actual, expected) = ids.split_once(", not to ")?;
-        let (actual, expected) = (actual.parse().ok()?, expected.parse().ok()?);
-        Some(AttemptError::OtherCluster { expected, actual })
-    };
-    match &error {
-        AttemptError::Failed { reason } => recognise(reason).unwrap_or(error),
-        _ => error,
     }
 }
 
@@ -548,9 +534,9 @@ pub(crate) fn connection_error(error: quinn::ConnectionError) -> AttemptError {
                 AttemptError::Failed { reason }
             }
         }
-        ConnectionError::ApplicationClosed(close) => AttemptError::Failed {
-            reason: String::from_utf8_lossy(&close.reason).into_owned(),
-        },
+        ConnectionError::ApplicationClosed(close) => {
+            failed(String::from_utf8_lossy(&close.reason).into_owned())
+        }
         error => AttemptError::Failed {
             reason: error.to_string(),
         },

@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use folkmoot_io::pipes;
+use folkmoot_proto::client::Closure;
 use folkmoot_proto::handshake::Version;
 
 use crate::error::AttemptError;
@@ -116,6 +117,7 @@ impl Wire {
     }
 }
 
+/// Returns the error for the reason of a connection's end, which can be the server's.
 pub(crate) fn failed(reason: String) -> AttemptError {
-    AttemptError::Failed { reason }
+    Closure::decode(reason).into()
 }

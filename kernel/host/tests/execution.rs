@@ -5,7 +5,8 @@ use crate::support::component;
 use crate::support::host::server;
 use folkmoot_core::state::View as _;
 use folkmoot_proto::client::{Guard, NodeKind, Operation, TreeOperation};
-use folkmoot_proto::reply::{Outcome, Refusal, Reply, TreeOutcome};
+use folkmoot_proto::released::{Refusal, Reply};
+use folkmoot_proto::reply::{Outcome, TreeOutcome};
 use folkmoot_proto::{Digest, Zxid};
 use serde_json::{Value, json};
 

@@ -13,7 +13,8 @@ use folkmoot_proto::partition::{
     Assignment, Layout, MapConfig, MapOperation, MapRecord, MemberIndex, MovePhase, MoveReason,
     PartitionId, PartitionReport, PolicyConfig,
 };
-use folkmoot_proto::reply::{Outcome, Reply};
+use folkmoot_proto::released::Reply;
+use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::{Digest, MapId};
 use folkmoot_test_kernel::{Client, Server};
 
@@ -128,7 +129,7 @@ impl Shards {
     }
 
     fn breaker(&self) -> Option<&str> {
-        self.map().1.breaker.as_deref()
+        Some(&self.map().1.breaker.as_ref()?.reason)
     }
 
     /// Returns the live owners by name.

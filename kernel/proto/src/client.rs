@@ -4,6 +4,8 @@
 //! opens. It carries the hello, heartbeats and status. Each session has a bidirectional stream of
 //! its own, which carries its replies, completions and events in order (rule R28).
 
+mod kernel;
+mod refusals;
 mod request;
 mod status;
 mod ttl;
@@ -20,6 +22,10 @@ use crate::{
     WatchId, Zxid,
 };
 
+pub use self::kernel::KernelOperation;
+pub use self::refusals::{
+    AttachRefused, Closure, MapRefusal, NotAdmitted, ReadRefusal, RecordingEnd, WatchEnd,
+};
 pub use self::request::{Guard, NodeKind, Operation, Request, TreeOperation, request_bytes};
 pub use self::status::{
     CalledPlugin, DetectorStatus, ListedServer, PeerStatus, PluginUsage, ServerStatus,
@@ -433,13 +439,10 @@ pub enum ServerFrame {
     },
     /// A partition map, or its changes.
     Map(MapUpdate),
-    /// The subscription to a map was refused: the group's name is invalid, or the stream has
-    /// reached [`crate::limits::STREAM_MAPS_MAX`].
     MapRefused {
         group: String,
         detail: MapDetail,
-        /// A message for the operator.
-        reason: String,
+        reason: MapRefusal,
     },
     /// The session has ended, by a committed entry (rule R15).
     SessionEnded {
@@ -448,8 +451,7 @@ pub enum ServerFrame {
     },
     /// The server is about to close the stream. The session continues.
     Closing {
-        /// A message for the operator.
-        reason: String,
+        reason: Closure,
     },
 }
 
@@ -477,169 +479,4 @@ pub enum ChangeKind {
     Created,
     Set,
     Deleted,
-}
-
-/// The reason why a session was not opened or attached.
-#[derive(
-    Clone, Debug, PartialEq, Eq, thiserror::Error, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
-pub enum AttachRefused {
-    /// The session expired, was closed, or never existed. A server reports this only from committed
-    /// entries (rule R15).
-    #[error("the session has ended or never existed")]
-    UnknownSession,
-    #[error("wrong secret for this session")]
-    WrongSecret,
-    #[error("the session timeout must be between {min_ms} and {max_ms} ms")]
-    BadTimeout { min_ms: u32, max_ms: u32 },
-    /// The cluster, or a role of the identity, has reached its limit on sessions. Retry later.
-    #[error(
-        "the cluster or a role of this identity has reached its limit on sessions: close one, or \
-         try again later"
-    )]
-    TooManySessions,
-    /// Retry, or try another server.
-    #[error("no leader is available: try again later")]
-    NoLeader,
-}
-
-/// The reason why a request was not admitted. The client resends from its id on.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    PartialEq,
-    Eq,
-    thiserror::Error,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
-pub enum NotAdmitted {
-    /// The leader's queue is full, it still compiles the request's plugin, or it does not accept new
-    /// writes at the moment.
-    #[error("the server is overloaded: try again later")]
-    Overloaded,
-    #[error("no leader is available: try again later")]
-    NoLeader,
-    /// The session has reached its limit on unacknowledged replies (rule R10).
-    #[error("the session has reached its limit on unacknowledged replies")]
-    SessionFull,
-}
-
-/// The reason why a read was refused.
-#[derive(
-    Clone, Debug, PartialEq, Eq, thiserror::Error, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
-pub enum ReadRefusal {
-    #[error("no node at {path}")]
-    NoNode { path: String },
-    #[error("invalid path {path:?}: {error}")]
-    BadPath {
-        path: String,
-        error: crate::PathError,
-    },
-    /// The server has reached its limit on views, which long listings and the snapshots of watches
-    /// keep open. Retry, or try another server.
-    #[error("too many listings and watch snapshots are open on this server: try again later")]
-    TooManyViews,
-    /// The session or the server has reached its limit on waiting reads. Retry.
-    #[error("too many reads are waiting on this server: try again later")]
-    TooManyReads,
-    /// No leader confirmed the read with a quorum round. Retry, or try another server.
-    #[error("no leader is available: try again later")]
-    NoLeader,
-    #[error("{reason}")]
-    NotRecorded { reason: RecordingEnd },
-    /// The access control list does not permit the read. Or the identity lacks a right, and `path`
-    /// is the explanation: see [`ReadRefusal::is_access_denied`].
-    #[error("{}", crate::reply::forbidden(path))]
-    Forbidden { path: String },
-}
-
-impl ReadRefusal {
-    /// Returns whether the identity lacks a right.
-    #[must_use]
-    pub fn is_access_denied(&self) -> bool {
-        matches!(self, Self::Forbidden { path } if crate::reply::is_denial(path))
-    }
-}
-
-/// The reason why calls are not recorded, or not any more.
-#[derive(
-    Clone, Debug, PartialEq, Eq, thiserror::Error, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
-pub enum RecordingEnd {
-    #[error("{}", crate::reply::nothing_mounted(mount))]
-    UnknownMount { mount: String },
-    /// The cluster makes one recording at a time, or one of each role if it has an access document.
-    #[error("another recording is in progress: wait until it has ended")]
-    Busy,
-    /// The recording is only in the memory of one leader, which drops it after 10 s without a read.
-    #[error(
-        "the recording ended because the leader has changed, or because the client did not read \
-         for 10 s: begin another one"
-    )]
-    LeaderChanged,
-    /// The client read too slowly.
-    #[error(
-        "the recording ended because {limit} bytes of it were waiting to be read: use a faster \
-         connection or disk"
-    )]
-    TooSlow {
-        /// In bytes.
-        limit: u32,
-    },
-}
-
-/// The reason why a watch ended.
-#[derive(
-    Clone, Debug, PartialEq, Eq, thiserror::Error, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
-pub enum WatchEnd {
-    #[error("ended by the client")]
-    CancelledByClient,
-    /// This server no longer has the events before `floor`; other servers may have them (rule R30).
-    #[error("events before zxid {floor} are no longer available")]
-    Compacted {
-        /// The oldest zxid from which a watch can resume on this server.
-        floor: Zxid,
-    },
-    /// The client read too slowly: more events were waiting for it than the limit allows. With the
-    /// limit 0, this is [`WatchEnd::ACCESS_DENIED`].
-    #[error("{}", too_slow(*limit))]
-    TooSlow {
-        /// In bytes.
-        limit: u32,
-    },
-    #[error("invalid path: {error}")]
-    BadPath { error: crate::PathError },
-    /// The session or one of its roles has reached its limit on watches, or the session has used
-    /// the id of an open watch again.
-    #[error(
-        "the session or one of its roles has reached its limit on watches, or a watch id is \
-         already in use: see `folkmoot quota list`"
-    )]
-    TooMany,
-    #[error("the session ended before the watch had caught up")]
-    SessionEnded,
-}
-
-impl WatchEnd {
-    /// The identity may not read the watched nodes, or not any more. Released programs match the
-    /// variants of this type, so there is no new one.
-    pub const ACCESS_DENIED: Self = Self::TooSlow { limit: 0 };
-}
-
-fn too_slow(limit: u32) -> String {
-    match limit {
-        0 => {
-            "access denied: this identity needs read on the watched path, as `folkmoot auth can-i \
-              read PATH` explains"
-                .to_owned()
-        }
-        _ => format!(
-            "the client read too slowly: more than {limit} bytes of events were waiting for it"
-        ),
-    }
 }

@@ -15,7 +15,9 @@ use rkyv::util::AlignedVec;
 
 use crate::handshake::Version;
 use crate::limits::FRAME_BYTES_MAX;
-use crate::{client, peer, v1};
+use crate::released::v1;
+use crate::released::v3::{self, Extended};
+use crate::{client, peer};
 
 /// The number of bytes before the payload, which contain its length.
 pub const LENGTH_BYTES: usize = 4;
@@ -60,8 +62,6 @@ pub trait Unchanged:
 {
 }
 
-impl Unchanged for client::ClientFrame {}
-impl Unchanged for client::ServerFrame {}
 impl Unchanged for peer::PeerProcess {}
 impl Unchanged for peer::SnapshotFrame {}
 
@@ -82,14 +82,14 @@ macro_rules! changed_since_v1 {
             fn to_payload(&self, version: Version) -> Result<AlignedVec, FrameError> {
                 match version {
                     Version::V1 => to_bytes(&v1::$name::from(self.clone())),
-                    Version::V2 | Version::V3 => to_bytes(self),
+                    _ => to_bytes(self),
                 }
             }
 
             fn from_payload(payload: &[u8], version: Version) -> Result<Self, FrameError> {
                 match version {
                     Version::V1 => from_bytes::<v1::$name>(payload).map(Into::into),
-                    Version::V2 | Version::V3 => from_bytes(payload),
+                    _ => from_bytes(payload),
                 }
             }
         })*
@@ -100,8 +100,54 @@ changed_since_v1!(
     client::ControlRequest,
     client::ControlReply,
     peer::PeerHello,
-    peer::PeerMessage,
 );
+
+impl Frame for client::ServerFrame {
+    fn to_payload(&self, version: Version) -> Result<AlignedVec, FrameError> {
+        match version < Version::V4 {
+            true => to_bytes(&v3::ServerFrame::from(self.clone())),
+            false => to_bytes(self),
+        }
+    }
+
+    fn from_payload(payload: &[u8], version: Version) -> Result<Self, FrameError> {
+        match version < Version::V4 {
+            true => from_bytes::<v3::ServerFrame>(payload).map(Into::into),
+            false => from_bytes(payload),
+        }
+    }
+}
+
+impl Frame for client::ClientFrame {
+    fn to_payload(&self, version: Version) -> Result<AlignedVec, FrameError> {
+        match version < Version::V4 {
+            true => to_bytes(&*self.to_former()),
+            false => to_bytes(self),
+        }
+    }
+
+    fn from_payload(payload: &[u8], _: Version) -> Result<Self, FrameError> {
+        from_bytes(payload).map(Self::into_present)
+    }
+}
+
+impl Frame for peer::PeerMessage {
+    fn to_payload(&self, version: Version) -> Result<AlignedVec, FrameError> {
+        match version {
+            Version::V1 => to_bytes(&v1::PeerMessage::from(self.to_former().into_owned())),
+            Version::V2 | Version::V3 => to_bytes(&*self.to_former()),
+            Version::V4 => to_bytes(self),
+        }
+    }
+
+    fn from_payload(payload: &[u8], version: Version) -> Result<Self, FrameError> {
+        let message = match version {
+            Version::V1 => from_bytes::<v1::PeerMessage>(payload).map(Into::into),
+            _ => from_bytes(payload),
+        };
+        message.map(Self::into_present)
+    }
+}
 
 /// Appends `value` to `out` as a frame for a connection of this version.
 ///

@@ -57,7 +57,18 @@ fn member_below<'a>(path: &'a str, kind: &str) -> Option<(&'a str, &'a str)> {
 }
 
 /// The configuration of a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    serde::Serialize,
+    serde::Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct GroupConfig {

@@ -22,17 +22,19 @@ pub fn server_name(server: ServerId) -> String {
 /// A version of both protocols. A release supports all versions up to its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Version {
-    /// The frames that this version encodes differently are in [`crate::v1`].
+    /// The frames that this version encodes differently are in [`crate::released`].
     V1 = 1,
     V2 = 2,
     /// It adds variants at the ends of enums, and encodes all frames of version 2 the same.
     V3 = 3,
+    /// It has a variant for each refusal, and for each operation of the kernel.
+    V4 = 4,
 }
 
 impl Version {
     pub const OLDEST: Self = Self::V1;
-    pub const NEWEST: Self = Self::V3;
-    const ALL: [Self; 3] = [Self::V1, Self::V2, Self::V3];
+    pub const NEWEST: Self = Self::V4;
+    pub const ALL: [Self; 4] = [Self::V1, Self::V2, Self::V3, Self::V4];
 
     #[must_use]
     pub const fn number(self) -> u32 {

@@ -102,6 +102,14 @@ position!(
     Tick
 );
 
+impl core::str::FromStr for SessionId {
+    type Err = core::num::ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        text.parse().map(Self)
+    }
+}
+
 impl Tick {
     #[must_use]
     pub const fn plus_millis(self, millis: u64) -> Self {

@@ -1,34 +1,24 @@
-//! The calls with which `folkmoot import` copies the nodes of a ZooKeeper. Since feature level 2.
+//! The arguments and replies of the operations with which `folkmoot import` copies the nodes of a
+//! ZooKeeper. Since feature level 2.
 //!
-//! They are calls to the mount [`KERNEL`](crate::session::KERNEL), so that a server of an earlier
-//! release can forward and refuse them. A payload is a sequence of at most [`ITEMS_MAX`] items in the
-//! compact encoding, without a count. All paths are the kernel's, within
-//! [`ROOT`](crate::zookeeper::ROOT).
+//! An operation has at most [`ITEMS_MAX`] items. A reply is a sequence of items in the compact
+//! encoding, without a count. All paths are the kernel's, within [`ROOT`](crate::zookeeper::ROOT).
 
 use crate::client::Stat;
 use crate::codec::{Compact, DecodeError, Input};
 use crate::zookeeper::{AclEntry, Life};
 use crate::{WallTime, Zxid};
 
-/// Takes one [`Zxid`]. This transaction and all later ones get higher zxids (rule R3).
-pub const ADVANCE: &str = "import-advance";
-/// Takes [`CopiedNode`]s, and creates or changes the nodes that differ. A new node changes the stat
-/// of its parent, which must therefore be copied again.
-pub const COPY: &str = "import-copy";
-/// Takes paths, and deletes those nodes that exist and have no children.
-pub const REMOVE: &str = "import-remove";
-/// Takes [`CopiedNode`]s, and changes nothing. Replies with a [`Difference`] for each node that
-/// [`COPY`] would create or change.
-pub const COMPARE: &str = "import-compare";
-
 /// Items in a call. The leader executes that many within a few milliseconds.
 pub const ITEMS_MAX: usize = 1000;
-/// The highest zxid that [`ADVANCE`] accepts. ZooKeeper's zxids are signed, and each restore of a
+/// The highest zxid to which an import advances. ZooKeeper's zxids are signed, and each restore of a
 /// backup skips further ones.
 pub const ZXID_MAX: Zxid = Zxid(1 << 61);
 
 /// The fields of a stat that follow from the past of a node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct History {
     pub czxid: Zxid,
     pub mzxid: Zxid,
@@ -62,7 +52,9 @@ impl History {
 }
 
 /// A node of ZooKeeper that belongs to no session.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 pub struct CopiedNode {
     pub path: String,
     /// `None` is the null value.

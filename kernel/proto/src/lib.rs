@@ -1,7 +1,7 @@
 //! The formats that are exchanged between processes or stored on disk.
 //!
 //! - [`handshake`]: the versions of the protocols, and the names in certificates.
-//! - [`v1`]: the frames that version 1 encodes differently.
+//! - [`released`]: the forms of earlier releases, and their conversions.
 //! - [`ids`]: distinct types for ids, positions, times and hashes, in place of `u64`.
 //! - [`client`]: the frames between a client and a server.
 //! - [`peer`]: the frames between servers.
@@ -39,18 +39,20 @@ pub mod health;
 pub mod ids;
 pub mod import;
 pub mod intent;
+mod kind;
 pub mod limits;
 pub mod partition;
 pub mod path;
 pub mod peer;
 pub mod record;
+pub mod released;
 pub mod renamed;
 pub mod reply;
 pub mod servers;
 pub mod session;
-pub mod v1;
 pub mod zookeeper;
 
 pub use ids::*;
+pub use kind::ErrorKind;
 pub use path::{NodePath, PathError, split_last};
 pub use renamed::MemberId;

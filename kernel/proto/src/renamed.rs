@@ -2,10 +2,9 @@
 #![allow(non_upper_case_globals, reason = "the constants stand for variants")]
 
 use crate::WallTime;
-use crate::client::WatchEnd;
 use crate::group::MemberRecord;
 use crate::partition::MoveReason;
-use crate::reply::Refusal;
+use crate::released::{Refusal, WatchEnd};
 
 /// Deprecated: use [`ServerId`](crate::ServerId). It is not a type alias, because `MemberId(1)`
 /// would not compile with one.
@@ -25,6 +24,12 @@ impl Refusal {
     pub const OwnerNotOpen: Self = Self::OwnerSessionClosed;
     #[deprecated(note = "use `Refusal::DeadlineExceeded`")]
     pub const DeadlinePassed: Self = Self::DeadlineExceeded;
+
+    #[deprecated(note = "the client's methods return the converted refusal")]
+    #[must_use]
+    pub fn of_native_write(self) -> Self {
+        crate::reply::Refusal::from(self).for_native_write().into()
+    }
 }
 
 #[doc(hidden)]

@@ -1,8 +1,13 @@
 //! The replies to writes: outcomes and refusals. Both are logged (rule R1).
 
+mod kernel;
+
+pub use self::kernel::KernelRefusal;
+use crate::access::Denial;
 use crate::codec::{Compact, DecodeError, Input};
+use crate::released::DENIED;
 use crate::zookeeper::Written;
-use crate::{LogTime, PathError, Ticket, Zxid};
+use crate::{ErrorKind, LogTime, PathError, Ticket, Zxid};
 
 /// The reply to a write, sent in the session's order.
 pub type Reply = Result<Outcome, Refusal>;
@@ -96,6 +101,8 @@ pub enum TreeOutcome {
 
 /// The reason why a write was refused. A refused write has no effect, but consumes its request id,
 /// and a resend gets the same reply (rules R1, R10).
+///
+/// Programs get a [`crate::released::Refusal`] instead. Add a new reason to [`KernelRefusal`].
 #[derive(
     Clone, Debug, PartialEq, Eq, thiserror::Error, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
@@ -133,9 +140,7 @@ pub enum Refusal {
     EphemeralParent { path: String },
     #[error("the owner of an ephemeral node must be an open session")]
     OwnerSessionClosed,
-    /// The request exceeds a limit. This includes the limit of the whole state: see
-    /// [`Refusal::is_memory_full`] and [`Refusal::is_quota_exceeded`].
-    #[error("{}", too_large(what, *limit, *actual))]
+    #[error("limit exceeded: {actual} {what}, at most {limit} are allowed")]
     TooLarge {
         /// The limited items, in the plural, such as `guards of a request`.
         what: String,
@@ -260,15 +265,37 @@ pub enum Refusal {
         /// The number of partitions that all maps would have together.
         actual: u64,
     },
-    /// The access control list does not permit the operation. Or the identity lacks a right, and
-    /// `path` is the explanation: see [`Refusal::is_access_denied`].
-    #[error("{}", forbidden(path))]
+    #[error("the access control list of {path} does not permit this")]
     Forbidden { path: String },
     #[error("invalid access control list")]
     BadAcl,
     /// An argument is invalid, or a combination of them.
     #[error("invalid arguments: {reason}")]
     BadArguments { reason: String },
+    /// The state has no room to grow. Deletions, releases and sessions continue, and the write
+    /// succeeds once there is room.
+    #[error(
+        "the memory of the cluster is full, because its state would have {actual} bytes and has \
+         room for {limit}: delete nodes, or give more memory to the servers that `folkmoot \
+         cluster status` names"
+    )]
+    MemoryFull { limit: u64, actual: u64 },
+    #[error(
+        "the quota {quota} permits {limit} {measure}, and this would make {actual}: remove \
+         something from its targets, or have it raised. `folkmoot quota list` shows them"
+    )]
+    QuotaExceeded {
+        quota: String,
+        /// `nodes`, `bytes` or `mounts`.
+        measure: String,
+        limit: u64,
+        actual: u64,
+    },
+    /// The identity lacks a right (rule R54).
+    #[error("{DENIED}{0}")]
+    AccessDenied(Denial),
+    #[error("{}: {}", .0.kind().code(), .0)]
+    Kernel(KernelRefusal),
 }
 
 /// The standard recipes, and the paths at which `folkmoot` mounts them.
@@ -294,121 +321,39 @@ pub(crate) fn nothing_mounted(path: &str) -> String {
     }
 }
 
-/// The code of a refusal for lack of a right.
-pub const ACCESS_DENIED: &str = "access-denied";
-/// The beginning of its message, also in frames that have only a text.
-pub const DENIED: &str = "access denied: ";
-/// The beginning of the message with which a server refuses a client by an outdated document.
-pub const NOT_CAUGHT_UP: &str = "this server has not caught up with a leader since its start";
-
-/// Returns whether the `path` of a refusal `Forbidden` is an explanation. Released programs match the
-/// variants of refusals, so there is no new one.
-pub(crate) fn is_denial(path: &str) -> bool {
-    !path.starts_with('/')
-}
-
-pub(crate) fn forbidden(path: &str) -> String {
-    match is_denial(path) {
-        true => format!("{DENIED}{path}"),
-        false => format!("the access control list of {path} does not permit this"),
-    }
-}
-
-/// The code of a request that has met a bug of the kernel.
-pub const INTERNAL_ERROR: &str = "internal-error";
-/// The detail that tells the kernel's `internal-error` from a plugin's.
-const FROM_KERNEL: (&str, &str) = ("source", "kernel");
-
-/// Returns whether a rejection with this code and these details is the kernel's `internal-error`.
-#[must_use]
-pub fn is_internal_error(code: &str, details: &[(String, String)]) -> bool {
-    code == INTERNAL_ERROR
-        && details
-            .iter()
-            .any(|(name, text)| (&**name, &**text) == FROM_KERNEL)
-}
-
-/// The `what` of the refusal with the code `memory-full`.
-const STATE_BYTES: &str = "bytes of the cluster's state";
-/// Joins a measure and a name in the `what` of the refusal with the code `quota-exceeded`.
-const OF_QUOTA: &str = " of the quota ";
-
-fn too_large(what: &str, limit: u64, actual: u64) -> String {
-    if let Some((measure, quota)) = what.split_once(OF_QUOTA) {
-        return format!(
-            "the quota {quota} permits {limit} {measure}, and this would make {actual}: remove \
-             something from its targets, or have it raised. `folkmoot quota list` shows them"
-        );
-    }
-    match what {
-        STATE_BYTES => format!(
-            "the memory of the cluster is full, because its state would have {actual} bytes and has \
-             room for {limit}: delete nodes, or give more memory to the servers that `folkmoot \
-             cluster status` names"
-        ),
-        _ => format!("limit exceeded: {actual} {what}, at most {limit} are allowed"),
+impl From<KernelRefusal> for Refusal {
+    fn from(refusal: KernelRefusal) -> Self {
+        Self::Kernel(refusal)
     }
 }
 
 impl Refusal {
-    /// Returns the refusal of a write after which the state would have `actual` bytes.
-    #[must_use]
-    pub fn memory_full(limit: u64, actual: u64) -> Self {
-        Self::TooLarge {
-            what: STATE_BYTES.to_owned(),
-            limit,
-            actual,
-        }
-    }
-
-    /// Returns whether the state has no room to grow. The code is then `memory-full`. Deletions,
-    /// releases and sessions continue, and the write succeeds once there is room.
-    #[must_use]
-    pub fn is_memory_full(&self) -> bool {
-        matches!(self, Self::TooLarge { what, .. } if what == STATE_BYTES)
-    }
-
     /// Returns the refusal of a write after which a quota would have `actual` nodes, bytes or
     /// mounts, which is its `measure`.
     #[must_use]
     pub fn quota_exceeded(quota: &str, measure: &str, limit: u64, actual: u64) -> Self {
-        Self::TooLarge {
-            what: [measure, OF_QUOTA, quota].concat(),
+        Self::QuotaExceeded {
+            quota: quota.to_owned(),
+            measure: measure.to_owned(),
             limit,
             actual,
         }
     }
 
-    /// Returns whether the write does not fit into a quota. The code is then `quota-exceeded`.
     #[must_use]
-    pub fn is_quota_exceeded(&self) -> bool {
-        matches!(self, Self::TooLarge { what, .. } if what.contains(OF_QUOTA))
+    pub const fn is_access_denied(&self) -> bool {
+        matches!(self, Self::AccessDenied(_))
     }
 
-    /// Returns whether the identity lacks a right. The code is then `access-denied`.
+    /// Returns the refusal of a request or a wait that has met a bug of the kernel (rule R63).
     #[must_use]
-    pub fn is_access_denied(&self) -> bool {
-        matches!(self, Self::Forbidden { path } if is_denial(path))
+    pub const fn internal_error() -> Self {
+        Self::Kernel(KernelRefusal::InternalError)
     }
 
-    /// Returns the refusal of a request or a wait that has met a bug of the kernel (rule R63). It is
-    /// a rejection, which the clients of every release decode.
     #[must_use]
-    pub fn internal_error() -> Self {
-        let message = "the leader met a bug, and the request had no effect: report this, with the \
-                       leader's log";
-        Self::Rejected {
-            code: INTERNAL_ERROR.to_owned(),
-            message: message.to_owned(),
-            details: vec![(FROM_KERNEL.0.to_owned(), FROM_KERNEL.1.to_owned())],
-        }
-    }
-
-    /// Returns whether the request has met a bug of the kernel. It had no effect, and a repetition
-    /// probably meets the same bug.
-    #[must_use]
-    pub fn is_internal_error(&self) -> bool {
-        matches!(self, Self::Rejected { code, details, .. } if is_internal_error(code, details))
+    pub const fn is_internal_error(&self) -> bool {
+        matches!(self, Self::Kernel(KernelRefusal::InternalError))
     }
 
     /// Returns the refusal of a `multi` whose operation at `index` is refused in this way.
@@ -421,56 +366,75 @@ impl Refusal {
         }
     }
 
-    /// Returns the name of the refusal, which the command line prints in JSON. It is part of the
-    /// protocol.
     #[must_use]
-    pub fn code(&self) -> &'static str {
+    pub const fn kind(&self) -> ErrorKind {
         match self {
-            Self::BadPath { .. } => "bad-path",
-            Self::Reserved { .. } => "reserved",
-            Self::NoNode { .. } => "no-node",
-            Self::NodeExists { .. } => "node-exists",
-            Self::NoParent { .. } => "no-parent",
-            Self::NotEmpty { .. } => "not-empty",
-            Self::Undeletable { .. } => "undeletable",
-            Self::BadVersion { .. } => "bad-version",
-            Self::GuardFailed { .. } => "guard-failed",
-            Self::EphemeralParent { .. } => "ephemeral-parent",
-            Self::OwnerSessionClosed => "owner-session-closed",
-            Self::TooLarge { .. } if self.is_memory_full() => "memory-full",
-            Self::TooLarge { .. } if self.is_quota_exceeded() => "quota-exceeded",
-            Self::TooLarge { .. } => "too-large",
-            Self::MultiRefused { .. } => "multi-refused",
-            Self::UnknownMount { .. } => "unknown-mount",
-            Self::MountExists { .. } => "mount-exists",
-            Self::UnknownComponent { .. } => "unknown-component",
-            Self::ComponentInUse { .. } => "component-in-use",
-            Self::ComponentRefused { .. } => "component-refused",
-            Self::BadMember { .. } => "bad-member",
-            Self::MemberInUse { .. } => "member-in-use",
-            Self::UnknownMember { .. } => "unknown-member",
-            Self::BadMap { .. } => "bad-map",
-            Self::UnknownMap { .. } => "unknown-map",
-            Self::MapExists { .. } => "map-exists",
-            Self::UnknownPartition { .. } => "unknown-partition",
-            Self::PartitionBusy { .. } => "partition-busy",
-            Self::NotSafe { .. } => "not-safe",
-            Self::WrongWorld { .. } => "wrong-world",
-            Self::Rejected { .. } => "rejected",
-            Self::PluginFault { .. } => "plugin-fault",
-            Self::PluginLoading { .. } => "plugin-loading",
-            Self::MountThrottled { .. } => "mount-throttled",
-            Self::DeadlineExceeded => "deadline-exceeded",
-            Self::WaitCancelled => "wait-cancelled",
-            Self::MountRemoved => "mount-removed",
-            Self::SessionEnded => "session-ended",
-            Self::DiskFull => "disk-full",
-            Self::BadTimeout { .. } => "bad-timeout",
-            Self::TooManyPartitions { .. } => "too-many-partitions",
-            Self::Forbidden { .. } if self.is_access_denied() => ACCESS_DENIED,
-            Self::Forbidden { .. } => "forbidden",
-            Self::BadAcl => "bad-acl",
-            Self::BadArguments { .. } => "bad-arguments",
+            Self::BadPath { .. } => ErrorKind::BadPath,
+            Self::Reserved { .. } => ErrorKind::Reserved,
+            Self::NoNode { .. } => ErrorKind::NoNode,
+            Self::NodeExists { .. } => ErrorKind::NodeExists,
+            Self::NoParent { .. } => ErrorKind::NoParent,
+            Self::NotEmpty { .. } => ErrorKind::NotEmpty,
+            Self::Undeletable { .. } => ErrorKind::Undeletable,
+            Self::BadVersion { .. } => ErrorKind::BadVersion,
+            Self::GuardFailed { .. } => ErrorKind::GuardFailed,
+            Self::EphemeralParent { .. } => ErrorKind::EphemeralParent,
+            Self::OwnerSessionClosed => ErrorKind::OwnerSessionClosed,
+            Self::TooLarge { .. } => ErrorKind::TooLarge,
+            Self::MultiRefused { .. } => ErrorKind::MultiRefused,
+            Self::UnknownMount { .. } => ErrorKind::UnknownMount,
+            Self::MountExists { .. } => ErrorKind::MountExists,
+            Self::UnknownComponent { .. } => ErrorKind::UnknownComponent,
+            Self::ComponentInUse { .. } => ErrorKind::ComponentInUse,
+            Self::ComponentRefused { .. } => ErrorKind::ComponentRefused,
+            Self::BadMember { .. } => ErrorKind::BadMember,
+            Self::MemberInUse { .. } => ErrorKind::MemberInUse,
+            Self::UnknownMember { .. } => ErrorKind::UnknownMember,
+            Self::BadMap { .. } => ErrorKind::BadMap,
+            Self::UnknownMap { .. } => ErrorKind::UnknownMap,
+            Self::MapExists { .. } => ErrorKind::MapExists,
+            Self::UnknownPartition { .. } => ErrorKind::UnknownPartition,
+            Self::PartitionBusy { .. } => ErrorKind::PartitionBusy,
+            Self::NotSafe { .. } => ErrorKind::NotSafe,
+            Self::WrongWorld { .. } => ErrorKind::WrongWorld,
+            Self::Rejected { .. } => ErrorKind::Rejected,
+            Self::PluginFault { .. } => ErrorKind::PluginFault,
+            Self::PluginLoading { .. } => ErrorKind::PluginLoading,
+            Self::MountThrottled { .. } => ErrorKind::MountThrottled,
+            Self::DeadlineExceeded => ErrorKind::DeadlineExceeded,
+            Self::WaitCancelled => ErrorKind::WaitCancelled,
+            Self::MountRemoved => ErrorKind::MountRemoved,
+            Self::SessionEnded => ErrorKind::SessionEnded,
+            Self::DiskFull => ErrorKind::DiskFull,
+            Self::BadTimeout { .. } => ErrorKind::BadTimeout,
+            Self::TooManyPartitions { .. } => ErrorKind::TooManyPartitions,
+            Self::Forbidden { .. } => ErrorKind::Forbidden,
+            Self::BadAcl => ErrorKind::BadAcl,
+            Self::BadArguments { .. } => ErrorKind::BadArguments,
+            Self::MemoryFull { .. } => ErrorKind::MemoryFull,
+            Self::QuotaExceeded { .. } => ErrorKind::QuotaExceeded,
+            Self::AccessDenied(_) => ErrorKind::AccessDenied,
+            Self::Kernel(refusal) => refusal.kind(),
+        }
+    }
+
+    /// Returns the name of the refusal in a refused `multi` and in the audit log. These show a
+    /// [`KernelRefusal`] as a rejection, as servers of all releases do.
+    #[must_use]
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::Kernel(_) => ErrorKind::Rejected.code(),
+            other => other.kind().code(),
+        }
+    }
+
+    /// Returns the code of a rejection by a plugin or by the kernel.
+    #[must_use]
+    pub fn rejection_code(&self) -> Option<&str> {
+        match self {
+            Self::Rejected { code, .. } => Some(code),
+            Self::Kernel(refusal) => Some(refusal.kind().code()),
+            _ => None,
         }
     }
 
@@ -480,8 +444,11 @@ impl Refusal {
     pub fn is_retryable(&self) -> bool {
         matches!(
             self,
-            Self::PluginLoading { .. } | Self::MountThrottled { .. } | Self::DiskFull
-        ) || self.is_memory_full()
+            Self::PluginLoading { .. }
+                | Self::MountThrottled { .. }
+                | Self::DiskFull
+                | Self::MemoryFull { .. }
+        )
     }
 }
 
@@ -547,51 +514,6 @@ crate::compact_enum!(TreeOutcome {
     2 = Set { version },
     3 = Deleted,
     4 = Checked,
-});
-
-crate::compact_enum!(Refusal {
-    1 = BadPath { path, error },
-    2 = Reserved { path },
-    3 = NoNode { path },
-    4 = NodeExists { path },
-    5 = NoParent { path },
-    6 = NotEmpty { path },
-    7 = Undeletable { path },
-    8 = BadVersion { path, expected, actual },
-    9 = GuardFailed { path, token, current },
-    10 = EphemeralParent { path },
-    11 = OwnerSessionClosed,
-    12 = TooLarge { what, limit, actual },
-    13 = MultiRefused { index, reason, code },
-    14 = UnknownMount { mount },
-    15 = MountExists { mount },
-    16 = UnknownComponent { digest },
-    17 = ComponentRefused { reason },
-    18 = Rejected { code, message, details },
-    19 = PluginFault { kind, message },
-    20 = PluginLoading { mount },
-    21 = MountThrottled { mount },
-    22 = DeadlineExceeded,
-    23 = WaitCancelled,
-    24 = MountRemoved,
-    25 = SessionEnded,
-    26 = BadTimeout { min_ms, max_ms },
-    27 = ComponentInUse { by },
-    28 = BadMember { reason },
-    29 = MemberInUse { group, member },
-    30 = UnknownMember { group, member },
-    31 = BadMap { reason },
-    32 = UnknownMap { group },
-    33 = MapExists { group },
-    34 = UnknownPartition { group, partition },
-    35 = PartitionBusy { group, partition, reason },
-    36 = NotSafe { reasons },
-    37 = WrongWorld { digest, world },
-    38 = TooManyPartitions { limit, actual },
-    39 = DiskFull,
-    40 = Forbidden { path },
-    41 = BadAcl,
-    42 = BadArguments { reason },
 });
 
 crate::compact_enum!(PathError {

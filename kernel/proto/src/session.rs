@@ -1,22 +1,12 @@
 //! Sessions as operators see them, and the revocation of their grants (rule R49).
-//!
-//! Operators revoke grants and end sessions with calls to the mount [`KERNEL`], which the kernel
-//! executes itself. Servers of earlier releases forward these calls like any other, and refuse them
-//! as leaders.
 
 use serde::{Deserialize, Serialize};
 
 use crate::access::Proof;
 use crate::{Digest, LogTime, ServerId, SessionId, WallTime, Zxid};
 
-/// The mount whose operations the kernel executes itself.
+/// The path at which programs can call a [`KernelOperation`](crate::client::KernelOperation) by name.
 pub const KERNEL: &str = "/folkmoot";
-/// The operation of [`KERNEL`] that takes a [`Revoke`].
-pub const REVOKE: &str = "revoke";
-/// The operation of [`KERNEL`] that takes an [`Expire`].
-pub const EXPIRE: &str = "expire";
-/// The operation of [`KERNEL`] that takes a [`RemoveName`].
-pub const REMOVE_NAME: &str = "remove-name";
 
 /// The parent of the nodes with [`Revocations`]. The kernel creates it with the first one.
 pub const REVOCATIONS: &str = "/folkmoot/revocations";
@@ -157,7 +147,17 @@ pub struct SessionInfo {
 }
 
 /// Asks the holder of a grant to stop.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 #[serde(deny_unknown_fields)]
 pub struct Revoke {
     /// The path of the grant's node.
@@ -167,7 +167,17 @@ pub struct Revoke {
 }
 
 /// Takes one name from a component. The last name takes the component with it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 #[serde(deny_unknown_fields)]
 pub struct RemoveName {
     pub digest: Digest,
@@ -175,7 +185,18 @@ pub struct RemoveName {
 }
 
 /// Ends another session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    rkyv::Archive,
+    rkyv::Serialize,
+    rkyv::Deserialize,
+)]
 #[serde(deny_unknown_fields)]
 pub struct Expire {
     pub session: SessionId,

@@ -305,7 +305,7 @@ pub enum WriteOperation {
         version: Option<u32>,
     },
     /// An operation that the gateway refuses. It takes its place in the order of the others.
-    Refused(Refusal),
+    Refused(crate::released::Refusal),
     /// Makes a node the same as one of another cluster, except for its stat. Changes only what
     /// differs. Only `folkmoot import` of 6c3d24b sends this and the next one: see [`crate::import`].
     Copy(NewNode),

@@ -4,5 +4,6 @@
 
 mod batch;
 mod frames;
+mod released;
 mod samples;
 mod strategies;

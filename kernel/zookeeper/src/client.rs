@@ -17,8 +17,8 @@ use std::sync::Arc;
 
 use folkmoot_core::execution::{ClientEvent, StreamId};
 use folkmoot_proto::access::Credential;
-use folkmoot_proto::client::{AttachRefused, ClientFrame, Operation, ServerFrame};
-use folkmoot_proto::reply::{DENIED, Reply};
+use folkmoot_proto::client::{AttachRefused, ClientFrame, Closure, Operation, ServerFrame};
+use folkmoot_proto::reply::Reply;
 use folkmoot_proto::zookeeper::{self, Identities};
 use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, Tick, Ticket};
 
@@ -546,8 +546,10 @@ impl Client {
             ServerFrame::NotAdmitted { id, .. } => {
                 self.writes.again = Some((now.plus_millis(RETRY_MS), id));
             }
-            ServerFrame::Closing { reason } if reason.starts_with(DENIED) => {
-                self.report("access", reason, cx);
+            ServerFrame::Closing {
+                reason: denied @ Closure::AccessDenied(_),
+            } => {
+                self.report("access", denied.to_string(), cx);
                 self.close(cx);
             }
             ServerFrame::SessionEnded { .. } | ServerFrame::Closing { .. } => self.close(cx),

@@ -1,8 +1,8 @@
 //! ZooKeeper's error codes.
 
-use folkmoot_proto::PathError;
 use folkmoot_proto::client::ReadRefusal;
-use folkmoot_proto::reply::{ACCESS_DENIED, Refusal};
+use folkmoot_proto::released::is_long_path;
+use folkmoot_proto::reply::Refusal;
 
 const SYSTEM_ERROR: i32 = -1;
 pub(crate) const RUNTIME_INCONSISTENCY: i32 = -2;
@@ -29,7 +29,7 @@ pub(crate) fn of_refusal(refusal: &Refusal) -> (i32, usize) {
     };
     let code = match code {
         "no-node" | "no-parent" | "unknown-mount" => NO_NODE,
-        "forbidden" | ACCESS_DENIED => NO_AUTH,
+        "forbidden" | "access-denied" => NO_AUTH,
         "bad-version" => -103,
         "ephemeral-parent" => -108,
         "node-exists" => NODE_EXISTS,
@@ -55,8 +55,8 @@ pub(crate) fn limit_of(refusal: &Refusal) -> Option<(&'static str, String)> {
         "memory-full" => "memory",
         "quota-exceeded" => "quota",
         "disk-full" => "disk",
-        ACCESS_DENIED => "access",
-        "bad-path" if reason.ends_with(&PathError::TooLong.to_string()) => "path",
+        "access-denied" => "access",
+        "bad-path" if is_long_path(&reason) => "path",
         _ => return None,
     };
     Some((limit, reason))
@@ -65,11 +65,13 @@ pub(crate) fn limit_of(refusal: &Refusal) -> Option<(&'static str, String)> {
 pub(crate) fn of_read_refusal(refusal: &ReadRefusal) -> i32 {
     match refusal {
         ReadRefusal::NoNode { .. } => NO_NODE,
-        ReadRefusal::Forbidden { .. } => NO_AUTH,
+        ReadRefusal::Forbidden { .. } | ReadRefusal::AccessDenied(_) => NO_AUTH,
+        ReadRefusal::InternalError => SYSTEM_ERROR,
         ReadRefusal::BadPath { .. } => BAD_ARGUMENTS,
         ReadRefusal::TooManyViews
         | ReadRefusal::TooManyReads
         | ReadRefusal::NoLeader
+        | ReadRefusal::BehindWatch
         | ReadRefusal::NotRecorded { .. } => OPERATION_TIMEOUT,
     }
 }

@@ -312,7 +312,7 @@ pub(crate) fn read_request(
                     identities
                 };
                 let (operation, path) = read_write(kind, &mut body, identities)?;
-                if matches!(&operation, WriteOperation::Refused(refusal) if *refusal == bad_flags())
+                if matches!(&operation, WriteOperation::Refused(refusal) if *refusal == bad_flags().into())
                 {
                     return Err(Malformed);
                 }
@@ -460,7 +460,7 @@ fn read_write(
     let given = body.text()?;
     let path = kernel_path(&given);
     let is_valid = NodePath::check(&path).is_ok() && check_characters(&path).is_ok();
-    let refused = |reason| WriteOperation::Refused(bad_arguments(reason));
+    let refused = |reason| WriteOperation::Refused(bad_arguments(reason).into());
     let data = |body: &mut Reader<'_>| Ok(body.buffer()?.map(<[u8]>::to_vec));
     let operation = match kind {
         operation::CREATE
@@ -482,13 +482,17 @@ fn read_write(
             );
             match (new, acl::check(&acl, identities)) {
                 // This ends a `multi` before anything else is checked.
-                (Err(refusal), _) if refusal == bad_flags() => WriteOperation::Refused(refusal),
+                (Err(refusal), _) if refusal == bad_flags() => {
+                    WriteOperation::Refused(refusal.into())
+                }
                 _ if !given.contains('/') => refused("a path begins with /"),
                 _ if given.contains('\0') => refused("an invalid path"),
-                _ if !given.starts_with('/') => WriteOperation::Refused(Refusal::NoParent {
-                    path: given.clone(),
-                }),
-                (Err(refusal), _) | (_, Err(refusal)) => WriteOperation::Refused(refusal),
+                _ if !given.starts_with('/') => {
+                    WriteOperation::Refused(folkmoot_proto::released::Refusal::NoParent {
+                        path: given.clone(),
+                    })
+                }
+                (Err(refusal), _) | (_, Err(refusal)) => WriteOperation::Refused(refusal.into()),
                 (Ok(new), Ok(acl)) => WriteOperation::Create(NewNode { acl, ..new }),
             }
         }
@@ -518,7 +522,7 @@ fn read_write(
             match acl {
                 _ if !is_valid => refused("an invalid path"),
                 Ok(acl) => WriteOperation::SetAcl { path, acl, version },
-                Err(refusal) => WriteOperation::Refused(refusal),
+                Err(refusal) => WriteOperation::Refused(refusal.into()),
             }
         }
         operation::CHECK => {

@@ -50,7 +50,8 @@ pub mod tables;
 mod view;
 
 pub use cluster::TestCluster;
-pub use folkmoot_proto::reply::Refusal;
+pub use folkmoot_proto::ErrorKind;
+pub use folkmoot_proto::released::Refusal;
 pub use mount::{Answer, Completion, Mount};
 pub use plan::{check_invariants, violations};
 pub use server::{Client, Heartbeat, PluginHost, Server};

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use folkmoot_core::state::{View as _, Wait};
 use folkmoot_proto::client::{Guard, Operation, TreeOperation};
-use folkmoot_proto::reply::{Outcome, Refusal, Reply};
+use folkmoot_proto::released::{Refusal, Reply};
+use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::{self as proto, Digest, MountId};
 use folkmoot_sdk::event::WaitEndCause;
 use folkmoot_sdk::host::Node;

@@ -25,7 +25,8 @@ use folkmoot_proto::effect::MountEvent;
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::limits::{CHUNK_BYTES_MAX, Limits};
 use folkmoot_proto::peer::ReadContext;
-use folkmoot_proto::reply::{Outcome, Reply};
+use folkmoot_proto::released::Reply;
+use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::servers::Servers;
 use folkmoot_proto::{
     ClusterId, Digest, LogIndex, LogTime, Now, RequestId, ServerId, SessionId, SessionSecret, Term,
@@ -350,7 +351,7 @@ impl Server {
                 id: answered,
                 reply,
                 ..
-            }) if answered == id => reply,
+            }) if answered == id => reply.map_err(Into::into),
             other => panic!("expected the reply to {id}, not {other:?}"),
         }
     }
@@ -488,7 +489,7 @@ impl Server {
                 stream,
                 frame: ServerFrame::Completion { ticket, reply, .. },
             } => {
-                self.completions.insert(ticket, reply);
+                self.completions.insert(ticket, reply.map_err(Into::into));
                 self.unacknowledged.entry(stream).or_default().push(ticket);
             }
             ExecutionAction::ToStream { stream, frame } => {

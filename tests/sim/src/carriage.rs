@@ -19,7 +19,10 @@ pub(crate) fn round_trip<T: Debug + PartialEq + Frame>(value: &T, version: Versi
     let decoded = carry(value, version);
     let arrives = decoded == *value
         || version != Version::NEWEST
-            && lacks_only_options(&format!("{value:?}"), &format!("{decoded:?}"));
+            && lacks_only_options(
+                &with_former_refusals(&format!("{value:?}")),
+                &format!("{decoded:?}"),
+            );
     assert!(
         arrives,
         "{} was sent, but arrived as {}",
@@ -27,6 +30,12 @@ pub(crate) fn round_trip<T: Debug + PartialEq + Frame>(value: &T, version: Versi
         shown(&decoded)
     );
     decoded
+}
+
+/// Replaces the two refusals of reads that an older version cannot tell from others.
+fn with_former_refusals(sent: &str) -> String {
+    sent.replace("result: Err(InternalError)", "result: Err(TooManyViews)")
+        .replace("result: Err(BehindWatch)", "result: Err(NoLeader)")
 }
 
 /// Returns whether two values, as text, differ only in options that have arrived as `None`. These are

@@ -115,7 +115,13 @@ mod tests {
     #[test]
     fn a_kind_is_missing_until_it_is_reached() {
         let (mut reached, mut other) = (Reached::default(), Reached::default());
-        other.refused(&Refusal::memory_full(1, 2).in_multi(0));
+        other.refused(
+            &Refusal::MemoryFull {
+                limit: 1,
+                actual: 2,
+            }
+            .in_multi(0),
+        );
         assert!(reached.missing().contains(&"Refusal::MemoryFull"));
         reached.add(&other);
         assert!(!reached.missing().contains(&"Refusal::MemoryFull"));

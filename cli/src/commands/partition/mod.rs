@@ -175,18 +175,21 @@ async fn configure(
     );
     let remark = match &breaker {
         Some(None) => String::new(),
-        Some(Some(reason)) if reason.starts_with(MapRecord::AWAITS_APPROVAL) => {
-            let moves = reason.split(':').next().unwrap_or(reason);
+        Some(Some(breaker)) if breaker.awaits_approval => {
+            let moves = breaker.reason.split(':').next().unwrap_or_default();
             format!("; the policy waits for approval, because {moves}: see {plan}, then {approve}")
         }
-        Some(Some(reason)) => format!("; the policy is stopped until {approve}: {reason}"),
+        Some(Some(breaker)) => format!(
+            "; the policy is stopped until {approve}: {}",
+            breaker.reason
+        ),
         None => format!(
             "; the policy has no plan yet: `folkmoot partition map {group}` shows whether it needs \
              approval"
         ),
     };
     let text = format!("{group}: changed the configuration{remark}");
-    let breaker = breaker.flatten();
+    let breaker = breaker.flatten().map(|breaker| breaker.reason);
     out.print_at(&text, zxid, Configured { group, breaker })
 }
 

@@ -8,7 +8,7 @@ use folkmoot_core::state::View;
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::{ClientFrame, Operation};
 use folkmoot_proto::group::{GroupConfig, GroupOperation, MemberSpec};
-use folkmoot_proto::group_call::{ConfigureGroup, GroupCall};
+use folkmoot_proto::group_call::ConfigureGroup;
 use folkmoot_proto::limits::{Limits, MAP_NAMED_MAX, MOVES_IN_FLIGHT_MAX};
 use folkmoot_proto::partition::{
     Assignment, Layout, MapConfig, MapOperation, MemberIndex, MovePhase, MoveReason,
@@ -271,7 +271,8 @@ impl<'a, 'p> Cluster<'a, 'p> {
                 self.busy_until_s = self.now_s + DELAY_S;
             }
             let map = self.server.state().map_of(&self.group);
-            if let Some(reason) = map.and_then(|(_, record)| record.breaker.clone())
+            if let Some(reason) =
+                map.and_then(|(_, record)| Some(record.breaker.as_ref()?.reason.clone()))
                 && !core::mem::replace(&mut self.is_stopped, true)
             {
                 self.refuse(reason);
@@ -455,7 +456,10 @@ impl<'a, 'p> Cluster<'a, 'p> {
     fn keep_members(&mut self) {
         let (group, mut config) = (self.group.clone(), GroupConfig::default());
         config.retention_ms = None;
-        let call = GroupCall::Configure(ConfigureGroup { group, config });
+        let call = folkmoot_proto::client::KernelOperation::ConfigureGroup(ConfigureGroup {
+            group,
+            config,
+        });
         execute(&mut self.server, &mut self.operator, call.into());
     }
 

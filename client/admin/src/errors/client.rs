@@ -2,24 +2,29 @@
 
 use folkmoot_client::access::AccessError;
 use folkmoot_client::{
-    BackupError, CallError, ChangeError, ConfigError, ConnectError, InstallError, MapError,
-    NoResponse, ReadError, ReadRefusal, RecordingEnd, Refusal, Session, WatchEnd, WatchError,
-    WriteError,
+    BackupError, CallError, ChangeError, ConfigError, ConnectError, ErrorKind, InstallError,
+    MapError, NoResponse, ReadError, Refusal, Session, WatchError, WriteError,
 };
-use folkmoot_proto::reply::DENIED;
 
 use super::exit::NO_CLUSTER;
 use super::{Code, Failure};
 
-/// Returns the failure of a session that has ended without a refusal of the cluster.
-fn session_ended(error: impl std::fmt::Display) -> Failure {
-    Code::SessionEnded.because(error).with_exit(NO_CLUSTER)
+impl From<ErrorKind> for Code {
+    fn from(kind: ErrorKind) -> Self {
+        kind.code().into()
+    }
 }
 
-/// Returns the failure of a request for which the identity lacks a right.
-fn denied(error: impl std::fmt::Display) -> Failure {
-    let hint = "`folkmoot auth whoami` lists your rights, and `folkmoot auth apply` changes them";
-    Code::AccessDenied.because(error).and(hint)
+/// Returns the failure for an error of a session's request, unless the cluster has refused a write.
+fn failure(kind: ErrorKind, error: impl std::fmt::Display) -> Failure {
+    let failure = Code::from(kind).because(error);
+    match kind {
+        ErrorKind::SessionEnded => failure.with_exit(NO_CLUSTER),
+        ErrorKind::AccessDenied => failure.and(
+            "`folkmoot auth whoami` lists your rights, and `folkmoot auth apply` changes them",
+        ),
+        _ => failure,
+    }
 }
 
 impl Failure {
@@ -73,14 +78,7 @@ impl From<ConnectError> for Failure {
 
 impl From<ChangeError> for Failure {
     fn from(error: ChangeError) -> Self {
-        let code = match &error {
-            ChangeError::Config(_) => Code::Configuration,
-            ChangeError::NoLeader => Code::NoLeader,
-            ChangeError::Attempt(attempt) if attempt.denial().is_some() => Code::AccessDenied,
-            ChangeError::Attempt(_) => Code::OutcomeUnknown,
-            ChangeError::Refused { .. } => Code::ServersNotChanged,
-        };
-        code.because(error)
+        Code::from(error.kind()).because(error)
     }
 }
 
@@ -92,22 +90,13 @@ impl From<ConfigError> for Failure {
 
 impl From<BackupError> for Failure {
     fn from(error: BackupError) -> Self {
-        match &error {
-            BackupError::Attempt(attempt) if attempt.denial().is_some() => {
-                Code::AccessDenied.because(error)
-            }
-            _ => Code::BackupFailed.because(error),
-        }
+        Code::from(error.kind()).because(error)
     }
 }
 
 impl From<NoResponse> for Failure {
     fn from(error: NoResponse) -> Self {
-        match &error {
-            _ if error.outcome_is_unknown() => Code::OutcomeUnknown.because(error),
-            NoResponse::HeldBack { .. } => Code::NoAnswer.because(error),
-            _ => session_ended(error),
-        }
+        failure(error.kind(), error)
     }
 }
 
@@ -115,7 +104,9 @@ impl From<WriteError> for Failure {
     fn from(error: WriteError) -> Self {
         match &error {
             WriteError::Refused(Refusal::Rejected { code, .. }) => Self::rejected(code, &error),
-            WriteError::Refused(refusal) if refusal.is_access_denied() => denied(refusal),
+            WriteError::Refused(refusal) if refusal.is_access_denied() => {
+                failure(refusal.kind(), refusal)
+            }
             WriteError::Refused(refusal) => Self::rejected(refusal.code(), refusal),
             WriteError::NoResponse(unanswered) => unanswered.clone().into(),
         }
@@ -130,7 +121,11 @@ impl From<CallError> for Failure {
                 ref details,
                 ..
             } => {
-                let details = details.iter().map(|(key, value)| format!(" {key}={value}"));
+                // The message of the kernel's own rejection has its facts.
+                let details = details
+                    .iter()
+                    .filter(|_| error.kind() == ErrorKind::Rejected);
+                let details = details.map(|(key, value)| format!(" {key}={value}"));
                 Self::rejected(code, format!("{error}{}", details.collect::<String>()))
             }
             CallError::Fault { .. } => Code::PluginFault.because(error),
@@ -143,60 +138,19 @@ impl From<CallError> for Failure {
 
 impl From<ReadError> for Failure {
     fn from(error: ReadError) -> Self {
-        let code = match &error {
-            ReadError::Refused(refusal) if refusal.is_access_denied() => return denied(error),
-            ReadError::Refused(ReadRefusal::NoNode { .. }) => Code::NoNode,
-            ReadError::Refused(ReadRefusal::BadPath { .. }) => Code::BadPath,
-            ReadError::Refused(ReadRefusal::TooManyViews) => Code::TooManyViews,
-            ReadError::Refused(ReadRefusal::TooManyReads) => Code::TooManyReads,
-            ReadError::Refused(ReadRefusal::NoLeader) => Code::NoLeader,
-            ReadError::Refused(ReadRefusal::Forbidden { .. }) => Code::Forbidden,
-            ReadError::Refused(ReadRefusal::NotRecorded { reason }) => match reason {
-                RecordingEnd::UnknownMount { .. } => Code::UnknownMount,
-                RecordingEnd::Busy => Code::RecordingInProgress,
-                RecordingEnd::LeaderChanged => Code::LeaderChanged,
-                RecordingEnd::TooSlow { .. } => Code::TooSlow,
-            },
-            // A read has no effect, so its outcome is never unknown.
-            ReadError::NoResponse(_) => Code::NoAnswer,
-        };
-        code.because(error)
+        failure(error.kind(), error)
     }
 }
 
 impl From<WatchError> for Failure {
     fn from(error: WatchError) -> Self {
-        let code = match &error {
-            WatchError::Compacted { .. } => Code::Compacted,
-            WatchError::Ended(end) if *end == WatchEnd::ACCESS_DENIED => return denied(error),
-            WatchError::Ended(WatchEnd::BadPath { .. }) => Code::BadPath,
-            WatchError::Ended(_) | WatchError::ConsumerTooSlow { .. } => Code::WatchEnded,
-            WatchError::TimedOut { .. } => Code::NoAnswer,
-            WatchError::SessionEnded { .. } | WatchError::RuntimeStopped => {
-                return session_ended(error);
-            }
-        };
-        code.because(error)
+        failure(error.kind(), error)
     }
 }
 
 impl From<MapError> for Failure {
     fn from(error: MapError) -> Self {
-        let code = match error {
-            MapError::Members(error) => return error.into(),
-            MapError::Refused { ref reason, .. } if reason.starts_with(DENIED) => {
-                return denied(error);
-            }
-            MapError::Refused { .. } => Code::MapRefused,
-            MapError::NoMap { .. } => Code::UnknownMap,
-            MapError::NoPartition { .. } => Code::UnknownPartition,
-            MapError::Left { .. } => Code::MemberLeft,
-            MapError::TimedOut { .. } => Code::NoAnswer,
-            MapError::SessionEnded { .. } | MapError::RuntimeStopped => {
-                return session_ended(error);
-            }
-        };
-        code.because(error)
+        failure(error.kind(), error)
     }
 }
 
@@ -213,6 +167,15 @@ impl From<InstallError> for Failure {
 mod tests {
     use super::*;
     use crate::errors::exit::UNKNOWN;
+
+    #[test]
+    fn each_kind_has_a_row_in_the_table_of_codes() {
+        for kind in ErrorKind::ALL {
+            let code = Code::from(*kind);
+            assert!(!matches!(code, Code::Plugin(_)), "{kind:?}");
+            assert_eq!(code.name(), kind.code());
+        }
+    }
 
     #[test]
     fn refusals_and_unknown_outcomes_have_different_exit_codes() {

@@ -99,7 +99,7 @@ codes! {
     "Other refusals, reads and watches" {
         MemoryFull "memory-full" [REFUSED] "The state has no room: delete nodes, or add memory."
         QuotaExceeded "quota-exceeded" [REFUSED] "A quota is used up: delete something, or raise it."
-        InternalError "internal-error" [REFUSED] "The leader met a bug, and the request had no effect: report it."
+        InternalError "internal-error" [REFUSED] "A server met a bug, and the request had no effect: report it."
         TooManyViews "too-many-views" [REFUSED] "Too many listings and snapshots are open: try later."
         TooManyReads "too-many-reads" [REFUSED] "Too many reads are waiting: try later."
         Compacted "compacted" [REFUSED] "The events are no longer available: watch from the current state."

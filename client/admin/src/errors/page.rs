@@ -14,7 +14,7 @@ Scripts can rely on these codes, but not on messages. With `--output json`, an e
 ```
 
 A refused write has no effect. A plugin can reject a call with codes of its own, which have exit code 1.
-In Rust, `Refusal::code` returns the code of a refused write.
+In Rust, `error.kind().code()` returns the code.
 "#;
 
 fn page() -> String {

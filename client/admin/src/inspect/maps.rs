@@ -44,7 +44,7 @@ pub fn summary(full: &FullMap, plugins: &[PluginInfo]) -> Option<Summary> {
         moving,
         policy: policy_name(&map.config, plugins),
         frozen: map.frozen,
-        breaker: map.breaker.clone(),
+        breaker: map.breaker.clone().map(|breaker| breaker.reason),
     })
 }
 

@@ -173,7 +173,7 @@ impl World {
                 _ => AttachRefused::NoLeader,
             }),
             3 => ServerFrame::Closing {
-                reason: String::new(),
+                reason: String::new().into(),
             },
             4..8 => {
                 let MapKey { group, detail } = self.map();
@@ -181,7 +181,7 @@ impl World {
                 ServerFrame::MapRefused {
                     group,
                     detail,
-                    reason,
+                    reason: reason.into(),
                 }
             }
             8..70 => ServerFrame::Reply { id, zxid, reply },

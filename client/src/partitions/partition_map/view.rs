@@ -166,7 +166,7 @@ impl MapView {
             layout: full.layout,
             config,
             frozen,
-            breaker,
+            breaker: breaker.map(|breaker| breaker.reason),
             members,
             partitions: partitions
                 .map(|(partition, record)| PartitionView::of(*partition, record, &full.members))

@@ -200,7 +200,7 @@ async fn a_dropped_acquire_is_cancelled_and_its_grant_released() {
     let again = (back.on_abandoned)(throttled()).expect("another");
     assert_eq!(again.after, RELEASE_PAUSE);
     assert_eq!(text(&again.operation), text(&back.operation));
-    let bug = Err(Refusal::internal_error().into());
+    let bug = Err(folkmoot_proto::reply::Refusal::internal_error().into());
     let again = (again.on_abandoned)(bug).expect("another after a bug of the leader");
     assert_eq!(again.after, BUG_PAUSE);
     assert!((again.on_abandoned)(released()).is_none());

@@ -6,12 +6,12 @@
 //! still resume the session. So the task keeps trying for a while.
 
 use folkmoot_client_core::{SessionState, WatchError, WatchEvent};
-use folkmoot_proto::client::WatchEnd;
+use folkmoot_proto::released::WatchEnd;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Driver;
-use crate::error::{Attempt, AttemptError, ConnectError, denial_in};
+use crate::error::{Attempt, AttemptError, ConnectError};
 use crate::session::clock;
 
 /// The refusals in a row after which a session is not opened. Each comes from another server, or
@@ -50,12 +50,13 @@ impl Driver {
         if error.is_retryable() {
             self.denials.since = None;
         }
-        self.handle_refusal(error.denial().unwrap_or_default());
+        self.handle_refusal(error.denial());
     }
 
-    /// Handles the reason why a server does not serve the session, before its stream is dropped.
-    pub(super) fn handle_refusal(&mut self, text: &str) {
-        let Some(denial) = denial_in(text) else {
+    /// Handles a server that does not serve the session, with its denial if it has one, before the
+    /// stream is dropped.
+    pub(super) fn handle_refusal(&mut self, denial: Option<&str>) {
+        let Some(denial) = denial else {
             if !self.denials.is_certain {
                 self.denials.clear();
             }

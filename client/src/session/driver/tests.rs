@@ -192,7 +192,12 @@ async fn a_denial_ends_watches_only_if_its_server_cannot_be_behind() {
             driver.detach("the server has restarted");
         }
         let reason = "access denied: ann has no role".to_owned();
-        receive(&mut driver, ServerFrame::Closing { reason });
+        receive(
+            &mut driver,
+            ServerFrame::Closing {
+                reason: reason.into(),
+            },
+        );
         let denied = WatchError::Ended(crate::WatchEnd::ACCESS_DENIED);
         let expected = was_attached.then_some(WatchEvent::Ended(denied));
         assert_eq!(taken.try_recv().ok(), expected);
@@ -202,7 +207,7 @@ async fn a_denial_ends_watches_only_if_its_server_cannot_be_behind() {
         driver
             .lease
             .send_modify(|lease| lease.expires_at = folkmoot_proto::Tick::ZERO);
-        driver.handle_refusal("access denied: ann has no role");
+        driver.handle_refusal(Some("access denied: ann has no role"));
         assert_eq!(driver.core.is_over(), was_attached);
     }
 }

@@ -12,7 +12,6 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 pub mod control;
-mod kernel_operation;
 mod reads;
 mod sessions;
 mod writes;
@@ -22,7 +21,6 @@ use core::ops::Deref;
 use folkmoot_proto::SessionId;
 use folkmoot_proto::access::{CLIENT, Rights};
 
-pub use self::kernel_operation::KernelOperation;
 pub(crate) use self::reads::{Reader, Sight, frame, read, recording, zookeeper_read};
 pub use self::sessions::cut;
 pub(crate) use self::sessions::{NoSession, admit, cut_by, may_own};

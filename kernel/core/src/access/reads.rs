@@ -9,8 +9,8 @@ use folkmoot_proto::access::{
     AccessQuery, CLIENT, ClusterPart, Credential, Denial, Right, Rights, Target, is_of_zookeeper,
 };
 use folkmoot_proto::client::{
-    ClientFrame, Query, ReadRefusal, RecordingPart, ServerFrame, Stat, TtlQuery, Watch, WatchEnd,
-    WatchScope,
+    ClientFrame, MapRefusal, Query, ReadRefusal, RecordingPart, ServerFrame, Stat, TtlQuery, Watch,
+    WatchEnd, WatchScope,
 };
 use folkmoot_proto::detector::DETECTORS;
 use folkmoot_proto::group::GROUPS;
@@ -362,13 +362,13 @@ pub(crate) fn frame(
         | ClientFrame::WatchesResumed => {}
         ClientFrame::Watch(watch) => {
             if !reader().may_watch(watch) {
-                let (watch, reason) = (watch.id, WatchEnd::ACCESS_DENIED);
+                let (watch, reason) = (watch.id, WatchEnd::AccessDenied);
                 return Err(Some(Box::new(ServerFrame::WatchEnded { watch, reason })));
             }
         }
         ClientFrame::WatchMap { group, detail, since: _ } => {
             if let Err(denial) = reader().check_map(group) {
-                let (group, detail, reason) = (group.clone(), *detail, ReadRefusal::from(denial).to_string());
+                let (group, detail, reason) = (group.clone(), *detail, MapRefusal::AccessDenied(denial));
                 return Err(Some(Box::new(ServerFrame::MapRefused { group, detail, reason })));
             }
         }

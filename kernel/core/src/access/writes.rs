@@ -2,20 +2,19 @@
 
 use folkmoot_proto::access::{ClusterPart, Right, Rights, Target, is_of_join, is_of_zookeeper};
 use folkmoot_proto::client::{
-    Guard, NodeKind, NodeWrite, Operation, Request, TreeOperation, WriteMode,
+    Guard, KernelOperation, NodeKind, NodeWrite, Operation, Request, TreeOperation, WriteMode,
 };
 use folkmoot_proto::detector::group_of_node;
 use folkmoot_proto::group::{GroupOperation, check_name, live_path};
-use folkmoot_proto::group_call::GroupCall;
-use folkmoot_proto::import::{CopiedNode, decode_items};
+use folkmoot_proto::group_call::{AddPartitions, ConfigureGroup, DropPartitions};
 use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::servers::JOIN_SECRET_PREFIX;
-use folkmoot_proto::session::{Expire, KERNEL, RemoveName, Revoke};
+use folkmoot_proto::session::{Expire, RemoveName, Revoke};
 use folkmoot_proto::zookeeper::{self, CALL_RESULTS, Identity, NewNode, SUPER, WriteOperation};
 use folkmoot_proto::{NodePath, SessionId, split_last};
 
-use super::{KernelOperation, Permitted, identity_of, rights_of};
+use super::{Permitted, identity_of, rights_of};
 use crate::state::View;
 
 /// Checks a request on the state before its transaction. The refusal depends on no node that the
@@ -115,12 +114,10 @@ impl<V: View> Writer<'_, V> {
             }
             Operation::Invoke {
                 mount,
-                operation,
-                payload,
-            } => match mount == KERNEL {
-                true => self.kernel(operation, payload),
-                false => self.needs(Right::Call, Target::Path(mount)),
-            },
+                operation: _,
+                payload: _,
+            } => self.needs(Right::Call, Target::Path(mount)),
+            Operation::Kernel(operation) => self.kernel(operation),
             Operation::ZooKeeperCall(call) => {
                 let zookeeper::Call {
                     identities: _,
@@ -311,53 +308,43 @@ impl<V: View> Writer<'_, V> {
             && self.view.node(path).is_none_or(is_own)
     }
 
-    /// Arguments that cannot be decoded need no right, because the operation refuses them.
-    fn kernel(&self, operation: &str, payload: &[u8]) -> Result<(), Refusal> {
+    fn kernel(&self, operation: &KernelOperation) -> Result<(), Refusal> {
         let on = |right, path: &str| self.needs(right, Target::Path(path));
-        let nodes = || {
-            decode_items::<CopiedNode>(payload)
-                .unwrap_or_default()
-                .into_iter()
-        };
+        let manage = |target| self.needs(Right::Manage, target);
         let sessions_and_document = Target::Cluster(ClusterPart::Access);
-        let Some(known) = KernelOperation::named(operation) else {
-            return self.needs(Right::Manage, sessions_and_document);
-        };
-        match known {
-            KernelOperation::SetAccess => self.needs(Right::Manage, sessions_and_document),
-            KernelOperation::AddPartitions
-            | KernelOperation::DropPartitions
-            | KernelOperation::ConfigureGroup => match GroupCall::parse(operation, payload) {
-                Some(Ok(call)) => self.needs(Right::Manage, Target::Group(call.group())),
-                Some(Err(_)) | None => Ok(()),
-            },
-            KernelOperation::Revoke => serde_json::from_slice(payload)
-                .map_or(Ok(()), |Revoke { path, token: _ }| on(Right::Write, &path)),
-            KernelOperation::Expire => {
-                serde_json::from_slice(payload).map_or(Ok(()), |Expire { session, now: _ }| {
-                    match self.is_own_identity(session) {
-                        true => Ok(()),
-                        false => self.needs(Right::Manage, sessions_and_document),
-                    }
-                })
+        match operation {
+            KernelOperation::Revoke(Revoke { path, token: _ }) => on(Right::Write, path),
+            KernelOperation::Expire(Expire { session, now: _ })
+                if self.is_own_identity(*session) =>
+            {
+                Ok(())
             }
-            KernelOperation::RemoveName => serde_json::from_slice(payload)
-                .map_or(Ok(()), |RemoveName { digest: _, name }| {
-                    self.needs(Right::Manage, Target::Plugin(&name))
-                }),
-            KernelOperation::ImportAdvance => {
-                self.needs(Right::Manage, Target::Cluster(ClusterPart::Servers))
+            KernelOperation::Expire(_)
+            | KernelOperation::SetAccess { json: _ }
+            | KernelOperation::Unknown { .. } => manage(sessions_and_document),
+            KernelOperation::RemoveName(RemoveName { digest: _, name }) => {
+                manage(Target::Plugin(name))
             }
-            KernelOperation::ImportCopy => {
-                nodes().try_for_each(|node| on(Right::Write, &node.path))
+            KernelOperation::AddPartitions(AddPartitions {
+                group,
+                partitions: _,
+            })
+            | KernelOperation::DropPartitions(DropPartitions { group, names: _ })
+            | KernelOperation::ConfigureGroup(ConfigureGroup { group, config: _ }) => {
+                manage(Target::Group(group))
             }
-            KernelOperation::ImportCompare => {
-                nodes().try_for_each(|node| on(Right::Read, &node.path))
-            }
-            KernelOperation::ImportRemove => {
-                let paths = decode_items::<String>(payload).unwrap_or_default();
+            KernelOperation::ImportAdvance(_) => manage(Target::Cluster(ClusterPart::Servers)),
+            KernelOperation::ImportCopy(nodes) => nodes
+                .iter()
+                .try_for_each(|node| on(Right::Write, &node.path)),
+            KernelOperation::ImportCompare(nodes) => nodes
+                .iter()
+                .try_for_each(|node| on(Right::Read, &node.path)),
+            KernelOperation::ImportRemove(paths) => {
                 paths.iter().try_for_each(|path| on(Right::Write, path))
             }
+            // Its refusal depends on nothing but the request.
+            KernelOperation::Malformed { .. } => Ok(()),
         }
     }
 

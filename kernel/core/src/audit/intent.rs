@@ -1,22 +1,15 @@
 //! The description of a request, for a transaction whose effects do not show it.
 
-use folkmoot_proto::access::{ClusterPart, SET_ACCESS, Target};
-use folkmoot_proto::client::{Operation, TreeOperation, WriteMode};
+use folkmoot_proto::access::{ClusterPart, Target};
+use folkmoot_proto::client::{KernelOperation, Operation, TreeOperation, WriteMode};
 use folkmoot_proto::group::GroupOperation;
-use folkmoot_proto::group_call::{CONFIGURE_GROUP, GroupCall};
 use folkmoot_proto::intent::Intent;
 use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::reply::{Outcome, Reply, TreeOutcome};
-use folkmoot_proto::session::{EXPIRE, Expire, KERNEL, REMOVE_NAME, REVOKE, RemoveName, Revoke};
+use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::zookeeper::WriteOperation;
-use serde::de::DeserializeOwned;
 
 use crate::mutation::{self, Mutation};
-use crate::transaction::import;
-
-/// The size up to which the arguments of a call to the kernel are decoded. The caller may have no
-/// rights.
-const ARGUMENTS_BYTES_MAX: usize = 64 * 1024;
 
 /// Returns whether a transaction with this reply needs its intent.
 pub(crate) fn is_needed(reply: &Reply) -> bool {
@@ -55,11 +48,7 @@ pub(crate) fn describe(request: &Operation, intent: &mut Intent) {
             intent.set(operation, "", described.filter_map(|(_, path)| path));
         }
         Operation::Sync => set("sync", "", None),
-        Operation::Invoke {
-            mount,
-            operation,
-            payload,
-        } if mount == KERNEL => describe_kernel_call(operation, payload, intent),
+        Operation::Kernel(operation) => describe_kernel_operation(operation, intent),
         Operation::Invoke {
             mount, operation, ..
         } => set("call", operation, Some(mount)),
@@ -102,45 +91,36 @@ pub(crate) fn describe(request: &Operation, intent: &mut Intent) {
     }
 }
 
-fn describe_kernel_call(operation: &str, payload: &[u8], intent: &mut Intent) {
-    // The check of rights decodes these arguments too, whatever their size.
-    if let Some(Ok(call)) = GroupCall::parse(operation, payload) {
-        let (operation, name) = match call {
-            GroupCall::Add(_) => ("partitions", "add"),
-            GroupCall::Drop(_) => ("partitions", "drop"),
-            GroupCall::Configure(_) => (CONFIGURE_GROUP, ""),
-        };
-        return intent.set(operation, name, [&*group_target(call.group())]);
-    }
+fn describe_kernel_operation(operation: &KernelOperation, intent: &mut Intent) {
+    let call = operation.name();
+    let mut set = |operation, name: &str, target: Option<&str>| intent.set(operation, name, target);
     match operation {
-        SET_ACCESS => {
-            let document = Target::Cluster(ClusterPart::Access).text();
-            intent.set(operation, "", [&*document]);
+        KernelOperation::Revoke(revoke) => set(call, "", Some(&revoke.path)),
+        KernelOperation::Expire(expire) => set(call, &expire.session.to_string(), None),
+        KernelOperation::RemoveName(removed) => {
+            let target = Target::Plugin(&removed.name).text();
+            set("uninstall", &removed.digest.to_string(), Some(&target));
         }
-        REVOKE => {
-            let path = arguments::<Revoke>(payload).map(|revoke| revoke.path);
-            intent.set(operation, "", path.as_deref());
+        KernelOperation::SetAccess { .. } => {
+            set(call, "", Some(&Target::Cluster(ClusterPart::Access).text()));
         }
-        EXPIRE => {
-            let session = arguments::<Expire>(payload).map(|expire| expire.session.to_string());
-            intent.set(operation, &session.unwrap_or_default(), None);
+        KernelOperation::AddPartitions(add) => {
+            set("partitions", "add", Some(&group_target(&add.group)))
         }
-        REMOVE_NAME => {
-            let removed = arguments::<RemoveName>(payload);
-            let digest = removed.as_ref().map(|removed| removed.digest.to_string());
-            let target = removed
-                .as_ref()
-                .map(|removed| Target::Plugin(&removed.name).text());
-            intent.set("uninstall", &digest.unwrap_or_default(), target.as_deref());
+        KernelOperation::DropPartitions(drop) => {
+            set("partitions", "drop", Some(&group_target(&drop.group)))
         }
-        _ if import::is_operation(operation) => intent.set(operation, "", None),
-        _ => intent.set("call", operation, [KERNEL]),
+        KernelOperation::ConfigureGroup(configure) => {
+            set(call, "", Some(&group_target(&configure.group)))
+        }
+        KernelOperation::ImportAdvance(_)
+        | KernelOperation::ImportCopy(_)
+        | KernelOperation::ImportRemove(_)
+        | KernelOperation::ImportCompare(_) => set(call, "", None),
+        KernelOperation::Unknown { .. } | KernelOperation::Malformed { .. } => {
+            set("call", call, Some(KERNEL))
+        }
     }
-}
-
-fn arguments<T: DeserializeOwned>(payload: &[u8]) -> Option<T> {
-    let payload = Some(payload).filter(|payload| payload.len() <= ARGUMENTS_BYTES_MAX)?;
-    serde_json::from_slice(payload).ok()
 }
 
 /// Returns the target of a group, where an empty name stands for the default detector.

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use folkmoot_proto::ErrorKind;
 use folkmoot_proto::access::Credential;
 use folkmoot_proto::batch::Txn;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group::member_of_record_path;
 use folkmoot_proto::intent::Intent;
-use folkmoot_proto::reply::{ACCESS_DENIED, Outcome, Refusal, Reply, TreeOutcome};
+use folkmoot_proto::reply::{Outcome, Refusal, Reply, TreeOutcome};
 use folkmoot_proto::zookeeper::Written;
 use folkmoot_proto::{MapId, SessionId, Zxid};
 
@@ -180,9 +181,10 @@ pub(super) fn result(reply: &Reply) -> &str {
 /// Returns the code of a rejection, or the explanation of a denial. Other messages can quote values.
 pub(super) fn reason(reply: &Reply) -> Option<&str> {
     match reply.as_ref().err()? {
-        Refusal::Rejected { code, .. } => Some(code),
-        Refusal::MultiRefused { code, reason, .. } if code == ACCESS_DENIED => Some(reason),
-        denial @ Refusal::Forbidden { path } if denial.is_access_denied() => Some(path),
-        _ => None,
+        Refusal::MultiRefused { code, reason, .. } if code == ErrorKind::AccessDenied.code() => {
+            Some(reason)
+        }
+        Refusal::AccessDenied(denial) => Some(denial.as_str()),
+        other => other.rejection_code(),
     }
 }

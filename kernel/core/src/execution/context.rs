@@ -179,9 +179,7 @@ impl Context {
     ) -> Result<ReadOutcome, ReadRefusal> {
         self.catch(body).unwrap_or_else(|message| {
             self.report(Bug::PanicInRead { message });
-            // Released clients decode no refusal of a read that says more. After the other refusals
-            // for a busy server, the gateway would repeat the read at once.
-            Err(ReadRefusal::TooManyViews)
+            Err(ReadRefusal::InternalError)
         })
     }
 

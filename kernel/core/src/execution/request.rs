@@ -1,11 +1,8 @@
 //! The operations that need disk space or memory.
 
-use folkmoot_proto::client::{Operation, TreeOperation};
+use folkmoot_proto::client::{KernelOperation, Operation, TreeOperation};
 use folkmoot_proto::group::GroupOperation;
-use folkmoot_proto::group_call::{ADD_PARTITIONS, CONFIGURE_GROUP, DROP_PARTITIONS};
-use folkmoot_proto::import::COPY;
 use folkmoot_proto::partition::MapOperation;
-use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::zookeeper::WriteOperation;
 
 use crate::state::PARTITION_BYTES;
@@ -39,11 +36,21 @@ pub(in crate::execution) fn takes_room(operation: &Operation) -> bool {
         | Operation::CloseSession
         | Operation::Unmount { .. }
         | Operation::RemoveComponent { .. } => false,
-        Operation::Invoke {
-            mount, operation, ..
-        } => {
-            mount != KERNEL || [COPY, ADD_PARTITIONS, CONFIGURE_GROUP].contains(&operation.as_str())
-        }
+        Operation::Kernel(operation) => match **operation {
+            KernelOperation::ImportCopy(_)
+            | KernelOperation::AddPartitions(_)
+            | KernelOperation::ConfigureGroup(_) => true,
+            KernelOperation::Revoke(_)
+            | KernelOperation::Expire(_)
+            | KernelOperation::RemoveName(_)
+            | KernelOperation::SetAccess { .. }
+            | KernelOperation::DropPartitions(_)
+            | KernelOperation::ImportAdvance(_)
+            | KernelOperation::ImportRemove(_)
+            | KernelOperation::ImportCompare(_)
+            | KernelOperation::Unknown { .. }
+            | KernelOperation::Malformed { .. } => false,
+        },
         Operation::Group { operation, .. } => {
             !matches!(operation, GroupOperation::Leave | GroupOperation::Forget)
         }
@@ -57,8 +64,9 @@ pub(in crate::execution) fn takes_room(operation: &Operation) -> bool {
 
 /// Returns whether an operation adds or drops partitions.
 pub(in crate::execution) fn changes_layout(operation: &Operation) -> bool {
-    matches!(operation, Operation::Invoke { mount, operation, .. }
-        if mount == KERNEL && [ADD_PARTITIONS, DROP_PARTITIONS].contains(&operation.as_str()))
+    use KernelOperation::{AddPartitions, DropPartitions};
+    matches!(operation, Operation::Kernel(operation)
+        if matches!(**operation, AddPartitions(_) | DropPartitions(_)))
 }
 
 /// Returns the growth of the state that is known beforehand, for an operation whose mere execution

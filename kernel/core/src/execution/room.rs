@@ -101,7 +101,10 @@ impl Room {
     pub(super) fn check_growth(self, before: u64, after: u64) -> Result<(), Refusal> {
         match after <= before.max(self.limit) || mutation::is_on(Mutation::StateOutgrowsRoom) {
             true => Ok(()),
-            false => Err(Refusal::memory_full(self.limit, after)),
+            false => Err(Refusal::MemoryFull {
+                limit: self.limit,
+                actual: after,
+            }),
         }
     }
 

@@ -17,8 +17,8 @@ use super::operations::{bad, busy, check_partitions, known_map, known_partition,
 use crate::mutation::{self, Mutation};
 use crate::transaction::TransactionBuilder;
 use crate::transaction::maps::{put_map, visit_partitions};
-use crate::transaction::revocations::rejected;
 use crate::transaction::tree::{check_count, check_limit};
+use folkmoot_proto::reply::KernelRefusal;
 
 /// Adds all of the partitions, or none.
 pub(crate) fn add(
@@ -67,8 +67,8 @@ pub(crate) fn drop(
     let mut run = run(draft, map);
     for (name, known) in names.iter().zip(find(draft, (map, &record), &names)?) {
         let Some(partition) = known else {
-            let message = format!("{group} has no partition named {name}: nothing was dropped");
-            return Err(rejected("unknown-partition", message));
+            let (group, name) = (group.clone(), (*name).to_owned());
+            return Err(KernelRefusal::UnknownPartition { group, name }.into());
         };
         let before = known_partition(draft, (map, &record), partition)?.assignment;
         match run.steps(draft).dropped(&before) {

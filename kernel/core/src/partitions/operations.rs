@@ -4,8 +4,8 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group::{check_name, live_path, members_path};
 use folkmoot_proto::limits::{MAP_NAMED_MAX, MAP_PARTITIONS_MAX, MAP_REPLICAS_MAX, PARTITIONS_MAX};
 use folkmoot_proto::partition::{
-    Assignment, Layout, MapConfig, MapOperation, MapRecord, MemberIndex, MovePhase, MoveReason,
-    Owner, PartitionId, PartitionKey, PartitionRecord, PartitionReport, PolicyConfig,
+    Assignment, Breaker, Layout, MapConfig, MapOperation, MapRecord, MemberIndex, MovePhase,
+    MoveReason, Owner, PartitionId, PartitionKey, PartitionRecord, PartitionReport, PolicyConfig,
 };
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{MapId, RequestId, SessionId, Zxid};
@@ -174,15 +174,15 @@ fn configure(
     let applies_to_waits = draft.view().feature_level() >= LEVEL_OF_GROUP_CHANGES;
     let before = record.config.clone();
     // A plan that waits for approval is made again, and compared with the new percentage.
-    let is_plan_outdated = |reason: &String| {
+    let is_plan_outdated = |breaker: &Breaker| {
         applies_to_waits
-            && reason.starts_with(MapRecord::AWAITS_APPROVAL)
+            && breaker.awaits_approval
             && config.approval_percent > before.approval_percent
     };
     let breaker = record.breaker.clone();
     let record = MapRecord {
         approved: record.approved && !swapped,
-        breaker: breaker.filter(|reason| !swapped && !is_plan_outdated(reason)),
+        breaker: breaker.filter(|breaker| !swapped && !is_plan_outdated(breaker)),
         config,
         ..record
     };

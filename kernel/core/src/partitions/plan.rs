@@ -9,7 +9,7 @@ use core::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use folkmoot_proto::partition::{
-    MapRecord, MemberIndex, MoveReason, Owner, PartitionId, PolicyConfig,
+    Breaker, MapRecord, MemberIndex, MoveReason, Owner, PartitionId, PolicyConfig,
 };
 use folkmoot_proto::{MapId, Tick, Zxid};
 
@@ -447,12 +447,12 @@ impl Controller {
                 plan.len(),
                 record.partitions
             );
-            return open_breaker(turn, map, reason);
+            return open_breaker(turn, map, Breaker::for_failure(&reason));
         }
         if let Some(partition) = self.planner.moves_on(asked.at, turn.view(), map, &plan) {
             let reason =
                 format!("it keeps moving partitions: partition {partition} for the third time");
-            return open_breaker(turn, map, reason);
+            return open_breaker(turn, map, Breaker::for_failure(&reason));
         }
         let plan = match record.approved {
             true => plan,
@@ -483,7 +483,7 @@ impl Controller {
         planner.back_off.failed(turn.tick(), failure);
         if planner.back_off.faults() >= FAULTS_MAX {
             planner.back_off.succeeded();
-            open_breaker(turn, map, failure.to_string());
+            open_breaker(turn, map, Breaker::for_failure(&failure.to_string()));
         }
         if *failure != PolicyFailure::NotReady {
             self.fall_back(turn, (map, record), true);
@@ -540,12 +540,7 @@ fn approve_first(turn: &mut impl Turn, (map, record): (MapId, &MapRecord), mut p
     let most = u64::from(record.partitions) * u64::from(record.config.approval_percent);
     if moved * 100 > most {
         plan.retain(|it| it.target.reason == MoveReason::Recovery);
-        let reason = format!(
-            "{} {moved} of {} partitions: approve it, or choose another policy",
-            MapRecord::AWAITS_APPROVAL,
-            record.partitions
-        );
-        open_breaker(turn, map, reason);
+        open_breaker(turn, map, Breaker::for_approval(moved, record.partitions));
     } else {
         change_map(turn, map, |record| record.approved = true);
     }
@@ -553,9 +548,8 @@ fn approve_first(turn: &mut impl Turn, (map, record): (MapId, &MapRecord), mut p
 }
 
 /// Stops asking a policy, until an operator approves it.
-fn open_breaker(turn: &mut impl Turn, map: MapId, reason: String) {
-    let reason: String = reason.chars().take(500).collect();
-    change_map(turn, map, |record| record.breaker = Some(reason));
+fn open_breaker(turn: &mut impl Turn, map: MapId, breaker: Breaker) {
+    change_map(turn, map, |record| record.breaker = Some(breaker));
 }
 
 fn change_map(turn: &mut impl Turn, map: MapId, change: impl FnOnce(&mut MapRecord)) {

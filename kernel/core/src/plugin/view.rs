@@ -7,7 +7,7 @@ use folkmoot_proto::client::Stat;
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::limits::SHORT_NAME_BYTES_MAX;
 use folkmoot_proto::reply::{Outcome, Refusal};
-use folkmoot_proto::{LogTime, MountId, NodePath, SessionId, Ticket, Zxid};
+use folkmoot_proto::{ErrorKind, LogTime, MountId, NodePath, SessionId, Ticket, Zxid, released};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::sessions::Sessions;
@@ -360,18 +360,20 @@ impl TxnView {
 
 /// Converts a guest's rejection into the refusal that the client receives.
 pub(crate) fn refusal_of(rejection: Rejection) -> Refusal {
-    let mut refusal = Refusal::Rejected {
-        code: rejection.code,
-        message: rejection.message,
-        details: rejection.details,
-    };
+    let Rejection {
+        code,
+        message,
+        mut details,
+    } = rejection;
     // A plugin can use any code, but must not look like a failure of the server.
-    if refusal.is_internal_error()
-        && let Refusal::Rejected { details, .. } = &mut refusal
-    {
-        details.clear();
+    if released::rejection_kind(&code, &details) != ErrorKind::Rejected {
+        details.retain(|detail| !released::is_kernel_mark(detail));
     }
-    refusal
+    Refusal::Rejected {
+        code,
+        message,
+        details,
+    }
 }
 
 impl From<Refusal> for TreeError {
@@ -384,7 +386,9 @@ impl From<Refusal> for TreeError {
             Refusal::BadVersion { actual, .. } => Self::BadVersion { actual },
             Refusal::EphemeralParent { .. } => Self::EphemeralParent,
             Refusal::OwnerSessionClosed => Self::OwnerSessionClosed,
-            Refusal::TooLarge { .. } => Self::TooLarge {
+            Refusal::TooLarge { .. }
+            | Refusal::MemoryFull { .. }
+            | Refusal::QuotaExceeded { .. } => Self::TooLarge {
                 what: "bytes per value or transaction",
             },
             _ => Self::BadPath,

@@ -6,7 +6,8 @@ use folkmoot_proto::client::Stat;
 use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::effect::{MountEvent, SessionEnd};
 use folkmoot_proto::partition::{MapLedger, MapRecord, PartitionRecord};
-use folkmoot_proto::reply::{Outcome, Refusal, Reply};
+use folkmoot_proto::released::Refusal;
+use folkmoot_proto::reply::{Outcome, Reply};
 use folkmoot_proto::session::Opener;
 use folkmoot_proto::zookeeper::Attributes;
 use folkmoot_proto::{
@@ -414,66 +415,66 @@ pub fn reply_bytes(reply: &Reply) -> u64 {
         Ok(Outcome::Multi(outcomes)) => outcomes.len() * FIXED,
         Ok(Outcome::Written(results)) => results.len() * STAT,
         Ok(_) => 0,
-        Err(Refusal::Rejected {
+        Err(refusal) => refusal_bytes(&refusal.clone().into(), FIXED),
+    };
+    (FIXED + variable) as u64
+}
+
+/// Returns the size of the texts of a refusal in its released form, which servers of all releases
+/// count alike. Each item of a list adds `fixed`.
+fn refusal_bytes(refusal: &Refusal, fixed: usize) -> usize {
+    match refusal {
+        Refusal::Rejected {
             code,
             message,
             details,
-        }) => {
+        } => {
             let details = details
                 .iter()
-                .map(|(name, text)| FIXED + name.len() + text.len());
+                .map(|(name, text)| fixed + name.len() + text.len());
             code.len() + message.len() + details.sum::<usize>()
         }
-        Err(Refusal::PluginFault { kind, message }) => kind.len() + message.len(),
-        Err(Refusal::PartitionBusy { group, reason, .. }) => group.len() + reason.len(),
-        Err(Refusal::NotSafe { reasons }) => {
-            reasons.iter().map(|reason| FIXED + reason.len()).sum()
-        }
-        Err(Refusal::MemberInUse { group, member } | Refusal::UnknownMember { group, member }) => {
+        Refusal::PluginFault { kind, message } => kind.len() + message.len(),
+        Refusal::PartitionBusy { group, reason, .. } => group.len() + reason.len(),
+        Refusal::NotSafe { reasons } => reasons.iter().map(|reason| fixed + reason.len()).sum(),
+        Refusal::MemberInUse { group, member } | Refusal::UnknownMember { group, member } => {
             group.len() + member.len()
         }
-        Err(
-            Refusal::BadPath { path, .. }
-            | Refusal::Reserved { path }
-            | Refusal::NoNode { path }
-            | Refusal::NodeExists { path }
-            | Refusal::NoParent { path }
-            | Refusal::NotEmpty { path }
-            | Refusal::Undeletable { path }
-            | Refusal::BadVersion { path, .. }
-            | Refusal::GuardFailed { path, .. }
-            | Refusal::EphemeralParent { path }
-            | Refusal::Forbidden { path },
-        ) => path.len(),
-        Err(
-            Refusal::TooLarge { what: text, .. }
-            | Refusal::MultiRefused { reason: text, .. }
-            | Refusal::UnknownMount { mount: text }
-            | Refusal::MountExists { mount: text }
-            | Refusal::UnknownComponent { digest: text }
-            | Refusal::ComponentInUse { by: text }
-            | Refusal::ComponentRefused { reason: text }
-            | Refusal::BadMember { reason: text }
-            | Refusal::BadMap { reason: text }
-            | Refusal::UnknownMap { group: text }
-            | Refusal::MapExists { group: text }
-            | Refusal::UnknownPartition { group: text, .. }
-            | Refusal::WrongWorld { digest: text, .. }
-            | Refusal::PluginLoading { mount: text }
-            | Refusal::MountThrottled { mount: text }
-            | Refusal::BadArguments { reason: text },
-        ) => text.len(),
-        Err(
-            Refusal::OwnerSessionClosed
-            | Refusal::DeadlineExceeded
-            | Refusal::WaitCancelled
-            | Refusal::MountRemoved
-            | Refusal::SessionEnded
-            | Refusal::DiskFull
-            | Refusal::BadAcl
-            | Refusal::BadTimeout { .. }
-            | Refusal::TooManyPartitions { .. },
-        ) => 0,
-    };
-    (FIXED + variable) as u64
+        Refusal::BadPath { path, .. }
+        | Refusal::Reserved { path }
+        | Refusal::NoNode { path }
+        | Refusal::NodeExists { path }
+        | Refusal::NoParent { path }
+        | Refusal::NotEmpty { path }
+        | Refusal::Undeletable { path }
+        | Refusal::BadVersion { path, .. }
+        | Refusal::GuardFailed { path, .. }
+        | Refusal::EphemeralParent { path }
+        | Refusal::Forbidden { path } => path.len(),
+        Refusal::TooLarge { what: text, .. }
+        | Refusal::MultiRefused { reason: text, .. }
+        | Refusal::UnknownMount { mount: text }
+        | Refusal::MountExists { mount: text }
+        | Refusal::UnknownComponent { digest: text }
+        | Refusal::ComponentInUse { by: text }
+        | Refusal::ComponentRefused { reason: text }
+        | Refusal::BadMember { reason: text }
+        | Refusal::BadMap { reason: text }
+        | Refusal::UnknownMap { group: text }
+        | Refusal::MapExists { group: text }
+        | Refusal::UnknownPartition { group: text, .. }
+        | Refusal::WrongWorld { digest: text, .. }
+        | Refusal::PluginLoading { mount: text }
+        | Refusal::MountThrottled { mount: text }
+        | Refusal::BadArguments { reason: text } => text.len(),
+        Refusal::OwnerSessionClosed
+        | Refusal::DeadlineExceeded
+        | Refusal::WaitCancelled
+        | Refusal::MountRemoved
+        | Refusal::SessionEnded
+        | Refusal::DiskFull
+        | Refusal::BadAcl
+        | Refusal::BadTimeout { .. }
+        | Refusal::TooManyPartitions { .. } => 0,
+    }
 }

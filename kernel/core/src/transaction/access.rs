@@ -5,16 +5,15 @@ use std::sync::Arc;
 
 use folkmoot_proto::SessionId;
 use folkmoot_proto::access::{
-    Access, Applied, CONFLICT, ClusterPart, Credential, INVALID, LOCK_OUT, Right, Rights,
-    SetAccess, Target,
+    Access, Applied, ClusterPart, Credential, Right, Rights, SetAccess, Target,
 };
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::reply::{Outcome, Refusal, Reply};
+use folkmoot_proto::reply::{KernelRefusal, Outcome, Refusal, Reply};
 
 use super::bounds::Bounds;
 use super::groups::json;
 use super::policies::memo_of;
-use super::revocations::{check_level, let_expire, of_session, rejected};
+use super::revocations::{check_level, let_expire, of_session};
 use super::sessions::end_session;
 use super::{KERNEL_MOUNT, TransactionBuilder};
 use crate::access::{cut, identity_of, may_own, rights_of};
@@ -48,18 +47,17 @@ pub(crate) fn set(
 /// Returns the document that a [`SetAccess`] would install.
 pub(crate) fn next(view: &impl View, payload: &[u8]) -> Result<Access, Refusal> {
     check_level(view, LEVEL_OF_ACCESS)?;
-    let invalid = |error: &dyn ToString| rejected(INVALID, error.to_string());
+    let invalid = |error: &dyn ToString| {
+        let reason = error.to_string();
+        Refusal::from(KernelRefusal::InvalidDocument { reason })
+    };
     let SetAccess {
         expected,
         mut document,
     } = serde_json::from_slice(payload).map_err(|error| invalid(&error))?;
     let version = view.access().map_or(0, |access| access.version());
     if expected != version {
-        let message = format!(
-            "the access document has version {version}, not {expected}: somebody else has changed \
-             it, so look at the difference again"
-        );
-        return Err(rejected(CONFLICT, message));
+        return Err(KernelRefusal::DocumentChanged { version, expected }.into());
     }
     if let Some(former) = view.access() {
         document.revoked.extend(&former.document().revoked);
@@ -79,11 +77,8 @@ pub(crate) fn check_keeps_control(
     let kept = Rights::admit(Some(access), credential);
     let kept = kept.and_then(|rights| rights.check(Right::Manage, document));
     kept.map_err(|denial| {
-        let message = format!(
-            "this document would lock you out, because then {denial}. Apply it as an identity \
-             that keeps manage on cluster:access, or with --authority"
-        );
-        rejected(LOCK_OUT, message)
+        let denial = denial.into();
+        KernelRefusal::LockOut { denial }.into()
     })
 }
 

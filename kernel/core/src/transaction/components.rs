@@ -5,13 +5,13 @@ use folkmoot_proto::effect::Effect;
 use folkmoot_proto::limits::{
     CHUNK_BYTES_MAX, COMPONENTS_MAX, SESSION_UPLOADS_MAX, UPLOAD_CHUNK_BYTES_MIN, UPLOADS_MAX,
 };
-use folkmoot_proto::reply::{Outcome, Refusal};
+use folkmoot_proto::reply::{KernelRefusal, Outcome, Refusal};
 use folkmoot_proto::session::RemoveName;
 use folkmoot_proto::{Digest, RequestId, SessionId, Ticket};
 
 use super::policies::{Memo, memo_of};
 use super::tree::{check_count, check_limit};
-use super::{KERNEL_MOUNT, TransactionBuilder, component_names, detectors, revocations};
+use super::{KERNEL_MOUNT, TransactionBuilder, component_names, detectors};
 use crate::access::party_of;
 use crate::mutation::{self, Mutation};
 use crate::policy::PolicyWorld;
@@ -220,8 +220,7 @@ pub(crate) fn remove_name(
         });
     };
     if component.names().all(|known| known != name) {
-        let message = "the component does not have this name: see `folkmoot plugin list`";
-        return Err(revocations::rejected("unknown-name", message.to_owned()));
+        return Err(KernelRefusal::UnknownName.into());
     }
     let others = component.names().filter(|other| other != name);
     let others = others.map(str::to_owned).collect();

@@ -1,24 +1,20 @@
-//! The calls of `folkmoot import`, which [`folkmoot_proto::import`] describes.
+//! The operations of `folkmoot import`, which [`folkmoot_proto::import`] describes.
 //!
 //! A copy is an ordinary creation or write, so that watches report it under the zxid of its
 //! transaction. Another effect then replaces the stat.
 
-use folkmoot_proto::client::{Operation, Request};
+use folkmoot_proto::client::{KernelOperation, Operation, Request};
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::import::{
-    ADVANCE, COMPARE, COPY, CopiedNode, Difference, History, Present, REMOVE, ZXID_MAX,
-    decode_items,
-};
+use folkmoot_proto::import::{CopiedNode, Difference, History, ITEMS_MAX, Present, ZXID_MAX};
 use folkmoot_proto::limits::Limits;
-use folkmoot_proto::reply::{Outcome, Refusal};
-use folkmoot_proto::session::KERNEL;
+use folkmoot_proto::reply::{KernelRefusal, Outcome, Refusal};
 use folkmoot_proto::zookeeper::{Attributes, ROOT};
 use folkmoot_proto::{NodePath, Zxid};
 
 use super::TransactionBuilder;
 use super::bounds::Bounds;
-use super::revocations::{check_level, rejected};
+use super::revocations::check_level;
 use super::tree;
 use super::zookeeper::{change_attributes, check_entries, children_ever};
 use crate::mutation::{self, Mutation};
@@ -32,62 +28,64 @@ pub fn can_import(node: &CopiedNode, limits: &Limits) -> bool {
         && node.transaction_bytes() <= bounds.txn_bytes
 }
 
-pub(crate) fn is_operation(operation: &str) -> bool {
-    [ADVANCE, COPY, REMOVE, COMPARE].contains(&operation)
-}
-
-/// Returns the zxid that the transaction of a request must exceed, if it is a valid [`ADVANCE`].
+/// Returns the zxid that the transaction of a request must exceed, if it is a valid `ImportAdvance`.
 pub(crate) fn floor_of(request: &Request, view: &impl View) -> Option<Zxid> {
-    let Operation::Invoke {
-        mount,
-        operation,
-        payload,
-    } = &request.operation
-    else {
+    let Operation::Kernel(operation) = &request.operation else {
+        return None;
+    };
+    let KernelOperation::ImportAdvance(floor) = **operation else {
         return None;
     };
     // Guards are checked within the transaction, when it is too late to refuse the jump.
-    let is_valid = mount == KERNEL
-        && operation == ADVANCE
-        && request.guards.is_empty()
-        && view.feature_level() >= LEVEL_OF_IMPORTS;
-    let floor = is_valid.then(|| Zxid::from_compact(payload).ok())?;
-    floor.filter(|floor| *floor <= ZXID_MAX)
+    let is_valid = request.guards.is_empty() && view.feature_level() >= LEVEL_OF_IMPORTS;
+    (is_valid && floor <= ZXID_MAX).then_some(floor)
 }
 
-pub(crate) fn call(
-    draft: &mut TransactionBuilder,
-    operation: &str,
-    payload: &[u8],
-) -> Result<Outcome, Refusal> {
+/// Begins an operation with this number of items.
+fn begin(draft: &mut TransactionBuilder, items: usize) -> Result<(), Refusal> {
     check_level(draft.view(), LEVEL_OF_IMPORTS)?;
     draft.bounds = Bounds::zookeeper(draft.view().limits());
+    tree::check_count("items of an import", items, ITEMS_MAX)
+}
+
+pub(crate) fn advance(draft: &mut TransactionBuilder, floor: Zxid) -> Result<Outcome, Refusal> {
+    begin(draft, 1)?;
+    if floor >= draft.stamp().zxid {
+        let message = format!("this takes a zxid of at most {ZXID_MAX}, and no guards");
+        return Err(bad_arguments(message));
+    }
+    Ok(Outcome::Invoked(Vec::new()))
+}
+
+pub(crate) fn copy_nodes(
+    draft: &mut TransactionBuilder,
+    nodes: Vec<CopiedNode>,
+) -> Result<Outcome, Refusal> {
+    begin(draft, nodes.len())?;
+    nodes.into_iter().try_for_each(|node| copy(draft, node))?;
+    Ok(Outcome::Invoked(Vec::new()))
+}
+
+pub(crate) fn remove_nodes(
+    draft: &mut TransactionBuilder,
+    paths: &[String],
+) -> Result<Outcome, Refusal> {
+    begin(draft, paths.len())?;
+    paths.iter().try_for_each(|path| remove(draft, path))?;
+    Ok(Outcome::Invoked(Vec::new()))
+}
+
+pub(crate) fn compare(
+    draft: &mut TransactionBuilder,
+    nodes: &[CopiedNode],
+) -> Result<Outcome, Refusal> {
+    begin(draft, nodes.len())?;
     let mut reply = Vec::new();
-    match operation {
-        ADVANCE => {
-            if !Zxid::from_compact(payload).is_ok_and(|floor| floor < draft.stamp().zxid) {
-                let message = format!("this takes a zxid of at most {ZXID_MAX}, and no guards");
-                return Err(bad_arguments(message));
-            }
-        }
-        COPY => {
-            for node in items(payload)? {
-                copy(draft, node)?;
-            }
-        }
-        REMOVE => {
-            for path in items::<String>(payload)? {
-                remove(draft, &path)?;
-            }
-        }
-        _ => {
-            for (index, node) in (0..).zip(items::<CopiedNode>(payload)?) {
-                tree::parse(&node.path)?;
-                let present = present(draft.view(), &node);
-                if !present.is_some_and(|present| is_same(&present, &node)) {
-                    Difference { index, present }.encode(&mut reply);
-                }
-            }
+    for (index, node) in (0..).zip(nodes) {
+        tree::parse(&node.path)?;
+        let present = present(draft.view(), node);
+        if !present.is_some_and(|present| is_same(&present, node)) {
+            Difference { index, present }.encode(&mut reply);
         }
     }
     Ok(Outcome::Invoked(reply))
@@ -191,10 +189,6 @@ fn check_path(view: &impl View, path: &str) -> Result<(), Refusal> {
     }
 }
 
-fn items<T: Compact>(payload: &[u8]) -> Result<Vec<T>, Refusal> {
-    decode_items(payload).map_err(|error| bad_arguments(error.to_string()))
-}
-
-fn bad_arguments(message: String) -> Refusal {
-    rejected("bad-arguments", message)
+fn bad_arguments(reason: String) -> Refusal {
+    KernelRefusal::BadArguments { reason }.into()
 }

@@ -5,12 +5,9 @@
 //! by its release, or by the expiry of its session.
 
 use folkmoot_proto::client::Guard;
-use folkmoot_proto::reply::{Outcome, Refusal};
-use folkmoot_proto::session::{
-    EXPIRE, Expire, REVOCATIONS, REVOKE, Revocation, Revocations, Revoke,
-};
+use folkmoot_proto::reply::{KernelRefusal, Outcome, Refusal};
+use folkmoot_proto::session::{Expire, REVOCATIONS, Revocation, Revocations, Revoke};
 use folkmoot_proto::{LogTime, SessionId};
-use serde::de::DeserializeOwned;
 
 use super::groups::json;
 use super::sessions::end_session;
@@ -19,32 +16,16 @@ use super::{TransactionBuilder, below_mounts};
 use crate::mutation::{self, Mutation};
 use crate::state::{LEVEL_OF_REVOCATIONS, View};
 
-/// Executes a call to the kernel's own mount.
-pub(crate) fn call(
-    draft: &mut TransactionBuilder,
-    caller: SessionId,
-    operation: &str,
-    payload: &[u8],
-) -> Result<Outcome, Refusal> {
-    let session = match operation {
-        REVOKE => revoke(draft, arguments(payload)?)?,
-        EXPIRE => expire(draft, caller, arguments(payload)?)?,
-        _ => return Err(unknown_operation()),
-    };
-    let reply = serde_json::json!({ "session": session });
-    Ok(Outcome::Invoked(json(&reply)))
+/// Returns the reply that names the session which an operation concerns.
+fn concerning(session: SessionId) -> Outcome {
+    Outcome::Invoked(json(&serde_json::json!({ "session": session })))
 }
 
-pub(crate) fn unknown_operation() -> Refusal {
-    let message = format!("the operations of the kernel are `{REVOKE}` and `{EXPIRE}`");
-    rejected("unknown-operation", message)
-}
-
-/// Gives the holder of a grant one session timeout to release it. Returns its session.
-fn revoke(
+/// Gives the holder of a grant one session timeout to release it.
+pub(crate) fn revoke(
     draft: &mut TransactionBuilder,
     Revoke { path, token }: Revoke,
-) -> Result<SessionId, Refusal> {
+) -> Result<Outcome, Refusal> {
     writable(&path)?;
     let guard = Guard { path, token };
     check_guards(draft, core::slice::from_ref(&guard))?;
@@ -53,9 +34,7 @@ fn revoke(
     let node = draft.view().node(&path);
     let owner = node.and_then(|node| node.stat.ephemeral_owner);
     let Some(holder) = owner.and_then(|owner| draft.view().session(owner)) else {
-        let message =
-            format!("{path} belongs to no session, so it has no lease: delete it instead");
-        return Err(rejected("not-a-grant", message));
+        return Err(KernelRefusal::NotAGrant { path }.into());
     };
     let session = holder.id;
     let due = draft.clock().plus_millis(u64::from(holder.timeout_ms));
@@ -65,27 +44,25 @@ fn revoke(
         revocations.grants.push(Revocation { path, token, due });
         store(draft, session, &revocations)?;
     }
-    Ok(session)
+    Ok(concerning(session))
 }
 
-fn expire(
+pub(crate) fn expire(
     draft: &mut TransactionBuilder,
     caller: SessionId,
     Expire { session, now }: Expire,
-) -> Result<SessionId, Refusal> {
+) -> Result<Outcome, Refusal> {
     if session == caller {
-        let message = "a session cannot expire itself: close it".to_owned();
-        return Err(rejected("own-session", message));
+        return Err(KernelRefusal::OwnSession.into());
     }
     if draft.view().session(session).is_none() {
-        let message = format!("session {session} is not open: see `folkmoot session list`");
-        return Err(rejected("unknown-session", message));
+        return Err(KernelRefusal::UnknownSession { session }.into());
     }
     if now || mutation::is_on(Mutation::ExpireWithoutLease) {
         end_session(draft, session, true)?;
-        return Ok(session);
+        return Ok(concerning(session));
     }
-    let_expire(draft, session).map(|()| session)
+    let_expire(draft, session).map(|()| concerning(session))
 }
 
 /// Keeps the leader from extending the lease of a session.
@@ -147,27 +124,9 @@ fn node_of(view: &impl View, session: SessionId) -> Option<String> {
     Some(Revocations::path(session)).filter(|path| view.node(path).is_some())
 }
 
-pub(crate) fn arguments<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Refusal> {
-    serde_json::from_slice(payload).map_err(|error| bad_arguments(&error))
-}
-
-pub(crate) fn bad_arguments(error: &serde_json::Error) -> Refusal {
-    // The error can repeat a text of any length.
-    let message = error.to_string().chars().take(200).collect();
-    rejected("bad-arguments", message)
-}
-
 pub(crate) fn check_level(view: &impl View, level: u32) -> Result<(), Refusal> {
     if view.feature_level() >= level {
         return Ok(());
     }
-    Err(Refusal::upgrade_needed())
-}
-
-pub(crate) fn rejected(code: &str, message: String) -> Refusal {
-    Refusal::Rejected {
-        code: code.to_owned(),
-        message,
-        details: Vec::new(),
-    }
+    Err(KernelRefusal::UpgradeNeeded.into())
 }

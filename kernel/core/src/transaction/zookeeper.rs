@@ -85,7 +85,7 @@ fn execute_one(
     // ZooKeeper compares versions before all checks of the tree, which thus has none to compare.
     let expected = None;
     let changed = match operation {
-        WriteOperation::Refused(refusal) => return Err(refusal),
+        WriteOperation::Refused(refusal) => return Err(refusal.into()),
         WriteOperation::Create(new) => return create(draft, session, writer, new),
         WriteOperation::Delete { path, version } => {
             writer.permitted(draft, parent_of(&path), permission::DELETE)?;

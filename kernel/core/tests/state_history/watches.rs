@@ -265,7 +265,11 @@ impl Server {
                 other => panic!("not a watch frame: {other:?}"),
             };
             let mut bytes = Vec::new();
-            if let Err(error) = frame::encode_for_all(&frame, &mut bytes) {
+            if let Err(error) = frame::encode(
+                &frame,
+                folkmoot_proto::handshake::Version::NEWEST,
+                &mut bytes,
+            ) {
                 panic!("{error}");
             }
             *self.sent.entry(stream).or_default() += bytes.len();

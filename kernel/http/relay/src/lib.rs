@@ -20,7 +20,9 @@ mod writes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use folkmoot_mutation::{self as mutation, Mutation};
-use folkmoot_proto::client::{ClientFrame, ControlReply, ControlRequest, SEEN_ALL, ServerFrame};
+use folkmoot_proto::client::{
+    ClientFrame, Closure, ControlReply, ControlRequest, SEEN_ALL, ServerFrame,
+};
 use folkmoot_proto::{SecretHash, SessionId, Tick, Zxid};
 
 pub use beat::GRANTS_MAX;
@@ -231,18 +233,20 @@ impl Relay {
                     self.with(now, stream, |session, _| session.heartbeat_lost(sequence));
                 }
             }
-            ControlReply::Closing { reason } => self.handle_connection_lost(now, &reason),
+            ControlReply::Closing { reason } => {
+                self.handle_connection_lost(now, &Closure::Other(reason))
+            }
             _ => {}
         }
     }
 
     /// Handles the end of a stream.
-    pub fn handle_stream_lost(&mut self, now: Tick, stream: StreamKey, reason: &str) {
-        self.with(now, stream, |session, _| session.lose(reason.to_owned()));
+    pub fn handle_stream_lost(&mut self, now: Tick, stream: StreamKey, reason: &Closure) {
+        self.with(now, stream, |session, _| session.lose(reason.clone()));
     }
 
     /// Handles the end of the connection. The relay is then empty, and can use a new one.
-    pub fn handle_connection_lost(&mut self, now: Tick, reason: &str) {
+    pub fn handle_connection_lost(&mut self, now: Tick, reason: &Closure) {
         while let Some(&stream) = self.sessions.keys().next() {
             self.handle_stream_lost(now, stream, reason);
         }

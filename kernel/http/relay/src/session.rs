@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::client::{
-    AttachRefused, ClientFrame, ControlRequest, NotAdmitted, Query, Read, ReadOutcome, ReadRefusal,
-    ServerFrame,
+    AttachRefused, ClientFrame, Closure, ControlRequest, NotAdmitted, Query, Read, ReadOutcome,
+    ReadRefusal, ServerFrame,
 };
 use folkmoot_proto::group::check_name;
 use folkmoot_proto::limits::{MAP_NAMED_MAX, STREAM_MAPS_MAX};
 use folkmoot_proto::partition::{MapDetail, PartitionLoad};
-use folkmoot_proto::reply::{DENIED, Outcome};
+use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::session::SessionQuery;
 use folkmoot_proto::{ConnEpoch, ReadId, RequestId, SessionId, Tick, Zxid};
 
@@ -201,10 +201,10 @@ impl Session {
 
     /// Handles the end of the stream. If the relay attached the session again for the calls that
     /// wait, two servers would take it from each other.
-    pub(crate) fn lose(&mut self, reason: String) {
-        self.end(match reason.starts_with(DENIED) {
-            true => Failure::Denied(reason),
-            false => Unavailable::Detached(reason).into(),
+    pub(crate) fn lose(&mut self, reason: Closure) {
+        self.end(match reason {
+            Closure::AccessDenied(_) => Failure::Denied(reason.to_string()),
+            other => Unavailable::Detached(other.to_string()).into(),
         });
     }
 
@@ -217,9 +217,9 @@ impl Session {
                 || self.name.1.is_some_and(|asked| asked != session)
                 || last_id > LAST_ID_MAX =>
             {
-                self.lose(format!(
+                self.lose(Closure::Other(format!(
                     "the server attached session {session} at request {last_id} unexpectedly"
-                ));
+                )));
             }
             ServerFrame::Attached {
                 session,
@@ -295,12 +295,12 @@ impl Session {
             ServerFrame::Map(update) => {
                 let map = attached.maps.get_mut(&update.group);
                 if let Some(Err(reason)) = map.map(|map| map.apply(&update)) {
-                    self.lose(reason);
+                    self.lose(Closure::Other(reason));
                 }
             }
             ServerFrame::MapRefused { group, reason, .. } => {
                 if let Some(map) = attached.maps.get_mut(&group) {
-                    map.refuse(reason);
+                    map.refuse(reason.to_string());
                 }
             }
             _ => {}
@@ -368,7 +368,8 @@ impl Session {
                 .as_ref()
                 .is_some_and(Attached::has_excess_maps)
         {
-            self.lose("the stream has the maps of too many former groups".to_owned());
+            let reason = "the stream has the maps of too many former groups";
+            self.lose(Closure::Other(reason.to_owned()));
             return self.advance(now, outbox);
         }
         // An attachment without a call would only take the session from the server that has it now.

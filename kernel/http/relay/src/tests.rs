@@ -278,7 +278,11 @@ fn r58_a_lost_session_is_not_taken_back() {
     let reason = "the session was attached to another server".to_owned();
     let detached = Err(Unavailable::Detached(reason.clone()).into());
     assert_eq!(
-        bench.frame(ServerFrame::Closing { reason }).outputs,
+        bench
+            .frame(ServerFrame::Closing {
+                reason: reason.into()
+            })
+            .outputs,
         [Output::Respond(CallId(1), detached), Output::Close(STREAM)]
     );
     bench.ask(wait(1));

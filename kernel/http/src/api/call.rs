@@ -74,11 +74,7 @@ async fn call(
             "`wait_ms` can be at most {WAIT_MS_MAX}: for a longer wait, call in a session"
         )));
     }
-    let operation = Operation::Invoke {
-        mount,
-        operation: body.operation,
-        payload,
-    };
+    let operation = Operation::call(mount, body.operation, payload);
     let guards = body.guards.into();
     if let Some(numbered) = numbered {
         return numbered.respond(operation, guards).await;
@@ -137,7 +133,7 @@ async fn call_in(
         }
     };
     let (zxid, reply) = reply_of(reply)?;
-    if reply == Err(Refusal::WaitCancelled) {
+    if reply == Err(Refusal::WaitCancelled.into()) {
         let message = format!(
             "the call was still waiting after {} ms, and was cancelled: call again, raise \
              `wait_ms`, or wait in a session",

@@ -6,7 +6,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use folkmoot_admin::{Code, Failure};
 use folkmoot_client::{
-    CallError, ConnectError, MapError, ReadError, Refusal, WatchError, WriteError,
+    CallError, ConnectError, ErrorKind, MapError, ReadError, Refusal, WatchError, WriteError,
 };
 use folkmoot_server::NotAdmitted;
 use serde::Serialize;
@@ -120,8 +120,8 @@ impl From<Failure> for ApiError {
 impl From<Refusal> for ApiError {
     fn from(refusal: Refusal) -> Self {
         // A plugin can use any code, which must not look like a failure of the server.
-        let is_of_plugin =
-            matches!(refusal, Refusal::Rejected { .. }) && !refusal.is_internal_error();
+        let is_of_plugin = matches!(refusal, Refusal::Rejected { .. })
+            && refusal.kind() != ErrorKind::InternalError;
         let mut error = Self::from(Failure::from(WriteError::Refused(refusal)));
         if is_of_plugin {
             (error.status, error.retryable) = (StatusCode::CONFLICT, false);

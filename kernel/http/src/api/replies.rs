@@ -33,7 +33,7 @@ pub(super) fn respond(
     zxid: Zxid,
     reply: Reply,
 ) -> Response {
-    match (operation, reply.map_err(Refusal::of_native_write)) {
+    match (operation, reply.map_err(Refusal::for_native_write)) {
         (Operation::Tree(operation), Ok(Outcome::Tree(outcome))) => {
             let status = match outcome {
                 TreeOutcome::Created { .. } => StatusCode::CREATED,
@@ -79,6 +79,8 @@ pub(super) fn result(zxid: Zxid, reply: Reply) -> Response {
 
 /// Returns the error for a refusal, with the facts on which a program can act.
 fn refused(refusal: Refusal) -> ApiError {
+    use folkmoot_client::Refusal;
+    let refusal = Refusal::from(refusal);
     let error = ApiError::from(refusal.clone());
     match refusal {
         Refusal::Rejected { details, .. } => error.with("details", BTreeMap::from_iter(details)),

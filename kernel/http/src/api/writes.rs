@@ -174,7 +174,7 @@ pub(super) fn reply_of(
 ) -> Result<(Zxid, Reply), ApiError> {
     match written {
         Ok((zxid, outcome)) => Ok((zxid, Ok(outcome))),
-        Err(WriteError::Refused(refusal)) => Ok((Zxid::ZERO, Err(refusal))),
+        Err(WriteError::Refused(refusal)) => Ok((Zxid::ZERO, Err(refusal.into()))),
         Err(unanswered) => Err(unanswered.into()),
     }
 }

@@ -24,17 +24,6 @@ pub use self::target::{ClusterPart, Right, Target};
 pub use self::usage::{Gauge, QuotaUsage, RoleUsage, Usages};
 use crate::{Digest, SessionId};
 
-/// The operation of [`KERNEL`](crate::session::KERNEL) that takes a [`SetAccess`], and replies with
-/// an [`Applied`].
-pub const SET_ACCESS: &str = "set-access";
-
-/// The code with which [`SET_ACCESS`] rejects a document that has mistakes.
-pub const INVALID: &str = "invalid-document";
-/// The code with which it rejects another version than the present one.
-pub const CONFLICT: &str = "document-changed";
-/// The code with which it rejects a document that its caller could not replace.
-pub const LOCK_OUT: &str = "lock-out";
-
 /// The identity of all certificates with [`CLIENT_NAME`](crate::handshake::CLIENT_NAME), and of
 /// sessions that an earlier release has opened.
 pub const CLIENT: &str = "client";

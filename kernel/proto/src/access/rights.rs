@@ -26,19 +26,39 @@ const PUBLIC: [&str; 4] = [
 ];
 
 /// The reason why an identity may not do something, as a message that begins with the identity.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, thiserror::Error, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
+)]
 #[error("{0}")]
 pub struct Denial(String);
 
+impl Denial {
+    #[must_use]
+    pub fn new(explanation: impl Into<String>) -> Self {
+        Self(explanation.into())
+    }
+
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl From<Denial> for String {
+    fn from(denial: Denial) -> Self {
+        denial.0
+    }
+}
+
 impl From<Denial> for Refusal {
     fn from(denial: Denial) -> Self {
-        Self::Forbidden { path: denial.0 }
+        Self::AccessDenied(denial)
     }
 }
 
 impl From<Denial> for ReadRefusal {
     fn from(denial: Denial) -> Self {
-        Self::Forbidden { path: denial.0 }
+        Self::AccessDenied(denial)
     }
 }
 

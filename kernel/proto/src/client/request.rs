@@ -1,6 +1,6 @@
 //! Writes: a request, its operation and its guards.
 
-use super::NodeWrite;
+use super::{KernelOperation, NodeWrite};
 use crate::group::GroupOperation;
 use crate::partition::{MapOperation, PolicyConfig};
 use crate::zookeeper;
@@ -59,7 +59,7 @@ pub enum Operation {
     Multi(Vec<TreeOperation>),
     /// Changes nothing. Its reply means that the connected server has applied everything before it.
     Sync,
-    /// Calls a mounted recipe.
+    /// Calls a mounted recipe. [`Operation::call`] also covers calls to the kernel.
     Invoke {
         mount: String,
         operation: String,
@@ -161,6 +161,8 @@ pub enum Operation {
     /// A ZooKeeper client's call of a recipe. The reply is always
     /// [`crate::reply::Outcome::Waiting`].
     ZooKeeperCall(Box<zookeeper::Call>),
+    /// Since version 4.
+    Kernel(Box<KernelOperation>),
 }
 
 /// An operation on a node of the tree, alone or in a `multi`.
@@ -290,6 +292,7 @@ fn operation_bytes(operation: &Operation) -> usize {
             let texts = call.mount.len() + call.operation.len();
             call.identities.bytes() + texts + call.argument.len()
         }
+        Operation::Kernel(operation) => operation.bytes(),
         Operation::Sync
         | Operation::CancelWait { .. }
         | Operation::CloseSession

@@ -1,8 +1,9 @@
 //! Times to live for native clients. Since version 3 and feature level 2.
 
 use super::{NodeKind, Operation, TreeOperation};
+use crate::ErrorKind;
 use crate::Zxid;
-use crate::reply::Refusal;
+use crate::reply::{KernelRefusal, Refusal};
 use crate::zookeeper::{Identities, Write, WriteOperation};
 
 /// A write that also decides on the time to live of its node.
@@ -67,31 +68,23 @@ impl Operation {
         if (operations.iter()).any(|one| matches!(one, TreeOperation::Write(_))) {
             *self = Self::ZooKeeper(Box::new(Write {
                 identities: Identities::default(),
-                operations: vec![WriteOperation::Refused(Refusal::upgrade_needed())],
+                operations: vec![WriteOperation::Refused(
+                    crate::released::Refusal::upgrade_needed(),
+                )],
             }));
         }
     }
 }
 
 impl Refusal {
-    /// Returns the refusal of a request that needs a higher feature level.
+    /// Turns the reply to [`Operation::refuse_node_writes`] into [`KernelRefusal::UpgradeNeeded`].
     #[must_use]
-    pub fn upgrade_needed() -> Self {
-        let message = "this needs all servers to have run this release together: upgrade or start \
-                       those that `folkmoot cluster status` names";
-        Self::Rejected {
-            code: "upgrade-needed".to_owned(),
-            message: message.to_owned(),
-            details: Vec::new(),
-        }
-    }
-
-    /// Turns the reply to [`Operation::refuse_node_writes`] into [`Refusal::upgrade_needed`].
-    #[must_use]
-    pub fn of_native_write(self) -> Self {
+    pub fn for_native_write(self) -> Self {
         match self {
             // No operation on the tree is refused with this code.
-            Self::MultiRefused { code, .. } if code == "rejected" => Self::upgrade_needed(),
+            Self::MultiRefused { code, .. } if code == ErrorKind::Rejected.code() => {
+                KernelRefusal::UpgradeNeeded.into()
+            }
             other => other,
         }
     }

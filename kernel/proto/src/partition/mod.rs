@@ -23,8 +23,8 @@ pub use self::config::{
 };
 pub use self::operation::{MapOperation, PartitionChange, PartitionLoad, PartitionReport};
 pub use self::record::{
-    Assignment, Bucket, MapLedger, MapRecord, Move, MovePhase, MoveReason, Owner, PartitionRecord,
-    Permit, Replica,
+    Assignment, Breaker, Bucket, MapLedger, MapRecord, Move, MovePhase, MoveReason, Owner,
+    PartitionRecord, Permit, Replica,
 };
 pub use self::update::{
     FullBody, MapDetail, MapUpdate, RoutedMember, RoutedPartition, RoutingBody,

@@ -1,6 +1,7 @@
 //! The replicated records of partition maps.
 
 use super::{MapConfig, MemberIndex, PartitionId, PartitionKey, PartitionSpec};
+use crate::released::AWAITS_APPROVAL;
 use crate::{LogTime, Zxid};
 
 /// The part of a map that rarely changes.
@@ -20,16 +21,44 @@ pub struct MapRecord {
     pub frozen: bool,
     /// The reason why the policy is not called, until an operator approves it or chooses another
     /// one.
-    pub breaker: Option<String>,
+    pub breaker: Option<Breaker>,
     /// Whether the policy's plans need no approval, however many partitions they move.
     pub approved: bool,
     /// The zxid of the last change.
     pub changed: Zxid,
 }
 
-impl MapRecord {
-    /// The beginning of [`MapRecord::breaker`] while a plan waits for approval.
-    pub const AWAITS_APPROVAL: &str = "its first plan moves";
+/// The reason why a map's policy is stopped.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(transparent)]
+pub struct Breaker {
+    /// A message for the operator.
+    pub reason: String,
+    /// Whether a plan waits for approval. Otherwise, the policy has failed.
+    #[serde(skip)]
+    pub awaits_approval: bool,
+}
+
+impl Breaker {
+    /// Creates the breaker of a first plan that moves too many partitions.
+    #[must_use]
+    pub fn for_approval(moved: u64, partitions: u32) -> Self {
+        Self {
+            reason: format!(
+                "{AWAITS_APPROVAL} {moved} of {partitions} partitions: approve it, or choose another \
+                 policy"
+            ),
+            awaits_approval: true,
+        }
+    }
+
+    #[must_use]
+    pub fn for_failure(reason: &str) -> Self {
+        Self {
+            reason: reason.chars().take(500).collect(),
+            awaits_approval: false,
+        }
+    }
 }
 
 /// The part of a map that often changes.

@@ -438,10 +438,12 @@ pub(super) fn server_frames() -> Vec<ServerFrame> {
         ServerFrame::MapRefused {
             group: text(),
             detail: MapDetail::Full,
-            reason: text(),
+            reason: text().into(),
         },
         ServerFrame::SessionEnded { expired: true },
-        ServerFrame::Closing { reason: text() },
+        ServerFrame::Closing {
+            reason: text().into(),
+        },
     ];
     frames.extend(attach_refusals().map(ServerFrame::AttachRefused));
     frames.extend(refused_admissions().map(|reason| ServerFrame::NotAdmitted {
@@ -580,7 +582,7 @@ fn every_write() -> Vec<WriteOperation> {
             path: path(),
             version: Some(5),
         },
-        WriteOperation::Refused(Refusal::BadAcl),
+        WriteOperation::Refused(Refusal::BadAcl.into()),
         WriteOperation::Copy(new),
         WriteOperation::CountChildren {
             path: path(),

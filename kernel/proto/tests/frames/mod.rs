@@ -47,7 +47,7 @@ use peers::*;
 /// that servers and clients of this version do not know yet.
 #[test]
 fn golden_frames() {
-    for version in [Version::V1, Version::V2, Version::V3] {
+    for version in Version::ALL {
         let mut lines = Lines {
             version,
             lines: Vec::new(),
@@ -64,6 +64,9 @@ fn golden_frames() {
             add_frames_of_sessions(&mut lines);
             add_frames_of_health(&mut lines);
             add_frames_of_times_to_live(&mut lines);
+        }
+        if version >= Version::V4 {
+            add_typed_refusals_and_operations(&mut lines);
         }
         let text = lines.lines.join("\n") + "\n";
         samples::compare_with_golden(&format!("frames-{version}.txt"), &text);
@@ -195,6 +198,21 @@ fn add_frames_of_times_to_live(lines: &mut Lines) {
         zxid: Zxid(7),
         result: Ok(ReadOutcome::Ttl(Box::new(TtlPage { nodes, next }))),
     }]);
+}
+
+fn add_typed_refusals_and_operations(lines: &mut Lines) {
+    use crate::released;
+    lines.extend(
+        released::refusals()
+            .into_iter()
+            .map(|(refusal, _)| released::reply(refusal)),
+    );
+    lines.extend(released::other_refusals());
+    lines.extend(
+        released::operations()
+            .into_iter()
+            .map(|(operation, _)| ClientFrame::Request(released::request(operation.into()))),
+    );
 }
 
 struct Lines {

@@ -128,7 +128,7 @@ pub(crate) fn denied_read(frame: &ServerFrame) -> Option<String> {
             result: Err(refusal),
             ..
         } if refusal.is_access_denied() => Some(refusal.to_string()),
-        ServerFrame::WatchEnded { reason, .. } if *reason == WatchEnd::ACCESS_DENIED => {
+        ServerFrame::WatchEnded { reason, .. } if *reason == WatchEnd::AccessDenied => {
             Some(reason.to_string())
         }
         _ => None,

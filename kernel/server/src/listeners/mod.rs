@@ -42,7 +42,12 @@ impl Ids {
     }
 
     pub(crate) fn next(&self) -> u64 {
-        self.0.fetch_add(1, Ordering::Relaxed)
+        self.next_block(1)
+    }
+
+    /// Returns the first of `count` consecutive ids.
+    pub(crate) fn next_block(&self, count: u64) -> u64 {
+        self.0.fetch_add(count, Ordering::Relaxed)
     }
 }
 

@@ -150,7 +150,7 @@ fn count(figures: &mut Figures, frame: &ServerFrame) {
         }),
         ServerFrame::WatchEnded { reason, .. } => figures.ended_watches.count(match reason {
             WatchEnd::Compacted { .. } => "compacted",
-            WatchEnd::TooSlow { .. } if *reason != WatchEnd::ACCESS_DENIED => "too-slow",
+            WatchEnd::TooSlow { .. } => "too-slow",
             WatchEnd::TooMany => "too-many",
             _ => "other",
         }),

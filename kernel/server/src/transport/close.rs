@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 
+use folkmoot_proto::access::Denial;
+use folkmoot_proto::client::Closure;
 use folkmoot_proto::handshake::Version;
-use folkmoot_proto::reply::{DENIED, NOT_CAUGHT_UP};
 use folkmoot_proto::{ClusterId, ServerId};
 use quinn::VarInt;
 
@@ -26,7 +27,7 @@ pub(crate) enum Close {
         Version::NEWEST
     )]
     Version,
-    #[error("this server belongs to cluster {ours}, not to {theirs}")]
+    #[error("{}", self.closure())]
     OtherCluster { theirs: ClusterId, ours: ClusterId },
     #[error(
         "this server and server {server} have different bootstrap files: use the same file for all \
@@ -59,10 +60,10 @@ pub(crate) enum Close {
     #[error("the request must be logged for the audit first, which needs a leader: try again")]
     NotLogged,
     /// The client is not admitted, or lacks the right for a control request (rule R54).
-    #[error("{DENIED}{0}")]
+    #[error("{}", self.closure())]
     Denied(String),
     /// The same, by a document that can be outdated. Clients try again.
-    #[error("{NOT_CAUGHT_UP}, and by its old state, {0}")]
+    #[error("{}", self.closure())]
     NotYetAdmitted(String),
 }
 
@@ -91,6 +92,19 @@ impl Close {
         }
     }
 
+    /// Returns the reason as a client gets it.
+    pub(crate) fn closure(&self) -> Closure {
+        match self {
+            Self::Denied(denial) => Closure::AccessDenied(Denial::new(denial)),
+            Self::NotYetAdmitted(denial) => Closure::NotCaughtUp(Denial::new(denial)),
+            &Self::OtherCluster { theirs, ours } => Closure::OtherCluster {
+                actual: ours,
+                expected: theirs,
+            },
+            other => Closure::Other(other.to_string()),
+        }
+    }
+
     /// Returns the code, which is part of the protocol.
     fn code(&self) -> u32 {
         match self {
@@ -115,11 +129,10 @@ impl Close {
 /// Closes the connection, and reports the reason to the other side and in the log.
 pub(crate) fn close(connection: &quinn::Connection, reason: Close) {
     reason.log(None, super::canonical(connection.remote_address()));
-    close_quietly(connection, &reason);
+    close_quietly(connection, &reason, &reason.to_string());
 }
 
-/// Closes the connection, and reports the reason only to the other side.
-pub(crate) fn close_quietly(connection: &quinn::Connection, reason: &Close) {
-    let text = reason.to_string();
+/// Closes the connection, and sends the code of the reason and `text` to the other side.
+pub(crate) fn close_quietly(connection: &quinn::Connection, reason: &Close, text: &str) {
     connection.close(VarInt::from_u32(reason.code()), text.as_bytes());
 }

@@ -68,7 +68,7 @@ impl Client {
         };
         let write = zookeeper::Write {
             identities: zookeeper::Identities::default(),
-            operations: vec![WriteOperation::Refused(refusal)],
+            operations: vec![WriteOperation::Refused(refusal.into())],
         };
         self.write(Operation::ZooKeeper(Box::new(write)), cx);
         self.probe = Some((self.writes.last, text));

@@ -22,11 +22,13 @@ impl Client {
         let bytes = request_bytes(&operation, &[]);
         if bytes > REQUEST_BYTES_MAX {
             // The kernel would close the connection, and the client would send the request again.
-            operation = write(vec![WriteOperation::Refused(Refusal::TooLarge {
-                what: "bytes of a request between servers".to_owned(),
-                limit: REQUEST_BYTES_MAX as u64,
-                actual: bytes as u64,
-            })]);
+            operation = write(vec![WriteOperation::Refused(
+                folkmoot_proto::released::Refusal::TooLarge {
+                    what: "bytes of a request between servers".to_owned(),
+                    limit: REQUEST_BYTES_MAX as u64,
+                    actual: bytes as u64,
+                },
+            )]);
         }
         self.write(operation, cx);
         Kind::Write(change)
@@ -98,7 +100,12 @@ impl Client {
                 write.write = self.writes.last;
                 return None;
             }
-            (Kind::Call(change), Err(refusal)) if !matches!(refusal, Refusal::Forbidden { .. }) => {
+            (Kind::Call(change), Err(refusal))
+                if !matches!(
+                    refusal,
+                    Refusal::Forbidden { .. } | Refusal::AccessDenied(_)
+                ) =>
+            {
                 let call = write.write;
                 write.kind = Kind::RefusedCall(core::mem::take(change), call);
                 self.create_result(call, Err(refusal), cx);

@@ -99,7 +99,7 @@ pub(crate) fn result(reply: Reply) -> Vec<u8> {
     };
     let (code, details) = match &refusal {
         Refusal::Rejected { code, details, .. } => (code.as_str(), details.as_slice()),
-        refusal => (refusal.code(), &[][..]),
+        refusal => (refusal.kind().code(), &[][..]),
     };
     let details: serde_json::Map<_, _> = details
         .iter()

@@ -1,10 +1,9 @@
 //! Sessions with identities and roles.
 
 use folkmoot_core::state::View as _;
-use folkmoot_proto::access::{Credential, ROOT, Role, SET_ACCESS, SetAccess, check_identity};
-use folkmoot_proto::client::Operation;
-use folkmoot_proto::reply::Refusal;
-use folkmoot_proto::session::KERNEL;
+use folkmoot_proto::access::{Credential, ROOT, Role, SetAccess, check_identity};
+use folkmoot_proto::client::{KernelOperation, Operation};
+use folkmoot_proto::released::Refusal;
 
 use super::{Client, SESSION_TIMEOUT_MS, Server};
 
@@ -37,9 +36,15 @@ impl Server {
             ..Role::default()
         };
         document.role.insert(EVERYBODY.to_owned(), everybody);
-        let payload = serde_json::json!(SetAccess { expected, document }).to_string();
+        let json = serde_json::json!(SetAccess { expected, document })
+            .to_string()
+            .into();
         let mut root = self.open_named(ROOT);
-        let applied = self.invoke(&mut root, KERNEL, SET_ACCESS, payload.as_bytes());
+        let applied = self.request(
+            &mut root,
+            Vec::new(),
+            KernelOperation::SetAccess { json }.into(),
+        );
         self.request(&mut root, Vec::new(), Operation::CloseSession)?;
         applied.map(|_| self.open_named(identity))
     }

@@ -5,7 +5,7 @@
 use folkmoot_client_core::{GrantEvent, SessionState, grant_lease};
 use folkmoot_proto::Tick;
 use folkmoot_proto::client::Operation;
-use folkmoot_proto::session::{EXPIRE, KERNEL, REVOKE, Revocations};
+use folkmoot_proto::session::{KERNEL, Revocations};
 use serde_json::json;
 
 use super::Client;
@@ -37,14 +37,14 @@ impl Client {
             return;
         };
         let (operation, arguments) = match self.dice.chance(800) {
-            true => (REVOKE, json!({"path": path, "token": node.czxid})),
-            false => (EXPIRE, json!({"session": node.owner})),
+            true => ("revoke", json!({"path": path, "token": node.czxid})),
+            false => ("expire", json!({"session": node.owner})),
         };
-        let operation = Operation::Invoke {
-            mount: KERNEL.to_owned(),
-            operation: operation.to_owned(),
-            payload: arguments.to_string().into_bytes(),
-        };
+        let operation = Operation::call(
+            KERNEL.to_owned(),
+            operation.to_owned(),
+            arguments.to_string().into_bytes(),
+        );
         self.sessions[place].ask(operation, Vec::new(), Purpose::Plain);
     }
 }

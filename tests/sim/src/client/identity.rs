@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use folkmoot_proto::access::{Credential, Proof, ROOT, SET_ACCESS, SetAccess};
+use folkmoot_proto::access::{Credential, Proof, ROOT, SetAccess};
 use folkmoot_proto::client::{NodeKind, Operation, TreeOperation};
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::{Digest, ServerId, SessionId, SessionSecret};
@@ -106,11 +106,11 @@ impl Client {
             return;
         };
         for change in changes {
-            let set = Operation::Invoke {
-                mount: KERNEL.to_owned(),
-                operation: SET_ACCESS.to_owned(),
-                payload: serde_json::to_vec(change).expect("a document is JSON"),
-            };
+            let set = Operation::call(
+                KERNEL.to_owned(),
+                "set-access".to_owned(),
+                serde_json::to_vec(change).expect("a document is JSON"),
+            );
             let write = TreeOperation::create("/seq/n-", "", NodeKind::PERSISTENT_SEQUENTIAL);
             session.ask(set, Vec::new(), Purpose::Plain);
             session.ask(write.into(), Vec::new(), Purpose::Plain);

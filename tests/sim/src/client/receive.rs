@@ -198,9 +198,7 @@ impl Client {
     ) {
         match &reply {
             Err(Refusal::GuardFailed { .. }) => ctx.seen.count(Event::StaleTokenRefused),
-            Err(refusal @ Refusal::TooLarge { .. }) if refusal.code() == "too-large" => {
-                ctx.seen.count(Event::CapReached)
-            }
+            Err(Refusal::TooLarge { .. }) => ctx.seen.count(Event::CapReached),
             Err(Refusal::WaitCancelled) => ctx.seen.count(Event::WaitCancelled),
             Err(_) => ctx.seen.count(Event::Refused),
             Ok(_) => {}
@@ -215,17 +213,21 @@ impl Client {
             }
             // The session's waits may all wait for this participant, which then can never leave. Like
             // a program that fails, the client ends its session.
-            (Purpose::Release(hold), Err(Refusal::TooLarge { .. }))
-                if hold.wanted.recipe == Known::Barrier && !self.sessions[place].closing =>
-            {
+            (
+                Purpose::Release(hold),
+                Err(
+                    Refusal::TooLarge { .. }
+                    | Refusal::MemoryFull { .. }
+                    | Refusal::QuotaExceeded { .. },
+                ),
+            ) if hold.wanted.recipe == Known::Barrier && !self.sessions[place].closing => {
                 self.sessions[place].ask(Operation::CloseSession, Vec::new(), Purpose::Plain);
                 ctx.claims_changed = true;
             }
             // A rejection by the plugin means that the grant has ended. After any other refusal, it
             // still lasts.
             (Purpose::Release(hold), Err(refusal))
-                if (refusal.is_internal_error()
-                    || !matches!(refusal, Refusal::Rejected { .. }))
+                if !matches!(refusal, Refusal::Rejected { .. })
                     && !self.sessions[place].closing =>
             {
                 let session = &mut self.sessions[place];
@@ -323,7 +325,12 @@ impl Session {
             }
             ServerFrame::ReadReply { id, zxid, result } => {
                 let after = self.read_after.get(id).copied().unwrap_or_default();
-                if self.answered < after && !matches!(result, Err(ReadRefusal::NoLeader)) {
+                if self.answered < after
+                    && !matches!(
+                        result,
+                        Err(ReadRefusal::NoLeader | ReadRefusal::BehindWatch)
+                    )
+                {
                     let facts = format!(
                         "read {id} must follow request {after}, but is answered after request {}",
                         self.answered
@@ -381,7 +388,10 @@ impl Session {
             let facts = format!("read {id} has a second result: {result:?}");
             return Err(Violation::new("reads", facts));
         };
-        if let Err(ReadRefusal::TooManyViews | ReadRefusal::TooManyReads) = result {
+        if let Err(
+            ReadRefusal::TooManyViews | ReadRefusal::TooManyReads | ReadRefusal::InternalError,
+        ) = result
+        {
             return Ok(());
         }
         // The check of frames covers the results that depend on rights.

@@ -5,7 +5,7 @@ use folkmoot_proto::client::{Guard, NodeKind, Operation, TreeOperation};
 use folkmoot_proto::group::{GroupOperation, MemberSpec};
 use folkmoot_proto::partition::{MapOperation, PartitionReport};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
-use folkmoot_proto::session::{KERNEL, REVOKE};
+use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::{RequestId, SessionId, SessionSecret, Tick, Zxid};
 use folkmoot_relay::{Duty, Holding, Interests, Leases, Member, Partition, Renewal, Write};
 use serde_json::json;
@@ -285,11 +285,11 @@ impl Program {
             // The client also plays the operator, who rarely meets one of its short holds.
             Lock::Held { guard, .. } if dice.chance(10) => {
                 let arguments = json!({"path": guard.path, "token": guard.token});
-                let revoke = Operation::Invoke {
-                    mount: KERNEL.to_owned(),
-                    operation: REVOKE.to_owned(),
-                    payload: arguments.to_string().into_bytes(),
-                };
+                let revoke = Operation::call(
+                    KERNEL.to_owned(),
+                    "revoke".to_owned(),
+                    arguments.to_string().into_bytes(),
+                );
                 return write(revoke, Purpose::Plain);
             }
             Lock::Released(grant) => grant.clone(),

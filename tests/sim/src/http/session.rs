@@ -2,7 +2,7 @@
 //! reads the results of its waits. Each response is compared with the committed log.
 
 use folkmoot_proto::client::{AttachRefused, Operation, Request};
-use folkmoot_proto::reply::{DENIED, Reply};
+use folkmoot_proto::reply::Reply;
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{RequestId, ServerId, SessionId, SessionSecret, Tick, Zxid};
 use folkmoot_relay::{Ask, Call, Failure, Leases, Renewal, Response, SessionKey, Write};
@@ -213,7 +213,7 @@ impl Session {
         match (ask, answer) {
             (_, Err(Failure::Unavailable(_))) | (Ask::Wait { .. }, Ok(Response::Waiting)) => {}
             // `check_refusal` has compared its frame with the documents of its server.
-            (_, Err(Failure::Denied(reason))) if reason.starts_with(DENIED) => {}
+            (_, Err(Failure::Denied(reason))) if reason.starts_with("access denied: ") => {}
             (_, Err(Failure::Ended)) | (Ask::Close, Ok(Response::Done)) if ended.is_some() => {
                 ctx.seen.count(match ended {
                     Some((_, true)) => Event::HttpSessionExpired,
@@ -275,7 +275,7 @@ impl Session {
             Err(Failure::NotOpened(AttachRefused::TooManySessions)) if ctx.has_limited_sessions => {
             }
             // `check_refusal` has compared its frame with the documents of its server.
-            Err(Failure::Denied(reason)) if reason.starts_with(DENIED) => {}
+            Err(Failure::Denied(reason)) if reason.starts_with("access denied: ") => {}
             answer => return Err(unexpected(&"opening a session", &answer)),
         }
         Ok(())

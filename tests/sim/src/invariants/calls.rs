@@ -160,8 +160,6 @@ fn answer(reply: &Reply) -> Option<Answer> {
     match reply {
         Ok(Outcome::Invoked(reply)) => Some(Answer::Replied(json(reply))),
         Ok(Outcome::Waiting(_)) => Some(Answer::Waits),
-        // This is the kernel's refusal, and the recipe has not answered.
-        Err(refusal) if refusal.is_internal_error() => None,
         Err(Refusal::Rejected { code, .. }) => Some(Answer::Rejected(code.clone())),
         _ => None,
     }

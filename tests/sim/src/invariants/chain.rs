@@ -6,7 +6,6 @@ use folkmoot_proto::batch::Batch;
 use folkmoot_proto::client::{Operation, Request};
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::entry::Entry;
-use folkmoot_proto::import::ADVANCE;
 
 use crate::oracle::Oracle;
 use crate::violation::{Checked, violation};
@@ -20,7 +19,7 @@ pub(crate) fn floor_of(request: &Request) -> Option<Zxid> {
     match &request.operation {
         Operation::Invoke {
             operation, payload, ..
-        } if operation == ADVANCE => Zxid::from_compact(payload).ok(),
+        } if operation == "import-advance" => Zxid::from_compact(payload).ok(),
         _ => None,
     }
 }

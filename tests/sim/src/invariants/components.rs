@@ -3,10 +3,10 @@
 
 use folkmoot_proto::access::Right;
 use folkmoot_proto::batch::Txn;
-use folkmoot_proto::client::{Operation, Request};
+use folkmoot_proto::client::{KernelOperation, Operation, Request};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::reply::{Outcome, Refusal};
-use folkmoot_proto::session::{KERNEL, REMOVE_NAME, RemoveName};
+use folkmoot_proto::session::RemoveName;
 use folkmoot_proto::{Digest, SessionId, Zxid};
 
 use crate::oracle::Oracle;
@@ -38,20 +38,16 @@ pub(crate) fn check(
         return Ok(None);
     };
     let is_mounted = |digest| oracle.mounted.values().any(|of| of == digest);
-    let one_name: Option<RemoveName> = match &request.operation {
-        Operation::Invoke {
-            mount,
-            operation,
-            payload,
-        } if mount == KERNEL && operation == REMOVE_NAME => serde_json::from_slice(payload).ok(),
+    let of_kernel = match &request.operation {
+        Operation::Kernel(operation) => Some(&**operation),
         _ => None,
     };
     // The component of a removal, and the names that must be left of it.
-    let removal = match (&request.operation, &one_name) {
+    let removal = match (&request.operation, of_kernel) {
         (Operation::RemoveComponent { digest }, _) => {
             Some((digest, foreign(oracle, origin.session, *digest)))
         }
-        (_, Some(RemoveName { digest, name })) => {
+        (_, Some(KernelOperation::RemoveName(RemoveName { digest, name }))) => {
             let names = oracle
                 .components
                 .names(*digest)

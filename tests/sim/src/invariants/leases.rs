@@ -5,7 +5,7 @@
 use folkmoot_proto::batch::Txn;
 use folkmoot_proto::client::{Operation, Request};
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::session::{EXPIRE, Expire};
+use folkmoot_proto::session::Expire;
 use folkmoot_proto::{SessionId, Zxid};
 
 use crate::violation::{Checked, violation};
@@ -16,7 +16,7 @@ pub(crate) fn expired(txn: &Txn, request: Option<&Request>) -> Vec<SessionId> {
     let forced = request.and_then(|request| match &request.operation {
         Operation::Invoke {
             operation, payload, ..
-        } if operation == EXPIRE => serde_json::from_slice::<Expire>(payload).ok(),
+        } if operation == "expire" => serde_json::from_slice::<Expire>(payload).ok(),
         _ => None,
     });
     let forced = forced.filter(|expire| expire.now).map(|of| of.session);

@@ -21,11 +21,13 @@ pub(crate) fn check(
         return Ok(());
     };
     let is_true = match (&origin.reply, &request.operation) {
-        (Err(refusal @ Refusal::TooLarge { actual, .. }), _) if refusal.is_memory_full() => {
-            *refusal == Refusal::memory_full(limit, *actual)
-                && *actual > limit.max(size.unwrap_or(0))
-                && !frees(request)
-        }
+        (
+            Err(Refusal::MemoryFull {
+                limit: named,
+                actual,
+            }),
+            _,
+        ) => *named == limit && *actual > limit.max(size.unwrap_or(0)) && !frees(request),
         (Ok(_), Operation::Tree(TreeOperation::Create { path, data, .. })) => {
             size.is_none_or(|size| size + (path.len() + data.len()) as u64 <= limit)
         }

@@ -70,7 +70,7 @@ pub(crate) fn check(
     let Some((origin, request)) = txn.origin.as_ref().zip(request) else {
         return Ok(None);
     };
-    let is_refused = origin.reply.as_ref().is_err_and(Refusal::is_quota_exceeded);
+    let is_refused = matches!(origin.reply, Err(Refusal::QuotaExceeded { .. }));
     if is_refused && frees(request) {
         return wrong("it frees space".to_owned());
     }
@@ -85,7 +85,7 @@ pub(crate) fn check(
             let nodes = oracle.tree.paths().filter(|path| covers(path)).count() as u64;
             let is_true = match &origin.reply {
                 Ok(_) => nodes < limit || !is_limited,
-                Err(refusal @ Refusal::TooLarge { actual, .. })
+                Err(refusal @ Refusal::QuotaExceeded { actual, .. })
                     if *refusal == Refusal::quota_exceeded(name, "nodes", limit, *actual) =>
                 {
                     is_limited && nodes >= limit && *actual == nodes + 1

@@ -5,11 +5,9 @@ use std::collections::BTreeMap;
 
 use folkmoot_proto::Zxid;
 use folkmoot_proto::batch::Txn;
-use folkmoot_proto::client::{Operation, Request, TreeOperation};
+use folkmoot_proto::client::{KernelOperation, Operation, Request, TreeOperation};
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::import::{COPY, CopiedNode, REMOVE, decode_items};
 use folkmoot_proto::reply::{Outcome, TreeOutcome};
-use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::zookeeper::{AclEntry, Life, WriteOperation, Written};
 
 use crate::oracle::Oracle;
@@ -138,26 +136,20 @@ pub(crate) fn check(oracle: &Oracle, zxid: Zxid, txn: &Txn, request: &Request) -
                 nodes.zookeeper(operation, result);
             }
         }
-        (
-            Operation::Invoke {
-                mount,
-                operation,
-                payload,
-            },
-            _,
-        ) if mount == KERNEL && [COPY, REMOVE].contains(&operation.as_str()) => {
-            if operation == COPY {
-                for node in decode_items::<CopiedNode>(payload).unwrap_or_default() {
+        (Operation::Kernel(operation), _) => match &**operation {
+            KernelOperation::ImportCopy(copied) => {
+                for node in copied {
                     let wanted = Wanted::new(node.data.as_deref(), &node.acl, node.life);
-                    nodes.put(node.path, wanted);
+                    nodes.put(&node.path, wanted);
                 }
-            } else {
-                let paths = decode_items::<String>(payload).unwrap_or_default();
+            }
+            KernelOperation::ImportRemove(paths) => {
                 for path in paths.iter().filter(|of| !oracle.tree.has_children(of)) {
                     nodes.put(path, Wanted::DELETED);
                 }
             }
-        }
+            _ => return Ok(()),
+        },
         _ => return Ok(()),
     }
     let changes_other = |effect: &Effect| match effect {

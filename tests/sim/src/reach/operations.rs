@@ -1,15 +1,14 @@
 //! The kinds of everything that clients and operators can send.
 
-use folkmoot_core::access::KernelOperation;
 use folkmoot_proto::access::AccessQuery;
 use folkmoot_proto::client::{
-    ClientFrame, ControlRequest, Operation, Query, TreeOperation, WriteMode,
+    ClientFrame, ControlRequest, KernelOperation, Operation, Query, TreeOperation, WriteMode,
 };
 use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::partition::{Layout, MapOperation, PartitionReport};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::servers::ServerChange;
-use folkmoot_proto::session::{KERNEL, SessionQuery};
+use folkmoot_proto::session::SessionQuery;
 use folkmoot_proto::zookeeper::{Life, ReadKind, WriteOperation};
 
 use super::{Reached, names};
@@ -33,7 +32,7 @@ kinds!(WriteKind of Operation {
     Tree = Operation::Tree(_),
     Multi = Operation::Multi(_),
     Sync = Operation::Sync,
-    Kernel = Operation::Invoke { mount, .. } if mount == KERNEL,
+    Kernel = Operation::Kernel(_),
     Invoke = Operation::Invoke { .. },
     CancelWait = Operation::CancelWait { .. },
     AcknowledgeCompletions = Operation::AcknowledgeCompletions { .. },
@@ -68,17 +67,19 @@ kinds!(ModeKind of WriteMode {
 });
 
 kinds!(KernelKind of KernelOperation {
-    Revoke = KernelOperation::Revoke,
-    Expire = KernelOperation::Expire,
-    RemoveName = KernelOperation::RemoveName,
-    SetAccess = KernelOperation::SetAccess,
-    AddPartitions = KernelOperation::AddPartitions,
-    DropPartitions = KernelOperation::DropPartitions,
-    ConfigureGroup = KernelOperation::ConfigureGroup,
-    ImportAdvance = KernelOperation::ImportAdvance,
-    ImportCopy = KernelOperation::ImportCopy,
-    ImportRemove = KernelOperation::ImportRemove,
-    ImportCompare = KernelOperation::ImportCompare,
+    Revoke = KernelOperation::Revoke { .. },
+    Expire = KernelOperation::Expire { .. },
+    RemoveName = KernelOperation::RemoveName { .. },
+    SetAccess = KernelOperation::SetAccess { .. },
+    AddPartitions = KernelOperation::AddPartitions { .. },
+    DropPartitions = KernelOperation::DropPartitions { .. },
+    ConfigureGroup = KernelOperation::ConfigureGroup { .. },
+    ImportAdvance = KernelOperation::ImportAdvance { .. },
+    ImportCopy = KernelOperation::ImportCopy { .. },
+    ImportRemove = KernelOperation::ImportRemove { .. },
+    ImportCompare = KernelOperation::ImportCompare { .. },
+    Unknown = KernelOperation::Unknown { .. },
+    Malformed = KernelOperation::Malformed { .. },
 });
 
 kinds!(GroupKind of GroupOperation {
@@ -216,7 +217,15 @@ impl Reached {
         match (operation, reply) {
             (_, Ok(Outcome::Waiting(_))) => return,
             (_, Ok(_)) => self.note::<WriteKind>(operation),
-            // This one never succeeds.
+            // These never succeed.
+            (Operation::Kernel(operation), Err(Refusal::Kernel(_)))
+                if matches!(
+                    **operation,
+                    KernelOperation::Unknown { .. } | KernelOperation::Malformed { .. }
+                ) =>
+            {
+                return self.note::<KernelKind>(operation);
+            }
             (Operation::ZooKeeper(write), Err(Refusal::MultiRefused { index, .. })) => {
                 let refused = write.operations.get(*index as usize);
                 if let Some(refused @ WriteOperation::Refused(_)) = refused {
@@ -233,12 +242,7 @@ impl Reached {
                     self.note::<ModeKind>(&write.mode);
                 }
             }
-            Operation::Invoke {
-                mount, operation, ..
-            } if mount == KERNEL => {
-                let known = KernelOperation::named(operation);
-                self.note::<KernelKind>(&known.expect("the kernel has executed it"));
-            }
+            Operation::Kernel(operation) => self.note::<KernelKind>(operation),
             Operation::Group { operation, .. } => self.note::<GroupKind>(operation),
             Operation::Map { operation, .. } => {
                 self.note::<MapKind>(operation);

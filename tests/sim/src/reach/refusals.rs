@@ -1,9 +1,9 @@
 //! The kinds of refusals, and the few that no world can reach.
 
 use folkmoot_proto::client::{
-    AttachRefused, NotAdmitted, ReadRefusal, RecordingEnd, ServerFrame, WatchEnd,
+    AttachRefused, Closure, NotAdmitted, ReadRefusal, RecordingEnd, ServerFrame, WatchEnd,
 };
-use folkmoot_proto::reply::{DENIED, Refusal};
+use folkmoot_proto::reply::{KernelRefusal, Refusal};
 use folkmoot_proto::servers::ChangeRefused;
 
 use super::{Kind, Reached, names};
@@ -74,8 +74,8 @@ kinds!(RefusalKind of Refusal {
     GuardFailed = Refusal::GuardFailed { .. },
     EphemeralParent = Refusal::EphemeralParent { .. },
     OwnerSessionClosed = Refusal::OwnerSessionClosed,
-    MemoryFull = refusal @ Refusal::TooLarge { .. } if refusal.is_memory_full(),
-    QuotaExceeded = refusal @ Refusal::TooLarge { .. } if refusal.is_quota_exceeded(),
+    MemoryFull = Refusal::MemoryFull { .. },
+    QuotaExceeded = Refusal::QuotaExceeded { .. },
     TooLarge = Refusal::TooLarge { .. },
     MultiRefused = Refusal::MultiRefused { .. },
     UnknownMount = Refusal::UnknownMount { .. },
@@ -93,8 +93,9 @@ kinds!(RefusalKind of Refusal {
     NotSafe = Refusal::NotSafe { .. },
     WrongWorld = Refusal::WrongWorld { .. },
     ComponentRefused = Refusal::ComponentRefused { .. },
-    UpgradeNeeded = Refusal::Rejected { code, .. } if code == "upgrade-needed",
-    InternalError = refusal @ Refusal::Rejected { .. } if refusal.is_internal_error(),
+    UpgradeNeeded = Refusal::Kernel(KernelRefusal::UpgradeNeeded),
+    InternalError = Refusal::Kernel(KernelRefusal::InternalError),
+    Kernel = Refusal::Kernel(_),
     Rejected = Refusal::Rejected { .. },
     PluginFault = Refusal::PluginFault { .. },
     PluginLoading = Refusal::PluginLoading { .. },
@@ -106,7 +107,7 @@ kinds!(RefusalKind of Refusal {
     DiskFull = Refusal::DiskFull,
     BadTimeout = Refusal::BadTimeout { .. },
     TooManyPartitions = Refusal::TooManyPartitions { .. },
-    AccessDenied = refusal @ Refusal::Forbidden { .. } if refusal.is_access_denied(),
+    AccessDenied = Refusal::AccessDenied(_),
     Forbidden = Refusal::Forbidden { .. },
     BadAcl = Refusal::BadAcl,
     BadArguments = Refusal::BadArguments { .. },
@@ -119,7 +120,9 @@ kinds!(ReadRefusalKind of ReadRefusal {
     TooManyReads = ReadRefusal::TooManyReads,
     NoLeader = ReadRefusal::NoLeader,
     NotRecorded = ReadRefusal::NotRecorded { .. },
-    AccessDenied = refusal @ ReadRefusal::Forbidden { .. } if refusal.is_access_denied(),
+    AccessDenied = ReadRefusal::AccessDenied(_),
+    InternalError = ReadRefusal::InternalError,
+    BehindWatch = ReadRefusal::BehindWatch,
     Forbidden = ReadRefusal::Forbidden { .. },
 });
 
@@ -147,7 +150,7 @@ kinds!(NotAdmittedKind of NotAdmitted {
 kinds!(WatchEndKind of WatchEnd {
     CancelledByClient = WatchEnd::CancelledByClient,
     Compacted = WatchEnd::Compacted { .. },
-    AccessDenied = &WatchEnd::ACCESS_DENIED,
+    AccessDenied = WatchEnd::AccessDenied,
     TooSlow = WatchEnd::TooSlow { .. },
     BadPath = WatchEnd::BadPath { .. },
     TooMany = WatchEnd::TooMany,
@@ -169,7 +172,7 @@ kinds!(ServerFrameKind of ServerFrame {
     Map = ServerFrame::Map(_),
     MapRefused = ServerFrame::MapRefused { .. },
     SessionEnded = ServerFrame::SessionEnded { .. },
-    ClosingDenied = ServerFrame::Closing { reason } if reason.starts_with(DENIED),
+    ClosingDenied = ServerFrame::Closing { reason: Closure::AccessDenied(_) },
     Closing = ServerFrame::Closing { .. },
 });
 

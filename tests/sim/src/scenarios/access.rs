@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use folkmoot_core::execution::ClientEvent;
 use folkmoot_core::state::View as _;
-use folkmoot_proto::access::{Credential, Proof, ROOT, SET_ACCESS};
+use folkmoot_proto::access::{Credential, Proof, ROOT};
 use folkmoot_proto::client::{
     AttachRefused, ClientFrame, Operation, ServerFrame, Watch, WatchEnd, WatchScope,
 };
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
-use folkmoot_proto::reply::DENIED;
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::{Digest, RequestId, WatchId};
 use serde_json::{Value, json};
@@ -33,11 +32,11 @@ pub(super) fn open_as(leader: &mut Leader, name: u32, identity: &str) -> Result<
 /// Returns the request that replaces the document of version `expected`.
 pub(super) fn replace(expected: u64, document: &Value) -> Operation {
     let change = json!({"expected": expected, "document": document});
-    Operation::Invoke {
-        mount: KERNEL.to_owned(),
-        operation: SET_ACCESS.to_owned(),
-        payload: change.to_string().into_bytes(),
-    }
+    Operation::call(
+        KERNEL.to_owned(),
+        "set-access".to_owned(),
+        change.to_string().into_bytes(),
+    )
 }
 
 /// Returns a document in which the identities `team` and `other` may write below a path.
@@ -155,7 +154,7 @@ pub(super) fn a_watch_ends_with_its_right() -> Result<(), String> {
     leader.call_ok(&mut root, replace(1, &writing("/b")))?;
     leader.call_ok(&mut root, create("/a", false))?;
     match leader.frames(team.stream).as_slice() {
-        [ServerFrame::WatchEnded { reason, .. }] if *reason == WatchEnd::ACCESS_DENIED => Ok(()),
+        [ServerFrame::WatchEnded { reason, .. }] if *reason == WatchEnd::AccessDenied => Ok(()),
         other => Err(format!("a watch without the right receives {other:?}")),
     }
 }
@@ -198,7 +197,11 @@ pub(super) fn the_end_of_a_session_is_no_denial() -> Result<(), String> {
     leader.ask(&mut closing, Operation::CloseSession);
     leader.call_ok(&mut root, replace(1, &writing("/b")))?;
     match leader.frames(closing.stream).as_slice() {
-        [ServerFrame::Closing { reason }] if !reason.starts_with(DENIED) => Ok(()),
+        [
+            ServerFrame::Closing {
+                reason: folkmoot_proto::client::Closure::Other(_),
+            },
+        ] => Ok(()),
         other => Err(format!("root receives {other:?}")),
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use folkmoot_core::mutation::planted::{Place, plant, uproot};
 use folkmoot_core::state::View as _;
-use folkmoot_proto::access::{Credential, ROOT, SET_ACCESS};
+use folkmoot_proto::access::{Credential, ROOT};
 use folkmoot_proto::client::{NodeKind, Operation, TreeOperation};
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::session::KERNEL;
@@ -40,13 +40,13 @@ pub(super) fn a_wrong_usage_is_recounted() -> Result<(), String> {
     leader.credential = Arc::new(Credential::named(ROOT));
     let mut root = leader.open(1)?;
     let document = json!({"quota": {"all": {"on": ["/"], "nodes": 100}}});
-    let set_access = Operation::Invoke {
-        mount: KERNEL.to_owned(),
-        operation: SET_ACCESS.to_owned(),
-        payload: json!({"expected": 0, "document": document})
+    let set_access = Operation::call(
+        KERNEL.to_owned(),
+        "set-access".to_owned(),
+        json!({"expected": 0, "document": document})
             .to_string()
             .into_bytes(),
-    };
+    );
     let mut call = |leader: &mut Leader, operation| {
         let reply = leader.call(&mut root, operation)?;
         reply.map(drop).map_err(|refusal| refusal.to_string())

@@ -4,7 +4,7 @@ use folkmoot_core::state::View as _;
 use folkmoot_proto::Zxid;
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::codec::Compact;
-use folkmoot_proto::import::{ADVANCE, COPY, CopiedNode, History};
+use folkmoot_proto::import::{CopiedNode, History};
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::zookeeper::ROOT;
 
@@ -12,11 +12,7 @@ use super::leader::{Leader, create};
 use crate::runtime::Known;
 
 fn call(operation: &str, item: &impl Compact) -> Operation {
-    Operation::Invoke {
-        mount: KERNEL.to_owned(),
-        operation: operation.to_owned(),
-        payload: item.to_compact(),
-    }
+    Operation::call(KERNEL.to_owned(), operation.to_owned(), item.to_compact())
 }
 
 /// The jump arrives between two writes. All servers give each write the zxid with which the leader
@@ -27,7 +23,7 @@ pub(super) fn the_zxid_jumps_between_two_batches() -> Result<(), String> {
     let mut client = leader.open(1)?;
     let (last, floor) = (leader.execution.state().zxid(), Zxid(1 << 36));
     leader.ask(&mut client, create("/before", false));
-    leader.ask(&mut client, call(ADVANCE, &floor));
+    leader.ask(&mut client, call("import-advance", &floor));
     leader.ask(&mut client, create("/after", false));
     leader.run()?;
     let czxid = |path| Some(leader.execution.state().node(path)?.stat.czxid);
@@ -59,7 +55,7 @@ pub(super) fn an_import_revives_no_grant() -> Result<(), String> {
         },
         ..CopiedNode::default()
     };
-    match leader.call(&mut client, call(COPY, &node))? {
+    match leader.call(&mut client, call("import-copy", &node))? {
         Ok(_) => Err(format!("{} has the token 1 again", node.path)),
         Err(_) => Ok(()),
     }

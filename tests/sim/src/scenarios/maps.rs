@@ -3,11 +3,9 @@
 use folkmoot_core::policy::{Cells, Table};
 use folkmoot_core::state::View as _;
 use folkmoot_proto::Zxid;
-use folkmoot_proto::client::{ClientFrame, Operation, ServerFrame};
+use folkmoot_proto::client::{ClientFrame, KernelOperation, Operation, ServerFrame};
 use folkmoot_proto::group::{GroupConfig, GroupOperation, MemberSpec, members_path};
-use folkmoot_proto::group_call::{
-    AddPartitions, ConfigureGroup, DropPartitions, GroupCall, NewPartition,
-};
+use folkmoot_proto::group_call::{AddPartitions, ConfigureGroup, DropPartitions, NewPartition};
 use folkmoot_proto::partition::{
     Layout, MapConfig, MapDetail, MapOperation, PartitionChange, PartitionId, PartitionReport,
     PolicyConfig,
@@ -178,11 +176,11 @@ pub(super) fn a_dropped_name_is_taken_while_its_owner_has_a_lease() -> Result<()
             call(&mut leader, &mut operator, of_member("a", join))?;
         }
         let (group, names) = (GROUP.to_owned(), vec!["x".to_owned()]);
-        let drop = GroupCall::Drop(DropPartitions { group, names });
+        let drop = KernelOperation::DropPartitions(DropPartitions { group, names });
         call(&mut leader, &mut operator, drop.into())?;
         leader.pass(1_000)?;
         let (group, partitions) = (GROUP.to_owned(), vec![NewPartition::named("x")]);
-        let add = GroupCall::Add(AddPartitions { group, partitions });
+        let add = KernelOperation::AddPartitions(AddPartitions { group, partitions });
         if leader.call(&mut operator, add.into())?.is_ok() {
             return Err("the name is added again while its owner has a lease".to_owned());
         }
@@ -225,7 +223,7 @@ pub(super) fn a_member_stays_while_something_refers_to_it() -> Result<(), String
     )?;
     let (group, mut config) = (GROUP.to_owned(), GroupConfig::default());
     config.retention_ms = Some(0);
-    let configure = GroupCall::Configure(ConfigureGroup { group, config });
+    let configure = KernelOperation::ConfigureGroup(ConfigureGroup { group, config });
     call(&mut leader, &mut operator, configure.into())?;
     leader.pass(2_000)?;
     let state = leader.execution.state();

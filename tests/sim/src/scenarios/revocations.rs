@@ -3,7 +3,7 @@
 use folkmoot_core::state::View as _;
 use folkmoot_proto::client::{Operation, TreeOperation};
 use folkmoot_proto::reply::Outcome;
-use folkmoot_proto::session::{EXPIRE, KERNEL, REVOKE};
+use folkmoot_proto::session::KERNEL;
 
 use super::leader::{Client, Leader, invoke};
 use crate::runtime::Known;
@@ -55,11 +55,11 @@ impl Contest {
 pub(super) fn a_holder_that_ignores_a_revocation_loses_its_session() -> Result<(), String> {
     let mut contest = Contest::new(true)?;
     let arguments = serde_json::json!({"path": contest.path, "token": contest.token});
-    let revoke = Operation::Invoke {
-        mount: KERNEL.to_owned(),
-        operation: REVOKE.to_owned(),
-        payload: arguments.to_string().into_bytes(),
-    };
+    let revoke = Operation::call(
+        KERNEL.to_owned(),
+        "revoke".to_owned(),
+        arguments.to_string().into_bytes(),
+    );
     let revoked = contest.leader.call(&mut contest.waiter, revoke)?;
     revoked.map_err(|refusal| refusal.to_string())?;
     let mut renewed_at = 0;
@@ -92,11 +92,11 @@ pub(super) fn a_holder_that_ignores_a_revocation_loses_its_session() -> Result<(
 pub(super) fn a_flood_of_heartbeats_delays_no_expiry() -> Result<(), String> {
     let mut contest = Contest::new(true)?;
     let arguments = serde_json::json!({"session": contest.holder.session});
-    let expire = Operation::Invoke {
-        mount: KERNEL.to_owned(),
-        operation: EXPIRE.to_owned(),
-        payload: arguments.to_string().into_bytes(),
-    };
+    let expire = Operation::call(
+        KERNEL.to_owned(),
+        "expire".to_owned(),
+        arguments.to_string().into_bytes(),
+    );
     let expired = contest.leader.call(&mut contest.waiter, expire)?;
     expired.map_err(|refusal| refusal.to_string())?;
     for sequence in 0..1_200 {

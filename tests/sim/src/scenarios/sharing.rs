@@ -34,7 +34,7 @@ pub(super) fn a_team_stays_within_its_space() -> Result<(), String> {
     leader.call_ok(&mut team, create("/a", false))?;
     leader.call_ok(&mut team, create("/a/1", false))?;
     match leader.call(&mut team, create("/a/2", false))? {
-        Err(refusal) if refusal.is_quota_exceeded() => Ok(()),
+        Err(folkmoot_proto::reply::Refusal::QuotaExceeded { .. }) => Ok(()),
         other => Err(format!("the third of two nodes returns {other:?}")),
     }
 }

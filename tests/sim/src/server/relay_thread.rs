@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use folkmoot_core::execution::{ClientEvent, ConnectionId, StreamId};
 use folkmoot_proto::access::Credential;
+use folkmoot_proto::client::Closure;
 use folkmoot_proto::client::{ControlRequest, ServerFrame};
 use folkmoot_proto::{ServerId, Tick};
 use folkmoot_relay::{Call, CallId, Failure, Limits, Output, Relay, StreamKey, Unavailable};
@@ -98,7 +99,8 @@ impl RelayThread {
             }
             Down::StreamClosed(stream) => {
                 if let Some(key) = key_of(stream) {
-                    self.relay.handle_stream_lost(now, key, "closed");
+                    self.relay
+                        .handle_stream_lost(now, key, &Closure::Other("closed".to_owned()));
                 }
             }
             Down::Control(reply) => {
@@ -108,7 +110,8 @@ impl RelayThread {
             Down::Lost => {
                 self.connection = None;
                 self.streams.clear();
-                self.relay.handle_connection_lost(now, "lost");
+                self.relay
+                    .handle_connection_lost(now, &Closure::Other("lost".to_owned()));
             }
         }
     }

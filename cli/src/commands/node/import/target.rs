@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use folkmoot_client::{Call, ClientConfig, Session, WatchError, WatchOptions};
 use folkmoot_core::state::{copied_bytes, is_within};
-use folkmoot_proto::codec::Compact;
-use folkmoot_proto::import::{ADVANCE, COMPARE, COPY, CopiedNode, ITEMS_MAX, REMOVE};
+use folkmoot_proto::client::KernelOperation::{
+    self, ImportAdvance, ImportCompare, ImportCopy, ImportRemove,
+};
+use folkmoot_proto::import::{CopiedNode, ITEMS_MAX};
 use folkmoot_proto::limits::{Limits, TXN_BYTES_MIN};
-use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::split_last;
 use folkmoot_proto::zookeeper::ROOT;
 
@@ -37,7 +38,7 @@ pub(super) struct Target {
 
 /// Checks that all servers support imports.
 pub(super) async fn check_level(session: &Session) -> Result<(), Failure> {
-    let nothing = session.call(KERNEL, COMPARE, Vec::new()).await;
+    let nothing = session.kernel_operation(ImportCompare(Vec::new())).await;
     nothing.map(drop).map_err(of_kernel)
 }
 
@@ -100,13 +101,13 @@ pub(super) async fn write(
     checked: &Checked,
     removed: &[String],
 ) -> Result<(), Failure> {
-    let advanced = session.call(KERNEL, ADVANCE, checked.floor.to_compact());
+    let advanced = session.kernel_operation(ImportAdvance(checked.floor));
     advanced.await.map_err(of_kernel)?;
     let paths = checked.nodes.iter().map(|node| &node.path).chain(removed);
     let parents: HashSet<_> = paths.filter_map(|path| Some(split_last(path)?.0)).collect();
     let is_parent = |node: &&CopiedNode| parents.contains(node.path.as_str());
 
-    let (mut calls, mut progress) = (Calls::new(session, COPY), Progress::new());
+    let (mut calls, mut progress) = (Calls::new(session, ImportCopy), Progress::new());
     for (done, node) in checked.nodes.iter().enumerate() {
         let bytes = node.transaction_bytes();
         if is_parent(&node) {
@@ -124,7 +125,7 @@ pub(super) async fn write(
     }
     calls.finish().await?;
 
-    let mut calls = Calls::new(session, REMOVE);
+    let mut calls = Calls::new(session, ImportRemove);
     for (done, path) in removed.iter().rev().enumerate() {
         calls.add(path, 64 + path.len()).await?;
         progress.show(|| format!("deleted {done} of {} nodes", removed.len()));
@@ -132,7 +133,7 @@ pub(super) async fn write(
     calls.finish().await?;
 
     // Creations and deletions have changed the stats of the parents.
-    let mut calls = Calls::new(session, COPY);
+    let mut calls = Calls::new(session, ImportCopy);
     for (done, node) in checked.nodes.iter().rev().filter(is_parent).enumerate() {
         calls.add(node, node.transaction_bytes()).await?;
         progress.show(|| format!("completed {done} of {} parents", parents.len()));
@@ -141,24 +142,22 @@ pub(super) async fn write(
 }
 
 /// Calls of one operation, each with many items. The cluster executes them in order.
-pub(super) struct Calls<'a> {
+pub(super) struct Calls<'a, T> {
     session: &'a Session,
-    operation: &'static str,
-    payload: Vec<u8>,
-    /// The number of items in `payload`, and the size of their transaction.
-    items: usize,
+    operation: fn(Vec<T>) -> KernelOperation,
+    items: Vec<T>,
+    /// The size of the transaction of `items`.
     bytes: usize,
     pending: VecDeque<(usize, Call)>,
     replies: Vec<(usize, Vec<u8>)>,
 }
 
-impl<'a> Calls<'a> {
-    pub(super) fn new(session: &'a Session, operation: &'static str) -> Self {
+impl<'a, T: Clone> Calls<'a, T> {
+    pub(super) fn new(session: &'a Session, operation: fn(Vec<T>) -> KernelOperation) -> Self {
         Self {
             session,
             operation,
-            payload: Vec::new(),
-            items: 0,
+            items: Vec::new(),
             bytes: 0,
             pending: VecDeque::new(),
             replies: Vec::new(),
@@ -166,12 +165,12 @@ impl<'a> Calls<'a> {
     }
 
     /// Adds an item that takes `bytes` in the transaction.
-    pub(super) async fn add(&mut self, item: &impl Compact, bytes: usize) -> Result<(), Failure> {
-        if self.items == ITEMS_MAX || self.bytes + bytes > CALL_BYTES_MAX {
+    pub(super) async fn add(&mut self, item: &T, bytes: usize) -> Result<(), Failure> {
+        if self.items.len() == ITEMS_MAX || self.bytes + bytes > CALL_BYTES_MAX {
             self.send(PENDING_MAX).await?;
         }
-        item.encode(&mut self.payload);
-        (self.items, self.bytes) = (self.items + 1, self.bytes + bytes);
+        self.items.push(item.clone());
+        self.bytes += bytes;
         Ok(())
     }
 
@@ -183,11 +182,11 @@ impl<'a> Calls<'a> {
 
     /// Sends the items so far, and waits until at most `pending_max` calls have no reply.
     async fn send(&mut self, pending_max: usize) -> Result<(), Failure> {
-        if self.items > 0 {
-            let payload = std::mem::take(&mut self.payload);
-            let call = self.session.begin_call(KERNEL, self.operation, payload);
-            self.pending.push_back((self.items, call.await?));
-            (self.items, self.bytes) = (0, 0);
+        if !self.items.is_empty() {
+            let (count, items) = (self.items.len(), std::mem::take(&mut self.items));
+            let call = self.session.begin_kernel_operation((self.operation)(items));
+            self.pending.push_back((count, call.await?));
+            self.bytes = 0;
         }
         while self.pending.len() > pending_max
             && let Some((items, mut call)) = self.pending.pop_front()

@@ -1,7 +1,8 @@
 //! `import --verify`: lists the differences between both trees.
 
 use folkmoot_client::Session;
-use folkmoot_proto::import::{self, COMPARE, CopiedNode, Present, decode_items};
+use folkmoot_proto::client::KernelOperation::ImportCompare;
+use folkmoot_proto::import::{self, CopiedNode, Present, decode_items};
 use folkmoot_proto::zookeeper::Life;
 use serde::Serialize;
 
@@ -36,7 +37,7 @@ pub(super) async fn compare(
     checked: &Checked,
     left_out: &LeftOut,
 ) -> Result<Vec<Difference>, Failure> {
-    let (mut calls, mut progress) = (Calls::new(session, COMPARE), Progress::new());
+    let (mut calls, mut progress) = (Calls::new(session, ImportCompare), Progress::new());
     for (done, node) in checked.nodes.iter().enumerate() {
         calls.add(node, node.transaction_bytes()).await?;
         progress.show(|| format!("compared {done} of {} nodes", checked.nodes.len()));

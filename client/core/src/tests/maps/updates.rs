@@ -106,7 +106,7 @@ fn a_refused_map_ends_ownership() {
     owning.script.receive(ServerFrame::MapRefused {
         group: "g".to_owned(),
         detail: MapDetail::Full,
-        reason: "too many".to_owned(),
+        reason: "too many".to_owned().into(),
     });
     let reason = "too many".to_owned();
     let over = OwnerEvent::Ended(HolderEnd::Refused { reason });

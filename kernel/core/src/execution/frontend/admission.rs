@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use folkmoot_proto::access::CLIENT;
-use folkmoot_proto::client::{AttachRefused, ReadRefusal};
+use folkmoot_proto::client::{AttachRefused, Closure};
 use folkmoot_proto::peer::LeaderMessage;
 use folkmoot_proto::{SessionId, Tick};
 
@@ -40,7 +40,7 @@ impl Frontend {
                 self.close_stream(cx, id, "another identity has attached the session")
             }
             Err(NoSession::Denied(denial)) => {
-                self.close_stream(cx, id, &ReadRefusal::from(denial).to_string());
+                self.close_stream_for(cx, id, Closure::AccessDenied(denial));
             }
         }
         false

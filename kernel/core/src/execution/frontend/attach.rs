@@ -2,7 +2,7 @@
 //! serves the session once it has applied the attachment. Only applied state can end a session for
 //! its client.
 
-use folkmoot_proto::client::{AttachRefused, SEEN_ALL, ServerFrame};
+use folkmoot_proto::client::{AttachRefused, Closure, SEEN_ALL, ServerFrame};
 use folkmoot_proto::peer::{AttachAttempt, LeaderMessage, OpenSessionFor, ReadContext};
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{ConnEpoch, LogIndex, SecretHash, SessionId, Zxid};
@@ -391,9 +391,12 @@ impl Frontend {
         self.end_stream(cx, id);
     }
 
-    /// Closes a stream with a reason. Its session stays open.
+    /// Closes a stream with a message for the operator. Its session stays open.
     pub(super) fn close_stream(&mut self, cx: &mut Context, id: StreamId, reason: &str) {
-        let reason = reason.to_owned();
+        self.close_stream_for(cx, id, Closure::Other(reason.to_owned()));
+    }
+
+    pub(super) fn close_stream_for(&mut self, cx: &mut Context, id: StreamId, reason: Closure) {
         cx.send_frame(id, ServerFrame::Closing { reason });
         self.end_stream(cx, id);
     }

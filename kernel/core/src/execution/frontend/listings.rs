@@ -102,7 +102,7 @@ impl Listings {
     pub(super) fn repeat(&mut self, cx: &mut Context, stream: StreamId, id: ReadId) {
         if let Some(listing) = self.open.remove(&(stream, id)) {
             cx.state_mut().close_view(listing.view);
-            cx.send_read(stream, id, Err(ReadRefusal::NoLeader));
+            cx.send_read(stream, id, Err(ReadRefusal::BehindWatch));
         }
     }
 

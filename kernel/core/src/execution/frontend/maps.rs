@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use folkmoot_proto::access::Denial;
-use folkmoot_proto::client::{ReadRefusal, ServerFrame};
+use folkmoot_proto::client::{MapRefusal, ServerFrame};
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::group::{GROUPS, check_name};
 use folkmoot_proto::limits::STREAM_MAPS_MAX;
@@ -86,11 +86,13 @@ impl MapWatches {
         let is_new = !receiver.watched.contains(&(group.clone(), detail));
         let many = is_new && receiver.watched.len() >= STREAM_MAPS_MAX;
         let refused = match check_name("group", &group) {
-            Err(reason) => Some(reason),
-            Ok(()) if many => Some(format!(
-                "a stream can watch at most {STREAM_MAPS_MAX} partition maps"
-            )),
-            Ok(()) => full.filter(|_| is_new),
+            Err(reason) => Some(MapRefusal::BadGroup { reason }),
+            Ok(()) if many => Some(MapRefusal::TooMany {
+                reason: format!("a stream can watch at most {STREAM_MAPS_MAX} partition maps"),
+            }),
+            Ok(()) => full
+                .filter(|_| is_new)
+                .map(|reason| MapRefusal::TooMany { reason }),
         };
         if let Some(reason) = refused {
             let refused = ServerFrame::MapRefused {
@@ -129,7 +131,7 @@ impl MapWatches {
         });
         for (group, (stream, detail), denial) in denied.collect::<Vec<_>>() {
             self.unwatch(stream, &group, detail);
-            let reason = ReadRefusal::from(denial).to_string();
+            let reason = MapRefusal::AccessDenied(denial);
             cx.send_frame(
                 stream,
                 ServerFrame::MapRefused {

@@ -121,7 +121,7 @@ impl Recordings {
         is_held: bool,
     ) {
         let result = match result {
-            Ok(_) if is_held => Err(ReadRefusal::NoLeader),
+            Ok(_) if is_held => Err(ReadRefusal::BehindWatch),
             result => result,
         };
         if self.0.remove(&reader).is_some() {

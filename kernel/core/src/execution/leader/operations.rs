@@ -1,14 +1,13 @@
 //! Operations that the kernel executes itself.
 
-use folkmoot_proto::client::{Guard, Operation, Request};
+use folkmoot_proto::client::{Guard, KernelOperation, Operation, Request};
 use folkmoot_proto::effect::{Effect, SessionEnd, WaitEndCause};
 use folkmoot_proto::group::check_name;
-use folkmoot_proto::group_call::GroupCall;
-use folkmoot_proto::reply::{Outcome, Refusal};
-use folkmoot_proto::session::KERNEL;
+use folkmoot_proto::released::malformed_call;
+use folkmoot_proto::reply::{KernelRefusal, Outcome, Refusal};
 use folkmoot_proto::{RequestId, SessionId, Ticket};
 
-use crate::access::{KernelOperation, Permitted};
+use crate::access::Permitted;
 use crate::partitions;
 use crate::state::{LEVEL_OF_GROUP_CHANGES, View};
 use crate::transaction::sessions::advance_end;
@@ -38,11 +37,7 @@ pub(super) fn execute(
         Operation::Multi(operations) => write(draft, guards, |draft| {
             tree::multi(operations, |one| tree::execute(draft, session, one)).map(Outcome::Multi)
         }),
-        Operation::Invoke {
-            mount,
-            operation,
-            payload,
-        } if mount == KERNEL => call_kernel(draft, session, &operation, &payload),
+        Operation::Kernel(operation) => kernel_operation(draft, session, *operation),
         Operation::Sync => Ok(Outcome::Synced),
         Operation::CancelWait { request } => cancel_wait(draft, session, request),
         Operation::AcknowledgeCompletions { tickets } => acknowledge(draft, session, tickets),
@@ -85,46 +80,45 @@ pub(super) fn execute(
     }
 }
 
-fn call_kernel(
+fn kernel_operation(
     draft: &mut TransactionBuilder,
     session: SessionId,
-    name: &str,
-    payload: &[u8],
+    operation: KernelOperation,
 ) -> Result<Outcome, Refusal> {
-    let operation = KernelOperation::named(name).ok_or_else(revocations::unknown_operation)?;
     match operation {
-        KernelOperation::Revoke | KernelOperation::Expire => {
-            revocations::call(draft, session, name, payload)
+        KernelOperation::Revoke(revoke) => revocations::revoke(draft, revoke),
+        KernelOperation::Expire(expire) => revocations::expire(draft, session, expire),
+        KernelOperation::RemoveName(name) => components::remove_name(draft, &name),
+        KernelOperation::SetAccess { json } => access::set(draft, session, &json),
+        KernelOperation::AddPartitions(add) => change_group(draft, &add.group.clone(), |draft| {
+            partitions::names::add(draft, add)
+        }),
+        KernelOperation::DropPartitions(drop) => change_group(draft, &drop.group, |draft| {
+            partitions::names::drop(draft, &drop)
+        }),
+        KernelOperation::ConfigureGroup(new) => change_group(draft, &new.group, |draft| {
+            groups::configure(draft, &new.group, new.config).map(|()| new.config)
+        }),
+        KernelOperation::ImportAdvance(floor) => import::advance(draft, floor),
+        KernelOperation::ImportCopy(nodes) => import::copy_nodes(draft, nodes),
+        KernelOperation::ImportRemove(paths) => import::remove_nodes(draft, &paths),
+        KernelOperation::ImportCompare(nodes) => import::compare(draft, &nodes),
+        KernelOperation::Unknown { .. } => Err(KernelRefusal::UnknownOperation.into()),
+        KernelOperation::Malformed { operation, payload } => {
+            Err(malformed_call(&operation, &payload).into())
         }
-        KernelOperation::RemoveName => {
-            components::remove_name(draft, &revocations::arguments(payload)?)
-        }
-        KernelOperation::SetAccess => access::set(draft, session, payload),
-        KernelOperation::AddPartitions
-        | KernelOperation::DropPartitions
-        | KernelOperation::ConfigureGroup => match GroupCall::parse(name, payload) {
-            Some(Ok(call)) => call_group(draft, call),
-            Some(Err(error)) => Err(revocations::bad_arguments(&error)),
-            None => Err(revocations::unknown_operation()),
-        },
-        KernelOperation::ImportAdvance
-        | KernelOperation::ImportCopy
-        | KernelOperation::ImportRemove
-        | KernelOperation::ImportCompare => import::call(draft, name, payload),
     }
 }
 
-fn call_group(draft: &mut TransactionBuilder, call: GroupCall) -> Result<Outcome, Refusal> {
+/// Changes a group or its map, and replies with the result as JSON.
+fn change_group<T: serde::Serialize>(
+    draft: &mut TransactionBuilder,
+    group: &str,
+    change: impl FnOnce(&mut TransactionBuilder) -> Result<T, Refusal>,
+) -> Result<Outcome, Refusal> {
     revocations::check_level(draft.view(), LEVEL_OF_GROUP_CHANGES)?;
-    check_name("group", call.group()).map_err(groups::bad_member)?;
-    let reply = Ok(Outcome::Invoked(match call {
-        GroupCall::Add(call) => groups::json(&partitions::names::add(draft, call)?),
-        GroupCall::Drop(call) => groups::json(&partitions::names::drop(draft, &call)?),
-        GroupCall::Configure(call) => {
-            groups::configure(draft, &call.group, call.config)?;
-            groups::json(&call.config)
-        }
-    }));
+    check_name("group", group).map_err(groups::bad_member)?;
+    let reply = Ok(Outcome::Invoked(groups::json(&change(draft)?)));
     draft.check_reply(&reply).and(reply)
 }
 

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{Operation, Request, TreeOperation, request_bytes};
 use folkmoot_proto::intent::Announcement;
-use folkmoot_proto::session::{ClientProcess, KERNEL};
+use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::zookeeper::WriteOperation;
 use folkmoot_proto::{ConnEpoch, Digest, SecretHash, ServerId, SessionId, Tick, Ticket};
 
@@ -305,7 +305,7 @@ impl Queue {
 /// Returns the path of the mount whose recipe an operation calls.
 pub(super) fn called_mount(operation: &Operation) -> Option<&str> {
     match operation {
-        Operation::Invoke { mount, .. } if mount != KERNEL => Some(mount),
+        Operation::Invoke { mount, .. } => Some(mount),
         Operation::ZooKeeperCall(call) => Some(&call.mount),
         _ => None,
     }
@@ -313,14 +313,14 @@ pub(super) fn called_mount(operation: &Operation) -> Option<&str> {
 
 /// Returns whether an operation calls a plugin. A step executes at most one of these (rule R7).
 pub(super) fn calls_guest(operation: &Operation) -> bool {
-    match operation {
-        Operation::Invoke { mount, .. } => mount != KERNEL,
-        Operation::ZooKeeperCall(_)
-        | Operation::Mount { .. }
-        | Operation::CheckMount { .. }
-        | Operation::Shadow { .. } => true,
-        _ => false,
-    }
+    matches!(
+        operation,
+        Operation::Invoke { .. }
+            | Operation::ZooKeeperCall(_)
+            | Operation::Mount { .. }
+            | Operation::CheckMount { .. }
+            | Operation::Shadow { .. }
+    )
 }
 
 /// Sessions whose last request touched a large part of the state, and until when their next one

@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use folkmoot_proto::access::{Access, Rights};
 use folkmoot_proto::client::{Operation, Request, request_bytes};
-use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::{RequestId, SessionId, Tick};
 
 use super::queue::Sender;
@@ -41,9 +40,7 @@ enum Kind {
 impl Kind {
     fn of(operation: &Operation) -> Self {
         let removes = match operation {
-            Operation::Invoke {
-                mount, operation, ..
-            } if mount != KERNEL => RELEASES.contains(&operation.as_str()),
+            Operation::Invoke { operation, .. } => RELEASES.contains(&operation.as_str()),
             Operation::ZooKeeperCall(call) => RELEASES.contains(&call.operation.as_str()),
             Operation::Sync => false,
             other => !takes_room(other),

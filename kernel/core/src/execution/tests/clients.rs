@@ -362,11 +362,7 @@ pub(super) fn invoke(mount: &str, operation: &str) -> Operation {
 }
 
 pub(super) fn invoke_with(mount: &str, operation: &str, payload: Vec<u8>) -> Operation {
-    Operation::Invoke {
-        mount: mount.to_owned(),
-        operation: operation.to_owned(),
-        payload,
-    }
+    Operation::call(mount.to_owned(), operation.to_owned(), payload)
 }
 
 pub(super) fn mount(path: &str, digest: Digest, config: &[u8]) -> Operation {

@@ -2,9 +2,7 @@
 
 use folkmoot_proto::client::{ClientFrame, Operation, ServerFrame, Watch, WatchScope};
 use folkmoot_proto::codec::Compact;
-use folkmoot_proto::import::{
-    ADVANCE, COMPARE, COPY, CopiedNode, History, ITEMS_MAX, REMOVE, ZXID_MAX,
-};
+use folkmoot_proto::import::{CopiedNode, History, ITEMS_MAX, ZXID_MAX};
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::zookeeper::{AclEntry, Identity, Write, WriteOperation, permission};
@@ -41,7 +39,7 @@ fn node(path: &str) -> CopiedNode {
 
 fn code(reply: Reply) -> String {
     match reply {
-        Err(Refusal::Rejected { code, .. }) => code,
+        Err(Refusal::Kernel(refusal)) => refusal.kind().code().to_owned(),
         other => panic!("not rejected: {other:?}"),
     }
 }
@@ -49,21 +47,21 @@ fn code(reply: Reply) -> String {
 fn advanced() -> (Cluster, Client) {
     let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     cluster.raise_feature_level();
-    cluster.call_ok(&mut client, call(ADVANCE, &[FLOOR]));
+    cluster.call_ok(&mut client, call("import-advance", &[FLOOR]));
     (cluster, client)
 }
 
 #[test]
 fn r5_the_zxid_jumps_only_at_the_feature_level_and_only_forwards() {
     let (mut cluster, mut client) = Cluster::with_client(3, server(2));
-    let early = cluster.call(&mut client, call(ADVANCE, &[FLOOR]));
+    let early = cluster.call(&mut client, call("import-advance", &[FLOOR]));
     assert_eq!(code(early), "upgrade-needed");
     cluster.raise_feature_level();
-    let far = cluster.call(&mut client, call(ADVANCE, &[ZXID_MAX.next()]));
+    let far = cluster.call(&mut client, call("import-advance", &[ZXID_MAX.next()]));
     assert_eq!(code(far), "bad-arguments");
     assert!(cluster.last_zxid() < Zxid(10));
     for (step, floor) in (1..).zip([FLOOR, FLOOR, Zxid(1)]) {
-        cluster.call_ok(&mut client, call(ADVANCE, &[floor]));
+        cluster.call_ok(&mut client, call("import-advance", &[floor]));
         assert_eq!(cluster.last_zxid(), Zxid(FLOOR.0 + step));
     }
     cluster.change_leader(server(3));
@@ -75,13 +73,13 @@ fn r5_the_zxid_jumps_only_at_the_feature_level_and_only_forwards() {
 fn a_copy_keeps_its_stat_in_checkpoints_and_can_be_repeated() {
     let (mut cluster, mut client) = advanced();
     let nodes = [node("/zk"), node("/zk/a"), node("/zk")];
-    cluster.call_ok(&mut client, call(COPY, &nodes));
-    let compared = cluster.call(&mut client, call(COMPARE, &nodes));
+    cluster.call_ok(&mut client, call("import-copy", &nodes));
+    let compared = cluster.call(&mut client, call("import-compare", &nodes));
     assert_eq!(compared, Ok(Outcome::Invoked(Vec::new())));
     assert_same_state(&cluster);
 
     let mut state = State::new(cluster.state(server(1)).bootstrap_bytes().clone()).unwrap();
-    cluster.call_ok(&mut client, call(COPY, &nodes));
+    cluster.call_ok(&mut client, call("import-copy", &nodes));
     let applied = cluster
         .log
         .iter()
@@ -99,7 +97,7 @@ fn a_copy_keeps_its_stat_in_checkpoints_and_can_be_repeated() {
 #[test]
 fn the_imported_version_of_an_access_control_list_wraps_around() {
     let (mut cluster, mut client) = advanced();
-    cluster.call_ok(&mut client, call(COPY, &[node("/zk")]));
+    cluster.call_ok(&mut client, call("import-copy", &[node("/zk")]));
     let mut former_copy = super::zookeeper::node("/zk");
     former_copy.acl.push(AclEntry {
         permissions: permission::READ,
@@ -117,7 +115,7 @@ fn the_imported_version_of_an_access_control_list_wraps_around() {
 #[test]
 fn r29_a_watch_resumes_across_the_jump_and_reports_the_copied_version() {
     let (mut cluster, mut client) = advanced();
-    cluster.call_ok(&mut client, call(COPY, &[node("/zk")]));
+    cluster.call_ok(&mut client, call("import-copy", &[node("/zk")]));
     let copied_at = cluster.last_zxid();
     let watch = Watch {
         id: WatchId(1),
@@ -146,14 +144,17 @@ fn r13_a_copy_takes_no_future_token_and_no_node_of_others() {
     let mut future = node("/zk/future");
     future.history.czxid = Zxid(FLOOR.0 + 1000);
     for refused in [
-        call(COPY, &[future]),
-        call(COPY, &[node("/zk/held")]),
-        call(COPY, &[node("/outside")]),
-        call(REMOVE, &["/folkmoot/limits".to_owned()]),
-        call(COPY, &vec![node("/zk"); ITEMS_MAX + 1]),
-        invoke_with(KERNEL, COPY, vec![0xff]),
+        call("import-copy", &[future]),
+        call("import-copy", &[node("/zk/held")]),
+        call("import-copy", &[node("/outside")]),
+        call("import-remove", &["/folkmoot/limits".to_owned()]),
+        call("import-copy", &vec![node("/zk"); ITEMS_MAX + 1]),
+        invoke_with(KERNEL, "import-copy", vec![0xff]),
     ] {
         assert_eq!(code(cluster.call(&mut client, refused)), "bad-arguments");
     }
-    cluster.call_ok(&mut client, call(COPY, &vec![node("/zk"); ITEMS_MAX]));
+    cluster.call_ok(
+        &mut client,
+        call("import-copy", &vec![node("/zk"); ITEMS_MAX]),
+    );
 }

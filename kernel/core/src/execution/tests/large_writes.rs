@@ -10,7 +10,7 @@ use folkmoot_proto::limits::{
     ZOOKEEPER_VALUE_BYTES_MAX,
 };
 use folkmoot_proto::reply::{Outcome, Reply};
-use folkmoot_proto::session::{EXPIRE, KERNEL};
+use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::zookeeper::{AclEntry, Identity, NewNode, Write, WriteOperation, permission};
 use folkmoot_proto::{Digest, RequestId};
 
@@ -288,7 +288,7 @@ fn r32_a_large_session_ends_in_steps_and_its_client_gets_the_reply_afterwards() 
     for _ in 0..30 {
         cluster.submit(
             &mut other,
-            invoke_with(KERNEL, EXPIRE, payload.clone().into()),
+            invoke_with(KERNEL, "expire", payload.clone().into()),
         );
     }
     cluster.proposals = Proposals::Commit;

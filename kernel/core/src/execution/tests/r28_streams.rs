@@ -387,7 +387,7 @@ fn r28_pages_of_listings_and_recordings_do_not_overtake_a_watch() {
     let repeat = |id| ServerFrame::ReadReply {
         id: ReadId(id),
         zxid: cluster.last_zxid(),
-        result: Err(ReadRefusal::NoLeader),
+        result: Err(ReadRefusal::BehindWatch),
     };
     let expected = [repeat(1), repeat(2)];
     assert_eq!(cluster.frames(&client), expected);

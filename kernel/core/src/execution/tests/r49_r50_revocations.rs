@@ -5,7 +5,7 @@ use folkmoot_proto::client::{
     ClientFrame, Guard, Operation, Query, ReadOutcome, ServerFrame, TreeOperation,
 };
 use folkmoot_proto::effect::MountEvent;
-use folkmoot_proto::reply::{Refusal, Reply};
+use folkmoot_proto::reply::Reply;
 use folkmoot_proto::session::{ClientProcess, KERNEL, REVOCATIONS, SessionInfo, SessionQuery};
 use folkmoot_proto::{SessionId, Zxid};
 use serde_json::{Value, json};
@@ -21,8 +21,7 @@ pub(super) fn kernel(operation: &str, arguments: &Value) -> Operation {
 fn code(reply: Reply) -> String {
     match reply {
         Ok(_) => "ok".to_owned(),
-        Err(Refusal::Rejected { code, .. }) => code,
-        Err(refusal) => refusal.code().to_owned(),
+        Err(refusal) => refusal.kind().code().to_owned(),
     }
 }
 

@@ -1,11 +1,10 @@
 //! Rule R57: the lines of the audit log.
 
-use folkmoot_proto::access::{Credential, SET_ACCESS};
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::batch::{Batch, Txn};
 use folkmoot_proto::client::{NodeKind, Operation, ServerFrame, TreeOperation};
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::import::ADVANCE;
 use folkmoot_proto::intent::{Intent, TARGETS_MAX, TEXT_BYTES_MAX};
 use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::{WallTime, Zxid};
@@ -52,7 +51,7 @@ fn apply_document(cluster: &mut Cluster, client: &mut Client) {
     let set = json!({"expected": 0, "document": {"role": {"admin": role}}});
     cluster.call_ok(
         client,
-        invoke_with(KERNEL, SET_ACCESS, set.to_string().into()),
+        invoke_with(KERNEL, "set-access", set.to_string().into()),
     );
 }
 
@@ -127,7 +126,7 @@ fn r57_a_line_shows_the_request_even_if_its_effects_do_not() {
                 "changes": [null, "create"], "result": "ok"}),
         ),
         (
-            invoke_with(KERNEL, SET_ACCESS, b"\"secret\"".to_vec()),
+            invoke_with(KERNEL, "set-access", b"\"secret\"".to_vec()),
             json!({"operation": "set-access", "paths": ["cluster:access"], "result": "rejected",
                 "reason": "invalid-document"}),
         ),
@@ -148,7 +147,7 @@ fn r57_a_denied_request_shows_who_has_tried_what() {
     let set = json!({"expected": 0, "document": {"role": {"admin": role}}});
     cluster.call_ok(
         &mut client,
-        invoke_with(KERNEL, SET_ACCESS, set.to_string().into()),
+        invoke_with(KERNEL, "set-access", set.to_string().into()),
     );
     let delete = TreeOperation::delete("/pay/a", None);
     for (request, operation) in [
@@ -195,7 +194,7 @@ fn r57_a_refusal_below_the_feature_level_has_a_line_without_the_request() {
 fn history() -> (Cluster, Client) {
     let (mut cluster, mut client) = cluster();
     cluster.install_and_mount(&mut client, "lock", "/lock");
-    let advance = invoke_with(KERNEL, ADVANCE, Zxid(1 << 36).to_compact());
+    let advance = invoke_with(KERNEL, "import-advance", Zxid(1 << 36).to_compact());
     cluster.call_ok(&mut client, advance);
     cluster.call_ok(&mut client, create_ephemeral("/e"));
     cluster.call_ok(&mut client, of_member("g", "m", join_at("a:1", None)));
@@ -220,7 +219,7 @@ fn r57_every_transaction_has_one_line_that_names_its_predecessor() {
         let found = lines.iter().rfind(|line| line.operation == operation);
         found.unwrap_or_else(|| panic!("no {operation} in {lines:#?}"))
     };
-    assert!(of(ADVANCE).after.is_some());
+    assert!(of("import-advance").after.is_some());
     let expiry = of("expire-session");
     assert_eq!(expiry.session, Some(client.session));
     assert_eq!(expiry.identity.as_deref(), Some("client"));

@@ -359,11 +359,12 @@ fn r63_a_session_expires_if_even_the_refusal_of_its_request_panics() {
 
 #[test]
 fn r63_a_plugin_cannot_pass_its_rejection_off_as_a_bug() {
-    let Refusal::Rejected {
+    use folkmoot_proto::released;
+    let released::Refusal::Rejected {
         code,
         message,
         details,
-    } = Refusal::internal_error()
+    } = Refusal::internal_error().into()
     else {
         panic!("a rejection");
     };
@@ -372,7 +373,8 @@ fn r63_a_plugin_cannot_pass_its_rejection_off_as_a_bug() {
         message,
         details,
     };
-    assert!(!crate::plugin::refusal_of(forged).is_internal_error());
+    let shown = released::Refusal::from(crate::plugin::refusal_of(forged));
+    assert_eq!(shown.kind(), folkmoot_proto::ErrorKind::Rejected);
 }
 
 #[test]
@@ -385,7 +387,7 @@ fn r63_a_read_that_panics_is_refused() {
     assert_matches!(
         cluster.frames(&client)[..],
         [ServerFrame::ReadReply {
-            result: Err(ReadRefusal::TooManyViews),
+            result: Err(ReadRefusal::InternalError),
             ..
         }]
     );

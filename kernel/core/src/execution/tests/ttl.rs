@@ -5,6 +5,7 @@ use folkmoot_proto::client::{
     WriteMode,
 };
 use folkmoot_proto::limits::TTL_MS_MAX;
+use folkmoot_proto::reply::KernelRefusal::UpgradeNeeded;
 use folkmoot_proto::reply::{Outcome, Refusal, TreeOutcome};
 
 use super::clients::{Client, create, create_ephemeral, local_read};
@@ -93,9 +94,9 @@ fn a_new_leader_keeps_the_deadlines() {
 fn r5_a_time_to_live_is_not_forwarded_below_feature_level_2() {
     let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     let refusal = cluster.call(&mut client, write("/a", CREATE, Some(1000)));
-    assert_eq!(refusal, Err(Refusal::upgrade_needed().in_multi(0)));
-    let shown = refusal.map_err(Refusal::of_native_write);
-    assert_eq!(shown, Err(Refusal::upgrade_needed()));
+    assert_eq!(refusal, Err(Refusal::Kernel(UpgradeNeeded).in_multi(0)));
+    let shown = refusal.map_err(Refusal::for_native_write);
+    assert_eq!(shown, Err(Refusal::Kernel(UpgradeNeeded)));
     assert!(!exists(&cluster, "/a"));
 }
 

@@ -230,7 +230,7 @@ impl Watches {
         let denied = watchers
             .filter(|((stream, _), of)| is_denied(state, *stream, &of.path, of.ends_with_node));
         for key in denied.map(|(key, _)| *key).collect::<Vec<_>>() {
-            self.end(state, key, WatchEnd::ACCESS_DENIED);
+            self.end(state, key, WatchEnd::AccessDenied);
         }
     }
 
@@ -303,7 +303,7 @@ impl Watches {
             changes.truncate(deletion.map_or(usize::MAX, |last| last + 1));
             self.send_live(state, key, txn.zxid, &changes);
             if deletion.is_some() {
-                self.end(state, key, WatchEnd::ACCESS_DENIED);
+                self.end(state, key, WatchEnd::AccessDenied);
             }
         }
         self.applied = txn.zxid;

@@ -116,11 +116,13 @@ impl World {
             },
             1 if flag => ServerFrame::AttachRefused(AttachRefused::UnknownSession),
             1 => ServerFrame::SessionEnded { expired: true },
-            2 if flag => ServerFrame::Closing { reason },
+            2 if flag => ServerFrame::Closing {
+                reason: reason.into(),
+            },
             2 => ServerFrame::MapRefused {
                 group,
                 detail: MapDetail::Full,
-                reason,
+                reason: reason.into(),
             },
             3..30 => ServerFrame::Reply { id, zxid, reply },
             30..40 => ServerFrame::Completion {
@@ -166,8 +168,12 @@ impl World {
     fn step(&mut self) {
         let (now, (key, stream)) = (self.now, self.stream());
         match self.roll(200) {
-            0 => self.relay.handle_connection_lost(now, "lost"),
-            1 => self.relay.handle_stream_lost(now, key, "lost"),
+            0 => self
+                .relay
+                .handle_connection_lost(now, &"lost".to_owned().into()),
+            1 => self
+                .relay
+                .handle_stream_lost(now, key, &"lost".to_owned().into()),
             2..6 => {
                 let leader = Some(folkmoot_proto::ServerId(1));
                 self.relay

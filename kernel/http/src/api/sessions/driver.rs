@@ -7,7 +7,7 @@ use std::time::Duration;
 use folkmoot_client::{FrameStream, StreamLost};
 use folkmoot_io::pipes;
 use folkmoot_proto::Tick;
-use folkmoot_proto::client::{ClientFrame, ControlReply, ControlRequest, ServerFrame};
+use folkmoot_proto::client::{ClientFrame, Closure, ControlReply, ControlRequest, ServerFrame};
 use folkmoot_proto::frame::Frame;
 use folkmoot_proto::limits::FRAME_BYTES_MAX;
 use folkmoot_relay::{Call, CallId, Failure, Output, Relay, Response, StreamKey, Unavailable};
@@ -140,7 +140,8 @@ impl Driver {
                     .link
                     .as_ref()
                     .and_then(|of| of.connection.close_reason());
-                let reason = closed.unwrap_or_else(|| lost.to_string());
+                let reason =
+                    closed.map_or_else(|| Closure::Other(lost.to_string()), Closure::decode);
                 match stream {
                     Some(stream) => self.relay.handle_stream_lost(now, stream, &reason),
                     None => self.relay.handle_connection_lost(now, &reason),

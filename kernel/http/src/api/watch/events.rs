@@ -119,9 +119,9 @@ impl Events {
                 self.progressed = Some(Instant::now());
                 (Kind::Position, with_id("progress", zxid, Nothing {}))
             }
-            ServerFrame::WatchEnded { reason, .. } => return Err(ended(reason)),
+            ServerFrame::WatchEnded { reason, .. } => return Err(ended(reason.into())),
             ServerFrame::SessionEnded { .. } => return Err(interrupted("its session has ended")),
-            ServerFrame::Closing { reason } => return Err(interrupted(&reason)),
+            ServerFrame::Closing { reason } => return Err(interrupted(&reason.to_string())),
             _ => return Ok(None),
         }))
     }

@@ -10,7 +10,6 @@ use folkmoot_proto::client::{
     AttachRefused, ClientFrame, ControlReply, ControlRequest, Operation, Request, ServerFrame,
 };
 use folkmoot_proto::frame::Frame;
-use folkmoot_proto::reply::DENIED;
 use folkmoot_proto::session::ClientProcess;
 use folkmoot_proto::{ConnEpoch, RequestId, SessionId, SessionSecret, Zxid};
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -28,7 +27,7 @@ const REASON_WITHIN: Duration = Duration::from_secs(1);
 
 /// Returns the error of a watch that has lost its stream.
 pub(super) fn interrupted(reason: &str) -> ApiError {
-    if let Some(denial) = reason.find(DENIED).and_then(|start| reason.get(start..)) {
+    if let Some(denial) = folkmoot_proto::released::denial_in(reason) {
         return Code::AccessDenied.because(denial).into();
     }
     let message = format!("the watch was interrupted ({reason}): resume it, on any server");
@@ -128,7 +127,7 @@ impl Link {
                 ServerFrame::AttachRefused(refused) => {
                     return Err(ConnectError::Refused(refused).into());
                 }
-                ServerFrame::Closing { reason } => return Err(interrupted(&reason)),
+                ServerFrame::Closing { reason } => return Err(interrupted(&reason.to_string())),
                 _ => return Err(interrupted("the server did not open a session")),
             }
         }

@@ -89,10 +89,12 @@ impl Handle {
 
     /// Closes the connection, and reports the reason only to the client.
     pub(super) fn close(&self, reason: &Close) {
+        let version = self.version().unwrap_or(Version::OLDEST);
+        let text = reason.closure().encode(version);
         match self {
-            Self::Quic(connection) => close_quietly(connection, reason),
-            Self::Tcp(connection) => connection.close(reason),
-            Self::Pipes(connection, _) => connection.close(&reason.to_string()),
+            Self::Quic(connection) => close_quietly(connection, reason, &text),
+            Self::Tcp(connection) => connection.close(text),
+            Self::Pipes(connection, _) => connection.close(&text),
         }
     }
 

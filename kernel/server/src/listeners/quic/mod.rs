@@ -343,7 +343,7 @@ async fn open_stream(
     budget: &Budget,
     context: &ClientsContext,
 ) {
-    let stream = StreamId(context.ids.next());
+    let stream = output::new_stream(&context.ids, client.version);
     let outgoing = Outgoing::new(budget.unread.clone());
     let writer = outgoing.clone();
     let drained = context.drained.clone();

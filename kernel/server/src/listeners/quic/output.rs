@@ -6,10 +6,27 @@ use std::collections::BTreeMap;
 use folkmoot_core::execution::{ConnectionId, ExecutionAction, StreamId};
 use folkmoot_proto::client::{ControlReply, ServerFrame};
 use folkmoot_proto::frame;
+use folkmoot_proto::handshake::Version;
 
 use crate::execution::TurnOutput;
-use crate::listeners::Listener;
 use crate::listeners::admission::denied_read;
+use crate::listeners::{Ids, Listener};
+
+/// More than the number of the newest version.
+const VERSIONS: u64 = Version::NEWEST.number() as u64 + 1;
+
+/// Returns an unused id for a stream of this version. The id contains the version, so that execution
+/// encodes the stream's frames without a table that it would have to share with the network.
+pub(super) fn new_stream(ids: &Ids, version: Version) -> StreamId {
+    let first = ids.next_block(VERSIONS);
+    StreamId(first + (u64::from(version.number()) + VERSIONS - first % VERSIONS) % VERSIONS)
+}
+
+pub(super) fn stream_version(stream: StreamId) -> Version {
+    let mut all = Version::ALL.into_iter();
+    let version = all.find(|version| u64::from(version.number()) == stream.0 % VERSIONS);
+    version.unwrap_or_else(|| panic!("{stream:?} is no id of this listener"))
+}
 
 /// The frames of one turn.
 #[derive(Debug, Default)]
@@ -72,7 +89,7 @@ impl Frames {
         output.has_reply |= is_reply;
         output.is_metered |= !is_reply;
         output.denials.extend(denied_read(frame));
-        if let Err(error) = frame::encode_for_all(frame, &mut output.frames) {
+        if let Err(error) = frame::encode(frame, stream_version(stream), &mut output.frames) {
             // Execution keeps replies and pages below the size limit, so this is a bug. The client
             // finds its stream closed, and resumes the session.
             tracing::error!(stream = stream.0, %error, "cannot encode a frame: the session's stream is closed");
@@ -98,11 +115,13 @@ impl Frames {
 
 #[cfg(test)]
 mod tests {
+    use folkmoot_proto::client::Closure;
+
     use super::*;
 
     fn closing(reason: &str) -> ServerFrame {
         ServerFrame::Closing {
-            reason: reason.to_owned(),
+            reason: Closure::Other(reason.to_owned()),
         }
     }
 
@@ -116,11 +135,24 @@ mod tests {
         // A frame of an earlier turn may be missing, so nothing follows.
         output.send_on_stream(StreamId(1), &closing("d"));
         let mut expected = Vec::new();
-        frame::encode_for_all(&closing("a"), &mut expected).expect("encodes");
-        frame::encode_for_all(&closing("c"), &mut expected).expect("encodes");
+        frame::encode(&closing("a"), Version::V1, &mut expected).expect("encodes");
+        frame::encode(&closing("c"), Version::V1, &mut expected).expect("encodes");
         assert_eq!(output.streams.len(), 2);
         assert_eq!(output.streams[&StreamId(1)].frames, expected);
         assert!(output.streams[&StreamId(1)].close);
         assert!(!output.streams[&StreamId(2)].close);
+    }
+
+    #[test]
+    fn the_id_of_a_stream_has_its_version() {
+        let ids = Ids::new(folkmoot_core::execution::ListenerId(3));
+        let mut last = 0;
+        for version in Version::ALL.repeat(5) {
+            let stream = new_stream(&ids, version);
+            assert_eq!(stream_version(stream), version);
+            assert!(stream.0 > last);
+            last = ids.next();
+            assert!(stream.0 < last);
+        }
     }
 }

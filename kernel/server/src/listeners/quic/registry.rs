@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::{ClientEvent, ConnectionId, StreamId};
-use folkmoot_proto::client::{ClientFrame, ControlReply, ServerFrame};
+use folkmoot_proto::client::{ClientFrame, Closure, ControlReply, ServerFrame};
 use folkmoot_proto::{ServerId, frame};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::AbortHandle;
@@ -291,11 +291,11 @@ impl Clients {
     /// exist.
     pub(crate) fn stop(&mut self, reason: &str) {
         let frame = ServerFrame::Closing {
-            reason: reason.to_owned(),
+            reason: Closure::Other(reason.to_owned()),
         };
-        let mut frames = Vec::new();
-        let _ = frame::encode_for_all(&frame, &mut frames);
-        for (_, session) in self.streams.drain() {
+        for (stream, session) in self.streams.drain() {
+            let mut frames = Vec::new();
+            let _ = frame::encode(&frame, super::output::stream_version(stream), &mut frames);
             session.outgoing.push(&frames);
             session.end();
         }

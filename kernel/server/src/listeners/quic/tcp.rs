@@ -21,7 +21,6 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::{Client, ClientsContext, HANDSHAKES_MAX, HELLO_TIMEOUT, Handle, has_room, serve};
-use crate::transport::close::Close;
 use crate::transport::tcp::Arrivals;
 use crate::transport::{CLIENT_WINDOW_BYTES_MIN, SESSION_STREAMS_MAX};
 
@@ -138,8 +137,8 @@ impl Connection {
         self.state.send_modify(|state| state.window = Some(bytes));
     }
 
-    pub(super) fn close(&self, reason: &Close) {
-        end(&self.state, End::ByServer(reason.to_string()));
+    pub(super) fn close(&self, reason: String) {
+        end(&self.state, End::ByServer(reason));
     }
 
     pub(super) fn is_closed(&self) -> bool {

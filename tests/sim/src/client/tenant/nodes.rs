@@ -149,7 +149,7 @@ fn zookeeper_operation(dice: &mut Dice) -> WriteOperation {
             version,
         },
         ZooKeeperWriteKind::Check => WriteOperation::Check { path, version },
-        ZooKeeperWriteKind::Refused => WriteOperation::Refused(Refusal::BadAcl),
+        ZooKeeperWriteKind::Refused => WriteOperation::Refused(Refusal::BadAcl.into()),
         ZooKeeperWriteKind::Copy => {
             WriteOperation::Copy(new_node(dice, path, NodeKind::PERSISTENT))
         }

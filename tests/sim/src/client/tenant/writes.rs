@@ -1,15 +1,14 @@
 //! A tenant's writes, one generator for each kind.
 
-use folkmoot_proto::access::{SET_ACCESS, SetAccess};
+use folkmoot_proto::access::SetAccess;
+use folkmoot_proto::client::KernelOperation;
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::group::GroupConfig;
-use folkmoot_proto::group_call::{
-    AddPartitions, ConfigureGroup, DropPartitions, GroupCall, NewPartition,
-};
-use folkmoot_proto::import::{ADVANCE, COMPARE, COPY, REMOVE, ZXID_MAX};
+use folkmoot_proto::group_call::{AddPartitions, ConfigureGroup, DropPartitions, NewPartition};
+use folkmoot_proto::import::ZXID_MAX;
 use folkmoot_proto::limits::UPLOAD_CHUNK_BYTES_MIN;
-use folkmoot_proto::session::{EXPIRE, KERNEL, REMOVE_NAME, REVOKE};
+use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::zookeeper::Call;
 use folkmoot_proto::{Digest, RequestId, Ticket, Zxid};
 use serde_json::json;
@@ -202,14 +201,17 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
     let kind = KernelKind::draw_by(dice, |kind| match kind {
         KernelKind::ImportCopy => 8,
         KernelKind::RemoveName => 4,
-        KernelKind::SetAccess | KernelKind::Revoke => 1,
+        KernelKind::SetAccess
+        | KernelKind::Revoke
+        | KernelKind::Unknown
+        | KernelKind::Malformed => 1,
         _ => 2,
     });
     let (operation, payload) = match kind {
         KernelKind::Revoke => {
             let path = format!("{LOCKS}/holders/{}", dice.below(2));
             let revoke = json!({"path": path, "token": oracle.tree.now(&path)?.czxid});
-            (REVOKE, revoke.to_string().into_bytes())
+            ("revoke", revoke.to_string().into_bytes())
         }
         KernelKind::Expire => {
             // Only tenants have nodes there, and they claim nothing that an early end could take.
@@ -217,27 +219,29 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
             let mut nodes = tops.flat_map(|top| oracle.tree.below_at(top, oracle.zxid));
             let session = nodes.find_map(|(_, node)| node.owner)?;
             let expire = json!({"session": session, "now": dice.chance(500)});
-            (EXPIRE, expire.to_string().into_bytes())
+            ("expire", expire.to_string().into_bytes())
         }
         KernelKind::RemoveName => {
             let digest = Spare::draw(dice).digest();
             let name = dice.pick(oracle.components.names(digest)?)?;
             let remove = json!({"digest": digest, "name": name});
-            (REMOVE_NAME, remove.to_string().into_bytes())
+            ("remove-name", remove.to_string().into_bytes())
         }
-        KernelKind::SetAccess => (SET_ACCESS, same_document(oracle)),
+        KernelKind::SetAccess => ("set-access", same_document(oracle)),
         KernelKind::AddPartitions => {
             let partitions = vec![NewPartition::named(groups::partition_name(dice))];
-            return Some(GroupCall::Add(AddPartitions { group, partitions }).into());
+            return Some(
+                KernelOperation::AddPartitions(AddPartitions { group, partitions }).into(),
+            );
         }
         KernelKind::DropPartitions => {
             let names = vec![groups::partition_name(dice)];
-            return Some(GroupCall::Drop(DropPartitions { group, names }).into());
+            return Some(KernelOperation::DropPartitions(DropPartitions { group, names }).into());
         }
         KernelKind::ConfigureGroup => {
             let mut config = GroupConfig::default();
             config.retention_ms = dice.chance(700).then(|| dice.below(2_000));
-            return Some(GroupCall::Configure(ConfigureGroup { group, config }).into());
+            return Some(KernelOperation::ConfigureGroup(ConfigureGroup { group, config }).into());
         }
         KernelKind::ImportAdvance => {
             let floor = match dice.below(10) {
@@ -245,13 +249,22 @@ fn call_kernel(dice: &mut Dice, oracle: &Oracle) -> Option<Operation> {
                 1 => dice.below(oracle.zxid.0),
                 _ => oracle.zxid.0 + dice.one_of(&[2, 1_000, 1 << 32, 1 << 53]),
             };
-            (ADVANCE, Zxid(floor).to_compact())
+            ("import-advance", Zxid(floor).to_compact())
         }
-        KernelKind::ImportCopy => (COPY, nodes::copied(dice, oracle).to_compact()),
-        KernelKind::ImportRemove => (REMOVE, nodes::path(dice).to_compact()),
-        KernelKind::ImportCompare => (COMPARE, nodes::copied(dice, oracle).to_compact()),
+        KernelKind::ImportCopy => ("import-copy", nodes::copied(dice, oracle).to_compact()),
+        KernelKind::ImportRemove => ("import-remove", nodes::path(dice).to_compact()),
+        KernelKind::ImportCompare => ("import-compare", nodes::copied(dice, oracle).to_compact()),
+        KernelKind::Unknown => ("evict", b"{}".to_vec()),
+        KernelKind::Malformed => (
+            dice.one_of(&["revoke", "drop-partitions", "import-copy"]),
+            b"{".to_vec(),
+        ),
     };
-    Some(invoke(KERNEL, operation, payload))
+    Some(Operation::call(
+        KERNEL.to_owned(),
+        operation.to_owned(),
+        payload,
+    ))
 }
 
 /// Returns a [`SetAccess`] that changes no right. Without a document, its version never matches.

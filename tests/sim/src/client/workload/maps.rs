@@ -1,10 +1,9 @@
 //! The requests of operators and members that concern the partition map.
 
+use folkmoot_proto::client::KernelOperation;
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::group::{GroupConfig, GroupOperation};
-use folkmoot_proto::group_call::{
-    AddPartitions, ConfigureGroup, DropPartitions, GroupCall, NewPartition,
-};
+use folkmoot_proto::group_call::{AddPartitions, ConfigureGroup, DropPartitions, NewPartition};
 use folkmoot_proto::partition::{
     Layout, MapConfig, MapOperation, PartitionId, PartitionReport, PolicyConfig,
 };
@@ -151,11 +150,11 @@ impl Client {
             0..5 => {
                 let names = random_names(dice).into_iter();
                 let partitions = names.map(NewPartition::named).collect();
-                GroupCall::Add(AddPartitions { group, partitions }).into()
+                KernelOperation::AddPartitions(AddPartitions { group, partitions }).into()
             }
             5..7 => {
                 let names = random_names(dice);
-                GroupCall::Drop(DropPartitions { group, names }).into()
+                KernelOperation::DropPartitions(DropPartitions { group, names }).into()
             }
             7 => {
                 map.readiness ^= dice.chance(300);
@@ -172,7 +171,7 @@ impl Client {
                     .pick(&[Some(0), Some(0), Some(1_000), None])
                     .copied()
                     .flatten();
-                GroupCall::Configure(ConfigureGroup { group, config }).into()
+                KernelOperation::ConfigureGroup(ConfigureGroup { group, config }).into()
             }
         };
         self.sessions[place].ask(operation, Vec::new(), Purpose::Plain);

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use folkmoot_core::execution::{ClientEvent, StreamId};
-use folkmoot_proto::access::{AccessQuery, CLIENT, Credential, Right, SET_ACCESS, SetAccess};
+use folkmoot_proto::access::{AccessQuery, CLIENT, Credential, Right, SetAccess};
 use folkmoot_proto::client::{
     AttachRefused, ClientFrame, Operation, Query, ReadOutcome, ReadRefusal, ServerFrame, WatchEnd,
 };
@@ -187,7 +187,7 @@ fn event_of(frame: &ServerFrame) -> Option<Event> {
             result: Err(refusal),
             ..
         } if refusal.is_access_denied() => Some(Event::ReadDenied),
-        ServerFrame::WatchEnded { reason, .. } if *reason == WatchEnd::ACCESS_DENIED => {
+        ServerFrame::WatchEnded { reason, .. } if *reason == WatchEnd::AccessDenied => {
             Some(Event::WatchDenied)
         }
         ServerFrame::MapRefused { .. } => Some(Event::MapDenied),
@@ -352,7 +352,7 @@ impl Reader<'_> {
         let mut changes = unanswered.filter_map(|(_, request)| match &request.operation {
             Operation::Invoke {
                 operation, payload, ..
-            } if operation == SET_ACCESS => serde_json::from_slice::<SetAccess>(payload).ok(),
+            } if operation == "set-access" => serde_json::from_slice::<SetAccess>(payload).ok(),
             _ => None,
         });
         documents.between(arrived, now).any(denies)
@@ -374,9 +374,13 @@ impl Reader<'_> {
             Err(refusal) if refusal.is_access_denied() => {
                 !may_read || (self.oracle).hides_from_unnamed(self.stream.session, path, zxid)
             }
-            Err(ReadRefusal::NoLeader | ReadRefusal::TooManyReads | ReadRefusal::TooManyViews) => {
-                true
-            }
+            Err(
+                ReadRefusal::NoLeader
+                | ReadRefusal::BehindWatch
+                | ReadRefusal::TooManyReads
+                | ReadRefusal::TooManyViews
+                | ReadRefusal::InternalError,
+            ) => true,
             _ if may_read => true,
             _ if !rules.admits(credential) => false,
             Ok(ReadOutcome::Children { names, stat, .. }) => {

@@ -1,16 +1,13 @@
 //! A write is denied exactly if the document just before its zxid does not permit it. Once the cluster
 //! has a document, a session keeps its identity.
 
-use folkmoot_core::access::KernelOperation;
 use folkmoot_proto::access::{Credential, Right};
 use folkmoot_proto::batch::{Origin, Txn};
-use folkmoot_proto::client::{Operation, Request, TreeOperation};
+use folkmoot_proto::client::{KernelOperation, Operation, Request, TreeOperation};
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::group::{GroupOperation, live_path};
-use folkmoot_proto::import::{CopiedNode, decode_items};
 use folkmoot_proto::partition::MapOperation;
-use folkmoot_proto::reply::{ACCESS_DENIED, Outcome, Refusal};
-use folkmoot_proto::session::KERNEL;
+use folkmoot_proto::reply::{KernelRefusal, Outcome, Refusal};
 use folkmoot_proto::zookeeper::{GATEWAY_NODES, WriteOperation};
 use folkmoot_proto::{SessionId, Zxid};
 
@@ -54,7 +51,7 @@ pub(crate) fn check(
 
 fn is_denied(origin: &Origin) -> bool {
     origin.reply.as_ref().is_err_and(|refusal| match refusal {
-        Refusal::MultiRefused { code, .. } => code == ACCESS_DENIED,
+        Refusal::MultiRefused { code, .. } => code == "access-denied",
         other => other.is_access_denied(),
     })
 }
@@ -158,7 +155,7 @@ fn answered(
             let mut forwarded = operation.clone();
             forwarded.refuse_node_writes();
             forwarded != *operation
-                && *refusal == Refusal::upgrade_needed().in_multi(0)
+                && *refusal == Refusal::Kernel(KernelRefusal::UpgradeNeeded).in_multi(0)
                 && effects.is_empty()
         }
         _ => false,
@@ -192,8 +189,7 @@ fn permits(oracle: &Oracle, session: SessionId, operation: &Operation) -> bool {
         | WriteOperation::CountChildren { path, .. } => has(Right::Write, path),
     };
     let manages_some = |prefix| rules.manages_some(&credential.identity, prefix);
-    let is_of_same_identity = |other: &serde_json::Value| {
-        let other = SessionId(other.as_u64().unwrap_or_default());
+    let is_of_same_identity = |other: SessionId| {
         let is_open = oracle
             .sessions
             .get(&other)
@@ -208,42 +204,28 @@ fn permits(oracle: &Oracle, session: SessionId, operation: &Operation) -> bool {
         _ if !rules.admits(&credential) => false,
         Operation::Tree(operation) => on_tree(operation),
         Operation::Multi(operations) => operations.iter().all(on_tree),
-        Operation::Invoke {
-            mount,
-            operation,
-            payload,
-        } if mount == KERNEL => {
-            let arguments: serde_json::Value = serde_json::from_slice(payload).unwrap_or_default();
-            let on_copies = |right| {
-                let nodes = decode_items::<CopiedNode>(payload).unwrap_or_default();
-                nodes.iter().all(|node| has(right, &node.path))
-            };
-            match KernelOperation::named(operation) {
-                Some(KernelOperation::Revoke) => {
-                    has(Right::Write, arguments["path"].as_str().unwrap_or("/"))
-                }
-                Some(
-                    KernelOperation::AddPartitions
-                    | KernelOperation::DropPartitions
-                    | KernelOperation::ConfigureGroup,
-                ) => on_group(Right::Manage, arguments["group"].as_str().unwrap_or("?")),
-                Some(KernelOperation::Expire) if is_of_same_identity(&arguments["session"]) => true,
-                Some(KernelOperation::Expire | KernelOperation::SetAccess) | None => {
-                    has(Right::Manage, "cluster:access")
-                }
-                Some(KernelOperation::RemoveName) => {
-                    let name = arguments["name"].as_str().unwrap_or("?");
-                    has(Right::Manage, &format!("plugin:{name}"))
-                }
-                Some(KernelOperation::ImportAdvance) => has(Right::Manage, "cluster:servers"),
-                Some(KernelOperation::ImportCopy) => on_copies(Right::Write),
-                Some(KernelOperation::ImportCompare) => on_copies(Right::Read),
-                Some(KernelOperation::ImportRemove) => {
-                    let paths = decode_items::<String>(payload).unwrap_or_default();
-                    paths.iter().all(|path| has(Right::Write, path))
-                }
+        Operation::Kernel(operation) => match &**operation {
+            KernelOperation::Revoke(revoke) => has(Right::Write, &revoke.path),
+            KernelOperation::AddPartitions(add) => on_group(Right::Manage, &add.group),
+            KernelOperation::DropPartitions(drop) => on_group(Right::Manage, &drop.group),
+            KernelOperation::ConfigureGroup(new) => on_group(Right::Manage, &new.group),
+            KernelOperation::Expire(expire) if is_of_same_identity(expire.session) => true,
+            KernelOperation::Expire(_)
+            | KernelOperation::SetAccess { .. }
+            | KernelOperation::Unknown { .. } => has(Right::Manage, "cluster:access"),
+            KernelOperation::RemoveName(one) => has(Right::Manage, &format!("plugin:{}", one.name)),
+            KernelOperation::ImportAdvance(_) => has(Right::Manage, "cluster:servers"),
+            KernelOperation::ImportCopy(nodes) => {
+                nodes.iter().all(|node| has(Right::Write, &node.path))
             }
-        }
+            KernelOperation::ImportCompare(nodes) => {
+                nodes.iter().all(|node| has(Right::Read, &node.path))
+            }
+            KernelOperation::ImportRemove(paths) => {
+                paths.iter().all(|path| has(Right::Write, path))
+            }
+            KernelOperation::Malformed { .. } => true,
+        },
         Operation::Invoke { mount, .. } => has(Right::Call, mount),
         Operation::ZooKeeperCall(call) => has(Right::Call, &call.mount),
         Operation::ZooKeeper(write) => write.operations.iter().all(on_zookeeper),

@@ -7,7 +7,8 @@ use folkmoot_core::plugin::{CallResult, Discard, GuestCall, InstanceKey, PluginR
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall};
 use folkmoot_host::{Components, WasmRuntime};
 use folkmoot_proto::Digest;
-use folkmoot_proto::reply::{Outcome, Refusal, Reply};
+use folkmoot_proto::released::{Refusal, Reply};
+use folkmoot_proto::reply::Outcome;
 use folkmoot_test_kernel::{Client, PluginHost, Server};
 
 use super::{Stage, first_word};

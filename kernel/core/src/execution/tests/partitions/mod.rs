@@ -143,7 +143,7 @@ impl Shards {
 
     #[track_caller]
     fn assert_breaker(&self, reason: &str) {
-        let breaker = self.map().1.breaker.expect("an open breaker");
+        let breaker = self.map().1.breaker.expect("an open breaker").reason;
         assert!(breaker.contains(reason), "{breaker}");
     }
 

@@ -1,12 +1,12 @@
 //! Named partitions that are added and dropped (rule R59).
 
-use folkmoot_proto::client::{Guard, Operation};
-use folkmoot_proto::group_call::{AddPartitions, DropPartitions, GroupCall, NewPartition};
+use folkmoot_proto::client::{Guard, KernelOperation, Operation};
+use folkmoot_proto::group_call::{AddPartitions, DropPartitions, NewPartition};
 use folkmoot_proto::limits::MAP_NAMED_MAX;
 use folkmoot_proto::partition::{
     MapConfig, MapDetail, MapOperation, PartitionId, PartitionKey, owner_path,
 };
-use folkmoot_proto::reply::{Outcome, Refusal, Reply};
+use folkmoot_proto::reply::{Outcome, Reply};
 
 use super::super::clients::{create, join_at};
 use super::super::cluster::{assert_same_state, server};
@@ -19,20 +19,19 @@ use crate::state::View;
 pub(in crate::execution::tests) fn add(group: &str, names: &[&str]) -> Operation {
     let new = |name: &&str| NewPartition::named(*name).with_label("eu");
     let (group, partitions) = (group.to_owned(), names.iter().map(new).collect());
-    GroupCall::Add(AddPartitions { group, partitions }).into()
+    KernelOperation::AddPartitions(AddPartitions { group, partitions }).into()
 }
 
 pub(in crate::execution::tests) fn drop(group: &str, names: &[&str]) -> Operation {
     let names = names.iter().map(|&name| name.to_owned()).collect();
     let group = group.to_owned();
-    GroupCall::Drop(DropPartitions { group, names }).into()
+    KernelOperation::DropPartitions(DropPartitions { group, names }).into()
 }
 
 fn code(reply: Reply) -> String {
     match reply {
         Ok(_) => "ok".to_owned(),
-        Err(Refusal::Rejected { code, .. }) => code,
-        Err(refusal) => refusal.code().to_owned(),
+        Err(refusal) => refusal.kind().code().to_owned(),
     }
 }
 

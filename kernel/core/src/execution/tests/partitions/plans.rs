@@ -411,7 +411,7 @@ fn a_first_plan_that_moves_much_waits_for_approval() {
     shards.pass(200);
     shards.answer_all(everything_to_the_first);
     assert_eq!(shards.counts(), before);
-    let breaker = shards.map().1.breaker.expect("it waits");
+    let breaker = shards.map().1.breaker.expect("it waits").reason;
     assert!(breaker.contains("5 of 10"), "{breaker}");
     assert!(shards.ask(MapOperation::Approve).is_ok());
     shards.pass(500);

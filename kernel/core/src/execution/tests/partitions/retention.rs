@@ -1,9 +1,10 @@
 //! The removal of members that are gone (rule R60).
 
 use folkmoot_proto::RequestId;
+use folkmoot_proto::client::KernelOperation;
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::group::{GroupConfig, GroupOperation, members_path};
-use folkmoot_proto::group_call::{ConfigureGroup, GroupCall};
+use folkmoot_proto::group_call::ConfigureGroup;
 use folkmoot_proto::limits::{GROUP_MEMBERS_MAX, RETENTION_MS_MAX};
 use folkmoot_proto::partition::{MapDetail, MapOperation, PartitionChange, PartitionId};
 
@@ -18,7 +19,7 @@ const DRAIN: GroupOperation = GroupOperation::Drain { drain: true };
 pub(in crate::execution::tests) fn retain(group: &str, retention_ms: Option<u64>) -> Operation {
     let (group, mut config) = (group.to_owned(), GroupConfig::default());
     config.retention_ms = retention_ms;
-    GroupCall::Configure(ConfigureGroup { group, config }).into()
+    KernelOperation::ConfigureGroup(ConfigureGroup { group, config }).into()
 }
 
 impl Shards {

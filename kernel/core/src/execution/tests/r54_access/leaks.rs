@@ -17,7 +17,7 @@ use folkmoot_proto::client::{
 };
 use folkmoot_proto::effect::Effect;
 use folkmoot_proto::entry::EntryKind;
-use folkmoot_proto::reply::{ACCESS_DENIED, DENIED, Refusal};
+use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{Digest, Zxid};
 
 use super::super::clients::{Client, create, invoke, mount};
@@ -383,8 +383,10 @@ fn is_denial(frame: &ServerFrame) -> bool {
             result: Err(refusal),
             ..
         } => refusal.is_access_denied(),
-        ServerFrame::WatchEnded { reason, .. } => *reason == WatchEnd::ACCESS_DENIED,
-        ServerFrame::MapRefused { reason, .. } => reason.starts_with(DENIED),
-        _ => code(frame) == Some(ACCESS_DENIED),
+        ServerFrame::WatchEnded { reason, .. } => *reason == WatchEnd::AccessDenied,
+        ServerFrame::MapRefused { reason, .. } => {
+            matches!(reason, folkmoot_proto::client::MapRefusal::AccessDenied(_))
+        }
+        _ => code(frame) == Some("access-denied"),
     }
 }

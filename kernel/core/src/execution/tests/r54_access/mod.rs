@@ -6,7 +6,7 @@ mod requests;
 mod revocations;
 mod rights;
 
-use folkmoot_proto::access::{Credential, Document, Proof, ROOT, SET_ACCESS, SetAccess};
+use folkmoot_proto::access::{Credential, Document, Proof, ROOT, SetAccess};
 use folkmoot_proto::client::{
     ClientFrame, Operation, Query, ReadOutcome, ReadRefusal, ServerFrame,
 };
@@ -55,7 +55,7 @@ impl Cluster {
         let access = self.state(self.leader.expect("a leader")).access();
         let expected = access.map_or(0, |access| access.version());
         let payload = serde_json::to_vec(&SetAccess { expected, document }).unwrap();
-        invoke_with(KERNEL, SET_ACCESS, payload)
+        invoke_with(KERNEL, "set-access", payload)
     }
 
     #[track_caller]

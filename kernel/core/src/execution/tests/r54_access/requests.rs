@@ -1,17 +1,17 @@
 //! Random requests of every kind, on the places of several teams.
 
 use fastrand::Rng;
-use folkmoot_proto::access::{AccessQuery, Right, SET_ACCESS};
+use folkmoot_proto::access::{AccessQuery, Right};
 use folkmoot_proto::client::{
     ClientFrame, NodeKind, Operation, Query, RecordingPart, TreeOperation, Watch, WatchScope,
 };
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::group::GroupOperation;
-use folkmoot_proto::import::{ADVANCE, COMPARE, COPY, CopiedNode, History, REMOVE};
+use folkmoot_proto::import::{CopiedNode, History};
 use folkmoot_proto::partition::{
     Layout, MapConfig, MapDetail, MapOperation, PartitionChange, PartitionId,
 };
-use folkmoot_proto::session::{EXPIRE, KERNEL, REVOKE, SessionQuery};
+use folkmoot_proto::session::{KERNEL, SessionQuery};
 use folkmoot_proto::zookeeper::{self, Identity, Life, NewNode, ReadKind, SUPER, WriteOperation};
 use folkmoot_proto::{Digest, ReadId, RequestId, SessionId, Ticket, WatchId, Zxid};
 use serde_json::json;
@@ -176,28 +176,28 @@ impl Names<'_> {
         let text = |value: serde_json::Value| value.to_string().into_bytes();
         let (operation, payload, needed) = match self.dice.u8(..7) {
             0 => (
-                REVOKE,
+                "revoke",
                 text(json!({"path": path, "token": self.id()})),
                 writes,
             ),
             1 => (
-                EXPIRE,
+                "expire",
                 text(json!({"session": self.id(), "now": false})),
                 None,
             ),
             2 => (
-                SET_ACCESS,
+                "set-access",
                 text(json!({"expected": 9, "document": {}})),
                 manages("cluster:access"),
             ),
             3 => (
-                ADVANCE,
+                "import-advance",
                 Zxid(self.zxid.0 + 2).to_compact(),
                 manages("cluster:servers"),
             ),
-            4 => (COPY, node.to_compact(), writes),
-            5 => (COMPARE, node.to_compact(), reads),
-            _ => (REMOVE, path.to_compact(), writes),
+            4 => ("import-copy", node.to_compact(), writes),
+            5 => ("import-compare", node.to_compact(), reads),
+            _ => ("import-remove", path.to_compact(), writes),
         };
         (invoke_with(KERNEL, operation, payload), needed)
     }

@@ -7,7 +7,6 @@ use folkmoot_proto::client::{
 };
 use folkmoot_proto::partition::MapDetail;
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
-use folkmoot_proto::reply::DENIED;
 use folkmoot_proto::{Digest, ReadId, WatchId};
 
 use super::super::clients::{
@@ -35,7 +34,7 @@ fn without_call() -> String {
 
 #[track_caller]
 fn assert_denied(frames: &[ServerFrame], problem: &str) {
-    assert_matches!(frames, [ServerFrame::Closing { reason }] if reason.starts_with(DENIED) && reason.contains(problem));
+    assert_matches!(frames, [ServerFrame::Closing { reason: folkmoot_proto::client::Closure::AccessDenied(reason) }] if reason.as_str().contains(problem));
 }
 
 /// Lets time pass, with heartbeats of these clients.
@@ -209,7 +208,7 @@ fn r54_watches_and_listings_end_before_the_entry_that_takes_their_right() {
             ServerFrame::MapRefused { .. },
             ServerFrame::WatchEnded {
                 watch: WatchId(1),
-                reason: WatchEnd::ACCESS_DENIED
+                reason: WatchEnd::AccessDenied
             },
         ]
     );

@@ -1,12 +1,11 @@
 //! What an identity can do and see with few rights.
 
-use folkmoot_proto::access::{CONFLICT, Credential, LOCK_OUT, SET_ACCESS};
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{
     ChangeKind, ClientFrame, NodeKind, Operation, Query, ReadOutcome, ServerFrame, Stat,
     TreeOperation, Watch, WatchEnd, WatchScope,
 };
 use folkmoot_proto::codec::Compact;
-use folkmoot_proto::import::ADVANCE;
 use folkmoot_proto::reply::{Refusal, Reply};
 use folkmoot_proto::session::{KERNEL, SessionQuery};
 use folkmoot_proto::{WatchId, Zxid};
@@ -43,7 +42,7 @@ pub(super) fn watch(id: u64, path: &str, scope: WatchScope) -> ClientFrame {
 
 fn rejection(reply: Reply) -> String {
     match reply {
-        Err(Refusal::Rejected { code, .. }) => code,
+        Err(Refusal::Kernel(refusal)) => refusal.kind().code().to_owned(),
         other => panic!("not rejected: {other:?}"),
     }
 }
@@ -91,7 +90,7 @@ fn r54_with_call_alone_a_holder_follows_its_own_grant_and_no_later_one() {
     );
     let denied = ServerFrame::WatchEnded {
         watch: WatchId(2),
-        reason: WatchEnd::ACCESS_DENIED,
+        reason: WatchEnd::AccessDenied,
     };
     assert_eq!(
         cluster.exchange(&shop, watch(2, holder, WatchScope::Node)),
@@ -236,7 +235,7 @@ fn r54_a_denied_import_does_not_move_the_zxid() {
     let (mut cluster, _) = teams(1);
     let mut shop = cluster.open_with(server(1), Credential::named("shop/web"));
     let before = cluster.last_zxid();
-    let advance = invoke_with(KERNEL, ADVANCE, Zxid(1 << 60).to_compact());
+    let advance = invoke_with(KERNEL, "import-advance", Zxid(1 << 60).to_compact());
     assert!(
         cluster
             .call(&mut shop, advance)
@@ -271,10 +270,13 @@ fn r54_a_document_needs_the_present_version_and_must_keep_its_caller_in() {
     );
     cluster.raise_feature_level();
     let teams = cluster.replacing(document(TEAMS));
-    assert_eq!(rejection(cluster.call(&mut client, teams)), LOCK_OUT);
+    assert_eq!(rejection(cluster.call(&mut client, teams)), "lock-out");
     cluster.call_ok(&mut client, first.clone());
-    assert_eq!(rejection(cluster.call(&mut client, first)), CONFLICT);
-    let broken = invoke_with(KERNEL, SET_ACCESS, b"{".to_vec());
+    assert_eq!(
+        rejection(cluster.call(&mut client, first)),
+        "document-changed"
+    );
+    let broken = invoke_with(KERNEL, "set-access", b"{".to_vec());
     assert_eq!(
         rejection(cluster.call(&mut client, broken)),
         "invalid-document"

@@ -4,7 +4,7 @@ mod activity;
 mod space;
 
 use folkmoot_proto::RequestId;
-use folkmoot_proto::access::{AccessQuery, Credential, ROOT, SET_ACCESS, Usages};
+use folkmoot_proto::access::{AccessQuery, Credential, ROOT, Usages};
 use folkmoot_proto::client::{Operation, Query, ReadOutcome, ServerFrame};
 use folkmoot_proto::reply::Reply;
 use folkmoot_proto::session::KERNEL;
@@ -45,7 +45,7 @@ impl Teams {
             "expected": access.map_or(0, |access| access.version()),
             "document": {"role": {"pay": limits, "shop": shop}, "quota": quotas},
         });
-        invoke_with(KERNEL, SET_ACCESS, request.to_string().into())
+        invoke_with(KERNEL, "set-access", request.to_string().into())
     }
 
     fn apply(&mut self, quotas: Value, limits: Value) {

@@ -2,7 +2,7 @@
 
 use folkmoot_proto::client::Operation;
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
-use folkmoot_proto::session::{KERNEL, REMOVE_NAME};
+use folkmoot_proto::session::KERNEL;
 use folkmoot_proto::{Digest, Ticket};
 
 use super::super::clients::{completed, invoke_with, upload_chunk};
@@ -60,7 +60,7 @@ fn r56_each_team_adds_and_removes_its_own_name() {
     }
     let remove = || Operation::RemoveComponent { digest: lock() };
     let refused = cluster.call(&mut shop, remove());
-    assert_matches!(refused, Err(Refusal::Forbidden { .. }));
+    assert_matches!(refused, Err(Refusal::AccessDenied(_)));
     for _ in 0..2 {
         cluster.call_ok(&mut shop, named("shop.a"));
     }
@@ -131,7 +131,7 @@ fn r55_a_further_name_of_a_component_needs_room_in_its_quota() {
     let (mut cluster, mut pay, mut shop) = with_quotas(100);
     install(&mut cluster, &mut pay, "pay.a").expect("installed");
     let refused = install(&mut cluster, &mut shop, "shop.a");
-    assert!(refused.is_err_and(|refusal| refusal.is_quota_exceeded()));
+    assert_matches!(refused, Err(Refusal::QuotaExceeded { .. }));
     assert_eq!(names(&cluster), ["pay.a"]);
 }
 
@@ -230,13 +230,18 @@ fn r56_the_removal_of_one_name_leaves_all_others() {
     cluster.mount(&mut root, "/pay", lock());
     let remove = |name: &str| {
         let arguments = serde_json::json!({"digest": lock(), "name": name});
-        invoke_with(KERNEL, REMOVE_NAME, arguments.to_string().into_bytes())
+        invoke_with(KERNEL, "remove-name", arguments.to_string().into_bytes())
     };
     let refused = cluster.call(&mut pay, remove("shop.a"));
-    assert_matches!(refused, Err(Refusal::Forbidden { .. }));
+    assert_matches!(refused, Err(Refusal::AccessDenied(_)));
     cluster.call_ok(&mut pay, remove("pay.a"));
     let refused = cluster.call(&mut pay, remove("pay.a"));
-    assert_matches!(refused, Err(Refusal::Rejected { ref code, .. }) if code == "unknown-name");
+    assert_matches!(
+        refused,
+        Err(Refusal::Kernel(
+            folkmoot_proto::reply::KernelRefusal::UnknownName
+        ))
+    );
     cluster.call_ok(&mut root, remove("shop.a"));
     assert_eq!(names(&cluster), ["pay.b", "shop.b"]);
     cluster.call_ok(&mut root, remove("shop.b"));

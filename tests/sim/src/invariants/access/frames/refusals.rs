@@ -2,8 +2,7 @@
 
 use folkmoot_core::execution::StreamId;
 use folkmoot_proto::access::{CLIENT, Credential, Right};
-use folkmoot_proto::client::ServerFrame;
-use folkmoot_proto::reply::DENIED;
+use folkmoot_proto::client::{Closure, MapRefusal, ServerFrame};
 use folkmoot_proto::{ServerId, SessionId, Zxid};
 
 use super::{Stream, Streams};
@@ -24,9 +23,10 @@ impl Streams {
         turn: Turn,
         frame: &ServerFrame,
     ) -> Checked {
-        let (ServerFrame::MapRefused { reason, .. } | ServerFrame::Closing { reason }) = frame
-        else {
-            return Ok(());
+        let is_denial = match frame {
+            ServerFrame::MapRefused { reason, .. } => matches!(reason, MapRefusal::AccessDenied(_)),
+            ServerFrame::Closing { reason } => matches!(reason, Closure::AccessDenied(_)),
+            _ => return Ok(()),
         };
         let Some(stream) = self.0.get(&key) else {
             return Ok(());
@@ -49,7 +49,7 @@ impl Streams {
             let lives = sessions.iter().filter_map(|id| oracle.sessions.get(id));
             lives.flat_map(|life| life.credentials_between(turn.0, turn.1))
         };
-        let is_due = |rules: Rules<'_>| match (frame, reason.starts_with(DENIED)) {
+        let is_due = |rules: Rules<'_>| match (frame, is_denial) {
             (ServerFrame::MapRefused { group, .. }, true) => {
                 let target = format!("group:{group}");
                 credentials().any(|of| !rules.permits(&of.identity, Right::Read, &target))

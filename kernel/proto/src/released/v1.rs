@@ -1,94 +1,10 @@
-//! The frames that version 1 encodes differently. All other frames are the same in all versions.
-//!
-//! Only [`crate::frame`] uses these types. The rest of the software uses the current ones.
+//! The frames that version 1 encodes differently from version 2.
 
+use super::former::former;
 use crate::client::DetectorStatus;
 use crate::entry::Entry;
 use crate::peer::{AppendConflict, ExecutionMessage, ReadContext, StreamPurpose};
 use crate::{ClusterId, ConnEpoch, Digest, Incarnation, LogIndex, ServerId, SessionId, Term, Zxid};
-
-/// Declares a type of version 1, with conversions from and to the current type.
-///
-/// - `field: Type` exists in both, with types that convert into each other. `as each` converts the
-///   items of a list, and `as boxed` the content of a box.
-/// - `+ field` exists only in the current type. It is `None` in a frame from version 1.
-/// - `- field: Type = value` exists only in version 1. Frames to version 1 contain this value.
-macro_rules! former {
-    (struct $name:ident = $now:ty {
-        $(- $gone:ident: $gone_type:ty = $value:expr,)?
-        $($field:ident: $type:ty $(as $how:ident)?,)*
-        $(+ $new:ident,)*
-    }) => {
-        #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-        pub struct $name { $($gone: $gone_type,)? $($field: $type,)* }
-
-        impl From<$now> for $name {
-            fn from(now: $now) -> Self {
-                Self {
-                    $($gone: $value,)?
-                    $($field: former!(@convert now.$field $(, $how)?),)*
-                }
-            }
-        }
-
-        impl From<$name> for $now {
-            fn from(former: $name) -> Self {
-                Self {
-                    $($field: former!(@convert former.$field $(, $how)?),)*
-                    $($new: None,)*
-                }
-            }
-        }
-    };
-    (enum $name:ident = $now:ty { $(
-        $variant:ident
-        $(($inner:ident: $inner_type:ty $(as $inner_how:ident)?))?
-        $({
-            $(- $gone:ident: $gone_type:ty = $value:expr,)?
-            $($field:ident: $type:ty $(as $how:ident)?,)*
-            $(+ $new:ident,)*
-        })?,
-    )* }) => {
-        #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-        pub enum $name { $(
-            $variant $(($inner_type))? $({ $($gone: $gone_type,)? $($field: $type,)* })?,
-        )* }
-
-        impl From<$now> for $name {
-            fn from(now: $now) -> Self {
-                type Now = $now;
-                match now { $(
-                    Now::$variant $(($inner))? $({ $($field,)* .. })? => {
-                        Self::$variant
-                            $((former!(@convert $inner $(, $inner_how)?)))?
-                            $({
-                                $($gone: $value,)?
-                                $($field: former!(@convert $field $(, $how)?),)*
-                            })?
-                    }
-                )* }
-            }
-        }
-
-        impl From<$name> for $now {
-            fn from(former: $name) -> Self {
-                match former { $(
-                    $name::$variant $(($inner))? $({ $($field,)* .. })? => {
-                        Self::$variant
-                            $((former!(@convert $inner $(, $inner_how)?)))?
-                            $({
-                                $($field: former!(@convert $field $(, $how)?),)*
-                                $($new: None,)*
-                            })?
-                    }
-                )* }
-            }
-        }
-    };
-    (@convert $value:expr) => { $value.into() };
-    (@convert $value:expr, each) => { $value.into_iter().map(Into::into).collect() };
-    (@convert $value:expr, boxed) => { Box::new((*$value).into()) };
-}
 
 former!(struct PeerHello = crate::peer::PeerHello {
     - version: u32 = 1,

@@ -1,0 +1,85 @@
+//! The operations with which operators change sessions, rights, groups and imported nodes.
+
+use super::Operation;
+use crate::Zxid;
+use crate::group_call::{AddPartitions, ConfigureGroup, DropPartitions};
+use crate::import::CopiedNode;
+use crate::session::{Expire, KERNEL, RemoveName, Revoke};
+
+/// An operation that the kernel executes itself. The reply is an
+/// [`Outcome::Invoked`](crate::reply::Outcome::Invoked), because earlier versions of the protocol
+/// carry these operations as calls.
+#[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub enum KernelOperation {
+    Revoke(Revoke),
+    Expire(Expire),
+    RemoveName(RemoveName),
+    /// Replaces the access document, and replies with an [`Applied`](crate::access::Applied).
+    SetAccess {
+        /// A [`SetAccess`](crate::access::SetAccess). Servers store and limit a document as JSON, and
+        /// decode it only for a caller with the right.
+        json: Vec<u8>,
+    },
+    /// Replies with [`Partitions`](crate::group_call::Partitions), as does `DropPartitions`.
+    AddPartitions(AddPartitions),
+    DropPartitions(DropPartitions),
+    ConfigureGroup(ConfigureGroup),
+    /// Gives this transaction and all later ones higher zxids than this one (rule R3).
+    ImportAdvance(Zxid),
+    /// Creates or changes the nodes that differ. A new node changes the stat of its parent, which
+    /// must therefore be copied again.
+    ImportCopy(Vec<CopiedNode>),
+    /// Deletes those of the nodes that exist and have no children.
+    ImportRemove(Vec<String>),
+    /// Changes nothing, and replies with a [`Difference`](crate::import::Difference) for each node
+    /// that `ImportCopy` would create or change.
+    ImportCompare(Vec<CopiedNode>),
+    /// A call to [`KERNEL`] that names no operation. The leader refuses it in the session's order.
+    Unknown {
+        operation: String,
+        payload: Vec<u8>,
+    },
+    /// A call to [`KERNEL`] whose arguments cannot be decoded. The leader refuses it too.
+    Malformed {
+        operation: String,
+        payload: Vec<u8>,
+    },
+}
+
+impl KernelOperation {
+    /// Returns an upper bound of the encoded size in all versions of the protocol, apart from the
+    /// fixed part of a request.
+    pub(crate) fn bytes(&self) -> usize {
+        /// The size of the fields of a text in a list, of an entry of an access control list, and of
+        /// a node.
+        const FIELDS: (usize, usize, usize) = (8, 24, 160);
+        let (text, entry, node) = FIELDS;
+        let call = || self.payload().len();
+        let arguments = match self {
+            Self::Revoke(_) | Self::Expire(_) | Self::RemoveName(_) => call(),
+            Self::ConfigureGroup(_) | Self::ImportAdvance(_) => call(),
+            Self::AddPartitions(add) => call() + 2 * text * add.partitions.len(),
+            Self::DropPartitions(drop) => call() + text * drop.names.len(),
+            Self::ImportRemove(paths) => paths.iter().map(|path| text + path.len()).sum(),
+            Self::ImportCopy(nodes) | Self::ImportCompare(nodes) => {
+                let each = nodes.iter().map(|copied| {
+                    let acl = copied.acl.iter().map(|acl| &acl.identity);
+                    let acl = acl.map(|name| entry + name.scheme.len() + name.id.len());
+                    let data = copied.data.as_ref().map_or(0, Vec::len);
+                    node + copied.path.len() + data + acl.sum::<usize>()
+                });
+                each.sum()
+            }
+            Self::SetAccess { json: payload }
+            | Self::Unknown { payload, .. }
+            | Self::Malformed { payload, .. } => payload.len(),
+        };
+        KERNEL.len() + self.name().len() + arguments
+    }
+}
+
+impl From<KernelOperation> for Operation {
+    fn from(operation: KernelOperation) -> Self {
+        Self::Kernel(Box::new(operation))
+    }
+}

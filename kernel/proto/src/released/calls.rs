@@ -1,0 +1,158 @@
+//! The kernel's operations as calls to the mount [`KERNEL`]. Protocols 1 to 3 have only this form, and
+//! programs can still make such calls. Arguments are JSON, and those of imports are items in the
+//! compact encoding.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::client::{KernelOperation, Operation};
+use crate::codec::Compact;
+use crate::import::decode_items;
+use crate::limits::{GUARDS_MAX, PATH_BYTES_MAX, REQUEST_BYTES_MAX};
+use crate::reply::KernelRefusal;
+use crate::session::KERNEL;
+
+/// The size of a decoded operation that fits into a request with any guards. Many small arguments
+/// grow when they are decoded, and a client would resend a request that a server finds too large.
+const DECODED_BYTES_MAX: usize = REQUEST_BYTES_MAX - GUARDS_MAX * (PATH_BYTES_MAX + 1024);
+
+impl Operation {
+    /// Returns a call of the recipe at `mount`, or the operation that a call to [`KERNEL`] names.
+    #[must_use]
+    pub fn call(mount: String, operation: String, payload: Vec<u8>) -> Self {
+        if mount != KERNEL {
+            return Self::Invoke {
+                mount,
+                operation,
+                payload,
+            };
+        }
+        let invalid = match decode(&operation, &payload) {
+            Ok(decoded) => return decoded.into(),
+            Err(KernelRefusal::UnknownOperation) => KernelOperation::Unknown { operation, payload },
+            Err(_) => KernelOperation::Malformed { operation, payload },
+        };
+        invalid.into()
+    }
+
+    /// Replaces a call to [`KERNEL`] by its operation.
+    pub(crate) fn decode_kernel_call(&mut self) {
+        use core::mem::take;
+        if let Self::Invoke {
+            mount,
+            operation,
+            payload,
+        } = self
+            && mount == KERNEL
+        {
+            *self = Self::call(take(mount), take(operation), take(payload));
+        }
+    }
+
+    /// Replaces an operation of the kernel by its call.
+    pub(crate) fn encode_kernel_call(&mut self) {
+        if let Self::Kernel(operation) = self {
+            *self = Self::Invoke {
+                mount: KERNEL.to_owned(),
+                operation: operation.name().to_owned(),
+                payload: operation.payload(),
+            };
+        }
+    }
+}
+
+impl KernelOperation {
+    /// Returns the name of the call, which the audit log shows too.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Revoke(_) => "revoke",
+            Self::Expire(_) => "expire",
+            Self::RemoveName(_) => "remove-name",
+            Self::SetAccess { .. } => "set-access",
+            Self::AddPartitions(_) => "add-partitions",
+            Self::DropPartitions(_) => "drop-partitions",
+            Self::ConfigureGroup(_) => "configure-group",
+            Self::ImportAdvance(_) => "import-advance",
+            Self::ImportCopy(_) => "import-copy",
+            Self::ImportRemove(_) => "import-remove",
+            Self::ImportCompare(_) => "import-compare",
+            Self::Unknown { operation, .. } | Self::Malformed { operation, .. } => operation,
+        }
+    }
+
+    pub(crate) fn payload(&self) -> Vec<u8> {
+        match self {
+            Self::Revoke(arguments) => json(arguments),
+            Self::Expire(arguments) => json(arguments),
+            Self::RemoveName(arguments) => json(arguments),
+            Self::AddPartitions(arguments) => json(arguments),
+            Self::DropPartitions(arguments) => json(arguments),
+            Self::ConfigureGroup(arguments) => json(arguments),
+            Self::ImportAdvance(zxid) => zxid.to_compact(),
+            Self::ImportCopy(nodes) | Self::ImportCompare(nodes) => items(nodes),
+            Self::ImportRemove(paths) => items(paths),
+            Self::SetAccess { json: payload }
+            | Self::Unknown { payload, .. }
+            | Self::Malformed { payload, .. } => payload.clone(),
+        }
+    }
+}
+
+/// Returns the refusal of a [`KernelOperation::Malformed`].
+#[must_use]
+pub fn malformed_call(operation: &str, payload: &[u8]) -> KernelRefusal {
+    let error = decode(operation, payload).err();
+    error.unwrap_or_else(|| bad_arguments("the client has marked them as malformed"))
+}
+
+fn decode(operation: &str, payload: &[u8]) -> Result<KernelOperation, KernelRefusal> {
+    use KernelOperation as Decoded;
+    let decoded = match operation {
+        "revoke" => Decoded::Revoke(arguments(payload)?),
+        "expire" => Decoded::Expire(arguments(payload)?),
+        "remove-name" => Decoded::RemoveName(arguments(payload)?),
+        "set-access" => {
+            return Ok(Decoded::SetAccess {
+                json: payload.to_vec(),
+            });
+        }
+        "add-partitions" => Decoded::AddPartitions(arguments(payload)?),
+        "drop-partitions" => Decoded::DropPartitions(arguments(payload)?),
+        "configure-group" => Decoded::ConfigureGroup(arguments(payload)?),
+        "import-advance" => {
+            Decoded::ImportAdvance(Compact::from_compact(payload).map_err(bad_arguments)?)
+        }
+        "import-copy" => Decoded::ImportCopy(decode_items(payload).map_err(bad_arguments)?),
+        "import-remove" => Decoded::ImportRemove(decode_items(payload).map_err(bad_arguments)?),
+        "import-compare" => Decoded::ImportCompare(decode_items(payload).map_err(bad_arguments)?),
+        _ => return Err(KernelRefusal::UnknownOperation),
+    };
+    match decoded.bytes() <= DECODED_BYTES_MAX {
+        true => Ok(decoded),
+        false => Err(bad_arguments(
+            "the arguments are too large: send fewer at a time",
+        )),
+    }
+}
+
+fn arguments<T: DeserializeOwned>(payload: &[u8]) -> Result<T, KernelRefusal> {
+    serde_json::from_slice(payload).map_err(bad_arguments)
+}
+
+fn bad_arguments(error: impl ToString) -> KernelRefusal {
+    // The error can repeat a text of any length.
+    let reason = error.to_string().chars().take(200).collect();
+    KernelRefusal::BadArguments { reason }
+}
+
+fn json(arguments: &impl Serialize) -> Vec<u8> {
+    // Texts and numbers always have an encoding.
+    serde_json::to_vec(arguments).unwrap_or_default()
+}
+
+fn items(items: &[impl Compact]) -> Vec<u8> {
+    let mut payload = Vec::new();
+    items.iter().for_each(|item| item.encode(&mut payload));
+    payload
+}

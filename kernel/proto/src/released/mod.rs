@@ -1,0 +1,18 @@
+//! The edge: the forms that released programs, servers and logs have, and their conversions.
+//!
+//! The rest of the software uses the present types. Only this module recognises anything by a text.
+//! [`crate::frame`] converts frames, and the client library converts the errors that it returns.
+
+mod calls;
+mod conversions;
+mod errors;
+mod former;
+pub(crate) mod v1;
+pub(crate) mod v3;
+
+pub use self::calls::malformed_call;
+pub(crate) use self::conversions::{AWAITS_APPROVAL, DENIED, NOT_CAUGHT_UP, OTHER_CLUSTER};
+pub use self::conversions::{
+    denial_in, is_kernel_mark, is_long_path, is_not_caught_up, rejection_kind,
+};
+pub use self::errors::{ReadRefusal, Refusal, Reply, WatchEnd};

@@ -1,0 +1,143 @@
+//! The frames that versions 1 to 3 encode differently from version 4.
+
+use std::borrow::Cow;
+
+use super::former::former;
+use super::{ReadRefusal, Reply, WatchEnd};
+use crate::client::{
+    self, AttachRefused, Change, ClientFrame, NotAdmitted, Operation, ReadOutcome, Request,
+    SnapshotNode,
+};
+use crate::partition::{MapDetail, MapUpdate};
+use crate::peer::{ExecutionMessage, FrontendMessage, LeaderMessage, PeerMessage};
+use crate::{ConnEpoch, ReadId, RequestId, SessionId, Ticket, WatchId, Zxid};
+
+former!(enum ServerFrame = client::ServerFrame {
+    Attached {
+        session: SessionId,
+        epoch: ConnEpoch,
+        timeout_ms: u32,
+        last_id: RequestId,
+        zxid: Zxid,
+    },
+    AttachRefused(refused: AttachRefused),
+    Reply { id: RequestId, zxid: Zxid, reply: Reply as error, },
+    Completion {
+        ticket: Ticket,
+        id: RequestId,
+        zxid: Zxid,
+        reply: Reply as error,
+    },
+    ReadReply { id: ReadId, zxid: Zxid, result: Result<ReadOutcome, ReadRefusal> as error, },
+    NotAdmitted { id: RequestId, reason: NotAdmitted, },
+    Rewind { next: RequestId, },
+    Events { watch: WatchId, zxid: Zxid, changes: Vec<Change>, last: bool, },
+    WatchSnapshot { watch: WatchId, zxid: Zxid, nodes: Vec<SnapshotNode>, last: bool, },
+    Progress { watch: WatchId, zxid: Zxid, },
+    WatchEnded { watch: WatchId, reason: WatchEnd, },
+    Map(update: MapUpdate),
+    MapRefused { group: String, detail: MapDetail, reason: String, },
+    SessionEnded { expired: bool, },
+    Closing { reason: String, },
+});
+
+/// A frame that version 4 extends only by variants at the ends of enums. Earlier versions use the same
+/// type, without these variants.
+pub(crate) trait Extended: Clone {
+    /// Returns the frame with former variants in place of the new ones.
+    fn to_former(&self) -> Cow<'_, Self>;
+
+    /// Replaces the former variants that stand for new ones. Frames of all versions need this, because
+    /// a program can still call the kernel by name.
+    fn into_present(self) -> Self;
+}
+
+fn is_for_kernel(request: &Request) -> bool {
+    matches!(request.operation, Operation::Kernel(_))
+}
+
+impl Extended for ClientFrame {
+    fn to_former(&self) -> Cow<'_, Self> {
+        match self {
+            Self::Request(request) if is_for_kernel(request) => {
+                let mut request = request.clone();
+                request.operation.encode_kernel_call();
+                Cow::Owned(Self::Request(request))
+            }
+            other => Cow::Borrowed(other),
+        }
+    }
+
+    fn into_present(mut self) -> Self {
+        if let Self::Request(request) = &mut self {
+            request.operation.decode_kernel_call();
+        }
+        self
+    }
+}
+
+impl Extended for PeerMessage {
+    fn to_former(&self) -> Cow<'_, Self> {
+        let differs = match self {
+            Self::Execution(ExecutionMessage::ToLeader(LeaderMessage::Requests {
+                requests,
+                ..
+            })) => requests.iter().any(is_for_kernel),
+            Self::Execution(ExecutionMessage::ToFrontend(FrontendMessage::Recording(answer))) => {
+                answer.1.is_err()
+            }
+            _ => false,
+        };
+        if !differs {
+            return Cow::Borrowed(self);
+        }
+        let former =
+            convert(
+                self.clone(),
+                Operation::encode_kernel_call,
+                |refusal| match ReadRefusal::from(refusal) {
+                    ReadRefusal::Forbidden { path } => client::ReadRefusal::Forbidden { path },
+                    other => other.into(),
+                },
+            );
+        Cow::Owned(former)
+    }
+
+    fn into_present(self) -> Self {
+        convert(
+            self,
+            Operation::decode_kernel_call,
+            |refusal| match refusal {
+                client::ReadRefusal::Forbidden { path } => ReadRefusal::Forbidden { path }.into(),
+                other => other,
+            },
+        )
+    }
+}
+
+/// Converts the operations and the refusals of reads in a message.
+fn convert(
+    mut message: PeerMessage,
+    operation: fn(&mut Operation),
+    refusal: fn(client::ReadRefusal) -> client::ReadRefusal,
+) -> PeerMessage {
+    match &mut message {
+        PeerMessage::Execution(ExecutionMessage::ToLeader(LeaderMessage::Requests {
+            requests,
+            ..
+        })) => {
+            for request in requests {
+                operation(&mut request.operation);
+            }
+        }
+        PeerMessage::Execution(ExecutionMessage::ToFrontend(FrontendMessage::Recording(
+            answer,
+        ))) => {
+            if let Err(refused) = &mut answer.1 {
+                *refused = refusal(refused.clone());
+            }
+        }
+        _ => {}
+    }
+    message
+}
