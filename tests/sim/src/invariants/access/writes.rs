@@ -141,7 +141,7 @@ fn answered(
             && (may_read(rules, identity, path) || rules.permits(identity, Right::Call, path))
     };
     let is_permitted = request.guards.iter().all(|guard| may_guard(&guard.path))
-        && permits(oracle, origin.session, &request.operation);
+        && permits(oracle, rules, origin.session, &request.operation);
     // A missing right can also look like an existing ancestor.
     let is_masked = match (&origin.reply, &request.operation) {
         (Err(Refusal::NodeExists { path }), _) => rules.leads_to_grant(identity, path),
@@ -149,6 +149,13 @@ fn answered(
             if code == "node-exists" =>
         {
             rules.leads_to_grant(identity, all[*index as usize].path())
+        }
+        // The request has panicked under an earlier document. The leader then discarded its overlay,
+        // and does not execute the repeated request (rule R63).
+        (Err(refusal), operation) if refusal.is_internal_error() => {
+            let mut earlier = oracle.documents.between(Zxid::ZERO, zxid);
+            effects.is_empty()
+                && earlier.any(|rules| permits(oracle, rules, origin.session, operation))
         }
         // A server that is still at level 1 forwards only its refusal, which needs no right.
         (Err(refusal @ Refusal::MultiRefused { .. }), operation) => {
@@ -168,8 +175,8 @@ fn answered(
 }
 
 /// Returns whether a session has the rights for an operation of the workload.
-fn permits(oracle: &Oracle, session: SessionId, operation: &Operation) -> bool {
-    let (rules, credential) = (oracle.documents.now(), oracle.credential(session));
+fn permits(oracle: &Oracle, rules: Rules<'_>, session: SessionId, operation: &Operation) -> bool {
+    let credential = oracle.credential(session);
     let has = |right, target: &str| rules.permits(&credential.identity, right, target);
     let on_group = |right, group: &str| match group {
         "" => has(right, "cluster:detector"),
