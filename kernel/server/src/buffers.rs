@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, Weak};
 
 use tokio::sync::Notify;
 
+use crate::lock::lock;
 use crate::problems::{ProblemKind, Problems};
-use crate::threads::lock;
 
 /// The budget of a server. Cheap to clone.
 #[derive(Clone, Debug)]

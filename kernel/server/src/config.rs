@@ -80,7 +80,7 @@ pub use self::monitor::Monitor;
 pub use self::sasl::ZooKeeperSasl;
 pub use self::tls::{ClientAuthority, Tls};
 pub use self::zookeeper::{ZooKeeper, ZooKeeperTls};
-use crate::backups::archive::Place;
+use crate::store::Place;
 
 /// The shortest timeout of a ZooKeeper client's session, in milliseconds. The reply to a ping must
 /// arrive within a third of it, and waits for a round in which the leader confirms the session.

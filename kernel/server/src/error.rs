@@ -6,9 +6,7 @@ use std::path::{Path, PathBuf};
 
 use folkmoot_proto::bootstrap::BootstrapError;
 use folkmoot_proto::{ClusterId, ServerId};
-
-use crate::tls::CertificateError;
-use crate::transport::EndpointError;
+use quinn::crypto::rustls::NoInitialCipherSuite;
 
 /// The reason a server does not start. The data directory is unchanged, unless the message says
 /// otherwise.
@@ -244,4 +242,50 @@ pub enum RunError {
         "the server stopped because its {thread} thread ended: this is a bug, please report it"
     )]
     Ended { thread: &'static str },
+}
+
+/// The reason certificates or keys are rejected.
+#[derive(Debug, thiserror::Error)]
+pub enum CertificateError {
+    /// A PEM file cannot be read, or does not contain the expected item.
+    #[error("cannot read {what} from {}: {reason}", path.display())]
+    Unreadable {
+        /// The expected item.
+        what: &'static str,
+        path: PathBuf,
+        reason: String,
+    },
+    /// A new certificate cannot be stored.
+    #[error("cannot write {}: {reason}", path.display())]
+    Unwritable { path: PathBuf, reason: String },
+    #[error("{} does not contain the certificate of an authority: {reason}", path.display())]
+    Authority { path: PathBuf, reason: String },
+    #[error(
+        "the outside authority in {} is also in tls.ca, where it can admit servers and issue any \
+         identity: remove it from there",
+        path.display()
+    )]
+    NotOutside { path: PathBuf },
+    /// The certificate was not signed by the authority, or is not valid at present.
+    #[error("the cluster's authority does not accept the certificate {}: {reason}", path.display())]
+    NotTrusted { path: PathBuf, reason: String },
+    #[error("the certificate {} does not belong to server {server}: it lacks the name {name}", path.display())]
+    NotThisServer {
+        path: PathBuf,
+        server: ServerId,
+        /// The missing name.
+        name: String,
+    },
+    #[error("the key {} does not belong to the certificate: {reason}", path.display())]
+    Key { path: PathBuf, reason: String },
+}
+
+/// The reason an endpoint cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum EndpointError {
+    /// The TLS configuration lacks the cipher that QUIC needs for its first packets.
+    #[error("cannot use the TLS configuration for QUIC: {0}")]
+    Tls(#[from] NoInitialCipherSuite),
+    #[error("cannot use the socket: {0}")]
+    Socket(#[from] io::Error),
 }

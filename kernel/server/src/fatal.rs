@@ -6,8 +6,12 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use crate::RunError;
-use crate::threads::lock;
+use crate::error::{RunError, StartError};
+use crate::lock::lock;
+
+/// The stack size of threads that run plugins: 256 KiB of Wasm stack, and the host's frames around
+/// it.
+const STACK_BYTES: usize = 8 * 1024 * 1024;
 
 /// The reason the server must stop, shared by its threads. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -86,6 +90,24 @@ impl Fatal {
         }
     }
 
+    /// Starts a thread that the server needs: if it ends by itself, the server stops.
+    pub(crate) fn start_thread(
+        &self,
+        name: &'static str,
+        body: impl FnOnce() + Send + 'static,
+    ) -> Result<std::thread::JoinHandle<()>, StartError> {
+        let fatal = self.clone();
+        std::thread::Builder::new()
+            .name(name.to_owned())
+            .stack_size(STACK_BYTES)
+            .spawn(move || {
+                let _guard = fatal.guard(name);
+                body();
+                fatal.ended(RunError::Ended { thread: name });
+            })
+            .map_err(|source| StartError::Thread { what: name, source })
+    }
+
     /// Spawns a task of the network thread, and stops the server if the task panics. The runtime
     /// would catch the panic, and the stream or peer that the task served would stay silent
     /// forever.
@@ -162,6 +184,26 @@ mod tests {
             Some(RunError::Panicked {
                 thread: "execution"
             })
+        ));
+    }
+
+    fn end_of(body: fn()) -> Option<RunError> {
+        let fatal = Fatal::default();
+        let thread = fatal.start_thread("log", body).expect("a thread");
+        let _ = thread.join();
+        fatal.take()
+    }
+
+    /// A server runs with all of its threads, or not at all.
+    #[test]
+    fn an_unexpected_end_of_a_thread_stops_the_server() {
+        assert!(matches!(
+            end_of(|| {}),
+            Some(RunError::Ended { thread: "log" })
+        ));
+        assert!(matches!(
+            end_of(|| panic!("for the test")),
+            Some(RunError::Panicked { thread: "log" })
         ));
     }
 

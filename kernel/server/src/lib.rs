@@ -6,9 +6,14 @@
 //! syncs. Checkpoints, snapshots, compilation and policies have their own threads. Every thread
 //! runs the same loop: take all queued events, read the clock, make one step, and send the results
 //! together.
+//!
+//! The modules import in one direction, in the order of `xtask/tests/conventions.rs`. `server` and
+//! `threads` start everything, and `services` and the modules below it hold what the threads share.
 
 mod audit;
 mod backups;
+mod buffers;
+mod clock;
 pub mod config;
 mod data;
 mod error;
@@ -16,33 +21,39 @@ mod execution;
 mod fatal;
 mod host;
 mod listeners;
+mod lock;
 mod metrics;
 mod network;
+mod options;
+mod parts;
 mod peers;
+mod private_file;
 mod problems;
 mod server;
+mod services;
 mod snapshots;
+mod store;
 mod threads;
 pub mod tls;
 mod transport;
+mod views;
 
 pub use audit::{AuditFlaw, AuditReader, AuditVerdict, FlawKind, ProvedLog, ZxidRange};
-pub use backups::archive::{
-    Archives, Place, PlaceError, Restored, Target, first_zxid, last_restore, record_restore,
-};
-pub use backups::file::{
-    BackupError, BackupFile, BackupWriter, Progress, load_backup, load_backup_from,
-};
-pub use backups::rescue::{Rescued, rescue};
-pub use backups::restored::restored_path;
+pub use backups::archive::{Archives, Restored, Target, first_zxid, last_restore, record_restore};
+pub use backups::download::download_backup;
+pub use backups::file::{BackupError, BackupFile, BackupWriter, load_backup, load_backup_from};
 pub use config::{ConfigError, ServerConfig};
 pub use data::directory::{set_data_aside, write_durably};
+pub use data::rescue::{Rescued, rescue};
+pub use data::restored::restored_path;
 pub use data::servers_file::servers_path;
-pub use error::{RunError, StartError};
+pub use error::{EndpointError, RunError, StartError};
 pub use folkmoot_host::Compiler;
 pub use listeners::quic::{Admitted, Entrance, NotAdmitted, Presented, Report};
 pub use metrics::{Check, Metrics};
+pub use options::{CheckpointPolicy, ServerOptions};
 pub use problems::{ProblemKind, Problems};
-pub use server::{CheckpointPolicy, Server, ServerOptions};
+pub use server::Server;
+pub use store::{Place, PlaceError, Progress};
 pub use tls::http::HttpCertificates;
-pub use transport::EndpointError;
+pub use transport::server_tls::{ServerStream, ServerTls};

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use folkmoot_proto::health::Problem;
 
-use crate::threads::lock;
+use crate::lock::lock;
 
 /// The failing subjects that one problem names. A full disk can make hundreds of plugins fail.
 const NAMED_MAX: usize = 4;

@@ -1,49 +1,35 @@
 //! The threads of a server and the channels between them.
 
 use std::net::UdpSocket;
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use folkmoot_core::execution::{Execution, ExecutionConfig};
 use folkmoot_core::state::{State, View as _};
-use folkmoot_proto::{LogIndex, ServerId};
+use folkmoot_proto::LogIndex;
 use folkmoot_storage::LogCommand;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::audit::AuditKeeper;
-use crate::backups::archive::{Keeper, LastBackup};
-use crate::config::ServerConfig;
+use crate::backups::archive::Keeper;
+use crate::buffers::Buffers;
+use crate::clock;
+use crate::data::Loaded;
 use crate::data::directory::{self, DataDir};
 use crate::data::log::{self, LogLink};
-use crate::data::{Data, Loaded};
+use crate::error::StartError;
 use crate::execution::plugins::Plugins;
-use crate::execution::state_access::StateAccess;
-use crate::execution::{
-    ExecutionQueue, ExecutionThread, ExecutionView, OUTPUT_TURNS_MAX, STACK_BYTES,
-};
-use crate::fatal::Fatal;
-use crate::host::{self, HostThread, clock};
-use crate::listeners::buffers::Buffers;
+use crate::execution::{ExecutionThread, OUTPUT_TURNS_MAX};
+use crate::host::{self, HostThread};
 use crate::listeners::zookeeper::{self, ZooKeeperThread};
 use crate::listeners::{Ids, Listeners, quic};
-use crate::metrics::{Metrics, Observer, Sources};
-use crate::network::ensemble::EnsembleView;
+use crate::metrics::Observer;
 use crate::network::{Links, NetworkThread, Replica};
-use crate::problems::Problems;
+use crate::parts::Parts;
+use crate::services::{ExecutionQueue, Services};
 use crate::snapshots::checkpoint::{CheckpointQueue, CheckpointThread};
-use crate::tls::Identity;
 use crate::transport::tcp;
-use crate::{RunError, ServerOptions, StartError};
-
-/// The configuration and the files from which the threads are created.
-pub(crate) struct Parts {
-    pub(crate) config: ServerConfig,
-    pub(crate) options: ServerOptions,
-    pub(crate) identity: Identity,
-    pub(crate) data: Data,
-    pub(crate) fatal: Fatal,
-}
+use crate::views::{EnsembleView, ExecutionView, LastBackup};
 
 /// The bound sockets of a server.
 pub(crate) struct Sockets {
@@ -51,36 +37,6 @@ pub(crate) struct Sockets {
     pub(crate) client: UdpSocket,
     pub(crate) tcp: tcp::Bound,
     pub(crate) zookeeper: Option<zookeeper::Bound>,
-}
-
-/// The parts of a server that any thread can use. Cheap to clone.
-#[derive(Clone, Debug)]
-pub(crate) struct Services {
-    pub(crate) server: ServerId,
-    /// The commit from which the program was built.
-    pub(crate) commit: Option<&'static str>,
-    pub(crate) queue: ExecutionQueue,
-    pub(crate) view: Arc<ExecutionView>,
-    pub(crate) ensemble: EnsembleView,
-    /// The directories of the checkpoint and of the log.
-    pub(crate) directories: Arc<[PathBuf; 2]>,
-    pub(crate) buffers: Buffers,
-    pub(crate) tcp: tcp::Port,
-    pub(crate) last_backup: LastBackup,
-    pub(crate) problems: Problems,
-    pub(crate) metrics: Option<Metrics>,
-    pub(crate) fatal: Fatal,
-}
-
-impl Services {
-    pub(crate) fn state(&self) -> StateAccess {
-        StateAccess::new(self.queue.clone())
-    }
-}
-
-/// Locks a mutex even after a panic. The guard of the thread that has panicked reports that.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The running threads. The data directory is unlocked when they have ended.
@@ -125,17 +81,14 @@ pub(crate) fn start(
     let (host, state_limit) = HostThread::new(&parts.config.memory, &services);
     services.view.set_state_limit(state_limit.bytes());
     if let Some(metrics) = &services.metrics {
-        metrics.loaded(Sources::new(
-            &services,
-            &parts.data.log,
-            state_limit.clone(),
-        ));
+        metrics.loaded(services.metric_sources(&parts.data.log, state_limit.clone()));
     }
     let mut threads: Vec<Thread> = vec![("host", Box::new(|| host.run()))];
 
     let (listeners, client_ids) = listen(&parts, sockets.zookeeper, &services, &mut threads)?;
     listeners.subscribe(&mut execution);
-    let (keeper, archive) = Keeper::new(&parts, &services).unzip();
+    let (keeper, archive) =
+        Keeper::new(&parts.config, parts.data.bootstrap.cluster, &services).unzip();
     if let Some(keeper) = keeper {
         let runtime = runtime("archive")?;
         threads.push(("archive", Box::new(|| keeper.run(runtime))));
@@ -197,7 +150,7 @@ pub(crate) fn start(
     let logging = move || log::run(data.log, &log_commands, &log_results, &services);
     threads.push(("log", Box::new(logging)));
     for (name, body) in threads {
-        handles.push(spawn(name, &fatal, body)?);
+        handles.push(fatal.start_thread(name, body)?);
     }
     Ok(Threads {
         handles,
@@ -266,24 +219,6 @@ fn create_execution(
     (execution, services)
 }
 
-/// Starts a thread that the server needs: if it ends by itself, the server stops.
-pub(crate) fn spawn(
-    name: &'static str,
-    fatal: &Fatal,
-    body: impl FnOnce() + Send + 'static,
-) -> Result<JoinHandle<()>, StartError> {
-    let fatal = fatal.clone();
-    std::thread::Builder::new()
-        .name(name.to_owned())
-        .stack_size(STACK_BYTES)
-        .spawn(move || {
-            let _guard = fatal.guard(name);
-            body();
-            fatal.ended(RunError::Ended { thread: name });
-        })
-        .map_err(|source| StartError::Thread { what: name, source })
-}
-
 /// Creates the runtime of one thread.
 fn runtime(what: &'static str) -> Result<tokio::runtime::Runtime, StartError> {
     tokio::runtime::Builder::new_current_thread()
@@ -309,74 +244,4 @@ fn as_task(
         runtime.shutdown_background();
     };
     (name, Box::new(run))
-}
-
-#[cfg(test)]
-pub(crate) mod tests {
-    use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
-    use folkmoot_proto::limits::Limits;
-    use folkmoot_proto::{ClusterId, WallTime};
-
-    use super::*;
-    use crate::execution::ExecutionInbox;
-
-    pub(crate) fn empty_state() -> State {
-        let bootstrap = Bootstrap {
-            cluster: ClusterId([1; 16]),
-            created: WallTime(0),
-            servers: vec![BootstrapServer {
-                id: ServerId(1),
-                peer_address: "localhost:1".to_owned(),
-                client_address: "localhost:2".to_owned(),
-            }],
-            limits: Limits::default(),
-            restored: None,
-            feature_level: None,
-        };
-        State::new(bootstrap.to_bytes().into()).expect("a state")
-    }
-
-    impl Services {
-        /// Returns the services of a server whose threads do not run, and execution's inbox.
-        pub(crate) fn idle() -> (Self, ExecutionInbox) {
-            let (server, (queue, inbox)) = (ServerId(1), ExecutionQueue::new());
-            let config = ExecutionConfig::new(server, 1);
-            let execution = Execution::new(config, empty_state(), clock::now());
-            let services = Self {
-                server,
-                commit: None,
-                queue,
-                view: Arc::new(ExecutionView::new(&execution)),
-                ensemble: EnsembleView::default(),
-                directories: Arc::default(),
-                buffers: Buffers::new(usize::MAX, Problems::default()),
-                tcp: tcp::Port::default(),
-                last_backup: LastBackup::default(),
-                problems: Problems::default(),
-                metrics: None,
-                fatal: Fatal::default(),
-            };
-            (services, inbox)
-        }
-    }
-
-    fn end_of(body: fn()) -> Option<RunError> {
-        let fatal = Fatal::default();
-        let thread = spawn("log", &fatal, body).expect("a thread");
-        let _ = thread.join();
-        fatal.take()
-    }
-
-    /// A server runs with all of its threads, or not at all.
-    #[test]
-    fn an_unexpected_end_of_a_thread_stops_the_server() {
-        assert!(matches!(
-            end_of(|| {}),
-            Some(RunError::Ended { thread: "log" })
-        ));
-        assert!(matches!(
-            end_of(|| panic!("for the test")),
-            Some(RunError::Panicked { thread: "log" })
-        ));
-    }
 }

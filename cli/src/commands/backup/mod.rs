@@ -12,8 +12,8 @@ use folkmoot_admin::backups::{Rescue, Summary};
 use folkmoot_client::back_up;
 use folkmoot_core::state::{State, View as _};
 use folkmoot_server::{
-    Archives, BackupError, BackupFile, BackupWriter, Place, Progress, Rescued, load_backup,
-    load_backup_from,
+    Archives, BackupError, BackupFile, BackupWriter, Place, Progress, Rescued, download_backup,
+    load_backup, load_backup_from,
 };
 
 use crate::args::Global;
@@ -92,11 +92,7 @@ pub(crate) fn is_single(location: &Path) -> bool {
 pub(crate) async fn load(file: &Path, progress: Progress<'_>) -> Result<State, BackupError> {
     match Place::local_path(file) {
         Some(path) => load_backup(&path, progress),
-        None => {
-            Place::of_file(file)?
-                .load_backup(name(file), progress)
-                .await
-        }
+        None => download_backup(&Place::of_file(file)?, name(file), progress).await,
     }
 }
 

@@ -10,7 +10,7 @@ use folkmoot_core::audit::{Auditor, Line};
 use folkmoot_proto::{ClusterId, ServerId, Zxid};
 
 use super::files::{self, CURSOR, Cursor, FORMAT, Hasher, Header, Seal};
-use crate::backups::archive::{Place, PlaceError};
+use crate::store::{Place, PlaceError};
 
 /// The files of one server.
 pub(super) struct Chain {

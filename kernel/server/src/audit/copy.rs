@@ -8,8 +8,7 @@ use folkmoot_proto::{ClusterId, Zxid};
 
 use super::files::{self, CURSOR, Cursor, Hasher, Header, Seal};
 use super::verdict::{AuditVerdict, FlawKind, ZxidRange};
-use crate::backups::archive::{Place, PlaceError};
-use crate::backups::file::Progress;
+use crate::store::{Place, PlaceError, Progress};
 
 /// The log of a cluster, as one server has written it.
 pub(super) struct ServerCopy {

@@ -19,11 +19,12 @@ use tokio::runtime::Runtime;
 
 use super::chain::{Chain, Found};
 use super::files::Cursor;
-use crate::backups::archive::{LogFeed, Place, PlaceError, Queue, Reporter, blocking, supervise};
 use crate::config::Audit;
 use crate::data::log::LogLink;
+use crate::parts::Parts;
 use crate::problems::{ProblemKind, Problems};
-use crate::threads::{Parts, Services};
+use crate::services::Services;
+use crate::store::{LogFeed, Place, PlaceError, Queue, Reporter, blocking, supervise};
 
 const WRITE: &str = "write the audit log";
 /// The size of the entries from which a file is complete, so that little of the log is kept for it.
@@ -112,7 +113,7 @@ impl AuditKeeper {
             },
             queue,
             problems: services.problems.clone(),
-            reporter: Reporter::of_audit(services.problems.clone()),
+            reporter: reporter(services.problems.clone()),
             auditor: Auditor::after(state),
             cursor: None,
         };
@@ -337,4 +338,8 @@ impl<S: Source> Writer<'_, S> {
         self.keeper.cursor = self.chain.cursor().cloned();
         Ok(())
     }
+}
+
+pub(super) fn reporter(problems: Problems) -> Reporter {
+    Reporter::new(problems, ProblemKind::Audit, "audit", "keep the audit log")
 }

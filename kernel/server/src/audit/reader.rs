@@ -8,8 +8,7 @@ use folkmoot_proto::Zxid;
 use super::copy::ServerCopy;
 use super::files::{self, CURSOR};
 use super::verdict::{AuditVerdict, FlawKind, ProvedLog, ZxidRange};
-use crate::backups::archive::{Place, PlaceError};
-use crate::backups::file::Progress;
+use crate::store::{Place, PlaceError, Progress};
 
 /// The directories below a place that are searched: those of clusters, and of their servers.
 const DEPTH: usize = 2;

@@ -14,11 +14,11 @@ use folkmoot_proto::{ClusterId, LogIndex, LogTime, SecretHash, ServerId, Term, W
 use tempfile::TempDir;
 
 use super::files::{self, CURSOR};
-use super::keeper::{AuditKeeper, Interrupted, Source};
+use super::keeper::{AuditKeeper, Interrupted, Source, reporter};
 use super::{AuditReader, AuditVerdict, FlawKind};
-use crate::backups::archive::{LogFeed, Place, Reporter};
 use crate::config::Audit;
 use crate::problems::Problems;
+use crate::store::{LogFeed, Place};
 
 const CLUSTER: ClusterId = ClusterId([1; 16]);
 /// The entry before which an import makes the zxid jump by 1000.
@@ -139,7 +139,7 @@ impl Setting {
             },
             queue,
             problems: self.problems.clone(),
-            reporter: Reporter::of_audit(self.problems.clone()),
+            reporter: reporter(self.problems.clone()),
             auditor: seen(checkpoint).0,
             cursor: None,
         };

@@ -17,19 +17,16 @@ use folkmoot_proto::peer::SnapshotFrame;
 use folkmoot_proto::record::{RecordChange, StateMeta};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::StartError;
-use crate::backups::archive::PlaceError;
-use crate::data::private_file::PrivateFile;
-use crate::execution::state_access::records;
+use crate::error::StartError;
+use crate::private_file::PrivateFile;
+use crate::services::state_access::records;
+use crate::store::{PlaceError, Progress};
 
 /// The first line of a backup.
 const BACKUP_HEADER: &[u8] = b"folkmoot backup 1\n";
 
 /// The size of each write of a backup to its file.
 const WRITE_BYTES: usize = 1024 * 1024;
-
-/// A function that receives the number of bytes of each read or write.
-pub type Progress<'a> = &'a dyn Fn(usize);
 
 /// The reason a backup cannot be read or used.
 #[derive(Debug, thiserror::Error)]

@@ -1,6 +1,5 @@
 //! Copies of the state outside the cluster, and the ways back from them.
 
 pub(crate) mod archive;
+pub(crate) mod download;
 pub(crate) mod file;
-pub(crate) mod rescue;
-pub(crate) mod restored;

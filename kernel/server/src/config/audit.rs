@@ -6,7 +6,7 @@ use std::time::Duration;
 use folkmoot_io::units;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::backups::archive::Place;
+use crate::store::Place;
 
 /// The largest `file_bytes`. Readers keep a file of each server in memory.
 const FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;

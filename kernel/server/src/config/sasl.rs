@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use folkmoot_io::text::{self, TextError};
 use folkmoot_zookeeper::sasl::{Sasl, Users};
 
-use crate::StartError;
+use crate::error::StartError;
 
 /// The authentication of ZooKeeper's clients with SASL and DIGEST-MD5.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

@@ -26,10 +26,10 @@ use folkmoot_proto::{ClusterId, Incarnation, ServerId};
 use folkmoot_storage::create_private_dir;
 use rustix::fs::{Access, FlockOperation, access, flock};
 
-use crate::StartError;
-use crate::data::private_file::sync_parent;
+use crate::clock;
 use crate::data::servers_file::servers_path;
-use crate::host::clock;
+use crate::error::StartError;
+use crate::private_file::sync_parent;
 use crate::transport::ResetKeys;
 
 const IDENTITY: &str = "identity.json";

@@ -5,8 +5,8 @@ use folkmoot_core::driver::ConsensusInput;
 use folkmoot_storage::{LogCommand, LogDone, LogService};
 use tokio::sync::mpsc;
 
-use crate::RunError;
-use crate::threads::Services;
+use crate::error::RunError;
+use crate::services::Services;
 
 /// The queue of the log thread. Cheap to clone. Commands are dropped after the thread has ended,
 /// because the server then stops.

@@ -1,9 +1,12 @@
-//! Loading of a server's data at the start: the checkpoint and the end of the log, verified.
+//! A server's data directory. This file loads it at the start: the checkpoint and the end of the log,
+//! verified.
 
+pub(crate) mod bootstrap;
 pub(crate) mod directory;
 pub(crate) mod log;
-pub(crate) mod private_file;
 mod read_ahead;
+pub(crate) mod rescue;
+pub(crate) mod restored;
 pub(crate) mod servers_file;
 
 use std::panic::resume_unwind;
@@ -18,7 +21,6 @@ use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_proto::servers::Servers;
 use folkmoot_storage::{FjallStore, LogOpenError, LogService, Reserve, StoredState};
 
-use crate::backups::restored;
 use crate::config::ServerConfig;
 use crate::data::directory::{DataDir, Origin};
 use crate::data::read_ahead::read_ahead;
@@ -234,7 +236,7 @@ mod tests {
     use folkmoot_proto::LogIndex;
 
     use super::*;
-    use crate::threads::tests::empty_state;
+    use crate::services::tests::empty_state;
 
     #[test]
     fn a_checkpoint_is_not_loaded_while_a_snapshot_may_replace_it() {

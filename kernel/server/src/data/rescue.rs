@@ -20,10 +20,9 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
 use crate::backups::file::BackupError;
-use crate::backups::restored;
 use crate::config::ServerConfig;
-use crate::data::{self, directory};
-use crate::{StartError, server};
+use crate::data::{self, directory, restored};
+use crate::error::StartError;
 
 /// Maximum bytes of entries in memory.
 const ENTRIES_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -45,7 +44,7 @@ pub struct Rescued {
 ///
 /// The server runs, or has no data from which a state can be loaded.
 pub fn rescue(config: &ServerConfig, output: &Path) -> Result<Rescued, BackupError> {
-    let (bytes, bootstrap) = server::read_bootstrap(config)?;
+    let (bytes, bootstrap) = data::bootstrap::read(config)?;
     let _lock = lock(&config.data)?;
     let empty = || BackupError::NoData {
         path: config.data.clone(),

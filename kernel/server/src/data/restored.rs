@@ -3,9 +3,8 @@
 //! `folkmoot restore` writes the state as a backup beside the bootstrap file, and no data directory.
 //! Its files can be handed out twice, and each start from them needs a new incarnation (rule R21).
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use bytes::Bytes;
 use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore as _};
@@ -14,10 +13,10 @@ use folkmoot_core::log::LogRecord;
 use folkmoot_core::state::State;
 use folkmoot_storage::{FjallStore, LogCommand, LogDone, LogService};
 
-use crate::StartError;
 use crate::backups::file::{BackupError, Chunks, load_backup};
 use crate::config::ServerConfig;
 use crate::data::directory::DataDir;
+use crate::error::StartError;
 
 /// Returns the file with the state at which a restored cluster begins.
 #[must_use]

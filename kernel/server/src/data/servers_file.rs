@@ -7,8 +7,8 @@ use std::sync::mpsc;
 
 use folkmoot_proto::servers::Servers;
 
-use crate::StartError;
 use crate::data::directory::{is_read_only, write_durably};
+use crate::error::StartError;
 use crate::fatal::Fatal;
 
 /// Returns the path of the file.

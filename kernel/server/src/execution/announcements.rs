@@ -3,18 +3,9 @@
 use std::collections::BTreeMap;
 
 use folkmoot_core::execution::Execution;
-use folkmoot_proto::access::Credential;
-use folkmoot_proto::intent::Intent;
 use tokio::sync::oneshot;
 
-/// A request to the execution thread to log a control request.
-#[derive(Debug)]
-pub(crate) struct Announce {
-    pub(crate) credential: Credential,
-    pub(crate) intent: Intent,
-    /// Gets a signal once it is committed. It is dropped at once if there is no leader.
-    pub(crate) logged: oneshot::Sender<()>,
-}
+use crate::services::Announce;
 
 /// The waiting requests, by the numbers of their announcements.
 #[derive(Debug, Default)]

@@ -2,72 +2,39 @@
 //!
 //! All inputs arrive in one queue, so that committed entries and client requests keep their order.
 
-pub(crate) mod announcements;
+mod announcements;
 mod bugs;
 pub(crate) mod plugins;
 mod policies;
-mod queue;
-pub(crate) mod state_access;
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use folkmoot_core::access::control::Gate;
-use folkmoot_core::driver::{ConsensusInput, ExecutionInput, execution_turn};
-use folkmoot_core::execution::{Execution, ExecutionAction, ExecutionStatus, Progress};
-use folkmoot_core::state::{State, View as _};
-use folkmoot_proto::client::{CalledPlugin, PluginUsage};
+use folkmoot_core::driver::{ConsensusInput, execution_turn};
+use folkmoot_core::execution::{Execution, ExecutionAction, Progress};
 use folkmoot_proto::peer::ExecutionMessage;
-use folkmoot_proto::{LogIndex, MountId, ServerId, Tick};
+use folkmoot_proto::{LogIndex, ServerId};
 use folkmoot_storage::LogPace;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
+use tokio::sync::mpsc;
 
-use crate::RunError;
-use crate::execution::announcements::{Announce, Announcements};
+use crate::clock;
+use crate::error::RunError;
+use crate::execution::announcements::Announcements;
 use crate::execution::plugins::Plugins;
-use crate::execution::state_access::StateRequest;
-use crate::host::clock;
 use crate::listeners::{Listeners, quic};
 use crate::metrics::Observer;
+use crate::services::{ExecutionInbox, Services, ToExecution};
 use crate::snapshots::checkpoint::CheckpointQueue;
-use crate::threads::{Services, lock};
-
-pub(crate) use queue::{ExecutionInbox, ExecutionQueue};
 
 /// Maximum number of turns whose output waits for the network thread.
 pub(crate) const OUTPUT_TURNS_MAX: usize = 64;
-/// The stack size of threads that run plugins: 256 KiB of Wasm stack, and the host's frames around
-/// it.
-pub(crate) const STACK_BYTES: usize = 8 * 1024 * 1024;
 /// The minimum time between two reports to the network thread that contain only the last applied
 /// entry. While writes follow each other, a follower's network thread thus does not wake up once
 /// more for each of them.
 const REPORT_DELAY: Duration = Duration::from_millis(10);
 /// The maximum time between two turns of the thread.
 const IDLE: Duration = Duration::from_millis(500);
-
-/// An item in the queue of the execution thread.
-#[derive(Debug)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "nearly all items are inputs, which a box would slow down"
-)]
-pub(crate) enum ToExecution {
-    /// An input, with its permit for space in the queue.
-    Input(ExecutionInput, Option<OwnedSemaphorePermit>),
-    /// A request to read or replace the state.
-    State(StateRequest),
-    Announce(Box<Announce>),
-    Stop,
-}
-
-impl From<ExecutionInput> for ToExecution {
-    fn from(input: ExecutionInput) -> Self {
-        Self::Input(input, None)
-    }
-}
 
 /// The output of one turn for the network thread.
 #[derive(Debug, Default)]
@@ -82,115 +49,6 @@ pub(crate) struct TurnOutput {
 impl TurnOutput {
     fn is_empty(&self) -> bool {
         self.clients.is_empty() && self.peers.is_empty() && self.consensus.is_empty()
-    }
-}
-
-/// The state of execution for other threads, as of the last turn.
-#[derive(Debug)]
-pub(crate) struct ExecutionView {
-    status: Mutex<ExecutionStatus>,
-    gate: watch::Sender<Gate>,
-    /// The paths of the mounts in the status, once a document can hide them.
-    mounts: Mutex<BTreeMap<MountId, String>>,
-    /// Bytes that the next checkpoint would write.
-    dirty_bytes: AtomicU64,
-    /// The start of the present turn, or its last progress, in microseconds; 0 between turns.
-    busy_since: AtomicU64,
-    /// Whether this server cannot run a plugin that the cluster uses.
-    lacks_plugin: AtomicBool,
-    /// The size beyond which the state must not grow: the lowest limit of all servers.
-    state_limit: AtomicU64,
-}
-
-impl ExecutionView {
-    pub(crate) fn new(execution: &Execution) -> Self {
-        Self {
-            status: Mutex::new(execution.status()),
-            gate: watch::Sender::new(Gate::of(execution.state())),
-            mounts: Mutex::default(),
-            dirty_bytes: AtomicU64::new(0),
-            busy_since: AtomicU64::new(0),
-            lacks_plugin: AtomicBool::new(false),
-            state_limit: AtomicU64::new(u64::MAX),
-        }
-    }
-
-    pub(crate) fn status(&self) -> ExecutionStatus {
-        lock(&self.status).clone()
-    }
-
-    /// Returns the last applied document.
-    pub(crate) fn gate(&self) -> Gate {
-        self.gate.borrow().clone()
-    }
-
-    /// Returns a receiver of that document, and of later ones.
-    pub(crate) fn gates(&self) -> watch::Receiver<Gate> {
-        self.gate.subscribe()
-    }
-
-    pub(crate) fn mounts(&self) -> MutexGuard<'_, BTreeMap<MountId, String>> {
-        lock(&self.mounts)
-    }
-
-    /// Returns the bytes that the next checkpoint would write.
-    pub(crate) fn dirty_bytes(&self) -> u64 {
-        self.dirty_bytes.load(Ordering::Relaxed)
-    }
-
-    /// Returns the start of the present turn; none between turns (rule R19).
-    pub(crate) fn busy_since(&self) -> Option<Tick> {
-        match self.busy_since.load(Ordering::Relaxed) {
-            0 => None,
-            tick => Some(Tick(tick)),
-        }
-    }
-
-    pub(crate) fn lacks_plugin(&self) -> bool {
-        self.lacks_plugin.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn set_state_limit(&self, bytes: u64) {
-        self.state_limit.store(bytes, Ordering::Relaxed);
-    }
-
-    fn suspended(&self) -> u64 {
-        lock(&self.status).suspended
-    }
-
-    fn begin_turn(&self, now: Tick) {
-        self.busy_since.store(now.0.max(1), Ordering::Relaxed);
-    }
-
-    fn end_turn(&self, execution: &Execution) {
-        let (status, gate) = (execution.status(), Gate::of(execution.state()));
-        let address = |status: &ExecutionStatus| status.plugins.as_deref().map(<[_]>::as_ptr);
-        if gate.access().is_some() && address(&status) != address(&lock(&self.status)) {
-            self.name_mounts(
-                execution.state(),
-                status.plugins.as_deref().unwrap_or_default(),
-            );
-        }
-        // The gate is published first, so that it is never older than the status.
-        if *self.gate.borrow() != gate {
-            self.gate.send_replace(gate);
-        }
-        *lock(&self.status) = status;
-        let dirty_bytes = execution.state().dirty_bytes() as u64;
-        self.dirty_bytes.store(dirty_bytes, Ordering::Relaxed);
-        self.busy_since.store(0, Ordering::Relaxed);
-    }
-
-    fn name_mounts(&self, state: &State, plugins: &[PluginUsage]) {
-        let mut mounts = self.mounts();
-        mounts.retain(|id, _| state.mount(*id).is_some());
-        for usage in plugins {
-            if let CalledPlugin::Mount(id) = usage.plugin
-                && let Some(mount) = state.mount(id)
-            {
-                mounts.entry(id).or_insert_with(|| mount.path.clone());
-            }
-        }
     }
 }
 
@@ -236,12 +94,11 @@ impl ExecutionThread {
                 }
             }
             self.execution.observe_log_write(self.log_pace.millis());
-            let state_limit = view.state_limit.load(Ordering::Relaxed);
+            let state_limit = view.state_limit();
             self.execution.set_state_limit(state_limit);
             if reviewed.elapsed() >= IDLE {
                 reviewed = Instant::now();
-                let lacks_plugin = self.plugins.review(&self.execution);
-                view.lacks_plugin.store(lacks_plugin, Ordering::Relaxed);
+                view.set_lacks_plugin(self.plugins.review(&self.execution));
             }
             // The permit of an input is dropped here.
             let inputs = std::iter::from_fn(|| inbox.pop_front().map(|(input, _)| input));
@@ -262,7 +119,7 @@ impl ExecutionThread {
                 return;
             };
             announcements.end_turn(&mut self.execution);
-            self.listeners.end_turn(&mut output);
+            self.listeners.end_turn(&mut output.clients);
             if !output.is_empty() || reported.elapsed() >= REPORT_DELAY {
                 let applied = self.applied.take().map(ConsensusInput::Applied);
                 output.consensus.extend(applied);

@@ -13,11 +13,11 @@ use folkmoot_host::{
 };
 use folkmoot_proto::Digest;
 
-use crate::StartError;
-use crate::execution::ExecutionQueue;
+use crate::error::StartError;
 use crate::execution::policies::PolicyThreads;
+use crate::parts::Parts;
 use crate::problems::{ProblemKind, Problems};
-use crate::threads::Parts;
+use crate::services::ExecutionQueue;
 
 /// The parts of the plugin host that the execution thread uses.
 #[derive(Debug)]

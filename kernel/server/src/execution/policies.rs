@@ -15,10 +15,9 @@ use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall, PolicyCallId, PolicyFailure, PolicyWorld};
 use folkmoot_host::{Components, Policies, PolicyLimits};
 
-use crate::StartError;
-use crate::execution::{ExecutionQueue, ToExecution};
+use crate::error::StartError;
 use crate::fatal::Fatal;
-use crate::threads::spawn;
+use crate::services::{ExecutionQueue, ToExecution};
 
 /// Maximum number of queued requests for each thread. The tables of one request take about 10 MB at
 /// 100,000 partitions.
@@ -58,7 +57,7 @@ impl PolicyThreads {
                 Policies::new(components, PolicyLimits::default(), Arc::clone(&stop));
             let (sender, requests) = crossbeam_channel::bounded(REQUESTS_MAX);
             let answers = answers.clone();
-            let handle = spawn(name, fatal, move || {
+            let handle = fatal.start_thread(name, move || {
                 lower_priority();
                 serve(&mut policies, &requests, &answers, COOL_DOWN);
             })?;
@@ -147,7 +146,7 @@ fn lower_priority() {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::execution::ExecutionInbox;
+    use crate::services::ExecutionInbox;
 
     use folkmoot_core::policy::Table;
     use folkmoot_proto::Digest;

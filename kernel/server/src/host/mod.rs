@@ -1,10 +1,7 @@
 //! The limits of the host, and a thread that compares the server with them.
 
-pub(crate) mod clock;
 mod memory;
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -13,7 +10,8 @@ use self::memory::Memory;
 use crate::config;
 use crate::metrics::Process;
 use crate::problems::ProblemKind;
-use crate::threads::Services;
+use crate::services::Services;
+use crate::views::StateLimit;
 
 /// The time between two looks at the memory.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -46,16 +44,6 @@ pub(crate) fn buffer_bytes_max(config: &config::Memory, state_bytes: u64) -> usi
     usize::try_from(bytes.max(BUFFER_BYTES.0)).unwrap_or(usize::MAX)
 }
 
-/// The size up to which this server has room for the state. Cheap to clone.
-#[derive(Clone, Debug)]
-pub(crate) struct StateLimit(Arc<AtomicU64>);
-
-impl StateLimit {
-    pub(crate) fn bytes(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-}
-
 /// Compares the server with the limits of its host.
 pub(crate) struct HostThread {
     configured: Option<u64>,
@@ -69,7 +57,7 @@ pub(crate) struct HostThread {
 impl HostThread {
     pub(crate) fn new(config: &config::Memory, services: &Services) -> (Self, StateLimit) {
         let configured = config.state_bytes_max;
-        let limit = StateLimit(Arc::new(AtomicU64::new(configured.unwrap_or(u64::MAX))));
+        let limit = StateLimit::new(configured.unwrap_or(u64::MAX));
         let mut thread = Self {
             configured,
             limit: limit.clone(),
@@ -114,7 +102,7 @@ impl HostThread {
             Some(limit) if limit <= of_host => (limit, "memory.state_bytes_max in server.toml"),
             _ => (of_host, memory.limited_by),
         };
-        self.limit.0.store(limit, Ordering::Relaxed);
+        self.limit.set(limit);
         // Writes of the largest size are refused first.
         let margin = (limit / 2).min(4 << 20).max(limit / 20);
         let is_full = size + margin > limit;

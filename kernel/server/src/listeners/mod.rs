@@ -4,7 +4,6 @@
 //! The table [`Listeners`] passes it the actions for these ids, and for its subscription.
 
 pub(crate) mod admission;
-pub(crate) mod buffers;
 pub(crate) mod quic;
 pub(crate) mod zookeeper;
 
@@ -12,8 +11,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use folkmoot_core::execution::{Execution, ExecutionAction, ListenerId, Recipient};
-
-use crate::execution::TurnOutput;
 
 /// The queue from execution to a listener. The execution thread calls it, and serves no client
 /// while a call waits.
@@ -29,7 +26,7 @@ pub(crate) trait Listener: Send {
 
     /// Passes on the actions of a turn. A listener on the network thread adds them to `network`, so
     /// that the thread wakes up once.
-    fn end_turn(&mut self, network: &mut TurnOutput);
+    fn end_turn(&mut self, network: &mut quic::Frames);
 }
 
 /// The unused ids of a listener, for its streams and connections. Cheap to clone.
@@ -95,7 +92,7 @@ impl Listeners {
         None
     }
 
-    pub(crate) fn end_turn(&mut self, network: &mut TurnOutput) {
+    pub(crate) fn end_turn(&mut self, network: &mut quic::Frames) {
         for listener in &mut self.0 {
             listener.end_turn(network);
         }
@@ -117,7 +114,7 @@ mod tests {
             self.send(action).expect("a receiver");
         }
 
-        fn end_turn(&mut self, _: &mut TurnOutput) {}
+        fn end_turn(&mut self, _: &mut quic::Frames) {}
     }
 
     #[test]

@@ -15,7 +15,7 @@ use super::owners::Owners;
 use super::plugins::Plugins;
 use super::staleness::Staleness;
 use super::{Metrics, NAMES_MAX};
-use crate::host::clock;
+use crate::clock;
 
 /// The time between two updates of the figures of plugins, in milliseconds.
 const PLUGINS_EVERY_MS: u64 = 1000;

@@ -27,8 +27,9 @@ pub(crate) use self::figures::{Figures, Peer, Process, Replication};
 pub use self::probes::Check;
 use self::sample::Sample;
 pub(crate) use self::sample::Sources;
-use crate::threads::lock;
-use crate::{Problems, ServerConfig};
+use crate::config::ServerConfig;
+use crate::lock::lock;
+use crate::problems::Problems;
 
 /// The mounts, and the groups, that have series of their own. The others share one.
 const NAMES_MAX: usize = 100;

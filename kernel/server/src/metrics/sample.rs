@@ -6,49 +6,33 @@ use std::time::{Duration, SystemTime};
 use folkmoot_core::execution::ExecutionStatus;
 use folkmoot_proto::Tick;
 use folkmoot_proto::health::Problem;
-use folkmoot_storage::{LogGrowth, LogPace, LogService, LogSpace};
+use folkmoot_storage::{LogGrowth, LogPace, LogSpace};
 
 use super::Shared;
 use super::figures::{Figures, between};
-use crate::backups::archive::LastBackup;
-use crate::execution::ExecutionView;
+use crate::buffers::Buffers;
+use crate::clock;
 use crate::fatal::Fatal;
-use crate::host::{StateLimit, clock};
-use crate::listeners::buffers::Buffers;
-use crate::threads::{Services, lock};
+use crate::lock::lock;
 use crate::transport::tcp;
+use crate::views::{ExecutionView, LastBackup, StateLimit};
 
 /// The figures that the threads share with each other anyway.
 #[derive(Debug)]
 pub(crate) struct Sources {
-    loaded_at: Tick,
-    view: Arc<ExecutionView>,
-    buffers: Buffers,
-    tcp: tcp::Port,
-    last_backup: LastBackup,
-    fatal: Fatal,
-    state_limit: StateLimit,
-    pace: Arc<LogPace>,
-    growth: Arc<LogGrowth>,
-    space: Arc<LogSpace>,
+    pub(crate) loaded_at: Tick,
+    pub(crate) view: Arc<ExecutionView>,
+    pub(crate) buffers: Buffers,
+    pub(crate) tcp: tcp::Port,
+    pub(crate) last_backup: LastBackup,
+    pub(crate) fatal: Fatal,
+    pub(crate) state_limit: StateLimit,
+    pub(crate) pace: Arc<LogPace>,
+    pub(crate) growth: Arc<LogGrowth>,
+    pub(crate) space: Arc<LogSpace>,
 }
 
 impl Sources {
-    pub(crate) fn new(services: &Services, log: &LogService, state_limit: StateLimit) -> Self {
-        Self {
-            loaded_at: clock::now().tick,
-            view: services.view.clone(),
-            buffers: services.buffers.clone(),
-            tcp: services.tcp.clone(),
-            last_backup: services.last_backup.clone(),
-            fatal: services.fatal.clone(),
-            state_limit,
-            pace: log.pace(),
-            growth: log.growth(),
-            space: log.space(),
-        }
-    }
-
     fn read(&self) -> Running {
         Running {
             status: self.view.status(),

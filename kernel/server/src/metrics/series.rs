@@ -12,7 +12,7 @@ use super::figures::Replication;
 use super::plugins::Use;
 use super::probes::{self, Check};
 use super::sample::Sample;
-use crate::ProblemKind;
+use crate::problems::ProblemKind;
 
 /// Returns all families, under the headings of their page.
 pub(super) fn sections(sample: &Sample) -> [(&'static str, Vec<Family>); 7] {

@@ -1,51 +1,45 @@
 //! New certificates without a restart.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::{Protocol, Version};
 
-use crate::StartError;
 use crate::config::Tls;
+use crate::error::StartError;
+use crate::lock::lock;
 use crate::metrics::Metrics;
 use crate::problems::{ProblemKind, Problems};
-use crate::threads::lock;
-use crate::tls::{self, Identity, Modified};
-use crate::transport;
-
-/// The time between two looks at the files.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(2);
+use crate::tls::{self, Identity, LOOK_EVERY, Modified};
+use crate::transport::{self, DialConfig};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The number of days before a certificate expires from which the server warns, once a day.
 const WARN_DAYS: u64 = 30;
 
 /// The file of the certificate that expires first, and that time.
-pub(crate) type Expiry = Option<(PathBuf, SystemTime)>;
-
-/// The configuration of connections to other servers.
-pub(crate) type DialConfig = Arc<Mutex<quinn::ClientConfig>>;
+pub(super) type Expiry = Option<(PathBuf, SystemTime)>;
 
 /// The files with this server's certificate, and the parts that use them.
-pub(crate) struct Certificates {
-    pub(crate) files: Tls,
-    pub(crate) server: ServerId,
-    pub(crate) protocol: Version,
-    pub(crate) used: Modified,
-    pub(crate) expiry: Expiry,
-    pub(crate) problems: Problems,
-    pub(crate) metrics: Option<Metrics>,
-    pub(crate) peers: quinn::Endpoint,
-    pub(crate) clients: quinn::Endpoint,
-    pub(crate) tcp: transport::tcp::Settings,
-    pub(crate) dial_config: DialConfig,
+pub(super) struct Certificates {
+    pub(super) files: Tls,
+    pub(super) server: ServerId,
+    pub(super) protocol: Version,
+    pub(super) used: Modified,
+    pub(super) expiry: Expiry,
+    pub(super) problems: Problems,
+    pub(super) metrics: Option<Metrics>,
+    pub(super) peers: quinn::Endpoint,
+    pub(super) clients: quinn::Endpoint,
+    pub(super) tcp: transport::tcp::Settings,
+    pub(super) dial_config: DialConfig,
 }
 
 impl Certificates {
     /// Reads the files again whenever they have changed, and uses them for new connections.
-    pub(crate) async fn renew(self) {
+    pub(super) async fn renew(self) {
         let (mut used, mut warned) = (self.used.clone(), self.used.clone());
         let (mut expiry, mut days_left) = (self.expiry.clone(), None);
         let certificates = Arc::new(self);

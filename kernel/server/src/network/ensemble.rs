@@ -1,33 +1,12 @@
 //! The state of the other servers, which the network thread publishes for ZooKeeper's monitors.
 
-use std::sync::{Arc, Mutex};
-
 use folkmoot_core::consensus::Consensus;
 use folkmoot_proto::{LogIndex, ServerId, Tick};
-use folkmoot_zookeeper::words::{Ensemble, Summary};
 
-use crate::threads::lock;
+use crate::views::EnsembleView;
 
 /// The time between two updates under one leader, in milliseconds.
 const UPDATE_MS: u64 = 100;
-
-/// The last published state. Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct EnsembleView(Arc<Mutex<Ensemble>>);
-
-impl EnsembleView {
-    pub(crate) fn get(&self) -> Ensemble {
-        lock(&self.0).clone()
-    }
-
-    pub(crate) fn proposed(&self, bytes: usize) {
-        lock(&self.0).proposals.add(bytes as u64);
-    }
-
-    pub(crate) fn reset_proposals(&self) {
-        lock(&self.0).proposals = Summary::default();
-    }
-}
 
 /// The writer of an [`EnsembleView`].
 #[derive(Debug)]
@@ -70,7 +49,7 @@ impl Publisher {
         let peers = status.peers.iter();
         let connected = peers.filter(|peer| peer.last_contact_ms.is_some_and(is_recent));
         let synced = (connected.clone()).filter(|peer| peer.match_index >= self.committed.0);
-        let mut ensemble = lock(&self.view.0);
+        let mut ensemble = self.view.edit();
         ensemble.connected = connected.map(|peer| peer.server).collect();
         ensemble.synced = synced.map(|peer| peer.server).collect();
         ensemble.servers.clone_from(&consensus.servers().servers);

@@ -7,7 +7,7 @@ use folkmoot_proto::servers::{ServerRecord, ServerRole};
 use folkmoot_proto::{Term, Tick};
 
 use super::operator::role;
-use crate::host::clock;
+use crate::clock;
 use crate::metrics::{Metrics, Peer, Replication};
 use crate::peers::LocalServer;
 

@@ -3,53 +3,48 @@
 //! Tasks read and write streams. One loop owns consensus and all shared state: it takes all queued
 //! events, reads the clock, makes one turn, and sends the results together.
 
-pub(crate) mod ensemble;
+mod certificates;
+mod ensemble;
 mod handover;
 mod metrics;
 mod operator;
-pub(crate) mod reports;
+mod reports;
 mod stall;
 mod start;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use folkmoot_core::access::Permitted;
-use folkmoot_core::access::control::OperatorRequest;
 use folkmoot_core::consensus::{Action, Consensus, Role};
 use folkmoot_core::driver::{ConsensusInput, ExecutionInput, consensus_turn};
-use folkmoot_core::execution::ConnectionId;
-use folkmoot_proto::access::Credential;
-use folkmoot_proto::client::ControlReply;
 use folkmoot_proto::peer::{ExecutionMessage, PeerHello, PeerMessage};
 use folkmoot_proto::servers::{ServerRecord, ServerRole, Servers};
-use folkmoot_proto::{Incarnation, LogIndex, ServerId, Term, Tick};
+use folkmoot_proto::{ServerId, Tick};
 use folkmoot_storage::{LogCommand, LogSpace};
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::backups::archive::LogFeed;
+use crate::clock;
 use crate::data::log::LogLink;
 use crate::data::servers_file::ServersFile;
 use crate::error::RunError;
-use crate::execution::{ToExecution, TurnOutput};
-use crate::host::StateLimit;
-use crate::host::clock;
+use crate::execution::TurnOutput;
 use crate::listeners::Ids;
-use crate::listeners::quic::{self, ClientsContext, ClientsEvent};
+use crate::listeners::quic::{self, ClientsContext, ListenerEvent};
+use crate::network::certificates::Certificates;
+use crate::peers::snapshots::Snapshots;
 use crate::peers::socket::PeerSocket;
-use crate::peers::{self, LocalServer, PeersContext, dial, room};
-use crate::snapshots::Snapshots;
+use crate::peers::{self, LocalServer, PeerEvent, PeersContext, dial, room};
+use crate::services::{Services, ToExecution};
 use crate::snapshots::checkpoint::CheckpointQueue;
-use crate::threads::Services;
-use crate::transport::certificates::Certificates;
+use crate::store::LogFeed;
 use crate::transport::{close, tcp};
+use crate::views::StateLimit;
 
 pub(crate) use start::Replica;
 
-/// Maximum number of stream events that wait for the loop. Beyond it, readers wait.
+/// Maximum number of events of clients, and of peers, that wait for the loop. Beyond it, readers wait.
 const EVENTS_MAX: usize = 4096;
 /// Maximum number of events of one kind that are handled before consensus runs and the clock is
 /// read again.
@@ -74,35 +69,6 @@ enum Founder {
     Only,
     /// It has never voted.
     OnlyAndNew,
-}
-
-/// An event for the network thread's loop.
-#[derive(Debug)]
-pub(crate) enum NetworkEvent {
-    Clients(ClientsEvent),
-    /// The connection's next request waits until `turn` is dropped.
-    Operator {
-        connection: ConnectionId,
-        credential: Arc<Credential>,
-        request: Permitted<OperatorRequest>,
-        turn: Option<OwnedSemaphorePermit>,
-    },
-    /// The reply to a request that needs nothing from this thread.
-    Reply(ConnectionId, ControlReply),
-    /// A client needs the reports of all servers.
-    Reports(reports::Answers),
-    PeerMessages(ServerId, Incarnation, Vec<PeerMessage>),
-    /// A server has connected from this address.
-    PeerHello(PeerHello, SocketAddr),
-    /// A host has refused a packet for this address.
-    Refused(SocketAddr),
-    /// The process of a peer has ended.
-    PeerEnded(ServerId),
-    /// The ordered stream to or from a peer was lost or replaced.
-    PeerStreamLost(ServerId),
-    /// A snapshot that ends with this entry is being sent to a peer, and needs the present term.
-    SnapshotBegun(ServerId, LogIndex, oneshot::Sender<Term>),
-    Consensus(ConsensusInput),
 }
 
 /// The links of the network thread to the other threads.
@@ -138,8 +104,10 @@ pub(crate) struct NetworkThread {
     certificates: Option<Certificates>,
     peers_context: PeersContext,
     clients_context: ClientsContext,
-    /// From the tasks of streams.
-    events: mpsc::Receiver<NetworkEvent>,
+    /// From the tasks of the clients' streams.
+    listener_events: mpsc::Receiver<ListenerEvent>,
+    /// From the tasks of the peers' streams.
+    peer_events: mpsc::Receiver<PeerEvent>,
     snapshots: Snapshots,
     space: Arc<LogSpace>,
     links: Links,
@@ -160,7 +128,7 @@ impl NetworkThread {
         let (socket, context) = (self.peer_socket.clone(), self.peers_context.clone());
         self.services.fatal.spawn(async move {
             while let Ok(address) = socket.refused().await {
-                context.send_event(NetworkEvent::Refused(address)).await;
+                context.send_event(PeerEvent::Refused(address)).await;
             }
         });
         let may_be_outgrown = self.founder == Founder::OnlyAndNew;
@@ -208,9 +176,10 @@ impl NetworkThread {
         loop {
             let due = state.held_until.unwrap_or_else(|| self.due());
             let due = due.min(stopping.unwrap_or_else(in_an_hour));
-            let mut event = Vec::new();
+            let (mut from_clients, mut from_peers) = (Vec::new(), Vec::new());
             tokio::select! {
-                _ = self.events.recv_many(&mut event, TURN_EVENTS_MAX) => {}
+                _ = self.listener_events.recv_many(&mut from_clients, TURN_EVENTS_MAX) => {}
+                _ = self.peer_events.recv_many(&mut from_peers, TURN_EVENTS_MAX) => {}
                 output = self.links.outputs.recv() => match output {
                     Some(output) => self.output(&mut state, output),
                     None => break,
@@ -223,7 +192,7 @@ impl NetworkThread {
                     state.inbox.push(ConsensusInput::TransferLeadership);
                 }
             }
-            self.take_all(&mut state, event);
+            self.take_all(&mut state, from_clients, from_peers);
             self.turn(&mut state);
             has_events = state.clients.send_events();
             if let Some(metrics) = &mut metrics {
@@ -231,7 +200,8 @@ impl NetworkThread {
             }
             // Without waiting events, the writers of the streams run next anyway.
             if has_events
-                || !(self.events.is_empty()
+                || !(self.listener_events.is_empty()
+                    && self.peer_events.is_empty()
                     && self.links.outputs.is_empty()
                     && self.links.inputs.is_empty())
             {
@@ -258,11 +228,21 @@ impl NetworkThread {
         Instant::now() + wait
     }
 
-    /// Handles the queued inputs, up to a limit for each kind.
-    fn take_all(&mut self, state: &mut Loop, mut events: Vec<NetworkEvent>) {
-        take(&mut events, || self.events.try_recv().ok());
-        for event in events {
-            self.event(state, event);
+    /// Handles the queued inputs, up to a limit for each kind. Clients come first, so that no message
+    /// of a peer overtakes a heartbeat that has arrived before it.
+    fn take_all(
+        &mut self,
+        state: &mut Loop,
+        mut from_clients: Vec<ListenerEvent>,
+        mut from_peers: Vec<PeerEvent>,
+    ) {
+        take(&mut from_clients, || self.listener_events.try_recv().ok());
+        for event in from_clients {
+            self.listener_event(state, event);
+        }
+        take(&mut from_peers, || self.peer_events.try_recv().ok());
+        for event in from_peers {
+            self.peer_event(state, event);
         }
         let mut outputs = Vec::new();
         take(&mut outputs, || self.links.outputs.try_recv().ok());
@@ -277,9 +257,9 @@ impl NetworkThread {
             .drained(&self.clients_context.drained, &mut state.execution);
     }
 
-    fn event(&mut self, state: &mut Loop, event: NetworkEvent) {
+    fn listener_event(&mut self, state: &mut Loop, event: ListenerEvent) {
         match event {
-            NetworkEvent::Operator {
+            ListenerEvent::Operator {
                 connection,
                 credential,
                 request,
@@ -289,32 +269,37 @@ impl NetworkThread {
                 state.clients.send_on_controls(Some(connection), &reply);
                 drop(turn);
             }
-            NetworkEvent::Reply(connection, reply) => {
+            ListenerEvent::Reply(connection, reply) => {
                 state.clients.send_on_controls(Some(connection), &reply);
             }
-            NetworkEvent::Reports(answers) => {
+            ListenerEvent::Reports(answers) => {
                 let own = self.report(&state.peers);
                 state.round.begin(own, &state.peers, answers);
             }
-            NetworkEvent::Clients(event) => {
+            ListenerEvent::Clients(event) => {
                 let leader = self.consensus.leader();
                 state.clients.handle(event, leader, &mut state.execution);
             }
-            NetworkEvent::Refused(address) => {
+        }
+    }
+
+    fn peer_event(&mut self, state: &mut Loop, event: PeerEvent) {
+        match event {
+            PeerEvent::Refused(address) => {
                 if let Some(peer) = state.peers.at(address) {
                     tracing::info!(%peer, %address, "a peer's process has ended");
                     state.peers.reconnect(peer);
                     self.peers_context.stop_reading(peer, &close::Close::Gone);
                     // Its last messages may still be in the queue, and would make it the leader again.
                     let context = self.peers_context.clone();
-                    let ended = NetworkEvent::PeerEnded(peer);
+                    let ended = PeerEvent::Ended(peer);
                     self.services
                         .fatal
                         .spawn(async move { context.send_event(ended).await });
                 }
             }
-            NetworkEvent::PeerEnded(peer) => self.peer_ended(state, peer),
-            NetworkEvent::PeerHello(hello, source) => {
+            PeerEvent::Ended(peer) => self.peer_ended(state, peer),
+            PeerEvent::Hello(hello, source) => {
                 let PeerHello { from, address, .. } = hello;
                 self.consensus.set_feature_level(from, hello.feature_level);
                 let servers = self.consensus.servers();
@@ -330,7 +315,7 @@ impl NetworkThread {
                     state.peers.dial_back(from, &address, source);
                 }
             }
-            NetworkEvent::PeerMessages(from, incarnation, messages) => {
+            PeerEvent::Messages(from, incarnation, messages) => {
                 for message in messages {
                     match message {
                         PeerMessage::Consensus(message) => {
@@ -358,16 +343,16 @@ impl NetworkThread {
                     }
                 }
             }
-            NetworkEvent::PeerStreamLost(peer) => {
+            PeerEvent::StreamLost(peer) => {
                 state
                     .execution
                     .push(ExecutionInput::PeerStreamLost(peer).into());
             }
-            NetworkEvent::SnapshotBegun(peer, last, reply) => {
+            PeerEvent::SnapshotBegun(peer, last, reply) => {
                 state.inbox.push(ConsensusInput::SnapshotBegun(peer, last));
                 let _ = reply.send(self.consensus.status().term);
             }
-            NetworkEvent::Consensus(input) => state.inbox.push(input),
+            PeerEvent::Consensus(input) => state.inbox.push(input),
         }
     }
 

@@ -11,7 +11,7 @@ use folkmoot_proto::health::ServerHealth;
 use folkmoot_proto::servers::{ChangeRefused, ConsensusRole, ServerRecord};
 
 use super::NetworkThread;
-use crate::host::clock;
+use crate::clock;
 use crate::peers::dial::Peers;
 
 impl NetworkThread {

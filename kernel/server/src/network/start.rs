@@ -12,16 +12,17 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
 use super::{EVENTS_MAX, Founder, Links, NetworkThread};
+use crate::clock;
 use crate::data::servers_file::ServersFile;
-use crate::host::clock;
+use crate::error::{EndpointError, StartError};
 use crate::listeners::quic::{ClientsContext, Entrance, Greeting, OwnCertificate};
+use crate::network::certificates::Certificates;
+use crate::parts::Parts;
+use crate::peers::snapshots::Snapshots;
 use crate::peers::socket::PeerSocket;
 use crate::peers::{LocalServer, PeersContext};
-use crate::snapshots::Snapshots;
-use crate::threads::{Parts, Services};
-use crate::transport::certificates::Certificates;
-use crate::transport::tcp;
-use crate::{EndpointError, StartError, transport};
+use crate::services::Services;
+use crate::transport::{self, tcp};
 
 /// Consensus, and the facts of its start.
 pub(crate) struct Replica {
@@ -93,11 +94,12 @@ impl NetworkThread {
             server: own.server,
             protocol: parts.identity.protocol,
         };
-        let (sender, events) = mpsc::channel(EVENTS_MAX);
+        let (listener_sender, listener_events) = mpsc::channel(EVENTS_MAX);
+        let (peer_sender, peer_events) = mpsc::channel(EVENTS_MAX);
         let snapshots = Snapshots {
             own: own.clone(),
             checkpoints: links.checkpoints.clone(),
-            events: sender.clone(),
+            events: peer_sender.clone(),
             services: services.clone(),
             turn: Arc::default(),
         };
@@ -105,7 +107,7 @@ impl NetworkThread {
         let peers_context = PeersContext::new(
             own.clone(),
             dial_config,
-            sender.clone(),
+            peer_sender,
             snapshots.clone(),
             services,
         );
@@ -125,7 +127,7 @@ impl NetworkThread {
             client_endpoint: certificates.clients.clone(),
             peers_context,
             clients_context: ClientsContext::new(
-                sender,
+                listener_sender,
                 greeting,
                 own_certificate,
                 &config.client.advertise,
@@ -134,7 +136,8 @@ impl NetworkThread {
             ),
             tcp: Some(tcp),
             certificates: Some(certificates),
-            events,
+            listener_events,
+            peer_events,
             snapshots,
             space: data.log.space(),
             links,

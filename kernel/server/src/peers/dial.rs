@@ -19,9 +19,9 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
 use super::{LocalServer, PeersContext, is_removed, peer_version};
-use crate::network::NetworkEvent;
+use crate::lock::lock;
+use crate::peers::PeerEvent;
 use crate::problems::ProblemKind;
-use crate::threads::lock;
 use crate::transport;
 use crate::transport::close::{Close, close, verdict};
 use crate::transport::stream::Outgoing;
@@ -265,7 +265,7 @@ impl Dialler {
                     let since = tokio::time::Instant::now();
                     link.set(Some(connection.clone()));
                     // Messages that were sent without a connection are lost too.
-                    context.send_event(NetworkEvent::PeerStreamLost(peer)).await;
+                    context.send_event(PeerEvent::StreamLost(peer)).await;
                     let reason = tokio::select! {
                         result = link.ordered.write(&mut ordered, |_| {}) => result.err(),
                         result = link.priority.write(&mut priority, |_| {}) => result.err(),
@@ -288,7 +288,7 @@ impl Dialler {
                     if let Some(reason) = cause.or(reason.map(|reason| reason.to_string())) {
                         tracing::info!(%peer, %reason, "lost the connection to a peer");
                     }
-                    context.send_event(NetworkEvent::PeerStreamLost(peer)).await;
+                    context.send_event(PeerEvent::StreamLost(peer)).await;
                     // A peer that refuses this server closes the connection only after the handshake.
                     if since.elapsed() >= DIAL_PAUSE_MAX {
                         pause = DIAL_PAUSE_MIN;

@@ -4,37 +4,58 @@
 pub(crate) mod dial;
 mod processes;
 pub(crate) mod room;
+pub(crate) mod snapshots;
 pub(crate) mod socket;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use folkmoot_core::driver::ConsensusInput;
 use folkmoot_core::state::FEATURE_LEVEL;
 use folkmoot_proto::frame::Frame;
 use folkmoot_proto::handshake::{Protocol, Version, server_name};
 use folkmoot_proto::peer::{PeerHello, PeerMessage, PeerProcess, StreamPurpose};
 use folkmoot_proto::servers::Servers;
-use folkmoot_proto::{ClusterId, Digest, Incarnation, ServerId};
+use folkmoot_proto::{ClusterId, Digest, Incarnation, LogIndex, ServerId, Term};
 use rustls::pki_types::CertificateDer;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use self::processes::{Processes, Verdict};
+use self::snapshots::Snapshots;
+use crate::buffers::Meter;
+use crate::error::RunError;
 use crate::fatal::Fatal;
-use crate::listeners::buffers::Meter;
-use crate::network::NetworkEvent;
+use crate::lock::lock;
 use crate::problems::{ProblemKind, Problems};
-use crate::snapshots::{Snapshots, transfer};
-use crate::threads::{Services, lock};
-use crate::transport::certificates::DialConfig;
+use crate::services::Services;
+use crate::tls;
 use crate::transport::close::{Close, close};
 use crate::transport::stream::FrameReader;
-use crate::{RunError, tls, transport};
+use crate::transport::{self, DialConfig};
 
 /// The time in which a peer must send its hello on a new stream.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An event of the connections between servers, for the network thread's loop.
+#[derive(Debug)]
+pub(crate) enum PeerEvent {
+    Messages(ServerId, Incarnation, Vec<PeerMessage>),
+    /// A server has connected from this address.
+    Hello(PeerHello, SocketAddr),
+    /// A host has refused a packet for this address.
+    Refused(SocketAddr),
+    /// The process of a peer has ended.
+    Ended(ServerId),
+    /// The ordered stream to or from a peer was lost or replaced.
+    StreamLost(ServerId),
+    /// A snapshot that ends with this entry is being sent to a peer, and needs the present term.
+    SnapshotBegun(ServerId, LogIndex, oneshot::Sender<Term>),
+    Consensus(ConsensusInput),
+}
 
 /// This server's identity, as sent to its peers.
 #[derive(Clone, Debug)]
@@ -87,7 +108,7 @@ type Incoming = (ServerId, Incarnation, bool);
 pub(crate) struct PeersContext {
     pub(crate) own: LocalServer,
     pub(crate) dial_config: DialConfig,
-    pub(crate) events: mpsc::Sender<NetworkEvent>,
+    pub(crate) events: mpsc::Sender<PeerEvent>,
     pub(crate) snapshots: Arc<Snapshots>,
     pub(crate) fatal: Fatal,
     pub(crate) problems: Problems,
@@ -102,7 +123,7 @@ impl PeersContext {
     pub(crate) fn new(
         own: LocalServer,
         dial_config: DialConfig,
-        events: mpsc::Sender<NetworkEvent>,
+        events: mpsc::Sender<PeerEvent>,
         snapshots: Snapshots,
         services: &Services,
     ) -> Self {
@@ -119,7 +140,7 @@ impl PeersContext {
         }
     }
 
-    pub(crate) async fn send_event(&self, event: NetworkEvent) {
+    pub(crate) async fn send_event(&self, event: PeerEvent) {
         // This fails only while the server stops.
         let _ = self.events.send(event).await;
     }
@@ -200,12 +221,12 @@ impl PeersContext {
             Verdict::Original => {
                 self.report_copy(server);
                 self.stop_reading(server, &Close::Copied { server });
-                self.send_event(NetworkEvent::PeerStreamLost(server)).await;
+                self.send_event(PeerEvent::StreamLost(server)).await;
             }
             // If the former process still runs, it connects again and proves this one a clone.
             Verdict::Restarted => {
                 self.stop_reading(server, &Close::Gone);
-                self.send_event(NetworkEvent::PeerEnded(server)).await;
+                self.send_event(PeerEvent::Ended(server)).await;
             }
             Verdict::Present => {}
         }
@@ -330,12 +351,10 @@ async fn serve_stream(
     };
     let (from, incarnation, purpose) = (hello.from, hello.incarnation, hello.purpose);
     let source = transport::canonical(connection.remote_address());
-    context
-        .send_event(NetworkEvent::PeerHello(hello, source))
-        .await;
+    context.send_event(PeerEvent::Hello(hello, source)).await;
     match (purpose, answer) {
         (StreamPurpose::Snapshot, Some(answer)) => {
-            transfer::receive(from, reader, answer, &context.snapshots).await;
+            context.snapshots.receive(from, reader, answer).await;
         }
         (purpose @ (StreamPurpose::Ordered | StreamPurpose::Priority), None) => {
             let ordered = purpose == StreamPurpose::Ordered;
@@ -352,7 +371,7 @@ async fn serve_stream(
             if let Some((previous, _)) = previous.filter(|(task, _)| !task.is_finished()) {
                 previous.abort();
                 if ordered {
-                    context.send_event(NetworkEvent::PeerStreamLost(from)).await;
+                    context.send_event(PeerEvent::StreamLost(from)).await;
                 }
             }
         }
@@ -373,7 +392,7 @@ async fn read_messages(
     let error = loop {
         match reader.read::<PeerMessage>().await {
             Ok(Some((messages, _))) => {
-                let event = NetworkEvent::PeerMessages(from, incarnation, messages);
+                let event = PeerEvent::Messages(from, incarnation, messages);
                 context.send_event(event).await;
             }
             Ok(None) => break None,
@@ -384,7 +403,7 @@ async fn read_messages(
         close(&connection, error.into());
     }
     if ordered {
-        context.send_event(NetworkEvent::PeerStreamLost(from)).await;
+        context.send_event(PeerEvent::StreamLost(from)).await;
     }
 }
 

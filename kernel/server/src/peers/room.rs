@@ -8,7 +8,7 @@ use folkmoot_proto::peer::PeerMessage;
 use folkmoot_proto::{ServerId, Tick};
 
 use super::dial::Peers;
-use crate::host::StateLimit;
+use crate::views::StateLimit;
 
 /// The time between two reports to the peers.
 const REPORT_EVERY_MS: u64 = 250;

@@ -1,27 +1,24 @@
-//! Copies of the whole state: checkpoints on this server's disk, and snapshots for peers. Only one
-//! snapshot is sent at a time.
-
-pub(crate) mod checkpoint;
-mod incoming;
-pub(crate) mod transfer;
+//! The snapshots that this server sends to its peers, one at a time, and those that it receives.
 
 use std::sync::Arc;
 
 use folkmoot_core::driver::ConsensusInput;
-use folkmoot_proto::ServerId;
+use folkmoot_proto::peer::{SnapshotFrame, StreamPurpose};
+use folkmoot_proto::{ServerId, frame};
 use tokio::sync::{Mutex, mpsc, oneshot};
 
-use crate::network::NetworkEvent;
-use crate::peers::LocalServer;
+use crate::peers::{LocalServer, PeerEvent};
+use crate::services::Services;
 use crate::snapshots::checkpoint::CheckpointQueue;
-use crate::threads::Services;
+use crate::snapshots::transfer;
+use crate::transport::stream::FrameReader;
 
 /// The parts that send and receive snapshots.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshots {
     pub(crate) own: LocalServer,
     pub(crate) checkpoints: CheckpointQueue,
-    pub(crate) events: mpsc::Sender<NetworkEvent>,
+    pub(crate) events: mpsc::Sender<PeerEvent>,
     pub(crate) services: Services,
     /// Locked while a snapshot is being sent.
     pub(crate) turn: Arc<Mutex<()>>,
@@ -37,14 +34,15 @@ impl Snapshots {
             return;
         };
         tracing::info!(%to, "sending a snapshot to a peer");
-        let (own, state, events) = (self.own.clone(), self.services.state(), self.events.clone());
+        let hello = self.own.hello(StreamPurpose::Snapshot);
+        let (state, events) = (self.services.state(), self.events.clone());
         self.services.fatal.spawn(async move {
             let begun = async |index| {
                 let (reply, term) = oneshot::channel();
-                let _ = events.send(NetworkEvent::SnapshotBegun(to, index, reply)).await;
+                let _ = events.send(PeerEvent::SnapshotBegun(to, index, reply)).await;
                 term.await.ok()
             };
-            let input = match transfer::send(connection, &own, &state, begun, turn).await {
+            let input = match transfer::send(connection, &hello, &state, begun, turn).await {
                 Ok(meta) => {
                     tracing::info!(%to, index = %meta.index, "sent a snapshot to a peer");
                     ConsensusInput::SnapshotSent(to)
@@ -55,14 +53,44 @@ impl Snapshots {
                 }
             };
             // This fails only while the server stops.
-            let _ = events.send(NetworkEvent::Consensus(input)).await;
+            let _ = events.send(PeerEvent::Consensus(input)).await;
         });
+    }
+
+    /// Receives a snapshot, and reports the result to the sender. A failed snapshot has no effect.
+    pub(super) async fn receive(
+        &self,
+        from: ServerId,
+        mut reader: FrameReader,
+        mut answer: quinn::SendStream,
+    ) {
+        let result = transfer::receive(&mut reader, self.own.cluster, &self.checkpoints).await;
+        let result = match result {
+            Ok((term, meta)) => {
+                tracing::info!(%from, index = %meta.index, "received a snapshot");
+                let event = PeerEvent::Consensus(ConsensusInput::SnapshotPrepared(term, meta));
+                // This fails only while the server stops.
+                let _ = self.events.send(event).await;
+                Ok(())
+            }
+            Err(error) => {
+                tracing::warn!(%from, %error, "could not receive a snapshot");
+                Err(error.to_string())
+            }
+        };
+        let mut frames = Vec::new();
+        if frame::encode_for_all(&SnapshotFrame::Answer { result }, &mut frames).is_ok()
+            && answer.write_all(&frames).await.is_ok()
+        {
+            let _ = answer.finish();
+            let _ = answer.stopped().await;
+        }
     }
 
     fn notify_consensus(&self, input: ConsensusInput) {
         let events = self.events.clone();
         self.services.fatal.spawn(async move {
-            let _ = events.send(NetworkEvent::Consensus(input)).await;
+            let _ = events.send(PeerEvent::Consensus(input)).await;
         });
     }
 }

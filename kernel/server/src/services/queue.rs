@@ -6,15 +6,48 @@ use std::thread::Thread;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, TryRecvError};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use folkmoot_core::driver::ExecutionInput;
+use folkmoot_proto::access::Credential;
+use folkmoot_proto::intent::Intent;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::ToExecution;
+use super::state_access::StateRequest;
 
 /// Maximum bytes of client frames that wait for execution. Beyond it, their streams are not read,
 /// and QUIC's flow control slows the clients down.
 const CLIENT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes that a frame is counted for in addition to its size, for its place in the queue.
 const FRAME_BYTES_MIN: usize = 256;
+
+/// An item in the queue of the execution thread.
+#[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly all items are inputs, which a box would slow down"
+)]
+pub(crate) enum ToExecution {
+    /// An input, with its permit for space in the queue.
+    Input(ExecutionInput, Option<OwnedSemaphorePermit>),
+    /// A request to read or replace the state.
+    State(StateRequest),
+    Announce(Box<Announce>),
+    Stop,
+}
+
+impl From<ExecutionInput> for ToExecution {
+    fn from(input: ExecutionInput) -> Self {
+        Self::Input(input, None)
+    }
+}
+
+/// A request to the execution thread to log a control request.
+#[derive(Debug)]
+pub(crate) struct Announce {
+    pub(crate) credential: Credential,
+    pub(crate) intent: Intent,
+    /// Gets a signal once it is committed. It is dropped at once if there is no leader.
+    pub(crate) logged: oneshot::Sender<()>,
+}
 
 /// The queue of the execution thread. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -89,7 +122,6 @@ impl ExecutionQueue {
 
 #[cfg(test)]
 mod tests {
-    use folkmoot_core::driver::ExecutionInput;
     use folkmoot_proto::ServerId;
 
     use super::*;

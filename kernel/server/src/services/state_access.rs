@@ -2,6 +2,8 @@
 //! between two turns. Views are read in chunks, so that turns are not delayed for long. No other
 //! thread accesses the tree.
 
+use std::time::Duration;
+
 use folkmoot_core::audit::Auditor;
 use folkmoot_core::execution::Execution;
 use folkmoot_core::state::{Delta, Span, State, UnsortedDelta, View as _, ViewId, ViewRecords};
@@ -11,11 +13,14 @@ use folkmoot_proto::record::{RecordChange, StateMeta};
 use folkmoot_zookeeper::words::Session;
 use tokio::sync::oneshot;
 
-use crate::execution::{ExecutionQueue, ToExecution};
-use crate::host::clock;
+use super::{ExecutionQueue, ToExecution};
+use crate::clock;
 
 /// The part of a delta that is copied between two turns.
 const DELTA_STEP_BYTES: usize = 512 * 1024;
+/// The pause between two chunks of a backup, which limits it to 21 MiB/s. At full speed, it
+/// would take the processor, the network and the disk from writes.
+pub(crate) const BACKUP_PAUSE: Duration = Duration::from_millis(3);
 
 /// A request to the execution thread. If the sender has stopped waiting, the answer is dropped.
 #[derive(Debug)]

@@ -13,9 +13,10 @@ use folkmoot_proto::record::{RecordChange, StateMeta};
 use folkmoot_storage::{LogGrowth, LogSpace, Reserve};
 use tokio::sync::oneshot;
 
+use crate::error::RunError;
+use crate::options::CheckpointPolicy;
+use crate::services::Services;
 use crate::snapshots::incoming::{IncomingId, Receiving, SnapshotRefused};
-use crate::threads::Services;
-use crate::{CheckpointPolicy, RunError};
 
 /// The interval at which the conditions for a checkpoint are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

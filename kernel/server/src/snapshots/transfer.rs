@@ -4,19 +4,18 @@
 
 use std::time::{Duration, Instant};
 
-use folkmoot_core::driver::ConsensusInput;
-use folkmoot_proto::peer::{SnapshotFrame, StreamPurpose};
+use folkmoot_proto::handshake::Protocol;
+use folkmoot_proto::peer::{PeerHello, SnapshotFrame};
 use folkmoot_proto::record::StateMeta;
-use folkmoot_proto::{ClusterId, LogIndex, ServerId, Term, frame};
+use folkmoot_proto::{ClusterId, LogIndex, Term, frame};
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::OwnedMutexGuard;
 
-use crate::execution::state_access::{OpenView, StateAccess, ViewLost};
-use crate::listeners::buffers::Meter;
-use crate::network::NetworkEvent;
-use crate::peers::{LocalServer, peer_version};
-use crate::snapshots::Snapshots;
+use crate::buffers::Meter;
+use crate::services::state_access::{BACKUP_PAUSE, OpenView, StateAccess, ViewLost};
+use crate::snapshots::checkpoint::CheckpointQueue;
 use crate::snapshots::incoming::SnapshotRefused;
+use crate::transport;
 use crate::transport::stream::{FrameReader, ReadError};
 
 /// A transfer is abandoned if the receiver accepts no data for this long, so that the next receiver
@@ -26,9 +25,6 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(20);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(600);
 /// The time between two lines in the log about a snapshot that is being received.
 const REPORT_EVERY: Duration = Duration::from_secs(2);
-/// The pause between two chunks of a backup, which limits it to 21 MiB/s. At full speed, it
-/// would take the processor, the network and the disk from writes.
-pub(crate) const BACKUP_PAUSE: Duration = Duration::from_millis(3);
 /// Lower than for all other streams to the peer.
 const PRIORITY: i32 = -1;
 
@@ -68,12 +64,12 @@ pub(crate) enum SnapshotError {
 /// not wait for this receiver's answer.
 pub(crate) async fn send(
     connection: quinn::Connection,
-    own: &LocalServer,
+    hello: &PeerHello,
     state: &StateAccess,
     begun: impl AsyncFnOnce(LogIndex) -> Option<Term>,
     turn: OwnedMutexGuard<()>,
 ) -> Result<StateMeta, SnapshotError> {
-    let version = peer_version(&connection).ok_or(SnapshotError::Ended)?;
+    let version = transport::version(&connection, Protocol::Peer).ok_or(SnapshotError::Ended)?;
     let (mut stream, answer) = connection.open_bi().await?;
     // This fails only if the stream is closed, which the first write reports too.
     let _ = stream.set_priority(PRIORITY);
@@ -81,7 +77,7 @@ pub(crate) async fn send(
     let meta = view.meta().clone();
     let term = begun(meta.index).await.ok_or(SnapshotError::Ended)?;
     let mut frames = Vec::new();
-    frame::encode(&own.hello(StreamPurpose::Snapshot), version, &mut frames)?;
+    frame::encode(hello, version, &mut frames)?;
     send_view(&mut stream, term, view, frames, None).await?;
     let _ = stream.finish();
     drop(turn);
@@ -168,50 +164,23 @@ async fn write(
     Ok(written.map_err(|_| SnapshotError::Stalled(timeout))??)
 }
 
-/// Receives a snapshot, and reports the result to the sender. A failed snapshot has no effect.
+/// Receives a snapshot of `cluster`, and prepares it in the checkpoint store. Also returns the term of
+/// its sender.
 pub(crate) async fn receive(
-    from: ServerId,
-    mut reader: FrameReader,
-    mut answer: quinn::SendStream,
-    sink: &Snapshots,
-) {
-    let result = receive_all(&mut reader, sink).await;
-    let result = match result {
-        Ok((term, meta)) => {
-            tracing::info!(%from, index = %meta.index, "received a snapshot");
-            let event = NetworkEvent::Consensus(ConsensusInput::SnapshotPrepared(term, meta));
-            // This fails only while the server stops.
-            let _ = sink.events.send(event).await;
-            Ok(())
-        }
-        Err(error) => {
-            tracing::warn!(%from, %error, "could not receive a snapshot");
-            Err(error.to_string())
-        }
-    };
-    let mut frames = Vec::new();
-    if frame::encode_for_all(&SnapshotFrame::Answer { result }, &mut frames).is_ok()
-        && answer.write_all(&frames).await.is_ok()
-    {
-        let _ = answer.finish();
-        let _ = answer.stopped().await;
-    }
-}
-
-async fn receive_all(
     reader: &mut FrameReader,
-    sink: &Snapshots,
+    cluster: ClusterId,
+    checkpoints: &CheckpointQueue,
 ) -> Result<(Term, StateMeta), SnapshotError> {
     let Some(SnapshotFrame::Offer { term, meta }) = reader.read_one().await? else {
         return Err(SnapshotError::Disordered);
     };
-    if meta.cluster != sink.own.cluster {
+    if meta.cluster != cluster {
         return Err(SnapshotError::OtherCluster {
             theirs: meta.cluster,
-            ours: sink.own.cluster,
+            ours: cluster,
         });
     }
-    let incoming = sink.checkpoints.begin_snapshot(meta.clone()).await?;
+    let incoming = checkpoints.begin_snapshot(meta.clone()).await?;
     let mut received = 0;
     let mut reported = Instant::now();
     loop {

@@ -1,4 +1,10 @@
-//! Where backups and the audit log are stored: a directory, or a prefix in an object store.
+//! The store to which backups and the audit log are written: a directory, or a prefix in an object
+//! store. `queue` brings committed entries to its writers, and `reporter` repeats what has failed.
+
+mod queue;
+mod reporter;
+mod s3;
+mod transfer;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -11,20 +17,26 @@ use bytes::Bytes;
 use folkmoot_storage::create_private_dir;
 use url::Url;
 
-use super::s3::Prefix;
-use super::transfer::{BLOCK_BYTES, PART_BYTES};
-use crate::data::private_file::{PARTIAL, PrivateFile, parent, sync_parent};
+pub(crate) use self::queue::{LogFeed, Queue, Waiting};
+pub(crate) use self::reporter::{Reporter, supervise};
+use self::s3::Prefix;
+use self::transfer::{BLOCK_BYTES, PART_BYTES};
+pub(crate) use self::transfer::{Download, Upload};
+use crate::private_file::{PARTIAL, PrivateFile, parent, sync_parent};
+
+/// A function that receives the number of bytes of each read or write.
+pub type Progress<'a> = &'a dyn Fn(usize);
 
 /// A directory, or the URL of one in an object store, such as `s3://bucket/backups`.
 #[derive(Clone, Debug)]
 pub struct Place {
-    pub(super) store: Store,
+    store: Store,
     /// As the user wrote it.
     name: String,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Store {
+enum Store {
     Directory(PathBuf),
     S3(Prefix),
 }
@@ -44,7 +56,7 @@ impl PlaceError {
     }
 
     /// Returns whether the file was replaced while it was read.
-    pub(super) fn is_replaced(&self) -> bool {
+    fn is_replaced(&self) -> bool {
         self.error.kind() == io::ErrorKind::StaleNetworkFileHandle
     }
 }
@@ -147,7 +159,7 @@ impl Place {
         format!("{}/{file}", self.name)
     }
 
-    pub(super) fn failed(&self, file: &str) -> impl Fn(io::Error) -> PlaceError + use<> {
+    pub(crate) fn failed(&self, file: &str) -> impl Fn(io::Error) -> PlaceError + use<> {
         let place = self.name_of(file);
         move |error| PlaceError {
             place: place.clone(),

@@ -1,18 +1,24 @@
-//! Reports the failures of an archive or of the audit log in the server's status and in its log.
+//! Repeats the actions on a store that fail, and reports them in the server's status and in its log.
 
 use std::fmt::Display;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::queue::stop;
 use crate::problems::{ProblemKind, Problems};
 
 /// The time until the next attempt after a failure.
-pub(super) const RETRY: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_secs(5);
 /// The time without an answer after which a store counts as failing.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The speed of a write below which a store counts as failing, although the write continues.
 const BYTES_PER_SECOND_MIN: usize = 128 * 1024;
+/// The time in which a server that is stopping writes the last entries.
+const LAST_WRITE: Duration = Duration::from_secs(2);
 
 /// Reports on actions. Each is named by a verb and its object, such as "write a backup".
 #[derive(Clone, Debug)]
@@ -22,29 +28,25 @@ pub(crate) struct Reporter {
     /// The table of `server.toml` that names the place.
     table: &'static str,
     /// The action that fails if the thread panics.
-    pub(super) task: &'static str,
+    task: &'static str,
     pub(crate) patience: Duration,
     pub(crate) retry: Duration,
 }
 
 impl Reporter {
-    pub(crate) fn new(problems: Problems) -> Self {
+    pub(crate) fn new(
+        problems: Problems,
+        kind: ProblemKind,
+        table: &'static str,
+        task: &'static str,
+    ) -> Self {
         Self {
             problems,
-            kind: ProblemKind::BackupStore,
-            table: "backups",
-            task: "keep the archive",
+            kind,
+            table,
+            task,
             patience: PATIENCE,
             retry: RETRY,
-        }
-    }
-
-    pub(crate) fn of_audit(problems: Problems) -> Self {
-        Self {
-            kind: ProblemKind::Audit,
-            table: "audit",
-            task: "keep the audit log",
-            ..Self::new(problems)
         }
     }
 
@@ -117,5 +119,52 @@ impl Reporter {
             }
             tokio::time::sleep(self.retry).await;
         }
+    }
+}
+
+/// Runs `keep` until it returns or the server stops, and again after each panic.
+pub(crate) fn supervise(
+    runtime: &Runtime,
+    reporter: &Reporter,
+    running: &watch::Receiver<()>,
+    mut keep: impl AsyncFnMut(),
+) {
+    let mut pause = Duration::ZERO;
+    loop {
+        let mut running = running.clone();
+        let stopped = async {
+            stop(&mut running).await;
+            tokio::time::sleep(LAST_WRITE).await;
+        };
+        let kept = async {
+            tokio::time::sleep(pause).await;
+            keep().await;
+        };
+        let healthy = async {
+            tokio::time::sleep(pause + 2 * reporter.patience).await;
+            reporter.succeeded(reporter.task);
+            std::future::pending().await
+        };
+        let run = async {
+            tokio::select! {
+                () = kept => {}
+                () = stopped => {}
+                () = healthy => {}
+            }
+        };
+        // Each run reads its position from the store, and notices the entries that were lost.
+        let Err(panic) = catch_unwind(AssertUnwindSafe(|| runtime.block_on(run))) else {
+            return;
+        };
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+        reporter.failed(
+            reporter.task,
+            &format!("panic: {}", text.unwrap_or_default()),
+        );
+        if running.has_changed().is_err() {
+            return;
+        }
+        pause = reporter.retry;
     }
 }

@@ -16,7 +16,7 @@ use object_store::{
 };
 use url::Url;
 
-use super::place::Listing;
+use super::Listing;
 
 /// The time after which a request without any progress has failed.
 const IDLE: Duration = Duration::from_secs(30);
@@ -219,7 +219,7 @@ impl Parts {
 }
 
 /// An object that is being read. The download resumes for as long as it makes progress.
-pub(super) struct Object {
+pub(crate) struct Object {
     store: Arc<AmazonS3>,
     meta: ObjectMeta,
     offset: u64,

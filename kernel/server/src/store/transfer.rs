@@ -1,33 +1,27 @@
 //! Reading and writing of large files in a place, piece by piece.
 
-use std::io::{self, Read, Write as _};
-use std::path::Path;
+use std::io::{self, Write as _};
 
-use bytes::{Buf as _, Bytes, BytesMut};
-use folkmoot_core::state::State;
+use bytes::{Bytes, BytesMut};
 use tokio::io::AsyncReadExt as _;
-use tokio::sync::mpsc;
 
-use super::place::{Place, PlaceError, Store, blocking};
 use super::s3::{Object, Parts};
-use crate::backups::file::{BackupError, Progress, load_backup_from};
-use crate::data::private_file::PrivateFile;
+use super::{Place, PlaceError, Progress, Store, blocking};
+use crate::private_file::PrivateFile;
 
 /// The size of each read or write of a local file.
 pub(super) const BLOCK_BYTES: usize = 1024 * 1024;
 /// The size of each part of an object but the last. S3 accepts 10,000 parts of at least 5 MiB.
 pub(super) const PART_BYTES: usize = 8 * 1024 * 1024;
-/// Maximum number of pieces that wait for the thread that loads a backup.
-const PIECES_MAX: usize = 16;
 
 /// A file that is being read.
-enum Download {
+pub(crate) enum Download {
     File(tokio::fs::File),
     Object(Object),
 }
 
 impl Download {
-    async fn open(place: &Place, file: &str) -> io::Result<Self> {
+    pub(crate) async fn open(place: &Place, file: &str) -> io::Result<Self> {
         Ok(match &place.store {
             Store::Directory(path) => Self::File(tokio::fs::File::open(path.join(file)).await?),
             Store::S3(prefix) => Self::Object(prefix.get(file).await?),
@@ -35,7 +29,7 @@ impl Download {
     }
 
     /// Returns the next bytes; none at the end.
-    async fn next(&mut self) -> io::Result<Option<Bytes>> {
+    pub(crate) async fn next(&mut self) -> io::Result<Option<Bytes>> {
         match self {
             Self::File(file) => {
                 let mut block = BytesMut::with_capacity(BLOCK_BYTES);
@@ -74,34 +68,6 @@ impl Place {
         }
     }
 
-    /// Loads a backup while it is read, and verifies it.
-    ///
-    /// # Errors
-    ///
-    /// The file cannot be read, or is not a complete backup.
-    pub async fn load_backup(
-        &self,
-        file: &str,
-        progress: Progress<'_>,
-    ) -> Result<State, BackupError> {
-        let failed = self.failed(file);
-        let mut download = Download::open(self, file).await.map_err(&failed)?;
-        let (sender, receiver) = mpsc::channel(PIECES_MAX);
-        let name = self.name_of(file);
-        let loading = tokio::task::spawn_blocking(move || {
-            let current = Bytes::new();
-            load_backup_from(Pieces { receiver, current }, Path::new(&name), &|_| {})
-        });
-        while let Some(bytes) = download.next().await.map_err(&failed)? {
-            progress(bytes.len());
-            if sender.send(bytes).await.is_err() {
-                break;
-            }
-        }
-        drop(sender);
-        loading.await.map_err(|error| failed(error.into()))?
-    }
-
     /// Writes a file of any size, which appears once it is complete.
     ///
     /// # Errors
@@ -129,26 +95,8 @@ impl Place {
     }
 }
 
-/// The bytes of a download, for a thread that blocks.
-struct Pieces {
-    receiver: mpsc::Receiver<Bytes>,
-    current: Bytes,
-}
-
-impl Read for Pieces {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.current.is_empty() {
-            match self.receiver.blocking_recv() {
-                Some(bytes) => self.current = bytes,
-                None => return Ok(0),
-            }
-        }
-        (&mut self.current).reader().read(buffer)
-    }
-}
-
 /// A file that is being written. It appears with [`Upload::finish`].
-pub(super) struct Upload<'a> {
+pub(crate) struct Upload<'a> {
     place: &'a Place,
     name: &'a str,
     buffer: BytesMut,
@@ -162,7 +110,7 @@ enum Begun {
 }
 
 impl<'a> Upload<'a> {
-    pub(super) fn new(place: &'a Place, name: &'a str) -> Self {
+    pub(crate) fn new(place: &'a Place, name: &'a str) -> Self {
         Self {
             place,
             name,
@@ -172,11 +120,11 @@ impl<'a> Upload<'a> {
     }
 
     /// Returns the bytes that are sent at a time.
-    pub(super) fn piece_bytes(&self) -> usize {
+    pub(crate) fn piece_bytes(&self) -> usize {
         self.place.piece_bytes()
     }
 
-    pub(super) async fn write(&mut self, bytes: &[u8]) -> Result<(), PlaceError> {
+    pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), PlaceError> {
         self.buffer.extend_from_slice(bytes);
         while self.buffer.len() > self.piece_bytes() {
             let piece = self.buffer.split_to(self.piece_bytes()).freeze();
@@ -186,7 +134,7 @@ impl<'a> Upload<'a> {
         Ok(())
     }
 
-    pub(super) async fn finish(&mut self) -> Result<(), PlaceError> {
+    pub(crate) async fn finish(&mut self) -> Result<(), PlaceError> {
         let rest = self.buffer.split().freeze();
         if self.begun.is_none() {
             return self.place.replace(self.name, rest).await;
@@ -202,7 +150,7 @@ impl<'a> Upload<'a> {
     }
 
     /// Deletes what was written, after a failure.
-    pub(super) async fn abort(mut self) {
+    pub(crate) async fn abort(mut self) {
         match &mut self.begun {
             Some(Begun::Object(parts)) => parts.abort().await,
             _ => {

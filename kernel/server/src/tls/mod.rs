@@ -8,7 +8,6 @@
 
 pub(crate) mod clients;
 pub(crate) mod http;
-pub mod servers;
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -33,43 +32,11 @@ use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureS
 
 use self::clients::ClientVerifier;
 use crate::config;
-use crate::data::private_file::sync_parent;
+pub use crate::error::CertificateError;
+use crate::private_file::sync_parent;
 
-/// The reason certificates or keys are rejected.
-#[derive(Debug, thiserror::Error)]
-pub enum CertificateError {
-    /// A PEM file cannot be read, or does not contain the expected item.
-    #[error("cannot read {what} from {}: {reason}", path.display())]
-    Unreadable {
-        /// The expected item.
-        what: &'static str,
-        path: PathBuf,
-        reason: String,
-    },
-    /// A new certificate cannot be stored.
-    #[error("cannot write {}: {reason}", path.display())]
-    Unwritable { path: PathBuf, reason: String },
-    #[error("{} does not contain the certificate of an authority: {reason}", path.display())]
-    Authority { path: PathBuf, reason: String },
-    #[error(
-        "the outside authority in {} is also in tls.ca, where it can admit servers and issue any \
-         identity: remove it from there",
-        path.display()
-    )]
-    NotOutside { path: PathBuf },
-    /// The certificate was not signed by the authority, or is not valid at present.
-    #[error("the cluster's authority does not accept the certificate {}: {reason}", path.display())]
-    NotTrusted { path: PathBuf, reason: String },
-    #[error("the certificate {} does not belong to server {server}: it lacks the name {name}", path.display())]
-    NotThisServer {
-        path: PathBuf,
-        server: ServerId,
-        /// The missing name.
-        name: String,
-    },
-    #[error("the key {} does not belong to the certificate: {reason}", path.display())]
-    Key { path: PathBuf, reason: String },
-}
+/// The time between two looks at the files of certificates.
+pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// The server's certificate and key and the cluster's authority, all verified.
 #[derive(Debug)]
@@ -185,7 +152,7 @@ impl Identity {
     }
 
     /// The same for the certificate of any server.
-    fn load_any(tls: &config::Tls, protocol: Version) -> Result<Self, CertificateError> {
+    pub(crate) fn load_any(tls: &config::Tls, protocol: Version) -> Result<Self, CertificateError> {
         let modified = modified(tls);
         let provider = Arc::new(provider());
         let (authorities, chain) = (

@@ -8,7 +8,7 @@ use folkmoot_proto::handshake::Version;
 use folkmoot_proto::{ClusterId, ServerId};
 use quinn::VarInt;
 
-use crate::RunError;
+use crate::error::RunError;
 
 /// The reason a connection is closed. Other connections are not affected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

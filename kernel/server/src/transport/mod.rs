@@ -1,26 +1,25 @@
 //! QUIC endpoints and their tuning. The values were measured on loopback with mutual TLS.
 
-pub(crate) mod certificates;
 pub(crate) mod close;
+pub(crate) mod server_tls;
 pub(crate) mod stream;
 pub(crate) mod tcp;
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use folkmoot_proto::ServerId;
 use folkmoot_proto::handshake::{Protocol, Version};
 use quinn::congestion::CubicConfig;
-use quinn::crypto::rustls::{
-    HandshakeData, NoInitialCipherSuite, QuicClientConfig, QuicServerConfig,
-};
+use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
 use quinn::{AckFrequencyConfig, IdleTimeout, TransportConfig, VarInt};
 use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use socket2::{Domain, Socket, Type};
 
+use crate::error::EndpointError;
 use crate::tls::Identity;
 
 /// The requested size of each socket's buffers: a burst of a quarter of a second at 128 Mbit/s.
@@ -76,6 +75,9 @@ pub(crate) const SESSION_STREAMS_FIRST: u32 = 16;
 const PEER_UNI_STREAMS_MAX: u32 = 4;
 /// Maximum number of snapshots that a server sends to another at the same time.
 const PEER_BI_STREAMS_MAX: u32 = 1;
+
+/// The configuration of connections to other servers.
+pub(crate) type DialConfig = Arc<Mutex<quinn::ClientConfig>>;
 
 /// Returns the version that the handshake of a connection has selected. Returns none if the other
 /// side supports no common one.
@@ -255,16 +257,6 @@ pub(crate) fn dialler(tls: rustls::ClientConfig) -> Result<quinn::ClientConfig, 
     let mut config = quinn::ClientConfig::new(Arc::new(crypto));
     config.transport_config(Arc::new(transport(Protocol::Peer)));
     Ok(config)
-}
-
-/// The reason an endpoint cannot be opened.
-#[derive(Debug, thiserror::Error)]
-pub enum EndpointError {
-    /// The TLS configuration lacks the cipher that QUIC needs for its first packets.
-    #[error("cannot use the TLS configuration for QUIC: {0}")]
-    Tls(#[from] NoInitialCipherSuite),
-    #[error("cannot use the socket: {0}")]
-    Socket(#[from] io::Error),
 }
 
 fn transport(protocol: Protocol) -> TransportConfig {

@@ -10,8 +10,10 @@ use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use super::{CertificateError, Identity};
-use crate::{StartError, config, transport};
+use super::tcp;
+use crate::config;
+use crate::error::{CertificateError, StartError};
+use crate::tls::Identity;
 
 /// An encrypted connection whose other end has the certificate of a server.
 pub type ServerStream = TlsStream<TcpStream>;
@@ -46,12 +48,11 @@ impl ServerTls {
     ///
     /// The address is in use, or is not one of this machine.
     pub fn listen(address: SocketAddr) -> Result<TcpListener, StartError> {
-        let mut listener = transport::tcp::listen(address, false);
+        let mut listener = tcp::listen(address, false);
         let is_taken = |error: &io::Error| error.kind() == io::ErrorKind::AddrInUse;
         // The machine can lack IPv6.
         if address.ip() == Ipv6Addr::UNSPECIFIED && listener.as_ref().is_err_and(|e| !is_taken(e)) {
-            listener =
-                transport::tcp::listen((Ipv4Addr::UNSPECIFIED, address.port()).into(), false);
+            listener = tcp::listen((Ipv4Addr::UNSPECIFIED, address.port()).into(), false);
         }
         let listener = listener.and_then(TcpListener::from_std);
         listener.map_err(|error| StartError::listening("peer", address, error))

@@ -12,8 +12,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Notify;
 
 use super::close::Close;
-use crate::listeners::buffers::Meter;
-use crate::threads::lock;
+use crate::buffers::Meter;
+use crate::lock::lock;
 
 /// Maximum bytes of unfinished frames on a connection, over all its streams. Without this limit,
 /// many streams that each stop within a large frame could fill the server's memory, because QUIC

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 
 use crate::config::ServerConfig;
-use crate::threads::lock;
+use crate::lock::lock;
 use crate::transport::canonical;
 
 /// The number of connections that wait to be accepted. All clients of a failed server arrive at once.

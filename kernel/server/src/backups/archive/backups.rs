@@ -1,7 +1,7 @@
 //! The regular backups in an archive.
 
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime};
+use std::sync::Arc;
+use std::time::Duration;
 
 use chrono::{DateTime, SubsecRound as _, TimeDelta, Utc};
 use folkmoot_proto::LogIndex;
@@ -9,14 +9,11 @@ use folkmoot_proto::frame::FrameError;
 
 use super::files::{BackupName, LogName};
 use super::keeper::Shared;
-use super::log::Waiting;
-use super::place::PlaceError;
-use super::transfer::Upload;
 use crate::backups::file::Encoder;
 use crate::config::Backups;
-use crate::execution::state_access::{OpenView, StateAccess, ViewLost};
-use crate::snapshots::transfer::BACKUP_PAUSE;
-use crate::threads::lock;
+use crate::services::state_access::{BACKUP_PAUSE, OpenView, StateAccess, ViewLost};
+use crate::store::{PlaceError, Upload, Waiting};
+use crate::views::LastBackup;
 
 /// The pause between two backups if the first one is too early, because the server has not yet
 /// applied the entries before the archived ones.
@@ -48,23 +45,6 @@ enum WriteError {
     TooSlow(Duration),
 }
 
-/// The time of the last regular backup.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LastBackup(Arc<Mutex<Option<SystemTime>>>);
-
-impl LastBackup {
-    /// Returns the milliseconds since the last backup, if there is one.
-    pub(crate) fn age_ms(&self) -> Option<u64> {
-        let at = *lock(&self.0);
-        let age = at?.elapsed().unwrap_or_default();
-        Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
-    }
-
-    fn set(&self, at: Option<DateTime<Utc>>) {
-        *lock(&self.0) = at.map(Into::into);
-    }
-}
-
 /// The regular backups.
 pub(super) struct KeptBackups<'a> {
     pub(super) shared: &'a Shared,
@@ -81,7 +61,7 @@ impl KeptBackups<'_> {
         let mut newest = reporter.insist(LIST, 0, list).await.pop();
         let mut retry = reporter.retry;
         loop {
-            self.last.set(newest.map(|backup| backup.at));
+            self.last.set(newest.map(|backup| backup.at.into()));
             if let Some(backup) = newest {
                 tokio::select! {
                     () = self.until_due(backup) => {}
@@ -94,7 +74,7 @@ impl KeptBackups<'_> {
             match reporter.result(WRITE, self.write(newest).await) {
                 Some(written) => {
                     newest = written.or(newest);
-                    self.last.set(newest.map(|backup| backup.at));
+                    self.last.set(newest.map(|backup| backup.at.into()));
                     retry = reporter.retry;
                     tokio::time::sleep(NOT_APPLIED).await;
                 }
@@ -186,7 +166,7 @@ impl KeptBackups<'_> {
         let end = encoder.end()?;
         reporter.watch(WRITE, bytes, upload.write(&end)).await?;
         // A reader takes a backup that is ahead of the log for the sign of a gap.
-        self.waiting.urgent.notify_one();
+        self.waiting.hurry();
         let mut log = self.shared.log.subscribe();
         let _ = tokio::time::timeout(LOG_TIMEOUT, log.wait_for(|log| log.next > index)).await;
         Ok(reporter.watch(WRITE, bytes, upload.finish()).await?)

@@ -1,22 +1,19 @@
 //! Writes the archive of a server, as `server.toml` configures it. It has a thread of its own, for
 //! which no other thread waits, and none of its failures stops the server.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use folkmoot_proto::ClusterId;
 use tokio::runtime::Runtime;
 use tokio::sync::{Mutex, Notify, watch};
 
 use super::backups::KeptBackups;
-use super::log::{Log, LogFeed, LogProgress, Queue};
-use super::place::{Place, PlaceError};
-use super::reporter::Reporter;
-use crate::config::Backups;
-use crate::threads::{Parts, Services};
-
-/// The time in which a server that is stopping writes the last entries.
-const LAST_WRITE: Duration = Duration::from_secs(2);
+use super::log::{Log, LogProgress};
+use crate::config::{Backups, ServerConfig};
+use crate::problems::{ProblemKind, Problems};
+use crate::services::Services;
+use crate::store::{LogFeed, Place, PlaceError, Queue, Reporter, supervise};
 
 /// Keeps the archive of one server.
 #[derive(Debug)]
@@ -55,14 +52,17 @@ impl Shared {
 
 impl Keeper {
     /// Returns the keeper and its input, if this server makes backups.
-    pub(crate) fn new(parts: &Parts, services: &Services) -> Option<(Self, LogFeed)> {
+    pub(crate) fn new(
+        config: &ServerConfig,
+        cluster: ClusterId,
+        services: &Services,
+    ) -> Option<(Self, LogFeed)> {
         let (feed, queue) = LogFeed::new();
-        let cluster = parts.data.bootstrap.cluster;
         let keeper = Self {
-            config: parts.config.backups.clone()?,
+            config: config.backups.clone()?,
             directories: [cluster.to_string(), format!("server-{}", services.server)],
             services: services.clone(),
-            reporter: Reporter::new(services.problems.clone()),
+            reporter: reporter(services.problems.clone()),
             queue,
         };
         Some((keeper, feed))
@@ -70,7 +70,7 @@ impl Keeper {
 
     /// Runs until the server stops.
     pub(crate) fn run(mut self, runtime: Runtime) {
-        let (reporter, running) = (self.reporter.clone(), self.queue.running.clone());
+        let (reporter, running) = (self.reporter.clone(), self.queue.running());
         supervise(&runtime, &reporter, &running, async || self.keep().await);
         // Does not wait for a directory that does not answer.
         runtime.shutdown_background();
@@ -96,7 +96,7 @@ impl Keeper {
             config: &self.config,
             state: &self.services.state(),
             last: &self.services.last_backup,
-            waiting: self.queue.waiting.clone(),
+            waiting: self.queue.waiting(),
         };
         tokio::select! {
             () = log.keep(&mut self.queue) => {}
@@ -105,54 +105,11 @@ impl Keeper {
     }
 }
 
-/// Runs `keep` until it returns or the server stops, and again after each panic.
-pub(crate) fn supervise(
-    runtime: &Runtime,
-    reporter: &Reporter,
-    running: &watch::Receiver<()>,
-    mut keep: impl AsyncFnMut(),
-) {
-    let mut pause = Duration::ZERO;
-    loop {
-        let mut running = running.clone();
-        let stopped = async {
-            stop(&mut running).await;
-            tokio::time::sleep(LAST_WRITE).await;
-        };
-        let kept = async {
-            tokio::time::sleep(pause).await;
-            keep().await;
-        };
-        let healthy = async {
-            tokio::time::sleep(pause + 2 * reporter.patience).await;
-            reporter.succeeded(reporter.task);
-            std::future::pending().await
-        };
-        let run = async {
-            tokio::select! {
-                () = kept => {}
-                () = stopped => {}
-                () = healthy => {}
-            }
-        };
-        // Each run reads its position from the archive, and notices the entries that were lost.
-        let Err(panic) = catch_unwind(AssertUnwindSafe(|| runtime.block_on(run))) else {
-            return;
-        };
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-        reporter.failed(
-            reporter.task,
-            &format!("panic: {}", text.unwrap_or_default()),
-        );
-        if running.has_changed().is_err() {
-            return;
-        }
-        pause = reporter.retry;
-    }
-}
-
-/// Waits until the server stops.
-pub(super) async fn stop(running: &mut watch::Receiver<()>) {
-    while running.changed().await.is_ok() {}
+pub(super) fn reporter(problems: Problems) -> Reporter {
+    Reporter::new(
+        problems,
+        ProblemKind::BackupStore,
+        "backups",
+        "keep the archive",
+    )
 }

@@ -1,20 +1,16 @@
 //! The archived log. Objects cannot grow, so each write is a small file of its own. These are
 //! merged into parts of some MiB, so that each entry is uploaded twice at most.
 
-use std::ops::ControlFlow;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use folkmoot_core::consensus::ConsensusEvent;
 use folkmoot_proto::LogIndex;
 use folkmoot_proto::entry::Entry;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::mpsc;
 
 use super::files::{LogName, decode_log, encode_entries, log_file};
-use super::keeper::{Shared, stop};
-use super::place::PlaceError;
+use super::keeper::Shared;
+use crate::store::{PlaceError, Queue};
 
 /// The size from which a part of the log is complete.
 const PART_BYTES: usize = 4 * 1024 * 1024;
@@ -24,112 +20,6 @@ pub(super) const PART_FILES: usize = 256;
 const MERGES_MAX: usize = 4;
 /// The time without new entries after which the archive is compared with the state.
 const COMPARE_EVERY: Duration = Duration::from_secs(5);
-/// Maximum bytes of entries that wait for the archive. Beyond it, entries are left out, and another
-/// backup follows.
-const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
-
-/// Passes committed entries to the archive or the audit log, without waiting for it.
-#[derive(Debug)]
-pub(crate) struct LogFeed {
-    entries: mpsc::UnboundedSender<Vec<Entry>>,
-    waiting: Arc<Waiting>,
-    /// The server stops when this is dropped.
-    _running: watch::Sender<()>,
-}
-
-/// The other end of a [`LogFeed`].
-#[derive(Debug)]
-pub(crate) struct Queue {
-    entries: mpsc::UnboundedReceiver<Vec<Entry>>,
-    pub(super) waiting: Arc<Waiting>,
-    pub(super) running: watch::Receiver<()>,
-}
-
-/// The entries in the queue.
-#[derive(Debug, Default)]
-pub(super) struct Waiting {
-    bytes: AtomicUsize,
-    /// Ends the pause between two writes.
-    pub(super) urgent: Notify,
-}
-
-impl LogFeed {
-    pub(crate) fn new() -> (Self, Queue) {
-        let (sender, entries) = mpsc::unbounded_channel();
-        let (keep_running, running) = watch::channel(());
-        let waiting = Arc::default();
-        let feed = Self {
-            entries: sender,
-            waiting: Arc::clone(&waiting),
-            _running: keep_running,
-        };
-        let queue = Queue {
-            entries,
-            waiting,
-            running,
-        };
-        (feed, queue)
-    }
-
-    /// Passes the entries of an event on, if it has any.
-    pub(crate) fn observe(&self, event: &ConsensusEvent) {
-        let ConsensusEvent::Committed { entries } = event else {
-            return;
-        };
-        if self.waiting.bytes.load(Ordering::Relaxed) >= WAITING_BYTES_MAX {
-            return;
-        }
-        let added = bytes(entries);
-        let waiting = self.waiting.bytes.fetch_add(added, Ordering::Relaxed) + added;
-        // This fails only while the server stops.
-        let _ = self.entries.send(entries.clone());
-        if waiting >= WAITING_BYTES_MAX / 4 {
-            self.waiting.urgent.notify_one();
-        }
-    }
-}
-
-impl Queue {
-    /// Returns a receiver whose sender is dropped when the server stops.
-    pub(crate) fn running(&self) -> watch::Receiver<()> {
-        self.running.clone()
-    }
-
-    /// Takes the waiting entries. Also returns whether they are the last ones.
-    pub(crate) fn take(&mut self) -> (Vec<Entry>, bool) {
-        let mut entries = Vec::new();
-        let end = loop {
-            match self.entries.try_recv() {
-                Ok(more) => entries.extend(more),
-                Err(end) => break end,
-            }
-        };
-        (self.waiting.bytes).fetch_sub(bytes(&entries), Ordering::Relaxed);
-        (entries, end == mpsc::error::TryRecvError::Disconnected)
-    }
-
-    /// Waits between two writes, unless many entries wait or the server stops.
-    pub(crate) async fn rest(&mut self, time: Duration) {
-        tokio::select! {
-            () = tokio::time::sleep(time) => {}
-            () = self.waiting.urgent.notified() => {}
-            () = stop(&mut self.running) => {}
-        }
-    }
-
-    /// Waits after a failure. Breaks if the server stops.
-    pub(crate) async fn pause(&mut self, time: Duration) -> ControlFlow<()> {
-        match tokio::time::timeout(time, stop(&mut self.running)).await {
-            Ok(()) => ControlFlow::Break(()),
-            Err(_) => ControlFlow::Continue(()),
-        }
-    }
-}
-
-fn bytes(entries: &[Entry]) -> usize {
-    let each = entries.iter().map(|entry| entry.payload.len());
-    each.map(|payload| payload + size_of::<Entry>()).sum()
-}
 
 /// The extent of the archived log.
 #[derive(Clone, Copy, Debug, Default)]
@@ -188,19 +78,17 @@ impl<'a, A: Fn() -> LogIndex> Log<'a, A> {
         loop {
             // Read before the queue is: the entries up to this one were queued before.
             let applied = (self.applied)();
-            let received = tokio::time::timeout(self.compare_every, queue.entries.recv()).await;
+            let received = tokio::time::timeout(self.compare_every, queue.receive()).await;
             let mut entries = match received {
                 Ok(None) => return,
                 Ok(Some(entries)) => entries,
                 Err(_) => {
-                    if applied >= self.next() && queue.entries.is_empty() {
+                    if applied >= self.next() && queue.is_empty() {
                         self.skip_to(applied.next(), &complete);
                     }
                     continue;
                 }
             };
-            (queue.waiting.bytes).fetch_sub(bytes(&entries), Ordering::Relaxed);
-            entries.extend(queue.take().0);
             // After a restart, the server receives some entries again.
             entries.retain(|entry| entry.index >= self.next());
             for run in entries.chunk_by(|entry, after| after.index == entry.index.next()) {

@@ -8,8 +8,9 @@ use folkmoot_proto::LogIndex;
 use folkmoot_proto::entry::Entry;
 
 use super::files::{BackupName, DecodedLog, LogName, decode_log};
-use super::place::{Listing, Place};
-use crate::backups::file::{BackupError, Progress};
+use crate::backups::download::download_backup;
+use crate::backups::file::BackupError;
+use crate::store::{Listing, Place, Progress};
 
 /// The directories below a place that are searched: those of clusters, and of their servers.
 const DEPTH: usize = 2;
@@ -165,7 +166,7 @@ impl<'a> Archive<'a> {
     /// Loads a backup. Returns none if it has a flaw, or if the server has deleted it meanwhile.
     pub(super) async fn load(&mut self, backup: BackupName) -> Option<State> {
         let name = backup.to_string();
-        let flaw = match self.place.load_backup(&name, self.progress).await {
+        let flaw = match download_backup(&self.place, &name, self.progress).await {
             Ok(state) => {
                 let position = state.position();
                 if (position.index, position.zxid) == (backup.index, backup.zxid) {

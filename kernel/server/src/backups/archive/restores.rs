@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use folkmoot_proto::Zxid;
 
-use super::place::{Place, PlaceError};
+use crate::store::{Place, PlaceError};
 
 /// The file beside the backups with the first zxid of the last cluster that was restored from them.
 const RECORD: &str = "last-restore.txt";

@@ -15,11 +15,12 @@ use folkmoot_proto::{ClusterId, LogIndex, LogTime, Term, WallTime, Zxid};
 use tokio::sync::watch;
 
 use super::files::{BackupName, LogName, decode_log, encode_entries, log_file};
-use super::keeper::{Shared, supervise};
-use super::log::{Log, LogFeed, PART_FILES};
-use super::reporter::Reporter;
-use super::{Archives, Place, Target};
-use crate::{BackupFile, Problems, load_backup_from};
+use super::keeper::{Shared, reporter};
+use super::log::{Log, PART_FILES};
+use super::{Archives, Target};
+use crate::backups::file::{BackupFile, load_backup_from};
+use crate::problems::Problems;
+use crate::store::{LogFeed, Place, supervise};
 
 fn bootstrap() -> Bytes {
     let server = serde_json::json!({"id": 1, "peer_address": "h:1", "client_address": "h:2"});
@@ -130,7 +131,7 @@ impl Folder {
     }
 
     fn shared(&self, problems: &Problems) -> Shared {
-        let mut reporter = Reporter::new(problems.clone());
+        let mut reporter = reporter(problems.clone());
         reporter.retry = Duration::from_millis(1);
         Shared::new(Place::open(&self.server(1)).unwrap(), reporter)
     }
@@ -432,7 +433,7 @@ async fn a_failing_place_is_reported_until_it_works() {
 #[tokio::test]
 async fn a_hanging_place_is_reported() {
     let problems = Problems::default();
-    let mut reporter = Reporter::new(problems.clone());
+    let mut reporter = reporter(problems.clone());
     reporter.patience = Duration::from_millis(1);
     let step = async { Ok::<_, String>(until_present(&problems).await) };
     let message = reporter.attempt("write the log", 0, step).await.unwrap();
@@ -443,7 +444,7 @@ async fn a_hanging_place_is_reported() {
 #[test]
 fn the_archive_begins_again_after_a_panic() {
     let problems = Problems::default();
-    let mut reporter = Reporter::new(problems.clone());
+    let mut reporter = reporter(problems.clone());
     reporter.retry = Duration::ZERO;
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().build().unwrap();

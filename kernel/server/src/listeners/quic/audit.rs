@@ -8,9 +8,7 @@ use folkmoot_proto::intent::Intent;
 use folkmoot_proto::servers::ServerChange;
 use tokio::sync::oneshot;
 
-use crate::execution::ToExecution;
-use crate::execution::announcements::Announce;
-use crate::threads::Services;
+use crate::services::{Announce, Services, ToExecution};
 
 /// The time after which a request is refused, because it was not logged.
 const PATIENCE: Duration = Duration::from_secs(5);

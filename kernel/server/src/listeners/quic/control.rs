@@ -9,15 +9,13 @@ use folkmoot_proto::client::{ControlReply, ControlRequest};
 use folkmoot_proto::servers::ChangeRefused;
 use tokio::sync::Semaphore;
 
-use super::{Client, ClientsContext, ClientsEvent, Handle, audit};
-use crate::host::clock;
+use super::{Client, ClientsContext, ClientsEvent, Handle, ListenerEvent, audit};
 use crate::listeners::admission::until_denied;
-use crate::network::NetworkEvent;
+use crate::lock::lock;
 use crate::snapshots::transfer::{self, SnapshotError};
-use crate::threads::lock;
-use crate::tls;
 use crate::transport::close::Close;
 use crate::transport::stream::FrameReader;
+use crate::{clock, tls};
 
 pub(super) struct ControlStream {
     client: Client,
@@ -75,7 +73,7 @@ impl ControlStream {
         match request {
             Control::Operator(_) if !may_begin => {
                 let result = Box::new(Err(ChangeRefused::NotLeading { leader: None }));
-                let reply = NetworkEvent::Reply(self.id, ControlReply::ServersChanged { result });
+                let reply = ListenerEvent::Reply(self.id, ControlReply::ServersChanged { result });
                 // This fails only while the server stops.
                 let _ = self.context.events.send(reply).await;
             }
@@ -111,7 +109,7 @@ impl ControlStream {
     }
 
     async fn ask_loop(&self, request: Permitted<OperatorRequest>) {
-        let event = NetworkEvent::Operator {
+        let event = ListenerEvent::Operator {
             connection: self.id,
             credential: self.client.authenticated.credential.clone(),
             request,
@@ -139,7 +137,7 @@ impl ControlStream {
                 "an operator has replaced the certificate of this server"
             );
         }
-        let reply = NetworkEvent::Reply(self.id, ControlReply::CertificateRenewed { result });
+        let reply = ListenerEvent::Reply(self.id, ControlReply::CertificateRenewed { result });
         // This fails only while the server stops.
         let _ = self.context.events.send(reply).await;
     }

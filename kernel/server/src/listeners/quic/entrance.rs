@@ -155,10 +155,9 @@ mod tests {
     use folkmoot_core::execution::ClientEvent;
     use folkmoot_proto::client::{ControlReply, ControlRequest};
 
-    use super::super::Clients;
+    use super::super::{Clients, ListenerEvent};
     use super::*;
-    use crate::execution::ToExecution;
-    use crate::network::NetworkEvent;
+    use crate::services::ToExecution;
 
     /// A detector may expire a session at once whose client has ended its stream.
     #[tokio::test]
@@ -179,7 +178,7 @@ mod tests {
 
         let (mut clients, mut inputs) = (Clients::new(1 << 20), Vec::new());
         let mut next_input = async || loop {
-            let Some(NetworkEvent::Clients(event)) = events.recv().await else {
+            let Some(ListenerEvent::Clients(event)) = events.recv().await else {
                 panic!("an event of a client");
             };
             clients.handle(event, None, &mut inputs);

@@ -17,21 +17,25 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use folkmoot_core::access::Permitted;
+use folkmoot_core::access::control::OperatorRequest;
 use folkmoot_core::execution::{ClientEvent, ConnectionId, StreamId};
+use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{ClientFrame, ControlReply};
 use folkmoot_proto::handshake::Version;
 use folkmoot_proto::{ClusterId, ServerId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
+use crate::buffers::Meter;
 use crate::config::Tls;
+use crate::error::RunError;
 use crate::listeners::Ids;
 use crate::listeners::admission::{Authenticated, until_denied};
-use crate::listeners::buffers::Meter;
-use crate::network::NetworkEvent;
-use crate::threads::{Services, lock};
+use crate::lock::lock;
+use crate::services::Services;
+use crate::transport;
 use crate::transport::close::Close;
 use crate::transport::stream::{FrameReader, Outgoing, Sink, Source};
-use crate::{RunError, transport};
 
 use control::ControlStream;
 pub use entrance::{Admitted, Entrance, NotAdmitted, Presented, Report};
@@ -39,6 +43,7 @@ use handle::Handle;
 pub(crate) use output::Frames;
 pub(crate) use registry::Clients;
 use registry::{Connection, SessionStream};
+pub(crate) use reports::Answers;
 
 /// Maximum number of client connections to one server.
 const CONNECTIONS_MAX: usize = 16 * 1024;
@@ -51,7 +56,24 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// of its watches.
 const LAST_FRAMES: Duration = Duration::from_millis(200);
 
-/// An event of a client connection, for the network thread's loop.
+/// An event of this listener, for the network thread's loop.
+#[derive(Debug)]
+pub(crate) enum ListenerEvent {
+    Clients(ClientsEvent),
+    /// The connection's next request waits until `turn` is dropped.
+    Operator {
+        connection: ConnectionId,
+        credential: Arc<Credential>,
+        request: Permitted<OperatorRequest>,
+        turn: Option<OwnedSemaphorePermit>,
+    },
+    /// The reply to a request that needs nothing from the network thread.
+    Reply(ConnectionId, ControlReply),
+    /// A client needs the reports of all servers.
+    Reports(Answers),
+}
+
+/// An event of a client connection, for [`Clients`].
 #[derive(Debug)]
 pub(crate) enum ClientsEvent {
     /// A client has sent its hello.
@@ -143,7 +165,7 @@ pub(crate) struct OwnCertificate {
 /// Values shared by the tasks of all client connections.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientsContext {
-    events: mpsc::Sender<NetworkEvent>,
+    events: mpsc::Sender<ListenerEvent>,
     pub(crate) greeting: Arc<Greeting>,
     pub(crate) drained: Drained,
     backups: Arc<Semaphore>,
@@ -155,7 +177,7 @@ pub(crate) struct ClientsContext {
 
 impl ClientsContext {
     pub(crate) fn new(
-        events: mpsc::Sender<NetworkEvent>,
+        events: mpsc::Sender<ListenerEvent>,
         greeting: Greeting,
         certificate: OwnCertificate,
         endpoint: &str,
@@ -176,7 +198,7 @@ impl ClientsContext {
 
     async fn send(&self, event: ClientsEvent) {
         // This fails only while the server stops.
-        let _ = self.events.send(NetworkEvent::Clients(event)).await;
+        let _ = self.events.send(ListenerEvent::Clients(event)).await;
     }
 }
 
@@ -422,7 +444,7 @@ mod tests {
     use super::*;
 
     /// Returns the context of a server whose threads do not run, and the events for its loop.
-    pub(super) fn context() -> (ClientsContext, mpsc::Receiver<NetworkEvent>) {
+    pub(super) fn context() -> (ClientsContext, mpsc::Receiver<ListenerEvent>) {
         let greeting = Greeting::new(ClusterId([1; 16]), ServerId(1));
         let (events, inbox) = mpsc::channel(1);
         let services = Services::idle().0;

@@ -8,7 +8,6 @@ use folkmoot_proto::client::{ControlReply, ServerFrame};
 use folkmoot_proto::frame;
 use folkmoot_proto::handshake::Version;
 
-use crate::execution::TurnOutput;
 use crate::listeners::admission::denied_read;
 use crate::listeners::{Ids, Listener};
 
@@ -63,8 +62,8 @@ impl Listener for Frames {
         }
     }
 
-    fn end_turn(&mut self, network: &mut TurnOutput) {
-        network.clients = std::mem::take(self);
+    fn end_turn(&mut self, network: &mut Frames) {
+        *network = std::mem::take(self);
     }
 }
 

@@ -12,8 +12,8 @@ use tokio::task::AbortHandle;
 use super::output::{Frames, StreamOutput};
 use super::pacing::Pacing;
 use super::{Client, ClientsEvent, Drained, Handle};
-use crate::execution::ToExecution;
-use crate::listeners::buffers::Meter;
+use crate::buffers::Meter;
+use crate::services::ToExecution;
 use crate::transport::close::Close;
 use crate::transport::stream::Outgoing;
 

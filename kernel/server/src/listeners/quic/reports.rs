@@ -1,19 +1,27 @@
 //! The reports of all servers, as far as a client may read them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use folkmoot_proto::ServerId;
 use folkmoot_proto::access::Credential;
-use folkmoot_proto::client::ControlRequest;
-use tokio::sync::Mutex;
+use folkmoot_proto::client::{ControlRequest, ServerStatus};
+use folkmoot_proto::health::ServerHealth;
+use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep_until};
 
-use super::{ClientsContext, Report};
-use crate::network::reports::collect;
+use super::{ClientsContext, ListenerEvent, Report};
 use crate::transport::close::Close;
 
 /// The time for which the reports of all servers are used again. It bounds the work that clients
 /// can cause on the network threads.
 const REPORTS_KEPT: Duration = Duration::from_millis(200);
+/// The time in which a server must answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+type Answer = Result<(ServerStatus, ServerHealth), String>;
+/// The recipient of a round. It gets this server's answer first.
+pub(crate) type Answers = mpsc::UnboundedSender<(ServerId, Answer)>;
 
 #[derive(Debug)]
 pub(super) struct Kept {
@@ -80,4 +88,33 @@ impl ClientsContext {
             sleep_until(next).await;
         }
     }
+}
+
+/// Runs a round, and returns a report for each server. `endpoint` stands for this server while its
+/// log does not list it.
+async fn collect(events: &mpsc::Sender<ListenerEvent>, endpoint: &str) -> Vec<Report> {
+    let (sender, mut arrivals) = mpsc::unbounded_channel();
+    let (mut endpoints, mut answers) = (BTreeMap::new(), BTreeMap::new());
+    let round = async {
+        events.send(ListenerEvent::Reports(sender)).await.ok()?;
+        let (here, own) = arrivals.recv().await?;
+        endpoints.insert(here, endpoint.to_owned());
+        let listed = own.iter().flat_map(|(status, _)| &status.members).flatten();
+        endpoints.extend(listed.map(|listed| (listed.server, listed.client_address.clone())));
+        answers.insert(here, own);
+        while answers.len() < endpoints.len() {
+            answers.extend([arrivals.recv().await?]);
+        }
+        Some(())
+    };
+    let _ = tokio::time::timeout(ANSWER_TIMEOUT, round).await;
+    let silent = || Err(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()));
+    if endpoints.is_empty() {
+        endpoints.insert(ServerId::ZERO, endpoint.to_owned());
+    }
+    let report = |(server, endpoint)| Report {
+        endpoint,
+        answer: answers.remove(&server).unwrap_or_else(silent),
+    };
+    endpoints.into_iter().map(report).collect()
 }

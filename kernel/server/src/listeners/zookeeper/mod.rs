@@ -34,14 +34,14 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tokio_rustls::Accept;
 
-use crate::RunError;
+use crate::buffers::Meter;
+use crate::clock;
 use crate::config::ZooKeeper;
-use crate::execution::{ToExecution, TurnOutput};
-use crate::host::clock;
+use crate::error::RunError;
 use crate::listeners::admission::{denied_read, has_passed, until_denied};
-use crate::listeners::buffers::Meter;
-use crate::listeners::{Ids, Listener};
-use crate::threads::{Services, lock};
+use crate::listeners::{Ids, Listener, quic};
+use crate::lock::lock;
+use crate::services::{Services, ToExecution};
 use crate::transport::stream::Outgoing;
 
 use self::refusals::{Refusals, warn_of_lower_limits};
@@ -96,7 +96,7 @@ impl Listener for GatewayLink {
 
     /// Most writes come from the clients of other servers, and no client of this one watches them.
     /// The caller handles these itself if the gateway is idle, which costs less than waking it.
-    fn end_turn(&mut self, _: &mut TurnOutput) {
+    fn end_turn(&mut self, _: &mut quic::Frames) {
         if self.turn.is_empty() {
             return;
         }

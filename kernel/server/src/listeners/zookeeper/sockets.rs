@@ -8,8 +8,8 @@ use rustix::process::{Resource, getrlimit};
 use socket2::SockRef;
 
 use super::tls::Certificates;
-use crate::StartError;
 use crate::config::{ZooKeeper, ZooKeeperSasl};
+use crate::error::StartError;
 
 /// Maximum number of connections.
 const CONNECTIONS_MAX: u64 = 64 * 1024;

@@ -7,10 +7,11 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::TlsAcceptor;
 
 use crate::config::ZooKeeperTls;
+use crate::lock::lock;
 use crate::problems::{ProblemKind, Problems};
-use crate::threads::lock;
-use crate::tls::{CertificateError, Modified, provider, read_certificates, read_key, roots};
-use crate::transport::certificates::LOOK_EVERY;
+use crate::tls::{
+    CertificateError, LOOK_EVERY, Modified, provider, read_certificates, read_key, roots,
+};
 
 /// The certificates for new connections.
 #[derive(Clone)]

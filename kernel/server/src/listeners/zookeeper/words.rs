@@ -14,9 +14,9 @@ use tokio::time::timeout;
 
 use super::sockets::BACKLOG;
 use super::{CLOSE_TIMEOUT, HELLO_TIMEOUT, Shared};
-use crate::execution::ToExecution;
-use crate::execution::state_access::StateRequest;
-use crate::host::clock;
+use crate::clock;
+use crate::services::ToExecution;
+use crate::services::state_access::StateRequest;
 
 /// ZooKeeper's default.
 const TRACE_MASK: i64 = 306;

@@ -5,9 +5,9 @@ use folkmoot_storage::FjallStore;
 
 use super::*;
 use crate::backups::file::Chunks;
-use crate::execution::state_access::StateRequest;
-use crate::execution::{ExecutionInbox, ToExecution};
-use crate::threads::tests::empty_state;
+use crate::services::state_access::StateRequest;
+use crate::services::tests::empty_state;
+use crate::services::{ExecutionInbox, ToExecution};
 
 /// Returns a snapshot at entry `index`.
 fn snapshot(index: u64) -> (StateMeta, Vec<RecordChange>) {

@@ -1,0 +1,113 @@
+//! The parts of a server that its threads share: execution's queue, the views, and the reports of
+//! failures.
+
+mod queue;
+pub(crate) mod state_access;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use folkmoot_proto::ServerId;
+use folkmoot_storage::LogService;
+
+pub(crate) use self::queue::{Announce, ExecutionInbox, ExecutionQueue, ToExecution};
+use self::state_access::StateAccess;
+use crate::buffers::Buffers;
+use crate::clock;
+use crate::fatal::Fatal;
+use crate::metrics::{Metrics, Sources};
+use crate::problems::Problems;
+use crate::transport::tcp;
+use crate::views::{EnsembleView, ExecutionView, LastBackup, StateLimit};
+
+/// The parts of a server that any thread can use. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct Services {
+    pub(crate) server: ServerId,
+    /// The commit from which the program was built.
+    pub(crate) commit: Option<&'static str>,
+    pub(crate) queue: ExecutionQueue,
+    pub(crate) view: Arc<ExecutionView>,
+    pub(crate) ensemble: EnsembleView,
+    /// The directories of the checkpoint and of the log.
+    pub(crate) directories: Arc<[PathBuf; 2]>,
+    pub(crate) buffers: Buffers,
+    pub(crate) tcp: tcp::Port,
+    pub(crate) last_backup: LastBackup,
+    pub(crate) problems: Problems,
+    pub(crate) metrics: Option<Metrics>,
+    pub(crate) fatal: Fatal,
+}
+
+impl Services {
+    pub(crate) fn state(&self) -> StateAccess {
+        StateAccess::new(self.queue.clone())
+    }
+
+    /// Returns the values that a scrape reads once the data is loaded.
+    pub(crate) fn metric_sources(&self, log: &LogService, state_limit: StateLimit) -> Sources {
+        Sources {
+            loaded_at: clock::now().tick,
+            view: self.view.clone(),
+            buffers: self.buffers.clone(),
+            tcp: self.tcp.clone(),
+            last_backup: self.last_backup.clone(),
+            fatal: self.fatal.clone(),
+            state_limit,
+            pace: log.pace(),
+            growth: log.growth(),
+            space: log.space(),
+        }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use folkmoot_core::execution::{Execution, ExecutionConfig};
+    use folkmoot_core::state::State;
+    use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
+    use folkmoot_proto::limits::Limits;
+    use folkmoot_proto::{ClusterId, WallTime};
+
+    use super::*;
+
+    pub(crate) fn empty_state() -> State {
+        let bootstrap = Bootstrap {
+            cluster: ClusterId([1; 16]),
+            created: WallTime(0),
+            servers: vec![BootstrapServer {
+                id: ServerId(1),
+                peer_address: "localhost:1".to_owned(),
+                client_address: "localhost:2".to_owned(),
+            }],
+            limits: Limits::default(),
+            restored: None,
+            feature_level: None,
+        };
+        State::new(bootstrap.to_bytes().into()).expect("a state")
+    }
+
+    impl Services {
+        /// Returns the services of a server whose threads do not run, and execution's inbox.
+        pub(crate) fn idle() -> (Self, ExecutionInbox) {
+            let (server, (queue, inbox)) = (ServerId(1), ExecutionQueue::new());
+            let config = ExecutionConfig::new(server, 1);
+            let execution = Execution::new(config, empty_state(), clock::now());
+            let services = Self {
+                server,
+                commit: None,
+                queue,
+                view: Arc::new(ExecutionView::new(&execution)),
+                ensemble: EnsembleView::default(),
+                directories: Arc::default(),
+                buffers: Buffers::new(usize::MAX, Problems::default()),
+                tcp: tcp::Port::default(),
+                last_backup: LastBackup::default(),
+                problems: Problems::default(),
+                metrics: None,
+                fatal: Fatal::default(),
+            };
+            (services, inbox)
+        }
+    }
+}

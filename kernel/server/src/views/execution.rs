@@ -1,0 +1,131 @@
+//! The values that the execution thread publishes after each turn.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard};
+
+use folkmoot_core::access::control::Gate;
+use folkmoot_core::execution::{Execution, ExecutionStatus};
+use folkmoot_core::state::{State, View as _};
+use folkmoot_proto::client::{CalledPlugin, PluginUsage};
+use folkmoot_proto::{MountId, Tick};
+use tokio::sync::watch;
+
+use crate::lock::lock;
+
+/// The state of execution for other threads, as of the last turn.
+#[derive(Debug)]
+pub(crate) struct ExecutionView {
+    status: Mutex<ExecutionStatus>,
+    gate: watch::Sender<Gate>,
+    /// The paths of the mounts in the status, once a document can hide them.
+    mounts: Mutex<BTreeMap<MountId, String>>,
+    /// Bytes that the next checkpoint would write.
+    dirty_bytes: AtomicU64,
+    /// The start of the present turn, or its last progress, in microseconds; 0 between turns.
+    busy_since: AtomicU64,
+    /// Whether this server cannot run a plugin that the cluster uses.
+    lacks_plugin: AtomicBool,
+    /// The size beyond which the state must not grow: the lowest limit of all servers.
+    state_limit: AtomicU64,
+}
+
+impl ExecutionView {
+    pub(crate) fn new(execution: &Execution) -> Self {
+        Self {
+            status: Mutex::new(execution.status()),
+            gate: watch::Sender::new(Gate::of(execution.state())),
+            mounts: Mutex::default(),
+            dirty_bytes: AtomicU64::new(0),
+            busy_since: AtomicU64::new(0),
+            lacks_plugin: AtomicBool::new(false),
+            state_limit: AtomicU64::new(u64::MAX),
+        }
+    }
+
+    pub(crate) fn status(&self) -> ExecutionStatus {
+        lock(&self.status).clone()
+    }
+
+    /// Returns the last applied document.
+    pub(crate) fn gate(&self) -> Gate {
+        self.gate.borrow().clone()
+    }
+
+    /// Returns a receiver of that document, and of later ones.
+    pub(crate) fn gates(&self) -> watch::Receiver<Gate> {
+        self.gate.subscribe()
+    }
+
+    pub(crate) fn mounts(&self) -> MutexGuard<'_, BTreeMap<MountId, String>> {
+        lock(&self.mounts)
+    }
+
+    /// Returns the bytes that the next checkpoint would write.
+    pub(crate) fn dirty_bytes(&self) -> u64 {
+        self.dirty_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the start of the present turn; none between turns (rule R19).
+    pub(crate) fn busy_since(&self) -> Option<Tick> {
+        match self.busy_since.load(Ordering::Relaxed) {
+            0 => None,
+            tick => Some(Tick(tick)),
+        }
+    }
+
+    pub(crate) fn lacks_plugin(&self) -> bool {
+        self.lacks_plugin.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_lacks_plugin(&self, lacks_plugin: bool) {
+        self.lacks_plugin.store(lacks_plugin, Ordering::Relaxed);
+    }
+
+    pub(crate) fn state_limit(&self) -> u64 {
+        self.state_limit.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_state_limit(&self, bytes: u64) {
+        self.state_limit.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn suspended(&self) -> u64 {
+        lock(&self.status).suspended
+    }
+
+    pub(crate) fn begin_turn(&self, now: Tick) {
+        self.busy_since.store(now.0.max(1), Ordering::Relaxed);
+    }
+
+    pub(crate) fn end_turn(&self, execution: &Execution) {
+        let (status, gate) = (execution.status(), Gate::of(execution.state()));
+        let address = |status: &ExecutionStatus| status.plugins.as_deref().map(<[_]>::as_ptr);
+        if gate.access().is_some() && address(&status) != address(&lock(&self.status)) {
+            self.name_mounts(
+                execution.state(),
+                status.plugins.as_deref().unwrap_or_default(),
+            );
+        }
+        // The gate is published first, so that it is never older than the status.
+        if *self.gate.borrow() != gate {
+            self.gate.send_replace(gate);
+        }
+        *lock(&self.status) = status;
+        let dirty_bytes = execution.state().dirty_bytes() as u64;
+        self.dirty_bytes.store(dirty_bytes, Ordering::Relaxed);
+        self.busy_since.store(0, Ordering::Relaxed);
+    }
+
+    fn name_mounts(&self, state: &State, plugins: &[PluginUsage]) {
+        let mut mounts = self.mounts();
+        mounts.retain(|id, _| state.mount(*id).is_some());
+        for usage in plugins {
+            if let CalledPlugin::Mount(id) = usage.plugin
+                && let Some(mount) = state.mount(id)
+            {
+                mounts.entry(id).or_insert_with(|| mount.path.clone());
+            }
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! The values that one thread publishes, and that others read without waiting for that thread.
+
+mod execution;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::SystemTime;
+
+use folkmoot_zookeeper::words::{Ensemble, Summary};
+
+pub(crate) use self::execution::ExecutionView;
+use crate::lock::lock;
+
+/// The state of the other servers, as the network thread has published it. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct EnsembleView(Arc<Mutex<Ensemble>>);
+
+impl EnsembleView {
+    pub(crate) fn get(&self) -> Ensemble {
+        lock(&self.0).clone()
+    }
+
+    pub(crate) fn edit(&self) -> MutexGuard<'_, Ensemble> {
+        lock(&self.0)
+    }
+
+    pub(crate) fn proposed(&self, bytes: usize) {
+        lock(&self.0).proposals.add(bytes as u64);
+    }
+
+    pub(crate) fn reset_proposals(&self) {
+        lock(&self.0).proposals = Summary::default();
+    }
+}
+
+/// The time of the last regular backup.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LastBackup(Arc<Mutex<Option<SystemTime>>>);
+
+impl LastBackup {
+    /// Returns the milliseconds since the last backup, if there is one.
+    pub(crate) fn age_ms(&self) -> Option<u64> {
+        let at = *lock(&self.0);
+        let age = at?.elapsed().unwrap_or_default();
+        Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
+    }
+
+    pub(crate) fn set(&self, at: Option<SystemTime>) {
+        *lock(&self.0) = at;
+    }
+}
+
+/// The size up to which this server has room for the state. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct StateLimit(Arc<AtomicU64>);
+
+impl StateLimit {
+    pub(crate) fn new(bytes: u64) -> Self {
+        Self(Arc::new(AtomicU64::new(bytes)))
+    }
+
+    pub(crate) fn set(&self, bytes: u64) {
+        self.0.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
