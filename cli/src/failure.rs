@@ -1,8 +1,12 @@
 //! Prints errors, and the help on exit codes.
 
 pub(crate) use folkmoot_admin::errors::exit::*;
+use folkmoot_admin::inspect::sessions::upgrade_needed;
 pub(crate) use folkmoot_admin::{Code, Failure};
+use folkmoot_client::{CallError, Refusal};
 use folkmoot_io::escape;
+use folkmoot_server::StartError;
+use folkmoot_server::tls::CertificateError;
 
 use crate::args::Format;
 use crate::ui::{json, log, note};
@@ -37,4 +41,38 @@ pub(crate) fn help() -> String {
          Results go to stdout, errors and notes to stderr.\n\
          With --output json, an error is one line of JSON."
     )
+}
+
+/// Returns the failure of a call to the kernel's own mount, which earlier releases lack.
+pub(crate) fn of_kernel(error: CallError) -> Failure {
+    match error {
+        CallError::Refused(Refusal::UnknownMount { .. }) => upgrade_needed(),
+        error => error.into(),
+    }
+}
+
+/// Converts the error of a start. systemd does not restart a server after [`CONFIGURATION`], so that
+/// code is only for causes that cannot pass by themselves.
+pub(crate) fn not_started(error: StartError) -> Failure {
+    let code = match &error {
+        StartError::PortTaken { .. } => Code::PortTaken,
+        StartError::DataDirInUse { .. } => Code::DataDirInUse,
+        // An address, a mount, or the time may be missing shortly after a boot.
+        StartError::Listen { .. }
+        | StartError::DataDir { .. }
+        | StartError::Mark { .. }
+        | StartError::Certificate(CertificateError::NotTrusted { .. }) => {
+            return Failure::configuration(error).with_exit(REFUSED);
+        }
+        StartError::Permission { .. } => Code::Permission,
+        StartError::Refused { .. } => Code::Refused,
+        StartError::OtherCluster { .. } => Code::OtherCluster,
+        StartError::OtherServer { .. } => Code::OtherServer,
+        StartError::LaterFormat { .. } => Code::LaterFormat,
+        StartError::Damaged { .. } => Code::Damaged,
+        StartError::DiskFull { .. } => Code::DiskFull,
+        StartError::Thread { .. } | StartError::PluginHost { .. } => Code::NotStarted,
+        _ => Code::Configuration,
+    };
+    code.because(error)
 }

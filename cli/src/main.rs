@@ -2,7 +2,9 @@
 
 mod args;
 mod auto;
+mod backups;
 mod commands;
+mod components;
 mod connect;
 mod failure;
 mod renamed;

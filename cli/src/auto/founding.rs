@@ -16,10 +16,8 @@ use folkmoot_server::{
 
 use super::Settings;
 use super::files::{Description, Empty, Files, Record, Volume, random};
-use crate::commands::backup::restore::{earlier_restores, record_first_zxid};
-use crate::commands::backup::{failed, progress};
-use crate::commands::server::not_started;
-use crate::failure::{Code, Failure};
+use crate::backups::{earlier_restores, failed, progress, record_first_zxid};
+use crate::failure::{Code, Failure, not_started};
 
 /// Leaves the cluster. Its state is copied for the next one, and no data is deleted.
 pub(super) fn give_up(config: &ServerConfig, files: &Files) -> Result<Record, Failure> {

@@ -21,9 +21,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
 use super::files::{Description, Empty, Files, Record};
-use crate::commands::backup::progress;
-use crate::commands::server::not_started;
-use crate::failure::Failure;
+use crate::backups::progress;
+use crate::failure::{Failure, not_started};
 
 const PROTOCOL: &str = "folkmoot-auto/1";
 /// The time for a handshake with its question or answer, and for each piece of a file.

@@ -7,7 +7,7 @@ use folkmoot_proto::limits::Limits;
 use folkmoot_proto::{ClusterId, ServerId};
 use folkmoot_server::{Place, ServerConfig};
 
-use crate::commands::backup::restore::Source;
+use crate::backups::Source;
 
 #[derive(Debug, serde::Deserialize)]
 #[serde(deny_unknown_fields)]

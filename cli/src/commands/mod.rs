@@ -1,4 +1,5 @@
-//! The commands, in one folder for each noun.
+//! The commands, in one folder for each noun. The nouns import in one direction, in the order of
+//! `xtask/tests/conventions.rs`.
 
 pub(crate) mod audit;
 pub(crate) mod auth;
@@ -15,7 +16,6 @@ pub(crate) mod node;
 pub(crate) mod partition;
 pub(crate) mod plugin;
 pub(crate) mod quota;
-#[cfg(test)]
 mod reference;
 pub(crate) mod server;
 pub(crate) mod session;
@@ -185,8 +185,8 @@ impl Command {
             Self::Partition(command) => partition::run(global, command, out).await?,
             Self::Detector(command) => detector::run(global, command, out).await?,
             Self::Bench(arguments) => bench::run(global, &arguments, out)?,
-            Self::Completions { shell } => manual::completions(shell, out)?,
-            Self::Man { directory } => manual::man(&directory, out)?,
+            Self::Completions { shell } => manual::completions(Cli::command(), shell, out)?,
+            Self::Man { directory } => manual::man(Cli::command(), &directory, out)?,
             Self::CompileComponent { .. } => unreachable!("`main` runs it before any thread"),
         }
         Ok(0)

@@ -1,5 +1,7 @@
 //! Generates `docs/reference/commands.md` from the definitions of the commands.
 
+#![cfg(test)]
+
 use std::collections::BTreeMap;
 
 use clap::{Arg, ArgAction, Command, CommandFactory as _};

@@ -145,7 +145,7 @@ struct Row {
 }
 
 /// Runs `folkmoot plugin install --standard`.
-pub(super) async fn run(session: &Session, out: Output) -> Result<(), Failure> {
+pub(crate) async fn run(session: &Session, out: Output) -> Result<(), Failure> {
     let mut rows = Vec::new();
     for provided in install_all(session).await? {
         provided.obstacle().into_iter().for_each(note);

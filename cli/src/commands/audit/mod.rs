@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use folkmoot_proto::Zxid;
 use folkmoot_server::{AuditReader, AuditVerdict, Place, Progress, ProvedLog};
 
-use crate::commands::backup::progress;
+use crate::backups::progress;
 use crate::failure::{Code, Failure};
 use crate::ui::Output;
 

@@ -2,28 +2,24 @@
 
 pub(crate) mod restore;
 
-use std::cell::Cell;
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use folkmoot_admin::backups::{Rescue, Summary};
 use folkmoot_client::back_up;
 use folkmoot_core::state::{State, View as _};
 use folkmoot_server::{
-    Archives, BackupError, BackupFile, BackupWriter, Place, Progress, Rescued, download_backup,
-    load_backup, load_backup_from,
+    Archives, BackupError, BackupFile, BackupWriter, Place, Rescued, load_backup_from,
 };
 
 use crate::args::Global;
+use crate::backups::{failed, is_single, load, name, progress};
 use crate::commands::server::config::ConfigFile;
 use crate::connect;
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::ui::{Output, note};
 
-/// The time between two notes on the progress.
-const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 /// The lowest priority of a thread.
 const NICE: i32 = 19;
 
@@ -64,42 +60,6 @@ pub(crate) async fn run(global: &Global, command: Backup, out: Output) -> Result
     let (file, nodes, zxid) = (&summary.file, summary.nodes, summary.zxid);
     let text = format!("{what} {file}: {nodes} nodes as of zxid {zxid}{size}");
     out.print(&text, &summary)
-}
-
-/// Returns a function that adds up bytes, and prints the sum from time to time.
-pub(crate) fn progress(verb: &'static str) -> impl Fn(usize) {
-    let (sum, noted) = (Cell::new(0), Cell::new(Instant::now()));
-    move |bytes| {
-        sum.set(sum.get() + bytes);
-        if noted.get().elapsed() >= PROGRESS_EVERY {
-            noted.set(Instant::now());
-            note(format!("{verb} {} MiB", sum.get() >> 20));
-        }
-    }
-}
-
-/// Returns whether a path or URL names a single backup, and not a directory with regular ones.
-pub(crate) fn is_single(location: &Path) -> bool {
-    match Place::local_path(location) {
-        Some(path) => !path.is_dir(),
-        None => location
-            .extension()
-            .is_some_and(|ending| ending == "backup"),
-    }
-}
-
-/// Loads a single backup from a file or URL.
-pub(crate) async fn load(file: &Path, progress: Progress<'_>) -> Result<State, BackupError> {
-    match Place::local_path(file) {
-        Some(path) => load_backup(&path, progress),
-        None => download_backup(&Place::of_file(file)?, name(file), progress).await,
-    }
-}
-
-/// Returns the last part of a URL.
-fn name(url: &Path) -> &str {
-    let url = url.to_str().unwrap_or_default();
-    url.rsplit('/').next().unwrap_or(url)
 }
 
 async fn verify(location: &Path) -> Result<State, BackupError> {
@@ -190,14 +150,5 @@ fn summary(file: &Path, state: &State) -> Summary {
         bytes: metadata.map(|file| file.len()),
         state_hash: format!("{:016x}", state.state_hash()),
         rescue: None,
-    }
-}
-
-pub(crate) fn failed(error: impl Into<BackupError>) -> Failure {
-    match error.into() {
-        error @ (BackupError::NotABackup { .. }
-        | BackupError::NoData { .. }
-        | BackupError::Start(_)) => Failure::configuration(error),
-        error => Code::BackupFailed.because(error),
     }
 }

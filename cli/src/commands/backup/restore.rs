@@ -6,17 +6,13 @@ use std::time::SystemTime;
 
 use chrono::SecondsFormat;
 use folkmoot_admin::backups::{self, Found};
-use folkmoot_admin::init::Plan;
-use folkmoot_admin::init::SEGMENT_BYTES;
+use folkmoot_admin::init::{Plan, SEGMENT_BYTES};
 use folkmoot_client::Zxid;
 use folkmoot_core::state::{State, View as _};
-use folkmoot_server::{
-    Archives, BackupFile, Place, Restored, Target, first_zxid, last_restore, record_restore,
-    restored_path,
-};
+use folkmoot_server::{BackupFile, first_zxid, restored_path};
 
 use crate::args::{Moment, size};
-use crate::commands::backup::{self, failed, progress};
+use crate::backups::{Source, earlier_restores, failed, progress, record_first_zxid};
 use crate::commands::cluster::args::NewCluster;
 use crate::failure::Failure;
 use crate::ui::{Output, note};
@@ -34,31 +30,6 @@ pub(crate) struct Restore {
     /// Size of a log segment, in bytes or such as 64MiB.
     #[arg(long, value_name = "BYTES", default_value_t = SEGMENT_BYTES, value_parser = size::<u64>)]
     segment_bytes: u64,
-}
-
-/// The state to restore. It is also the table `[auto.restore]`.
-#[derive(Debug, clap::Args, serde::Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Source {
-    /// File or URL that `folkmoot backup` has written, or the directory with the regular backups of
-    /// the servers.
-    #[arg(value_name = "FILE")]
-    pub(crate) from: PathBuf,
-    /// Last transaction to restore from regular backups. [default: the latest]
-    #[arg(long, value_name = "ZXID", conflicts_with = "to_time")]
-    to_zxid: Option<u64>,
-    /// Time up to which to restore from regular backups, such as 2026-12-24T18:00Z. Without a zone,
-    /// as in "2026-12-24 18:00", it is local time.
-    #[arg(long, value_name = "TIME")]
-    to_time: Option<Moment>,
-    /// Restore an earlier state if the regular backups are damaged, or end before the requested
-    /// moment.
-    #[arg(long)]
-    #[serde(default)]
-    pub(crate) accept_loss: bool,
-    /// Begin beyond this zxid or fencing token of an earlier cluster.
-    #[arg(long, value_name = "ZXID")]
-    pub(crate) after_zxid: Option<u64>,
 }
 
 pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
@@ -112,81 +83,6 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
         );
     }
     out.print_lines([&text, warning], &restored)
-}
-
-impl Source {
-    /// Checks what the parser of the command line would.
-    pub(crate) fn check(&self) -> Result<(), String> {
-        match self.to_zxid.is_some() && self.to_time.is_some() {
-            true => Err("auto.restore has both to_zxid and to_time: remove one".to_owned()),
-            false => Ok(()),
-        }
-    }
-
-    /// Loads the requested state. Also returns the directories with the backups.
-    pub(crate) async fn load(&self) -> Result<(Restored, Vec<Place>), Failure> {
-        let target = match (self.to_zxid, self.to_time) {
-            (Some(zxid), _) => Target::Zxid(Zxid(zxid)),
-            (None, Some(time)) => Target::Time(time.to_utc()),
-            (None, None) => Target::Latest,
-        };
-        let (from, progress) = (&self.from, progress("read"));
-        if !backup::is_single(from) {
-            let place = Place::open(from).map_err(failed)?;
-            let mut archives = Archives::open(&place, &progress).await.map_err(failed)?;
-            let restored = archives.restore(target).await;
-            for flaw in archives.flaws() {
-                note(format!("warning: {flaw}"));
-            }
-            return Ok((restored.map_err(failed)?, archives.places()));
-        }
-        let state = backup::load(from, &progress).await.map_err(failed)?;
-        if target != Target::Latest {
-            let text =
-                "a single backup contains one moment: give the directory with regular backups";
-            return Err(Failure::configuration(text));
-        }
-        let restored = Restored {
-            known_zxid: state.position().zxid,
-            state,
-            time: None,
-            loss: None,
-        };
-        // A pipe has no directory.
-        let file = match Place::local_path(from) {
-            Some(path) => path.canonicalize().ok().filter(|path| path.is_file()),
-            None => Some(from.clone()),
-        };
-        let place = file.as_deref().map(Place::of_file).transpose();
-        Ok((restored, Vec::from_iter(place.map_err(failed)?)))
-    }
-}
-
-/// Stores the zxid at which a cluster begins, for its successors.
-pub(crate) async fn record_first_zxid(places: &[Place], zxid: Zxid) {
-    for place in places {
-        if let Err(error) = record_restore(place, zxid).await {
-            note(format!(
-                "warning: cannot record this restore ({error}): pass --after-zxid {zxid} to the \
-                 next one"
-            ));
-        }
-    }
-}
-
-/// Returns the highest zxid at which a cluster from these places has begun.
-pub(crate) async fn earlier_restores(places: &[Place]) -> Zxid {
-    let mut known = Zxid::ZERO;
-    for place in places {
-        match last_restore(place).await {
-            Ok(first) => known = known.max(first),
-            Err(reason) => note(format!(
-                "warning: earlier restores are unknown ({reason}): if there was one, restore with \
-                 --after-zxid and its last zxid"
-            )),
-        }
-    }
-    known
 }
 
 /// Writes the state at which the cluster begins to the directory of each server.

@@ -14,7 +14,7 @@ use folkmoot_client::{Client, ClientConfig, NodeKind, Refusal, Session, WriteErr
 use futures_util::future::join_all;
 
 use crate::args::Global;
-use crate::commands::plugin::standard;
+use crate::components::standard;
 use crate::connect;
 use crate::failure::Failure;
 use crate::ui::Output;

@@ -10,7 +10,7 @@ use folkmoot_client::{
 use futures_util::future::try_join_all;
 
 use super::Bench;
-use crate::commands::plugin;
+use crate::components;
 use crate::failure::Failure;
 
 /// The number of zones of the members.
@@ -35,7 +35,7 @@ impl Large {
         admin: &Session,
     ) -> Result<Self, Failure> {
         let group = format!("bench-{}", std::process::id());
-        let digest = plugin::find_or_install(admin, &options.policy).await?;
+        let digest = components::find_or_install(admin, &options.policy).await?;
         let config = config.clone().session_timeout(TIMEOUT);
         let (mut clients, mut members) = (Vec::new(), Vec::new());
         while members.len() < options.members {

@@ -7,14 +7,13 @@ use folkmoot_client::{Context, ServerId};
 use folkmoot_proto::bootstrap::Bootstrap;
 use folkmoot_server::set_data_aside;
 
-use super::admin;
-use super::args;
 use super::certificate::authority_directory;
+use super::{admin, args};
 use crate::args::Global;
 use crate::commands::server;
 use crate::commands::server::config::ConfigFile;
 use crate::connect;
-use crate::failure::{CONFIGURATION, Failure};
+use crate::failure::{CONFIGURATION, Failure, not_started};
 use crate::ui::{Output, note};
 
 /// Adds a server to the cluster, and writes its join token.
@@ -74,7 +73,7 @@ pub(crate) async fn rebuild(
     let own = bootstrap.map_err(Failure::configuration)?.cluster;
     admin(global)?.check_rebuild(own, config.id).await?;
     let aside = set_data_aside(&config.data)
-        .map_err(|error| server::not_started(error).with_exit(CONFIGURATION))?;
+        .map_err(|error| not_started(error).with_exit(CONFIGURATION))?;
     note(format!(
         "Moved the former data to {}. Delete it once the server votes again.",
         aside.display()

@@ -12,7 +12,8 @@ use folkmoot_trials::detection::{plot, recorded, report};
 use serde::Serialize;
 
 use crate::args::{Global, json_error, plugin_text, whole_hours};
-use crate::commands::{cluster, plugin};
+use crate::commands::cluster;
+use crate::components;
 use crate::connect::{Interrupts, with_session};
 use crate::failure::Failure;
 use crate::ui::{Changed, Output, note};
@@ -101,7 +102,7 @@ pub(crate) async fn run(global: &Global, command: Detector, out: Output) -> Resu
         } => {
             let configuration = configure.as_deref().map(read_configuration);
             let configuration = configuration.transpose()?.unwrap_or_default();
-            let digest = plugin::find_or_install(session, &component).await?;
+            let digest = components::find_or_install(session, &component).await?;
             let choice = PolicyConfig {
                 digest,
                 configuration,
@@ -143,7 +144,7 @@ async fn show(session: &Session, global: &Global, out: Output) -> Result<(), Fai
     let shown: Vec<_> = shown.collect();
     let headings = ["GROUP", "COMPONENT", "ANSWERED", "DIGEST", "CONFIGURATION"];
     out.list(headings, &shown, |Shown { detector, status }| {
-        let plugin = plugin::with_digest(&plugins, detector.digest);
+        let plugin = components::with_digest(&plugins, detector.digest);
         [
             name(&detector.group).to_owned(),
             plugin.map_or_else(String::new, |plugin| plugin.name.clone()),
@@ -194,7 +195,7 @@ fn simulate(simulate: &Simulate, output: Output) -> Result<(), Failure> {
     };
     for file in &simulate.recording {
         let text = text::read(file).map_err(|error| Failure::file(file, &error))?;
-        let name = plugin::stem(file);
+        let name = components::stem(file);
         let trace = recorded::read(&name, &text)
             .map_err(|error| Failure::configuration(format!("{}: {error}", file.display())))?;
         let outcome = detectors.run(&trace);

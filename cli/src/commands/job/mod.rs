@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::args::{Global, for_plugin};
 use crate::commands::node::call::Call;
-use crate::commands::plugin::standard;
+use crate::components::standard;
 use crate::connect::{Interrupts, retry_transient, with_session};
 use crate::failure::{Code, Failure};
 use crate::supervise::{Claim, Job, Supervisor, no_answer, session_ended, with_supervisor};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use folkmoot_admin::inspect::mounts::{Extent, Place};
-use folkmoot_admin::inspect::sessions::{describe, host, upgrade_needed};
+use folkmoot_admin::inspect::sessions::{describe, host};
 use folkmoot_admin::inspect::unless_missing;
 use folkmoot_client::{
     CallError, ChangeKind, ClientProcess, Guard, Multi, Refusal, Session, SessionId, SessionInfo,
@@ -12,7 +12,7 @@ use folkmoot_client::{
 use serde::Serialize;
 
 use crate::args::duration;
-use crate::failure::{Code, Failure};
+use crate::failure::{Code, Failure, of_kernel};
 use crate::ui::{Output, note};
 
 #[derive(Debug, clap::Args)]
@@ -180,12 +180,4 @@ async fn until_gone(
         }
     }
     Ok(())
-}
-
-/// Returns the failure of a call to the kernel's own mount, which earlier releases lack.
-pub(crate) fn of_kernel(error: CallError) -> Failure {
-    match error {
-        CallError::Refused(Refusal::UnknownMount { .. }) => upgrade_needed(),
-        error => error.into(),
-    }
 }

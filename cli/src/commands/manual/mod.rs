@@ -4,13 +4,12 @@
 use std::path::{Path, PathBuf};
 
 use clap::builder::Resettable::Reset;
-use clap::{Arg, Command, CommandFactory as _, Id};
+use clap::{Arg, Command, Id};
 use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, roman};
 use serde::Serialize;
 
-use super::Cli;
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::ui::Output;
@@ -26,9 +25,9 @@ struct Pages {
     files: Vec<String>,
 }
 
-pub(crate) fn completions(shell: Shell, out: Output) -> Result<(), Failure> {
+pub(crate) fn completions(program: Command, shell: Shell, out: Output) -> Result<(), Failure> {
     // The names of a new command must be static.
-    let mut program = without_hidden(Box::leak(Box::new(Cli::command())));
+    let mut program = without_hidden(Box::leak(Box::new(program)));
     // The generator would panic at a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut program, "folkmoot", &mut script);
@@ -58,9 +57,9 @@ fn without_hidden(command: &'static Command) -> Command {
 }
 
 /// Writes a page for the program and for each of its commands.
-pub(crate) fn man(directory: &Path, out: Output) -> Result<(), Failure> {
+pub(crate) fn man(program: Command, directory: &Path, out: Output) -> Result<(), Failure> {
     folkmoot_admin::files::create_directory(directory)?;
-    let mut program = Cli::command().disable_help_subcommand(true);
+    let mut program = program.disable_help_subcommand(true);
     program.build();
     let (mut left, mut files) = (vec![&program], Vec::new());
     while let Some(command) = left.pop() {

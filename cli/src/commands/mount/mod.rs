@@ -8,7 +8,7 @@ use clap::Subcommand;
 use folkmoot_client::Session;
 
 use crate::args::{Global, plugin_text};
-use crate::commands::plugin::{find_or_install, label, mount_at, with_digest};
+use crate::components::{find_or_install, label, mount_at, with_digest};
 use crate::connect::{Interrupts, with_session};
 use crate::failure::Failure;
 use crate::ui::{Changed, Output};

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::show::find;
-use crate::commands::plugin::{label, with_digest};
+use crate::components::{label, with_digest};
 use crate::failure::Failure;
 use crate::ui::Output;
 

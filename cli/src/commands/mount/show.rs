@@ -6,8 +6,8 @@ use folkmoot_client::{Refusal, Session};
 use serde_json::Value;
 
 use crate::args::Format;
-use crate::commands::plugin::standard;
 use crate::commands::session::{shortened, time};
+use crate::components::standard;
 use crate::failure::{Code, Failure};
 use crate::ui::Output;
 

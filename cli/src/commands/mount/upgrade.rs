@@ -5,8 +5,9 @@ use std::path::Path;
 use folkmoot_client::{Digest, NodeChanges, PluginInfo, Refusal, Session, Zxid};
 use serde::Serialize;
 
-use crate::commands::plugin::standard::{self, Standard};
-use crate::commands::plugin::{self, find_or_install, label, read, remove_unless_in};
+use crate::components;
+use crate::components::standard::{self, Standard};
+use crate::components::{find_or_install, label, read, remove_unless_in};
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, progress};
 
@@ -95,7 +96,10 @@ async fn install_beside(
     present: &PluginInfo,
 ) -> Result<Digest, Failure> {
     let mut result = progress::install(session, component, &present.name).await;
-    for other in plugin::names_of(installed, present.digest).iter().skip(1) {
+    for other in components::names_of(installed, present.digest)
+        .iter()
+        .skip(1)
+    {
         if matches!(&result, Err(failure) if failure.code == Code::AccessDenied) {
             result = progress::install(session, component, &other.name).await;
         }
@@ -151,7 +155,7 @@ impl Change<'_> {
 }
 
 fn with_digest(plugins: &[PluginInfo], digest: Digest) -> Result<&PluginInfo, Failure> {
-    plugin::with_digest(plugins, digest).ok_or_else(|| {
+    components::with_digest(plugins, digest).ok_or_else(|| {
         let text = format!("the plugin {digest} was replaced or removed meanwhile: try again");
         Code::UnknownComponent.because(text)
     })

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::args::{Format, json_error};
 use crate::commands::mount::operations;
-use crate::commands::plugin::standard;
+use crate::components::standard;
 use crate::connect::retry_transient;
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};

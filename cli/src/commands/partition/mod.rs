@@ -22,7 +22,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::args::Global;
-use crate::commands::plugin;
+use crate::components;
 use crate::connect::{Interrupts, with_session};
 use crate::failure::{Code, Failure};
 use crate::renamed::with_former_key;
@@ -229,7 +229,7 @@ async fn chosen(
     let digest = match options.policy.as_deref() {
         None => before.as_ref().map(|choice| choice.digest),
         Some("none") => None,
-        Some(name) => Some(plugin::find_or_install(session, name).await?),
+        Some(name) => Some(components::find_or_install(session, name).await?),
     };
     let kept = |digest: Digest| {
         let same = before.filter(|choice| choice.digest == digest);

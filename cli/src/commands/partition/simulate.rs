@@ -15,7 +15,8 @@ use folkmoot_trials::rebalancing::{
 use serde::Serialize;
 
 use super::args::Simulate;
-use crate::commands::plugin::{self, policy};
+use crate::components;
+use crate::components::policy;
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
@@ -161,7 +162,7 @@ fn load(files: &[PathBuf], configuration: &str) -> Result<Vec<Own>, Failure> {
             let text = format!("{}: {reason}", file.display());
             Code::ComponentRefused.because(text)
         };
-        let bytes = plugin::read(file)?;
+        let bytes = components::read(file)?;
         let digest = Digest::of(&bytes);
         let bytes_max = Limits::default().component_bytes_max as usize;
         components

@@ -1,36 +1,25 @@
 //! `folkmoot plugin`.
 
 pub(crate) mod args;
-pub(crate) mod policy;
 pub(crate) mod project;
 mod record;
 mod shadow;
-pub(crate) mod standard;
 mod top;
 
 use std::path::Path;
 
 use folkmoot_admin::inspect::plugins::Listed;
-pub(crate) use folkmoot_admin::inspect::plugins::{
-    describes_itself_as, label, names_of, with_digest,
-};
-use folkmoot_client::{Digest, PluginInfo, PolicyConfig, Session, Zxid};
+use folkmoot_client::{Digest, PolicyConfig, Session};
 use serde::Serialize;
-use wasmparser::{Parser, Payload};
-use wit_component::ComponentEncoder;
 
 use crate::args::{Format, Global};
+use crate::components::{
+    find, find_or_install, read, remove, standard, standard_instead_of, stem, with_digest,
+};
 use crate::connect::{self, Interrupts, with_session};
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 use crate::ui::{Changed, Output, note, progress};
 use args::Plugin;
-use standard::Standard;
-
-/// The beginning of the names of the sections in which wit-bindgen records a module's interfaces.
-const TYPE_SECTION: &str = "component-type";
-
-/// The digits of a digest that no name of a plugin can take the place of.
-const DIGEST_DIGITS: usize = 12;
 
 /// The result of a subcommand.
 #[derive(Serialize)]
@@ -135,195 +124,4 @@ async fn install(
         });
     }
     Ok((name, digest))
-}
-
-/// Returns the standard plugin that a path names, unless there is such a file.
-fn standard_instead_of(file: &Path) -> Option<Standard> {
-    Standard::named(file.to_str()?).filter(|_| !file.is_file())
-}
-
-/// Reads a component, a standard plugin, or a core module from `cargo build`, which it encodes as a
-/// component. The cluster examines the result, except for an empty file, which would not be sent.
-pub(crate) fn read(file: &Path) -> Result<Vec<u8>, Failure> {
-    if let Some(plugin) = standard_instead_of(file) {
-        return Ok(plugin.component.to_vec());
-    }
-    let bytes = std::fs::read(file).map_err(|error| Failure::file(file, &error))?;
-    let component = if bytes.is_empty() {
-        Err("is empty: it is not a component".to_owned())
-    } else if Parser::is_core_wasm(&bytes) {
-        encode(&bytes)
-    } else {
-        Ok(bytes)
-    };
-    component.map_err(|reason| {
-        let text = format!("{} {reason}", file.display());
-        Code::ComponentRefused.because(text)
-    })
-}
-
-/// Encodes a core module as a component, or returns the end of a sentence about the module.
-fn encode(module: &[u8]) -> Result<Vec<u8>, String> {
-    let mut has_types = false;
-    for payload in Parser::new(0).parse_all(module) {
-        let payload = payload.map_err(|error| format!("is damaged: {error}"))?;
-        if let Payload::CustomSection(section) = payload {
-            has_types |= section.name().starts_with(TYPE_SECTION);
-        }
-    }
-    if !has_types {
-        let reason = "is a core module without the interfaces of a plugin: export the plugin, for \
-                      example with `folkmoot_sdk::export!`, and keep the module's custom sections";
-        return Err(reason.to_owned());
-    }
-    let encoder = ComponentEncoder::default().module(module);
-    let component = encoder.and_then(|mut encoder| encoder.encode());
-    component.map_err(|error| {
-        format!(
-            "cannot be encoded as a component ({error:#}): build it for wasm32-unknown-unknown, \
-             with imports from folkmoot:plugin and folkmoot:access only"
-        )
-    })
-}
-
-/// Returns the name of a file without its extension.
-pub(crate) fn stem(file: &Path) -> String {
-    file.file_stem().unwrap_or_default().display().to_string()
-}
-
-/// Removes the name of a component that `wanted` gives, or all that this identity manages if it
-/// gives none.
-pub(crate) async fn remove(
-    session: &Session,
-    plugins: &[PluginInfo],
-    digest: Digest,
-    wanted: &str,
-) -> Result<Zxid, Failure> {
-    let names = Vec::from_iter(plugins.iter().filter(|other| other.digest == digest));
-    let named = (names.iter()).find(|one| one.name == wanted || label(one) == wanted);
-    // Leaders of earlier releases can remove only all names.
-    Ok(match named.filter(|_| names.len() > 1) {
-        Some(named) => session.remove_plugin_name(digest, &named.name).await?,
-        None => session.remove_plugin(digest).await?,
-    })
-}
-
-/// Removes a plugin that was not installed before. This is refused if somebody else uses it by now.
-pub(crate) async fn remove_unless_in(before: &[PluginInfo], session: &Session, digest: Digest) {
-    if with_digest(before, digest).is_none() {
-        let _ = session.remove_plugin(digest).await;
-    }
-}
-
-/// Mounts a plugin. Without a new configuration, an existing mount keeps its own.
-pub(crate) async fn mount_at(
-    session: &Session,
-    path: &str,
-    digest: Digest,
-    config: Option<String>,
-) -> Result<Zxid, Failure> {
-    let mount = async |session: &Session| {
-        let config = match config {
-            Some(config) => config,
-            None => {
-                let mut mounts = session.mounts().await?.into_iter();
-                let present = mounts.find(|mount| mount.path == path);
-                present.map(|mount| mount.config).unwrap_or_default()
-            }
-        };
-        Ok(session.mount(path, digest, config).await?)
-    };
-    standard::without_rivals(session, path, mount).await
-}
-
-/// Finds a plugin as [`find`] does. A standard plugin is installed first, if the cluster has none of
-/// its name.
-pub(crate) async fn find_or_install(session: &Session, wanted: &str) -> Result<Digest, Failure> {
-    let Some(plugin) = Standard::named(wanted) else {
-        return find(&session.plugins().await?, wanted);
-    };
-    let installed = plugin.install(session).await?;
-    match plugin.among(&installed).as_slice() {
-        [renamed] if renamed.name != plugin.name => Ok(renamed.digest),
-        _ => {
-            let nearest = plugin.nearest(wanted, installed.iter().map(label));
-            find(&installed, nearest.as_deref().unwrap_or(wanted))
-        }
-    }
-}
-
-/// Finds a plugin by its name, by its name and version, or by the first digits of its digest.
-fn find(plugins: &[PluginInfo], wanted: &str) -> Result<Digest, Failure> {
-    let matches: [fn(&PluginInfo, &str) -> bool; 4] = [
-        |plugin, wanted| {
-            wanted.len() >= DIGEST_DIGITS && plugin.digest.to_string().starts_with(wanted)
-        },
-        |plugin, wanted| plugin.name == wanted,
-        |plugin, wanted| label(plugin) == wanted,
-        |plugin, wanted| plugin.digest.to_string().starts_with(wanted),
-    ];
-    let matching = matches.map(|matches| {
-        let found = plugins.iter().filter(|plugin| matches(plugin, wanted));
-        found.collect::<Vec<_>>()
-    });
-    let matching = matching.into_iter().find(|found| !found.is_empty());
-    match matching.unwrap_or_default().as_slice() {
-        [one, names @ ..] if names.iter().all(|name| name.digest == one.digest) => Ok(one.digest),
-        [] => {
-            let text = format!("no plugin {wanted:?} is installed: see `folkmoot plugin list`");
-            Err(Code::UnknownComponent.because(text).and(Standard::listed()))
-        }
-        several => {
-            let several = several.iter();
-            let choices = several.map(|plugin| format!("  {}  {}", plugin.digest, label(plugin)));
-            Err(Failure::configuration(format!(
-                "several plugins match {wanted:?}: choose one by its version or its digest:"
-            ))
-            .and_all(choices))
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn a_plugin_is_found_by_its_name_its_version_or_its_digest() {
-        let plugin = |name: &str, version: u32, bytes: &[u8]| PluginInfo {
-            digest: Digest::of(bytes),
-            name: name.to_owned(),
-            size: 1,
-            description: json!({ "version": version.to_string() }).to_string(),
-        };
-        let digits = Digest::of(b"3").to_string();
-        let plugins = [
-            plugin("lock", 1, b"1"),
-            plugin("lock", 2, b"2"),
-            plugin("lock", 2, b"3"),
-            plugin("counter", 1, b"4"),
-            plugin("pay.lock", 2, b"3"),
-            plugin(&digits[..12], 1, b"5"),
-        ];
-        for (wanted, found) in [
-            ("counter", b"4"),
-            ("counter@1", b"4"),
-            ("lock@1", b"1"),
-            ("pay.lock", b"3"),
-            (&digits[..12], b"3"),
-        ] {
-            assert_eq!(find(&plugins, wanted), Ok(Digest::of(found)), "{wanted}");
-        }
-        for (wanted, choices) in [("lock", 3), ("lock@2", 2)] {
-            let message = find(&plugins, wanted).unwrap_err().to_string();
-            assert_eq!(message.matches("  lock@").count(), choices, "{message}");
-            assert!(message.contains(&format!("{digits}  lock@2")), "{message}");
-        }
-        for unknown in ["barrier", "lock@3"] {
-            let failure = find(&plugins, unknown).unwrap_err();
-            assert_eq!(failure.code, Code::UnknownComponent);
-        }
-    }
 }

@@ -20,8 +20,9 @@ use folkmoot_proto::reply::STANDARD_MOUNTS;
 use folkmoot_server::ServerConfig;
 use folkmoot_server::config::{Audit, Http, Monitor, ZooKeeper};
 
-use crate::commands::plugin::{self, standard, stem};
 use crate::commands::server;
+use crate::components;
+use crate::components::{standard, stem};
 use crate::connect::{self, interrupt};
 use crate::failure::{Code, Failure};
 use crate::renamed::dev_config;
@@ -311,10 +312,10 @@ async fn install_directory(session: &Session, plugins: &Path) -> Result<(), Fail
     let mounts = session.mounts().await?;
     for file in files {
         let name = stem(&file);
-        let digest = progress::install(session, &plugin::read(&file)?, &name).await?;
+        let digest = progress::install(session, &components::read(&file)?, &name).await?;
         let Some((_, path)) = STANDARD_MOUNTS.iter().find(|(plugin, _)| *plugin == name) else {
             let plugins = session.plugins().await?;
-            let world = plugin::with_digest(&plugins, digest);
+            let world = components::with_digest(&plugins, digest);
             note(match world.map(PluginInfo::world).as_deref() {
                 None | Some(RECIPE) => {
                     format!("installed {name}; mount it with `folkmoot mount add PATH {name}`")

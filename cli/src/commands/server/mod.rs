@@ -15,16 +15,13 @@ use std::pin::pin;
 use folkmoot_commit::COMMIT;
 use folkmoot_http::{Http, Listeners, Monitor};
 use folkmoot_proto::ServerId;
-use folkmoot_server::tls::CertificateError;
-use folkmoot_server::{
-    Compiler, Metrics, RunError, Server, ServerConfig, ServerOptions, StartError,
-};
+use folkmoot_server::{Compiler, Metrics, RunError, Server, ServerConfig, ServerOptions};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::config::ConfigFile;
 use crate::auto;
 use crate::connect::interrupt;
-use crate::failure::{CONFIGURATION, Code, Failure, REFUSED};
+use crate::failure::{CONFIGURATION, Code, Failure, not_started};
 use crate::ui::{log, note};
 
 /// The signals that would end a server by default. Tools for logs and reloads send the first three,
@@ -146,32 +143,6 @@ pub(crate) async fn start(
     started
         .map_err(|error| Code::Panicked.because(error))?
         .map_err(not_started)
-}
-
-/// Converts the error of a start. systemd does not restart a server after [`CONFIGURATION`], so that
-/// code is only for causes that cannot pass by themselves.
-pub(crate) fn not_started(error: StartError) -> Failure {
-    let code = match &error {
-        StartError::PortTaken { .. } => Code::PortTaken,
-        StartError::DataDirInUse { .. } => Code::DataDirInUse,
-        // An address, a mount, or the time may be missing shortly after a boot.
-        StartError::Listen { .. }
-        | StartError::DataDir { .. }
-        | StartError::Mark { .. }
-        | StartError::Certificate(CertificateError::NotTrusted { .. }) => {
-            return Failure::configuration(error).with_exit(REFUSED);
-        }
-        StartError::Permission { .. } => Code::Permission,
-        StartError::Refused { .. } => Code::Refused,
-        StartError::OtherCluster { .. } => Code::OtherCluster,
-        StartError::OtherServer { .. } => Code::OtherServer,
-        StartError::LaterFormat { .. } => Code::LaterFormat,
-        StartError::Damaged { .. } => Code::Damaged,
-        StartError::DiskFull { .. } => Code::DiskFull,
-        StartError::Thread { .. } | StartError::PluginHost { .. } => Code::NotStarted,
-        _ => Code::Configuration,
-    };
-    code.because(error)
 }
 
 /// Converts the error with which a server stopped.

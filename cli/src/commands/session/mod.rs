@@ -10,9 +10,8 @@ use folkmoot_client::{Session, SessionId, SessionInfo, WallTime};
 use tokio::time::Instant;
 
 use crate::args::{Global, duration};
-use crate::commands::job::revoke::of_kernel;
 use crate::connect::{Interrupts, with_session};
-use crate::failure::{Code, Failure};
+use crate::failure::{Code, Failure, of_kernel};
 use crate::ui::{Output, note};
 
 /// The time between two checks whether a session has ended.

@@ -14,9 +14,8 @@ use folkmoot_proto::split_last;
 use folkmoot_proto::zookeeper::ROOT;
 
 use super::check::Checked;
-use crate::commands::job::revoke::of_kernel;
 use crate::commands::node::progress::Progress;
-use crate::failure::{Code, Failure};
+use crate::failure::{Code, Failure, of_kernel};
 
 /// The size of a call's transaction, unless it has only one node. It fits in every cluster.
 const CALL_BYTES_MAX: usize = TXN_BYTES_MIN as usize / 2;

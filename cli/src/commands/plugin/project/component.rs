@@ -13,7 +13,7 @@ use folkmoot_proto::limits::Limits;
 use serde::{Deserialize, Serialize};
 
 use super::{Language, execute, output_of, packed, scenarios, sources};
-use crate::commands::plugin;
+use crate::components;
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
@@ -51,7 +51,7 @@ pub(super) fn build(directory: &Path) -> Result<Component, Failure> {
         Language::Python => build_python(directory)?,
         Language::Javascript => build_javascript(directory)?,
     };
-    let bytes = plugin::read(&file)?;
+    let bytes = components::read(&file)?;
     Ok(Component { name, file, bytes })
 }
 
@@ -117,7 +117,7 @@ fn build_rust(directory: &Path) -> Result<(String, PathBuf), Failure> {
     let file = metadata
         .target_directory
         .join(format!("{}.wasm", package.name));
-    let component = plugin::read(&built)?;
+    let component = components::read(&built)?;
     std::fs::write(&file, component).map_err(|error| Failure::file(&file, &error))?;
     Ok((package.name, file))
 }

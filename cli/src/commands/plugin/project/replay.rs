@@ -9,7 +9,8 @@ use folkmoot_host::WasmRuntime;
 use serde_json::Value;
 
 use super::component::{Component, Examined};
-use crate::commands::plugin::{self, shadow::recipes};
+use crate::commands::plugin::shadow::recipes;
+use crate::components;
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note};
 
@@ -74,9 +75,9 @@ pub(super) fn run(options: &Replay, out: Output) -> Result<(), Failure> {
 
 fn read(file: &Path) -> Result<Component, Failure> {
     Ok(Component {
-        name: plugin::stem(file),
+        name: components::stem(file),
         file: file.to_owned(),
-        bytes: plugin::read(file)?,
+        bytes: components::read(file)?,
     })
 }
 

@@ -13,7 +13,7 @@ use folkmoot_core::policy::PolicyWorld;
 use serde_json::Value;
 
 use crate::args::duration;
-use crate::commands::plugin;
+use crate::components;
 use crate::connect::interrupt;
 use crate::failure::{Code, Failure};
 use crate::ui::{Output, note, progress};
@@ -42,20 +42,20 @@ pub(crate) struct Shadow {
 pub(crate) async fn run(session: &Session, options: &Shadow, out: Output) -> Result<(), Failure> {
     let file = Path::new(&options.plugin);
     let component = match file.is_file() {
-        true => Some(plugin::read(file)?),
+        true => Some(components::read(file)?),
         false => None,
     };
     let candidate = match &component {
         Some(component) => Digest::of(component),
         None => tokio::select! {
-            found = plugin::find_or_install(session, &options.plugin) => found?,
+            found = components::find_or_install(session, &options.plugin) => found?,
             () = interrupt() => return Err(Failure::interrupted()),
         },
     };
     let installed = session.plugins().await?;
     let compared = async {
         if let Some(component) = &component {
-            progress::install(session, component, &plugin::stem(file)).await?;
+            progress::install(session, component, &components::stem(file)).await?;
         }
         compare(session, options, candidate).await
     };
@@ -63,7 +63,7 @@ pub(crate) async fn run(session: &Session, options: &Shadow, out: Output) -> Res
         compared = compared => compared,
         () = interrupt() => Err(Failure::interrupted()),
     };
-    plugin::remove_unless_in(&installed, session, candidate).await;
+    components::remove_unless_in(&installed, session, candidate).await;
     let report = compared?;
     if policy_call(&report).is_none() && report.get("migration").is_none() {
         note(

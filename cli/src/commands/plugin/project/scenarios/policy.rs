@@ -13,7 +13,7 @@ use folkmoot_trials::rebalancing::component as planner;
 use serde_json::{Map, Value};
 
 use super::{Stage, first_word, placement};
-use crate::commands::plugin::policy::Policy;
+use crate::components::policy::Policy;
 
 /// The line that sets the configuration of a policy.
 const CONFIGURE: &str = "configure";

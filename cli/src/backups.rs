@@ -1,0 +1,164 @@
+//! Reads backups, for the commands and for servers that restore their cluster by themselves.
+
+use std::cell::Cell;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use folkmoot_client::Zxid;
+use folkmoot_core::state::State;
+use folkmoot_server::{
+    Archives, BackupError, Place, Progress, Restored, Target, download_backup, last_restore,
+    load_backup, record_restore,
+};
+
+use crate::args::Moment;
+use crate::failure::{Code, Failure};
+use crate::ui::note;
+
+/// The time between two notes on the progress.
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+
+/// The state to restore. It is also the table `[auto.restore]`.
+#[derive(Debug, clap::Args, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Source {
+    /// File or URL that `folkmoot backup` has written, or the directory with the regular backups of
+    /// the servers.
+    #[arg(value_name = "FILE")]
+    pub(crate) from: PathBuf,
+    /// Last transaction to restore from regular backups. [default: the latest]
+    #[arg(long, value_name = "ZXID", conflicts_with = "to_time")]
+    to_zxid: Option<u64>,
+    /// Time up to which to restore from regular backups, such as 2026-12-24T18:00Z. Without a zone,
+    /// as in "2026-12-24 18:00", it is local time.
+    #[arg(long, value_name = "TIME")]
+    pub(crate) to_time: Option<Moment>,
+    /// Restore an earlier state if the regular backups are damaged, or end before the requested
+    /// moment.
+    #[arg(long)]
+    #[serde(default)]
+    pub(crate) accept_loss: bool,
+    /// Begin beyond this zxid or fencing token of an earlier cluster.
+    #[arg(long, value_name = "ZXID")]
+    pub(crate) after_zxid: Option<u64>,
+}
+
+impl Source {
+    /// Checks what the parser of the command line would.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        match self.to_zxid.is_some() && self.to_time.is_some() {
+            true => Err("auto.restore has both to_zxid and to_time: remove one".to_owned()),
+            false => Ok(()),
+        }
+    }
+
+    /// Loads the requested state. Also returns the directories with the backups.
+    pub(crate) async fn load(&self) -> Result<(Restored, Vec<Place>), Failure> {
+        let target = match (self.to_zxid, self.to_time) {
+            (Some(zxid), _) => Target::Zxid(Zxid(zxid)),
+            (None, Some(time)) => Target::Time(time.to_utc()),
+            (None, None) => Target::Latest,
+        };
+        let (from, progress) = (&self.from, progress("read"));
+        if !is_single(from) {
+            let place = Place::open(from).map_err(failed)?;
+            let mut archives = Archives::open(&place, &progress).await.map_err(failed)?;
+            let restored = archives.restore(target).await;
+            for flaw in archives.flaws() {
+                note(format!("warning: {flaw}"));
+            }
+            return Ok((restored.map_err(failed)?, archives.places()));
+        }
+        let state = load(from, &progress).await.map_err(failed)?;
+        if target != Target::Latest {
+            let text =
+                "a single backup contains one moment: give the directory with regular backups";
+            return Err(Failure::configuration(text));
+        }
+        let restored = Restored {
+            known_zxid: state.position().zxid,
+            state,
+            time: None,
+            loss: None,
+        };
+        // A pipe has no directory.
+        let file = match Place::local_path(from) {
+            Some(path) => path.canonicalize().ok().filter(|path| path.is_file()),
+            None => Some(from.clone()),
+        };
+        let place = file.as_deref().map(Place::of_file).transpose();
+        Ok((restored, Vec::from_iter(place.map_err(failed)?)))
+    }
+}
+
+/// Stores the zxid at which a cluster begins, for its successors.
+pub(crate) async fn record_first_zxid(places: &[Place], zxid: Zxid) {
+    for place in places {
+        if let Err(error) = record_restore(place, zxid).await {
+            note(format!(
+                "warning: cannot record this restore ({error}): pass --after-zxid {zxid} to the \
+                 next one"
+            ));
+        }
+    }
+}
+
+/// Returns the highest zxid at which a cluster from these places has begun.
+pub(crate) async fn earlier_restores(places: &[Place]) -> Zxid {
+    let mut known = Zxid::ZERO;
+    for place in places {
+        match last_restore(place).await {
+            Ok(first) => known = known.max(first),
+            Err(reason) => note(format!(
+                "warning: earlier restores are unknown ({reason}): if there was one, restore with \
+                 --after-zxid and its last zxid"
+            )),
+        }
+    }
+    known
+}
+
+/// Returns a function that adds up bytes, and prints the sum from time to time.
+pub(crate) fn progress(verb: &'static str) -> impl Fn(usize) {
+    let (sum, noted) = (Cell::new(0), Cell::new(Instant::now()));
+    move |bytes| {
+        sum.set(sum.get() + bytes);
+        if noted.get().elapsed() >= PROGRESS_EVERY {
+            noted.set(Instant::now());
+            note(format!("{verb} {} MiB", sum.get() >> 20));
+        }
+    }
+}
+
+/// Returns whether a path or URL names a single backup, and not a directory with regular ones.
+pub(crate) fn is_single(location: &Path) -> bool {
+    match Place::local_path(location) {
+        Some(path) => !path.is_dir(),
+        None => location
+            .extension()
+            .is_some_and(|ending| ending == "backup"),
+    }
+}
+
+/// Loads a single backup from a file or URL.
+pub(crate) async fn load(file: &Path, progress: Progress<'_>) -> Result<State, BackupError> {
+    match Place::local_path(file) {
+        Some(path) => load_backup(&path, progress),
+        None => download_backup(&Place::of_file(file)?, name(file), progress).await,
+    }
+}
+
+/// Returns the last part of a URL.
+pub(crate) fn name(url: &Path) -> &str {
+    let url = url.to_str().unwrap_or_default();
+    url.rsplit('/').next().unwrap_or(url)
+}
+
+pub(crate) fn failed(error: impl Into<BackupError>) -> Failure {
+    match error.into() {
+        error @ (BackupError::NotABackup { .. }
+        | BackupError::NoData { .. }
+        | BackupError::Start(_)) => Failure::configuration(error),
+        error => Code::BackupFailed.because(error),
+    }
+}
