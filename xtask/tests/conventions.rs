@@ -8,6 +8,15 @@ use crate::{assert_none, files};
 const CORE: &str = "mutation state access log checkpoint consensus policy transaction audit plugin \
     turn partitions detection inspection execution driver";
 
+/// The modules of `kernel/server`, in the same way.
+const SERVER: &str = "lock clock private_file problems error fatal store config tls buffers \
+    transport views metrics services backups data options parts host audit snapshots peers \
+    listeners execution network threads server";
+
+/// The modules of `cli/src/commands`, in the same way.
+const COMMANDS: &str = "usage manual audit bench group quota server cluster backup detector \
+    session auth mount node job member partition plugin";
+
 const FILES_OF_A_TYPE_MAX: usize = 8;
 
 fn is_name(c: char) -> bool {
@@ -26,21 +35,129 @@ fn code<'a>(path: &str, text: &'a str) -> impl Iterator<Item = &'a str> {
     lines.filter(move |line| !is_test && !line.starts_with("//"))
 }
 
-#[test]
-fn the_modules_of_the_core_import_in_one_direction() {
-    let place = |name: &str| CORE.split(' ').position(|module| module == name);
+/// Returns the path of a file's module within its crate.
+fn module_path(file: &str) -> Vec<&str> {
+    let names = file.split_once("/src/").unwrap().1.split('/');
+    let mut names = Vec::from_iter(names.map(first_name));
+    if matches!(names[..], ["lib" | "main"] | [.., "mod"]) {
+        names.pop();
+    }
+    names
+}
+
+/// Adds the paths in the `use` tree at the beginning of `text`, which continues the path `before`.
+/// Returns the rest of the text.
+fn expand<'a>(before: &[&'a str], text: &'a str, paths: &mut Vec<Vec<&'a str>>) -> &'a str {
+    let text = text.trim_start();
+    if let Some(mut rest) = text.strip_prefix('{') {
+        while !rest.trim_start().starts_with('}') {
+            rest = expand(before, rest, paths);
+            // Skips `as NAME`.
+            rest = rest[rest.find([',', '}']).unwrap()..].trim_start_matches(',');
+        }
+        return &rest.trim_start()[1..];
+    }
+    let (mut path, name) = (before.to_vec(), first_name(text));
+    match name {
+        "crate" => path.clear(),
+        "super" => _ = path.pop(),
+        "self" => {}
+        _ => path.push(name),
+    }
+    match text[name.len()..].strip_prefix("::") {
+        Some(rest) => expand(&path, rest, paths),
+        None => {
+            paths.push(path);
+            &text[name.len()..]
+        }
+    }
+}
+
+/// Returns the paths in the code of `module` that begin with `crate` or `super`, from the crate's root.
+fn imports<'a>(module: &[&'a str], mut code: &'a str) -> Vec<Vec<&'a str>> {
+    let mut paths = Vec::new();
+    while let Some(start) = code.find(is_name) {
+        code = &code[start..];
+        code = match code.starts_with("crate::") || code.starts_with("super::") {
+            true => expand(module, code, &mut paths),
+            false => &code[first_name(code).len()..],
+        };
+    }
+    paths
+}
+
+/// Returns the imports in the `files` of a crate that do not follow the `order` of the modules in
+/// `parent`. The crate's other modules come before all of these. The root and `parent` come last, so
+/// an import of one of their own names counts too: it can be a re-export of anything.
+fn upward_imports(files: &[(String, String)], parent: &[&str], order: &str) -> Vec<String> {
+    let modules = Vec::from_iter(files.iter().map(|(path, _)| module_path(path)));
+    let layer = |path: &[&str]| match path.strip_prefix(parent) {
+        Some(within) => {
+            let name = within.first()?;
+            Some(1 + order.split(' ').position(|module| module == *name)?)
+        }
+        None => (modules
+            .iter()
+            .any(|module| Some(&module[..]) == path.get(..1)))
+        .then_some(0),
+    };
     let mut problems = Vec::new();
-    for (path, text) in files("kernel/core/src/", ".rs") {
-        let own = place(first_name(&path["kernel/core/src/".len()..]));
-        for line in code(&path, &text) {
-            for imported in line.split("crate::").skip(1).map(first_name) {
-                if place(imported).is_none() || place(imported) > own {
-                    problems.push(format!("{path}: {line}"));
-                }
+    for ((path, text), module) in files.iter().zip(&modules) {
+        if parent.starts_with(module) || text.contains("\n#![cfg(test)]\n") {
+            continue;
+        }
+        let Some(own) = layer(module) else {
+            problems.push(format!("{path} is missing in the order of modules"));
+            continue;
+        };
+        let code = Vec::from_iter(code(path, text)).join(" ");
+        for imported in imports(module, &code) {
+            if layer(&imported).is_none_or(|layer| layer > own) {
+                problems.push(format!("{path} imports crate::{}", imported.join("::")));
             }
         }
     }
-    assert_none(&problems);
+    problems
+}
+
+#[test]
+fn modules_import_in_one_direction() {
+    let problems = [
+        upward_imports(&files("kernel/core/src/", ".rs"), &[], CORE),
+        upward_imports(&files("kernel/server/src/", ".rs"), &[], SERVER),
+        upward_imports(&files("cli/src/", ".rs"), &["commands"], COMMANDS),
+    ];
+    assert_none(&problems.concat());
+}
+
+#[test]
+fn an_upward_import_is_found_in_any_form() {
+    let count = |file: &str, text: &str| {
+        let files = [("shared.rs", ""), (file, text)]
+            .map(|(file, text)| (format!("a/src/{file}"), text.to_owned()));
+        upward_imports(&files, &["nouns"], "low middle high").len()
+    };
+    let (middle, inner) = ("nouns/middle/mod.rs", "nouns/middle/inner.rs");
+    for (file, text, expected) in [
+        (
+            middle,
+            "use crate::{nouns::low::{self, A as _}, shared};",
+            0,
+        ),
+        (middle, "use super::low; // This line ends here.", 0),
+        (inner, "use super::{high, *}; use super::super::low;", 0),
+        ("nouns/mod.rs", "use crate::nouns::high;", 0),
+        (middle, "fn f() { crate::nouns::high::f() }", 1),
+        (middle, "use crate::nouns::{\nlow::{A, B},\nhigh,\n};", 1),
+        (middle, "use super::high;", 1),
+        (inner, "use super::super::{low, high::A};", 1),
+        (middle, "use crate::Exported; use super::Exported;", 2),
+        (middle, "use super::*; use crate::nouns;", 2),
+        ("other.rs", "use crate::nouns::low;", 1),
+        ("nouns/new.rs", "", 1),
+    ] {
+        assert_eq!(count(file, text), expected, "{file}: {text}");
+    }
 }
 
 #[test]
