@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use folkmoot_admin::addresses::Addresses;
 use folkmoot_client::FrameStream;
+use folkmoot_io::accept::next_connection;
 use folkmoot_proto::access::ROOT;
 use folkmoot_proto::client::{ControlReply, ControlRequest};
 use folkmoot_proto::servers::ServerChange;
@@ -138,11 +139,7 @@ impl Port {
     async fn accept(self: Arc<Self>, listener: TcpListener) {
         let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         while let Ok(place) = places.clone().acquire_owned().await {
-            let Ok((stream, from)) = listener.accept().await else {
-                // Usually, the process has too many open files.
-                tokio::time::sleep(super::PAUSE).await;
-                continue;
-            };
+            let (stream, from) = next_connection(&listener, "peer").await;
             let port = self.clone();
             tokio::spawn(async move {
                 if let Err(error) = port.converse(stream, from).await {

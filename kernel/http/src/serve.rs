@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
+use folkmoot_io::accept::next_connection;
 use folkmoot_server::Entrance;
 use hyper::service::Service as _;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -39,8 +40,6 @@ const STREAMS_MAX: u32 = 256;
 const WINDOW_BYTES: u32 = 256 * 1024;
 /// The default number of connections. It suffices for scrapers and probes.
 const CONNECTIONS_MAX: usize = 64;
-/// The pause after a connection could not be accepted, usually because of too many open files.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The connection of a request, among its extensions.
 #[derive(Clone, Debug)]
@@ -98,14 +97,7 @@ impl Listener {
             Err(error) => return tracing::error!(%error, "cannot serve {what}.listen"),
         };
         loop {
-            let (stream, from) = match socket.accept().await {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection at {what}.listen");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                    continue;
-                }
-            };
+            let (stream, from) = next_connection(&socket, what).await;
             let from = SocketAddr::new(from.ip().to_canonical(), from.port());
             let Some(place) = Place::take(&places, from.ip(), self.connections_max) else {
                 tracing::warn!(%from, "refused a connection: {what}.listen has too many");

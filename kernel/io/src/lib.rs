@@ -1,6 +1,7 @@
 //! Input from the host and from people, which servers, clients and the command line all handle in
 //! the same way.
 
+pub mod accept;
 pub mod certificate;
 pub mod escape;
 pub mod names;

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use folkmoot_io::accept::next_connection;
 use folkmoot_proto::handshake::{Protocol, Version};
 use rustix::process::{Resource, getrlimit};
 use socket2::{Domain, Socket, Type};
@@ -20,8 +21,6 @@ use crate::transport::canonical;
 
 /// The number of connections that wait to be accepted. All clients of a failed server arrive at once.
 const BACKLOG: u16 = 4096;
-/// The pause after a connection could not be accepted, usually because of too many open files.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The bytes of a connection that are searched for the name of the protocol.
 const HELLO_BYTES_MAX: usize = 4096;
 /// The pause before the rest of an incomplete hello is expected.
@@ -181,23 +180,21 @@ impl Arrivals {
     /// Waits for a connection, and returns it with the client's address.
     pub(crate) async fn next(&mut self) -> (TcpStream, SocketAddr) {
         loop {
-            let own = async { Some(self.listener.as_ref()?.accept().await) };
-            let accepted = tokio::select! {
+            let own = async { Some(next_connection(self.listener.as_ref()?, "client").await) };
+            let (stream, from) = tokio::select! {
                 Some(accepted) = own => accepted,
-                Some(passed) = self.passed.recv() => match passed.peer_addr() {
-                    Ok(from) => TcpStream::from_std(passed).map(|stream| (stream, from)),
+                Some(passed) = self.passed.recv() => match (passed.peer_addr(), TcpStream::from_std(passed)) {
+                    (Ok(from), Ok(stream)) => (stream, from),
                     // The client has left.
-                    Err(_) => continue,
+                    (Err(_), _) => continue,
+                    (_, Err(error)) => {
+                        tracing::warn!(%error, "cannot take a client's connection from the HTTP listener");
+                        continue;
+                    }
                 },
                 else => std::future::pending().await,
             };
-            match accepted {
-                Ok((stream, from)) => return (stream, canonical(from)),
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a client's connection over TCP");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
-            }
+            return (stream, canonical(from));
         }
     }
 }

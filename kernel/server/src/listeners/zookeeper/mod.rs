@@ -21,6 +21,7 @@ use std::time::Duration;
 use bytes::{Buf as _, BytesMut};
 use folkmoot_core::driver::ExecutionInput;
 use folkmoot_core::execution::{ConnectionId, ExecutionAction, StreamId};
+use folkmoot_io::accept::next_connection;
 use folkmoot_io::certificate::key_hash;
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::zookeeper::ROOT;
@@ -63,8 +64,6 @@ const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time within which a client must send its hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause after a connection could not be accepted, usually because of too many open files.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The actions of one turn of execution.
 type Turn = Vec<ExecutionAction>;
@@ -324,34 +323,27 @@ impl Shared {
     }
 
     async fn accept(self: Arc<Self>, socket: TcpListener, tls: Option<tls::Certificates>) {
+        let section = tls.as_ref().map_or("zookeeper", |_| "zookeeper.tls");
         loop {
-            match socket.accept().await {
-                Ok((stream, address)) => {
-                    let place = self.state().places.take(address.ip());
-                    if let Err(reason) = place {
-                        self.state().refused(address, "connections", &reason);
-                        continue;
-                    }
-                    // Replies are small, and each client waits for its own.
-                    let _ = stream.set_nodelay(true);
-                    let (shared, tls) =
-                        (self.clone(), tls.as_ref().map(tls::Certificates::acceptor));
-                    self.services.fatal.spawn(async move {
-                        match tls {
-                            // Otherwise, connections without TLS would need the same memory.
-                            Some(tls) => {
-                                Box::pin(shared.secure(tls.accept(stream), address)).await;
-                            }
-                            None => shared.connected(stream, address, None, pending()).await,
-                        }
-                        shared.state().places.release(address.ip());
-                    });
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a ZooKeeper client");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
+            let (stream, address) = next_connection(&socket, section).await;
+            let place = self.state().places.take(address.ip());
+            if let Err(reason) = place {
+                self.state().refused(address, "connections", &reason);
+                continue;
             }
+            // Replies are small, and each client waits for its own.
+            let _ = stream.set_nodelay(true);
+            let (shared, tls) = (self.clone(), tls.as_ref().map(tls::Certificates::acceptor));
+            self.services.fatal.spawn(async move {
+                match tls {
+                    // Otherwise, connections without TLS would need the same memory.
+                    Some(tls) => {
+                        Box::pin(shared.secure(tls.accept(stream), address)).await;
+                    }
+                    None => shared.connected(stream, address, None, pending()).await,
+                }
+                shared.state().places.release(address.ip());
+            });
         }
     }
 
