@@ -75,7 +75,7 @@ use folkmoot_proto::handshake::Version;
 use folkmoot_proto::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 
 pub use self::audit::Audit;
-pub use self::http::{Http, HttpTls};
+pub use self::http::{Http, HttpConfigError, HttpTls};
 pub use self::monitor::Monitor;
 pub use self::sasl::ZooKeeperSasl;
 pub use self::tls::{ClientAuthority, Tls};
@@ -378,8 +378,8 @@ impl ServerConfig {
                 reason: "servers connect to each other only over UDP: remove peer.tcp".to_owned(),
             });
         }
-        if let Some(Err(reason)) = self.http.as_ref().map(Http::check) {
-            let path = path.to_owned();
+        if let Some(Err(error)) = self.http.as_ref().map(Http::check) {
+            let (path, reason) = (path.to_owned(), error.to_string());
             return Err(ConfigError::Malformed { path, reason });
         }
         self.resolve(path.parent().unwrap_or(Path::new("")));

@@ -58,6 +58,9 @@ pub enum BackupError {
         place: String,
         clusters: Vec<String>,
     },
+    /// The record of the last restore is damaged.
+    #[error("{file} contains no zxid")]
+    NoZxid { file: String },
     #[error("{0}")]
     Place(#[from] PlaceError),
     #[error("{} contains no data: use the data of another server", path.display())]
@@ -73,6 +76,23 @@ impl BackupError {
             source,
         }
     }
+}
+
+/// The reason the frames of a backup cannot be read to their end.
+#[derive(Debug, thiserror::Error)]
+enum Damage {
+    #[error(transparent)]
+    Read(#[from] io::Error),
+    #[error(transparent)]
+    Frame(#[from] FrameError),
+    #[error("it ends within a frame")]
+    Truncated,
+    #[error("its checksum is wrong")]
+    Checksum,
+    #[error("its frames are out of order")]
+    Disordered,
+    #[error("its end is missing")]
+    NoEnd,
 }
 
 /// Loads a backup from a file, and verifies it.
@@ -115,7 +135,10 @@ pub fn load_backup_from(
         progress,
     };
     frames.checksum.update(BACKUP_HEADER);
-    let meta = match frames.next().map_err(damaged)? {
+    let meta = match frames
+        .next()
+        .map_err(|damage| damaged(damage.to_string()))?
+    {
         Some(SnapshotFrame::Offer { meta, .. }) => meta,
         _ => return Err(damaged("it does not begin with a position".to_owned())),
     };
@@ -128,7 +151,7 @@ pub fn load_backup_from(
     let state = State::from_records(&meta, &mut records);
     match records.end {
         Some(Ok(())) => state.map_err(|error| damaged(error.to_string())),
-        Some(Err(reason)) => Err(damaged(reason)),
+        Some(Err(damage)) => Err(damaged(damage.to_string())),
         None => Err(damaged(match state {
             Ok(_) => "it has too many records".to_owned(),
             Err(error) => error.to_string(),
@@ -145,40 +168,40 @@ struct Frames<'a, R> {
 }
 
 impl<R: Read> Frames<'_, R> {
-    fn next(&mut self) -> Result<Option<SnapshotFrame>, String> {
+    fn next(&mut self) -> Result<Option<SnapshotFrame>, Damage> {
         loop {
-            let payload = frame::split(&mut self.buffer).map_err(|error| error.to_string())?;
+            let payload = frame::split(&mut self.buffer)?;
             if let Some(payload) = payload {
                 let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
                 self.checksum.update(&length.to_le_bytes());
                 self.checksum.update(&payload);
-                let decoded: Result<SnapshotFrame, FrameError> = frame::from_bytes(&payload);
-                return decoded.map(Some).map_err(|error| error.to_string());
+                let decoded: SnapshotFrame = frame::from_bytes(&payload)?;
+                return Ok(Some(decoded));
             }
             match self.fill()? {
                 true => {}
                 false if self.buffer.is_empty() => return Ok(None),
-                false => return Err("it ends within a frame".to_owned()),
+                false => return Err(Damage::Truncated),
             }
         }
     }
 
     /// Reads further bytes. Returns false at the end of the file.
-    fn fill(&mut self) -> Result<bool, String> {
+    fn fill(&mut self) -> Result<bool, Damage> {
         let mut chunk = Vec::new();
         let read = self.file.by_ref().take(1 << 16).read_to_end(&mut chunk);
-        (self.progress)(read.map_err(|error| error.to_string())?);
+        (self.progress)(read?);
         self.buffer.extend_from_slice(&chunk);
         Ok(!chunk.is_empty())
     }
 
     /// Checks what follows the last frame. The hash of a state does not cover all bytes.
-    fn end(&mut self) -> Result<(), String> {
+    fn end(&mut self) -> Result<(), Damage> {
         self.fill()?;
         if self.buffer.is_empty() || *self.buffer == self.checksum.digest().to_le_bytes() {
             return Ok(());
         }
-        Err("its checksum is wrong".to_owned())
+        Err(Damage::Checksum)
     }
 }
 
@@ -187,7 +210,7 @@ struct Records<'a, R> {
     frames: Frames<'a, R>,
     chunk: std::vec::IntoIter<RecordChange>,
     count: u64,
-    end: Option<Result<(), String>>,
+    end: Option<Result<(), Damage>>,
 }
 
 impl<R: Read> Iterator for Records<'_, R> {
@@ -207,8 +230,8 @@ impl<R: Read> Iterator for Records<'_, R> {
                 Ok(Some(SnapshotFrame::End { records })) if records == self.count => {
                     self.end = Some(self.frames.end());
                 }
-                Ok(Some(_)) => self.end = Some(Err("its frames are out of order".to_owned())),
-                Ok(None) => self.end = Some(Err("its end is missing".to_owned())),
+                Ok(Some(_)) => self.end = Some(Err(Damage::Disordered)),
+                Ok(None) => self.end = Some(Err(Damage::NoEnd)),
                 Err(reason) => self.end = Some(Err(reason)),
             }
         }

@@ -49,6 +49,32 @@ const fn default_requests_per_second_max() -> NonZeroU32 {
     rate
 }
 
+/// The reason the section `[http]` is rejected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HttpConfigError {
+    #[error("[http] has no address: set http.listen or http.tls.listen")]
+    NoAddress,
+    #[error("set both http.tls.certificate and http.tls.key, or neither")]
+    CertificateOrKeyAlone,
+    #[error("http.anonymous: {reason}")]
+    InvalidIdentity { reason: String },
+    #[error("http.anonymous cannot be {identity}: use {CLIENT}, or a member of a role")]
+    BuiltInIdentity { identity: String },
+    #[error(
+        "http.listen is {address}, which other machines can reach without encryption: \
+         listen on 127.0.0.1, use [http.tls], or set http.insecure = true"
+    )]
+    Unencrypted { address: SocketAddr },
+    #[error(
+        "everybody who can reach {address} would have the rights of {identity}: remove \
+         http.anonymous, or set http.insecure = true"
+    )]
+    OpenToAll {
+        address: SocketAddr,
+        identity: String,
+    },
+}
+
 impl Http {
     /// Returns the configuration for development: no encryption, and the shared identity for all.
     #[must_use]
@@ -67,39 +93,32 @@ impl Http {
     ///
     /// # Errors
     ///
-    /// Returns a message that names the keys.
-    pub fn check(&self) -> Result<(), String> {
+    /// Returns the first mistake.
+    pub fn check(&self) -> Result<(), HttpConfigError> {
         let tls = self.tls.as_ref();
         if self.listen.is_none() && tls.is_none() {
-            return Err("[http] has no address: set http.listen or http.tls.listen".to_owned());
+            return Err(HttpConfigError::NoAddress);
         }
         if tls.is_some_and(|tls| tls.certificate.is_some() != tls.key.is_some()) {
-            return Err("set both http.tls.certificate and http.tls.key, or neither".to_owned());
+            return Err(HttpConfigError::CertificateOrKeyAlone);
         }
         if let Some(identity) = &self.anonymous {
-            check_identity(identity).map_err(|error| format!("http.anonymous: {error}"))?;
+            check_identity(identity).map_err(|error| HttpConfigError::InvalidIdentity {
+                reason: error.to_string(),
+            })?;
             if identity != CLIENT && is_built_in(identity) {
-                return Err(format!(
-                    "http.anonymous cannot be {identity}: use {CLIENT}, or a member of a role"
-                ));
+                let identity = identity.clone();
+                return Err(HttpConfigError::BuiltInIdentity { identity });
             }
         }
         let is_exposed = |address: &SocketAddr| !self.insecure && !address.ip().is_loopback();
         if let Some(address) = self.listen.filter(is_exposed) {
-            return Err(format!(
-                "http.listen is {address}, which other machines can reach without encryption: \
-                 listen on 127.0.0.1, use [http.tls], or set http.insecure = true"
-            ));
+            return Err(HttpConfigError::Unencrypted { address });
         }
-        match (
-            tls.map(|tls| tls.listen).filter(is_exposed),
-            &self.anonymous,
-        ) {
-            (Some(address), Some(identity)) => Err(format!(
-                "everybody who can reach {address} would have the rights of {identity}: remove \
-                 http.anonymous, or set http.insecure = true"
-            )),
-            _ => Ok(()),
+        let exposed = tls.map(|tls| tls.listen).filter(is_exposed);
+        match exposed.zip(self.anonymous.clone()) {
+            Some((address, identity)) => Err(HttpConfigError::OpenToAll { address, identity }),
+            None => Ok(()),
         }
     }
 
@@ -133,7 +152,8 @@ mod tests {
             ("listen = '[::1]:1'\nanonymous = '*'", "invalid identity"),
             ("tls = { listen = '[::1]:1', key = 'k' }", "set both"),
         ] {
-            assert!(check(bad).unwrap_err().contains(advice), "{bad}");
+            let message = check(bad).unwrap_err().to_string();
+            assert!(message.contains(advice), "{bad}");
         }
     }
 }

@@ -16,8 +16,9 @@ use bytes::Bytes;
 use folkmoot_core::checkpoint::{CheckpointError, CheckpointStore};
 use folkmoot_core::consensus::RecoveredLog;
 use folkmoot_core::log::{DiskError, LogConfig, LogFailed, LogOrigin, RecoverError};
-use folkmoot_core::state::State;
-use folkmoot_proto::bootstrap::Bootstrap;
+use folkmoot_core::state::{RestoreError, State};
+use folkmoot_proto::LogIndex;
+use folkmoot_proto::bootstrap::{Bootstrap, BootstrapError};
 use folkmoot_proto::servers::Servers;
 use folkmoot_storage::{FjallStore, LogOpenError, LogService, Reserve, StoredState};
 
@@ -47,6 +48,23 @@ pub(crate) struct Loaded {
     pub(crate) log: RecoveredLog,
     /// The state of the checkpoint, or the empty state.
     pub(crate) state: State,
+}
+
+/// The reason no state can be loaded from the files of a server.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LoadError {
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
+    #[error("cannot load the checkpoint: {0}")]
+    UnreadableRecord(CheckpointError),
+    #[error("cannot load the checkpoint: {0}")]
+    InvalidRecords(#[from] RestoreError),
+    #[error(transparent)]
+    Bootstrap(#[from] BootstrapError),
+    #[error(transparent)]
+    Log(#[from] RecoverError),
+    #[error("entry {index} cannot be applied: {reason}")]
+    Entry { index: LogIndex, reason: String },
 }
 
 /// Opens the data directory and loads its content.
@@ -115,7 +133,7 @@ pub(crate) fn open(
     let bootstrap =
         Bootstrap::from_bytes(&bootstrap_bytes).map_err(|error| damaged(error.to_string()))?;
     let state = state.unwrap_or_else(|| load(&store, &bootstrap_bytes));
-    let state = state.map_err(damaged)?;
+    let state = state.map_err(|error| damaged(error.to_string()))?;
     let data = Data {
         directory,
         store,
@@ -134,7 +152,7 @@ pub(crate) fn open(
 fn load_beside<T>(
     store: &mut FjallStore,
     open_log: impl FnOnce(&mut FjallStore) -> T,
-) -> (T, Option<Result<State, String>>) {
+) -> (T, Option<Result<State, LoadError>>) {
     let stored = match store.prepared() {
         Ok(None) => store.read().ok().flatten(),
         _ => None,
@@ -206,14 +224,14 @@ fn log_error(config: &ServerConfig, error: LogOpenError) -> StartError {
 }
 
 /// Loads the state of the checkpoint, verified by its hash (rule R26).
-pub(crate) fn load(store: &FjallStore, bootstrap: &Bytes) -> Result<State, String> {
-    match store.read().map_err(|error| error.to_string())? {
+pub(crate) fn load(store: &FjallStore, bootstrap: &Bytes) -> Result<State, LoadError> {
+    match store.read()? {
         Some(stored) => build(stored),
-        None => State::new(bootstrap.clone()).map_err(|error| error.to_string()),
+        None => Ok(State::new(bootstrap.clone())?),
     }
 }
 
-fn build((meta, records): StoredState) -> Result<State, String> {
+fn build((meta, records): StoredState) -> Result<State, LoadError> {
     let mut unreadable = None;
     let state = read_ahead(records, |records| {
         let records = records.map_while(|record| match record {
@@ -226,15 +244,13 @@ fn build((meta, records): StoredState) -> Result<State, String> {
         State::from_records(&meta, records)
     });
     match (unreadable, state) {
-        (Some(error), _) => Err(format!("cannot load the checkpoint: {error}")),
-        (None, state) => state.map_err(|error| format!("cannot load the checkpoint: {error}")),
+        (Some(error), _) => Err(LoadError::UnreadableRecord(error)),
+        (None, state) => Ok(state?),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use folkmoot_proto::LogIndex;
-
     use super::*;
     use crate::services::tests::empty_state;
 

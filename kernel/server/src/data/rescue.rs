@@ -21,7 +21,7 @@ use rustix::io::Errno;
 
 use crate::backups::file::BackupError;
 use crate::config::ServerConfig;
-use crate::data::{self, directory, restored};
+use crate::data::{self, LoadError, directory, restored};
 use crate::error::StartError;
 
 /// Maximum bytes of entries in memory.
@@ -76,7 +76,7 @@ pub fn rescue(config: &ServerConfig, output: &Path) -> Result<Rescued, BackupErr
         files: LogFiles(&log),
         has_failed: Cell::new(false),
     };
-    let store = FjallStore::open(&copy.0).map_err(|error| error.to_string());
+    let store = FjallStore::open(&copy.0).map_err(LoadError::from);
     let read = |store, damage: &mut _| read(store, &log_config, &files, &bytes, damage);
     let mut lost = Vec::new();
     let state = match store.and_then(|store| read(Some(store), &mut lost)) {
@@ -88,7 +88,7 @@ pub fn rescue(config: &ServerConfig, output: &Path) -> Result<Rescued, BackupErr
                 state
             }
             Err(_) => {
-                damage.push(reason);
+                damage.push(reason.to_string());
                 let (path, reason) = (config.data.clone(), damage.join("; "));
                 return Err(BackupError::Damaged { path, reason });
             }
@@ -130,20 +130,20 @@ fn read(
     files: &dyn LogReader,
     bootstrap: &Bytes,
     damage: &mut Vec<String>,
-) -> Result<State, String> {
+) -> Result<State, LoadError> {
     let current = store.as_ref().and_then(|store| store.current());
     let prepared = store.as_ref().map(FjallStore::prepared).transpose();
-    let prepared = prepared.map_err(|error| error.to_string())?.flatten();
+    let prepared = prepared?.flatten();
     let recovered = Log::recover(config, files, current, prepared.as_ref());
     let (recovered, store) = match (recovered, &mut store) {
         (Ok(recovered), store) => (recovered, store),
-        (Err(error @ RecoverError::Version { .. }), _) => return Err(error.to_string()),
+        (Err(error @ RecoverError::Version { .. }), _) => return Err(error.into()),
         (Err(error), Some(store)) if store.current().is_some() => {
             let state = data::load(store, bootstrap)?;
             damage.push(format!("only the checkpoint was used: {error}"));
             return Ok(state);
         }
-        (Err(error), _) => return Err(error.to_string()),
+        (Err(error), _) => return Err(error.into()),
     };
     let Recovered {
         log,
@@ -158,13 +158,11 @@ fn read(
     let mut state = match store {
         Some(store) => {
             if snapshot == SnapshotStep::Install {
-                store
-                    .install_prepared()
-                    .map_err(|error| error.to_string())?;
+                store.install_prepared()?;
             }
             data::load(store, bootstrap)?
         }
-        None => State::new(bootstrap.clone()).map_err(|error| error.to_string())?,
+        None => State::new(bootstrap.clone())?,
     };
     if let Some(up_to) = recovered.damaged_up_to {
         damage.push(format!("the log is damaged, and had entries up to {up_to}"));
@@ -178,7 +176,10 @@ fn read(
         };
         for entry in entries {
             let applied = state.apply_entry(&entry);
-            applied.map_err(|error| format!("entry {} cannot be applied: {error}", entry.index))?;
+            applied.map_err(|error| LoadError::Entry {
+                index: entry.index,
+                reason: error.to_string(),
+            })?;
         }
     }
     Ok(state)

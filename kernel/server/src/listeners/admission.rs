@@ -6,18 +6,37 @@ use std::time::{Duration, SystemTime};
 
 use folkmoot_core::access::control::Gate;
 use folkmoot_io::certificate::key_hash;
-use folkmoot_proto::access::{BearerToken, CLIENT, Credential, Proof};
+use folkmoot_proto::access::{BearerToken, CLIENT, Credential, Denial, Proof};
 use folkmoot_proto::client::{ServerFrame, WatchEnd};
 use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 
-use crate::tls::clients::Claim;
+use crate::tls::clients::{Claim, ClaimError};
 
 /// The longest wait for an expiry without a look at the wall clock, which can jump.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 
-/// The result of a check: the time at which it must be repeated, or a message for the client.
-pub(crate) type Verdict = Result<Option<SystemTime>, String>;
+/// The reason a client is not admitted. The message is for that client.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Rejection {
+    #[error("the client has neither a certificate nor a token")]
+    NoProof,
+    #[error(transparent)]
+    Claim(#[from] ClaimError),
+    #[error("the key of the certificate cannot be read")]
+    UnreadableKey,
+    #[error("its certificate has expired")]
+    CertificateExpired,
+    #[error(
+        "the token is not in the access document: apply the file that lists it, or get a new one"
+    )]
+    UnknownToken,
+    #[error(transparent)]
+    Denied(#[from] Denial),
+}
+
+/// The result of a check. If it succeeds, it can name the time at which it must be repeated.
+pub(crate) type Verdict = Result<Option<SystemTime>, Rejection>;
 
 /// A client that has proved its identity. [`Authenticated::check`] decides whether it is admitted.
 #[derive(Clone, Debug)]
@@ -32,9 +51,9 @@ impl Authenticated {
     pub(crate) fn by_certificate(
         certificate: &CertificateDer<'_>,
         from: SocketAddr,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Rejection> {
         let claim = Claim::of(certificate, SystemTime::now())?;
-        let key = key_hash(certificate).ok_or("the key of the certificate cannot be read")?;
+        let key = key_hash(certificate).ok_or(Rejection::UnreadableKey)?;
         Ok(Self::new(
             claim.identity,
             Proof::Key(key),
@@ -48,12 +67,10 @@ impl Authenticated {
         gate: &Gate,
         token: &BearerToken,
         from: SocketAddr,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Rejection> {
         let (hash, access) = (token.hash(), gate.access());
         let known = access.and_then(|access| access.document().token.get(&hash));
-        let known = known.ok_or(
-            "the token is not in the access document: apply the file that lists it, or get a new one",
-        )?;
+        let known = known.ok_or(Rejection::UnknownToken)?;
         let identity = known.identity.clone();
         Ok(Self::new(identity, Proof::Token(hash), from, None))
     }
@@ -77,8 +94,7 @@ impl Authenticated {
 
     /// Checks that the document admits the credential, and that it has not expired.
     pub(crate) fn check(&self, gate: &Gate) -> Verdict {
-        let rights = gate.admit(&self.credential);
-        let rights = rights.map_err(|denial| denial.to_string())?;
+        let rights = gate.admit(&self.credential)?;
         let (kind, expires) = match (self.credential.proof, gate.access()) {
             (Proof::Token(hash), Some(access)) => {
                 let token = access.document().token.get(&hash);
@@ -91,7 +107,7 @@ impl Authenticated {
         };
         if has_passed(expires) {
             let problem = format!("uses an expired {kind}: get a new one");
-            return Err(rights.denial(&problem).to_string());
+            return Err(rights.denial(&problem).into());
         }
         Ok(expires)
     }
@@ -105,7 +121,7 @@ pub(crate) fn has_passed(time: Option<SystemTime>) -> bool {
 pub(crate) async fn until_denied(
     mut gates: watch::Receiver<Gate>,
     check: impl Fn(&Gate) -> Verdict,
-) -> String {
+) -> Rejection {
     loop {
         let gate = gates.borrow_and_update().clone();
         let again = match check(&gate) {

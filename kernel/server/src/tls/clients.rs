@@ -30,9 +30,29 @@ pub(crate) struct Claim {
     is_outside: bool,
 }
 
+/// The reason a certificate names no identity of a client. The message is for its owner.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ClaimError {
+    #[error("it has both an identity and the name {CLIENT_NAME}")]
+    Ambiguous,
+    #[error("it belongs to a server")]
+    Server,
+    #[error("it needs exactly one URI, or the name {CLIENT_NAME}, as its subject alternative name")]
+    NotOneUri,
+    #[error("a certificate of root must expire within an hour")]
+    LongLivedRoot,
+    #[error("{reason}")]
+    InvalidIdentity { reason: String },
+    #[error("the identity {identity} is built in")]
+    BuiltIn { identity: String },
+}
+
 impl Claim {
-    /// Reads a certificate, without verifying it. The error is a message for its owner.
-    pub(crate) fn of(certificate: &CertificateDer<'_>, now: SystemTime) -> Result<Self, String> {
+    /// Reads a certificate, without verifying it.
+    pub(crate) fn of(
+        certificate: &CertificateDer<'_>,
+        now: SystemTime,
+    ) -> Result<Self, ClaimError> {
         // This parser refuses some certificates that TLS accepts. They can still be shared ones.
         let parsed = x509_parser::parse_x509_certificate(certificate).ok();
         let parsed = parsed.as_ref().map(|(_, parsed)| parsed);
@@ -45,9 +65,7 @@ impl Claim {
         if has_name(certificate, CLIENT_NAME) {
             // Its issuer means to limit it, but earlier releases would give it all rights.
             if uris.iter().any(|uri| uri.starts_with(OWN_SCHEME)) {
-                return Err(format!(
-                    "it has both an identity and the name {CLIENT_NAME}"
-                ));
+                return Err(ClaimError::Ambiguous);
             }
             let subject = parsed.and_then(|parsed| parsed.subject().iter_common_name().next());
             let join = subject.and_then(|name| name.as_str().ok()?.strip_prefix(JOIN_SUBJECT));
@@ -59,24 +77,26 @@ impl Claim {
             });
         }
         if has_name(certificate, SERVER_NAME) {
-            return Err("it belongs to a server".to_owned());
+            return Err(ClaimError::Server);
         }
         let [uri] = uris[..] else {
-            return Err(format!(
-                "it needs exactly one URI, or the name {CLIENT_NAME}, as its subject alternative name"
-            ));
+            return Err(ClaimError::NotOneUri);
         };
         let own = uri.strip_prefix(OWN_SCHEME);
         if own == Some(ROOT) {
             return match expires.is_some_and(|end| end <= now + ROOT_LIFETIME_MAX) {
                 true => Ok(claim(ROOT, false)),
-                false => Err("a certificate of root must expire within an hour".to_owned()),
+                false => Err(ClaimError::LongLivedRoot),
             };
         }
         let identity = own.unwrap_or(uri);
-        check_identity(identity)?;
+        check_identity(identity).map_err(|error| ClaimError::InvalidIdentity {
+            reason: error.to_string(),
+        })?;
         match is_built_in(identity) {
-            true => Err(format!("the identity {identity} is built in")),
+            true => Err(ClaimError::BuiltIn {
+                identity: identity.to_owned(),
+            }),
             false => Ok(claim(identity, own.is_none())),
         }
     }
@@ -127,7 +147,8 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
         let time = SystemTime::UNIX_EPOCH + Duration::from_secs(now.as_secs());
-        let claim = Claim::of(end_entity, time).map_err(rustls::Error::General)?;
+        let claim = Claim::of(end_entity, time)
+            .map_err(|error| rustls::Error::General(error.to_string()))?;
         // The hello refuses a named certificate that has expired, in the same way as a revoked one.
         let end = claim.expires.filter(|_| !is_built_in(&claim.identity));
         let end = end.and_then(|end| end.duration_since(SystemTime::UNIX_EPOCH).ok());

@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use folkmoot_proto::Zxid;
 
+use crate::backups::file::BackupError;
 use crate::store::{Place, PlaceError};
 
 /// The file beside the backups with the first zxid of the last cluster that was restored from them.
@@ -36,16 +37,18 @@ pub fn first_zxid(known: Zxid, now: SystemTime) -> Option<Zxid> {
 ///
 /// # Errors
 ///
-/// Returns the reason if the record cannot be read.
-pub async fn last_restore(place: &Place) -> Result<Zxid, String> {
+/// The record cannot be read, or contains no zxid.
+pub async fn last_restore(place: &Place) -> Result<Zxid, BackupError> {
     match place.read(RECORD).await {
         Ok(content) => {
             let zxid = String::from_utf8_lossy(&content).trim().parse().ok();
             let zxid = zxid.filter(|zxid| *zxid <= FIRST_ZXID_MAX).map(Zxid);
-            zxid.ok_or_else(|| format!("{} contains no zxid", place.name_of(RECORD)))
+            zxid.ok_or_else(|| BackupError::NoZxid {
+                file: place.name_of(RECORD),
+            })
         }
         Err(error) if error.is_missing() => Ok(Zxid::ZERO),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -149,7 +149,7 @@ async fn back_up(_: Permitted<BackUp>, client: Client, context: ClientsContext) 
     let (services, identity) = (&context.services, client.identity());
     let denied = until_denied(services.view.gates(), |gate| {
         let permitted = gate.permit(&client.authenticated.credential, ControlRequest::BackUp);
-        permitted.map(|_| None).map_err(|denial| denial.to_string())
+        permitted.map(|_| None).map_err(Into::into)
     });
     let sent = async {
         match &client.handle {
@@ -171,7 +171,7 @@ async fn back_up(_: Permitted<BackUp>, client: Client, context: ClientsContext) 
         // Execution publishes a document before it reads from a state that contains it. So in this
         // order, nothing is sent of a state in which the client has lost its right.
         biased;
-        reason = denied => client.close(Close::Denied(reason)),
+        reason = denied => client.close(Close::Denied(reason.to_string())),
         sent = sent => match sent {
             Ok(meta) => tracing::info!(identity, zxid = %meta.zxid, "sent a backup to a client"),
             Err(error) => {

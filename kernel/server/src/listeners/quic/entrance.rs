@@ -97,8 +97,8 @@ impl Entrance {
         let authenticated = checked.map_err(|reason| {
             let is_certain = view.status().has_caught_up;
             let message = match is_certain {
-                true => Close::Denied(reason).to_string(),
-                false => Close::NotYetAdmitted(reason).to_string(),
+                true => Close::Denied(reason.to_string()).to_string(),
+                false => Close::NotYetAdmitted(reason.to_string()).to_string(),
             };
             NotAdmitted {
                 message,

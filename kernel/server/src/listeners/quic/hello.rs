@@ -3,7 +3,7 @@
 use folkmoot_proto::client::ControlRequest;
 
 use super::{Budget, Client, ClientsContext, Handle};
-use crate::listeners::admission::Authenticated;
+use crate::listeners::admission::{Authenticated, Rejection};
 use crate::transport::close::Close;
 use crate::transport::stream::{FrameReader, Outgoing, Sink};
 
@@ -28,6 +28,7 @@ pub(super) async fn greet(
         true => Close::Denied,
         false => Close::NotYetAdmitted,
     };
+    let denied = |rejection: Rejection| denied(rejection.to_string());
     let gate = context.services.view.gate();
     let (cluster, authenticated) = match hello {
         Some(ControlRequest::Hello { cluster }) => (
@@ -67,8 +68,8 @@ pub(super) async fn greet(
     Ok((client, control, reader))
 }
 
-fn by_certificate(connection: &Handle) -> Result<Authenticated, String> {
+fn by_certificate(connection: &Handle) -> Result<Authenticated, Rejection> {
     let own = connection.certificate();
-    let own = own.ok_or("the client has neither a certificate nor a token")?;
+    let own = own.ok_or(Rejection::NoProof)?;
     Authenticated::by_certificate(&own, connection.address())
 }

@@ -314,7 +314,7 @@ async fn serve(connection: Handle, proved: Option<Authenticated>, context: Clien
         tokio::select! {
             () = reporting => {}
             () = evicted => client.close(Close::Evicted),
-            reason = denied => client.close(Close::Denied(reason)),
+            reason = denied => client.close(Close::Denied(reason.to_string())),
         }
         std::future::pending().await
     };

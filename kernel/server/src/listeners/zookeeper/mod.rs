@@ -39,7 +39,7 @@ use crate::buffers::Meter;
 use crate::clock;
 use crate::config::ZooKeeper;
 use crate::error::RunError;
-use crate::listeners::admission::{denied_read, has_passed, until_denied};
+use crate::listeners::admission::{Rejection, denied_read, has_passed, until_denied};
 use crate::listeners::{Ids, Listener, quic};
 use crate::lock::lock;
 use crate::services::{Services, ToExecution};
@@ -328,7 +328,8 @@ impl Shared {
             let (stream, address) = next_connection(&socket, section).await;
             let place = self.state().places.take(address.ip());
             if let Err(reason) = place {
-                self.state().refused(address, "connections", &reason);
+                self.state()
+                    .refused(address, "connections", &reason.to_string());
                 continue;
             }
             // Replies are small, and each client waits for its own.
@@ -375,7 +376,7 @@ impl Shared {
                 // Without a document, a connection outlasts its certificate, as in ZooKeeper.
                 let expired = until_denied(self.services.view.gates(), move |gate| {
                     match expires.filter(|_| gate.access().is_some()) {
-                        end if has_passed(end) => Err("its certificate has expired".to_owned()),
+                        end if has_passed(end) => Err(Rejection::CertificateExpired),
                         end => Ok(end),
                     }
                 });
@@ -395,7 +396,7 @@ impl Shared {
         mut stream: impl AsyncRead + AsyncWrite + Send + Unpin,
         address: SocketAddr,
         certificate: Option<(String, Digest)>,
-        expired: impl Future<Output = String>,
+        expired: impl Future<Output = Rejection>,
     ) {
         let mut buffer = BytesMut::new();
         while buffer.len() < 4 {
@@ -444,7 +445,7 @@ impl Shared {
             _ = connection.outgoing.write_to(&mut writing, written) => {}
             () = closing => {}
             () = account.evicted() => {}
-            reason = expired => self.state().refused(address, "certificate", &reason),
+            reason = expired => self.state().refused(address, "certificate", &reason.to_string()),
             () = connection.silent.notified() => {}
         }
         let mut state = self.state();

@@ -67,6 +67,15 @@ fn connections_max() -> usize {
     usize::try_from(places.min(CONNECTIONS_MAX)).unwrap_or(usize::MAX)
 }
 
+/// The reason a connection is refused, with the number of open ones.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TooMany {
+    #[error("the server has {0} connections: add servers, or raise the limit of open files")]
+    InAll(usize),
+    #[error("its address has {0} connections: raise `connections_per_address_max`")]
+    FromAddress(usize),
+}
+
 /// Counts the open connections, so that one machine cannot keep all others from connecting.
 #[derive(Debug)]
 pub(super) struct Places {
@@ -88,18 +97,13 @@ impl Places {
     }
 
     /// Takes a place for a connection, or returns why there is none.
-    pub(super) fn take(&mut self, address: IpAddr) -> Result<(), String> {
+    pub(super) fn take(&mut self, address: IpAddr) -> Result<(), TooMany> {
         let taken = self.taken.get(&address).copied().unwrap_or_default();
         if self.free == 0 {
-            return Err(format!(
-                "the server has {} connections: add servers, or raise the limit of open files",
-                connections_max()
-            ));
+            return Err(TooMany::InAll(connections_max()));
         }
         if taken >= self.per_address_max {
-            return Err(format!(
-                "its address has {taken} connections: raise `connections_per_address_max`"
-            ));
+            return Err(TooMany::FromAddress(taken));
         }
         self.free -= 1;
         self.taken.insert(address, taken + 1);
