@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use folkmoot_client::Zxid;
 use folkmoot_core::state::State;
 use folkmoot_server::{
-    Archives, BackupError, Place, Progress, Restored, Target, download_backup, last_restore,
+    Archives, BackupError, Progress, Restored, Store, Target, download_backup, last_restore,
     load_backup, record_restore,
 };
 
@@ -53,7 +53,7 @@ impl Source {
     }
 
     /// Loads the requested state. Also returns the directories with the backups.
-    pub(crate) async fn load(&self) -> Result<(Restored, Vec<Place>), Failure> {
+    pub(crate) async fn load(&self) -> Result<(Restored, Vec<Store>), Failure> {
         let target = match (self.to_zxid, self.to_time) {
             (Some(zxid), _) => Target::Zxid(Zxid(zxid)),
             (None, Some(time)) => Target::Time(time.to_utc()),
@@ -61,13 +61,13 @@ impl Source {
         };
         let (from, progress) = (&self.from, progress("read"));
         if !is_single(from) {
-            let place = Place::open(from).map_err(failed)?;
-            let mut archives = Archives::open(&place, &progress).await.map_err(failed)?;
+            let store = Store::open(from).map_err(failed)?;
+            let mut archives = Archives::open(&store, &progress).await.map_err(failed)?;
             let restored = archives.restore(target).await;
             for flaw in archives.flaws() {
                 note(format!("warning: {flaw}"));
             }
-            return Ok((restored.map_err(failed)?, archives.places()));
+            return Ok((restored.map_err(failed)?, archives.stores()));
         }
         let state = load(from, &progress).await.map_err(failed)?;
         if target != Target::Latest {
@@ -82,19 +82,19 @@ impl Source {
             loss: None,
         };
         // A pipe has no directory.
-        let file = match Place::local_path(from) {
+        let file = match Store::local_path(from) {
             Some(path) => path.canonicalize().ok().filter(|path| path.is_file()),
             None => Some(from.clone()),
         };
-        let place = file.as_deref().map(Place::of_file).transpose();
-        Ok((restored, Vec::from_iter(place.map_err(failed)?)))
+        let store = file.as_deref().map(Store::containing).transpose();
+        Ok((restored, Vec::from_iter(store.map_err(failed)?)))
     }
 }
 
 /// Stores the zxid at which a cluster begins, for its successors.
-pub(crate) async fn record_first_zxid(places: &[Place], zxid: Zxid) {
-    for place in places {
-        if let Err(error) = record_restore(place, zxid).await {
+pub(crate) async fn record_first_zxid(stores: &[Store], zxid: Zxid) {
+    for store in stores {
+        if let Err(error) = record_restore(store, zxid).await {
             note(format!(
                 "warning: cannot record this restore ({error}): pass --after-zxid {zxid} to the \
                  next one"
@@ -103,11 +103,11 @@ pub(crate) async fn record_first_zxid(places: &[Place], zxid: Zxid) {
     }
 }
 
-/// Returns the highest zxid at which a cluster from these places has begun.
-pub(crate) async fn earlier_restores(places: &[Place]) -> Zxid {
+/// Returns the highest zxid at which a cluster from these stores has begun.
+pub(crate) async fn earlier_restores(stores: &[Store]) -> Zxid {
     let mut known = Zxid::ZERO;
-    for place in places {
-        match last_restore(place).await {
+    for store in stores {
+        match last_restore(store).await {
             Ok(first) => known = known.max(first),
             Err(reason) => note(format!(
                 "warning: earlier restores are unknown ({reason}): if there was one, restore with \
@@ -132,7 +132,7 @@ pub(crate) fn progress(verb: &'static str) -> impl Fn(usize) {
 
 /// Returns whether a path or URL names a single backup, and not a directory with regular ones.
 pub(crate) fn is_single(location: &Path) -> bool {
-    match Place::local_path(location) {
+    match Store::local_path(location) {
         Some(path) => !path.is_dir(),
         None => location
             .extension()
@@ -142,9 +142,9 @@ pub(crate) fn is_single(location: &Path) -> bool {
 
 /// Loads a single backup from a file or URL.
 pub(crate) async fn load(file: &Path, progress: Progress<'_>) -> Result<State, BackupError> {
-    match Place::local_path(file) {
+    match Store::local_path(file) {
         Some(path) => load_backup(&path, progress),
-        None => download_backup(&Place::of_file(file)?, name(file), progress).await,
+        None => download_backup(&Store::containing(file)?, name(file), progress).await,
     }
 }
 

@@ -44,7 +44,7 @@ pub(crate) fn help() -> String {
 }
 
 /// Returns the failure of a call to the kernel's own mount, which earlier releases lack.
-pub(crate) fn of_kernel(error: CallError) -> Failure {
+pub(crate) fn kernel_call_failure(error: CallError) -> Failure {
     match error {
         CallError::Refused(Refusal::UnknownMount { .. }) => upgrade_needed(),
         error => error.into(),

@@ -53,7 +53,7 @@ pub(super) struct Files {
 }
 
 impl Files {
-    pub(super) fn of(config: &ServerConfig) -> Self {
+    pub(super) fn new(config: &ServerConfig) -> Self {
         Self {
             bootstrap: config.bootstrap.clone(),
             data: config.data.clone(),

@@ -10,7 +10,7 @@ use folkmoot_core::state::{State, View as _};
 use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::{ClusterId, LogIndex, Term, Zxid};
 use folkmoot_server::{
-    BackupError, BackupFile, Place, Rescued, ServerConfig, first_zxid, load_backup, rescue,
+    BackupError, BackupFile, Rescued, ServerConfig, Store, first_zxid, load_backup, rescue,
     set_data_aside,
 };
 
@@ -53,10 +53,10 @@ pub(super) async fn found(
     (own, empty): (&Addresses, Empty),
     founders: Vec<Volume>,
 ) -> Result<Record, Failure> {
-    let files = Files::of(config);
-    let (state, mut known, mut places) = match &settings.restore {
+    let files = Files::new(config);
+    let (state, mut known, mut stores) = match &settings.restore {
         Some(source) => {
-            let (loaded, places) = source.load().await?;
+            let (loaded, stores) = source.load().await?;
             match &loaded.loss {
                 Some(loss) if source.accept_loss => tracing::warn!("{loss}"),
                 Some(loss) => {
@@ -67,7 +67,7 @@ pub(super) async fn found(
                 None => {}
             }
             let known = Zxid(source.after_zxid.unwrap_or_default()).max(loaded.known_zxid);
-            (Some(loaded.state), known, places)
+            (Some(loaded.state), known, stores)
         }
         None if empty.rescued.is_some() => {
             let state = load_backup(&files.rescued(), &progress("read"));
@@ -76,11 +76,11 @@ pub(super) async fn found(
         None => (None, Zxid::ZERO, Vec::new()),
     };
     if let Some(backups) = &config.backups {
-        places.push(Place::open(Path::new(&backups.directory)).map_err(failed)?);
+        stores.push(Store::open(Path::new(&backups.directory)).map_err(failed)?);
     }
     let last = state.as_ref().map(|state| state.position().zxid);
     known = known.max(last.unwrap_or_default());
-    known = known.max(earlier_restores(&places).await);
+    known = known.max(earlier_restores(&stores).await);
     let too_late = || Failure::configuration(format!("too few zxids are left after {known}"));
     let zxid = first_zxid(known, SystemTime::now()).ok_or_else(too_late)?;
 
@@ -100,7 +100,7 @@ pub(super) async fn found(
         &mut renewed.map_err(Failure::configuration)?,
         &files.restored(),
     )?;
-    record_first_zxid(&places, zxid).await;
+    record_first_zxid(&stores, zxid).await;
     match last {
         Some(last) => {
             tracing::warn!(%cluster, %zxid, "created a cluster from the state at zxid {last}")

@@ -33,7 +33,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(10);
 
 /// Returns the id of a server that has found its cluster before.
 pub(crate) fn stored_id(config: &ServerConfig) -> Result<ServerId, Failure> {
-    match Files::of(config).record()? {
+    match Files::new(config).record()? {
         Some(Record::Settled { id, .. }) => Ok(id),
         _ => Err(Failure::configuration(
             "this server belongs to no cluster yet, so it has no data",
@@ -46,7 +46,7 @@ pub(crate) async fn find_cluster(
     config: &mut ServerConfig,
     settings: &Settings,
 ) -> Result<Arc<Port>, Failure> {
-    let files = Files::of(config);
+    let files = Files::new(config);
     // Only one process has the port, so it also guards the files.
     let listener = Port::bind(config)?;
     let mut record = files.open()?;

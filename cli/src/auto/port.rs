@@ -84,7 +84,7 @@ impl Port {
         let port = Arc::new(Self {
             own: config.peer.advertise.clone(),
             tls: config.tls.clone(),
-            files: Files::of(config),
+            files: Files::new(config),
             entrance: OnceLock::new(),
         });
         tokio::spawn(port.clone().accept(listener));

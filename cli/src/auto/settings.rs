@@ -5,7 +5,7 @@ use std::path::Path;
 use folkmoot_admin::addresses::{Addresses, ServerSpec, check_together};
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::{ClusterId, ServerId};
-use folkmoot_server::{Place, ServerConfig};
+use folkmoot_server::{ServerConfig, Store};
 
 use crate::backups::Source;
 
@@ -46,7 +46,7 @@ impl Settings {
         }
         if let Some(restore) = &mut settings.restore {
             restore.check()?;
-            if Place::local_path(&restore.from).as_ref() == Some(&restore.from) {
+            if Store::local_path(&restore.from).as_ref() == Some(&restore.from) {
                 restore.from = path.with_file_name("").join(&restore.from);
             }
         }

@@ -24,7 +24,7 @@ pub(super) enum Step {
 }
 
 /// A server that has described its cluster.
-struct Member<'a> {
+struct SettledServer<'a> {
     address: String,
     cluster: ClusterId,
     servers: Servers,
@@ -37,7 +37,7 @@ pub(super) fn next(
     (own, volume): (&Addresses, Volume),
     answers: &[Result<Answer, String>],
 ) -> Step {
-    let (mut members, mut empty, mut obstacles) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut settled, mut empty, mut obstacles) = (Vec::new(), Vec::new(), Vec::new());
     for (server, answer) in settings.servers.iter().zip(answers) {
         let address = server.peer();
         match answer {
@@ -47,7 +47,7 @@ pub(super) fn next(
                     Ok(file) if Some(file.cluster) == settings.replace => obstacles.push(format!(
                         "{address} still belongs to the cluster of auto.replace: restart it"
                     )),
-                    Ok(file) => members.push(Member {
+                    Ok(file) => settled.push(SettledServer {
                         address,
                         cluster: file.cluster,
                         servers: (description.servers.clone())
@@ -61,11 +61,11 @@ pub(super) fn next(
             Err(error) => obstacles.push(format!("{address}: {error}")),
         }
     }
-    match members
+    match settled
         .iter()
         .max_by_key(|one| (one.servers.last_id, one.servers.has_changed()))
     {
-        Some(newest) => enter(newest, &members, (own, volume)),
+        Some(newest) => enter(newest, &settled, (own, volume)),
         None if obstacles.is_empty() => found(settings, own, &empty),
         // A server that does not answer may have the only copy of the data.
         None => Step::Wait(format!(
@@ -75,14 +75,18 @@ pub(super) fn next(
     }
 }
 
-fn enter(newest: &Member, members: &[Member], (own, volume): (&Addresses, Volume)) -> Step {
-    if let Some(other) = members.iter().find(|one| one.cluster != newest.cluster) {
+fn enter(
+    newest: &SettledServer,
+    settled: &[SettledServer],
+    (own, volume): (&Addresses, Volume),
+) -> Step {
+    if let Some(other) = settled.iter().find(|one| one.cluster != newest.cluster) {
         return Step::Wait(format!(
             "{} belongs to cluster {}, but {} to cluster {}: name the wrong one in auto.replace",
             newest.address, newest.cluster, other.address, other.cluster
         ));
     }
-    let addresses = members.iter().map(|one| one.address.clone()).collect();
+    let addresses = settled.iter().map(|one| one.address.clone()).collect();
     let mut listed = newest.servers.servers.iter();
     let Some(record) = listed.find(|record| record.peer_address == own.peer()) else {
         return Step::Join(addresses);

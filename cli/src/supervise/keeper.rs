@@ -46,7 +46,7 @@ pub(super) fn run(wrapper: &UnixStream, mut sentry: Sentry, tripwire: &Tripwire)
         return Ok(());
     };
     set_child_subreaper(Some(getpid()))?;
-    let tree = Tree::of_this_process()?;
+    let tree = Tree::below_this_process()?;
     // Only the foreground group can use a terminal, and the rest of a pipeline needs it too.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let has_terminal = rustix::fs::open("/dev/tty", flags, Mode::empty()).is_ok();

@@ -70,7 +70,7 @@ pub(crate) async fn with_supervisor(
 ) -> Result<u8, Failure> {
     let config = connect::config(global)?;
     let cluster = connect::variables(global)?;
-    let tree = Tree::of_this_process().map_err(cannot_supervise)?;
+    let tree = Tree::below_this_process().map_err(cannot_supervise)?;
     let mut signals = Signals::open().map_err(cannot_supervise)?;
     let (client, session) = tokio::select! {
         opened = connect::open(global, config) => opened?,

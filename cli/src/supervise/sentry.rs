@@ -67,7 +67,7 @@ pub(crate) fn run_helper() -> ExitCode {
 fn run(wrapper: &UnixStream) -> io::Result<()> {
     rustix::thread::set_name(NAME)?;
     set_child_subreaper(Some(getpid()))?;
-    let tree = Tree::of_this_process()?;
+    let tree = Tree::below_this_process()?;
     let tripwire = Tripwire::new()?;
     let (questions, answers) = UnixStream::pair()?;
     let Some(keeper) = system::fork()? else {

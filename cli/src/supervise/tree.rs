@@ -83,7 +83,7 @@ pub(super) struct Tree {
 }
 
 impl Tree {
-    pub(super) fn of_this_process() -> io::Result<Self> {
+    pub(super) fn below_this_process() -> io::Result<Self> {
         let root = getpid();
         // In the `/proc` of another namespace, the ids would be those of unrelated processes.
         let this = procfs::process::Process::myself().ok();

@@ -91,7 +91,7 @@ impl Listener {
 
     /// Serves connections until the runtime ends.
     pub(crate) async fn serve(self, router: Router) {
-        let (what, places) = (self.what, Arc::<Places>::default());
+        let (what, slots) = (self.what, Arc::<Slots>::default());
         let socket = match tokio::net::TcpListener::from_std(self.socket) {
             Ok(socket) => socket,
             Err(error) => return tracing::error!(%error, "cannot serve {what}.listen"),
@@ -99,7 +99,7 @@ impl Listener {
         loop {
             let (stream, from) = next_connection(&socket, what).await;
             let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-            let Some(place) = Place::take(&places, from.ip(), self.connections_max) else {
+            let Some(slot) = Slot::take(&slots, from.ip(), self.connections_max) else {
                 tracing::warn!(%from, "refused a connection: {what}.listen has too many");
                 if self.tls.is_none() {
                     refuse(stream);
@@ -115,32 +115,33 @@ impl Listener {
                 if let Err(error) = connect(stream, from, tls, entrance, router).await {
                     tracing::debug!(%from, %error, "a connection at {what}.listen has failed");
                 }
-                drop(place);
+                drop(slot);
             });
         }
     }
 }
 
 /// The numbers of open connections: in all, and by address.
-type Places = Mutex<(usize, HashMap<IpAddr, usize>)>;
+type Slots = Mutex<(usize, HashMap<IpAddr, usize>)>;
 
-struct Place(Arc<Places>, IpAddr);
+/// The share of one open connection in the limit of its listener.
+struct Slot(Arc<Slots>, IpAddr);
 
-impl Place {
-    /// An address gets a further place only while it has fewer than three times the free ones. So a
+impl Slot {
+    /// An address gets a further slot only while it has fewer than three times the free ones. So a
     /// few addresses cannot take all of them.
-    fn take(places: &Arc<Places>, from: IpAddr, places_max: usize) -> Option<Self> {
-        let (all, by_address) = &mut *lock(places);
-        if by_address.get(&from).copied().unwrap_or(0) >= 3 * (places_max - *all) {
+    fn take(slots: &Arc<Slots>, from: IpAddr, slots_max: usize) -> Option<Self> {
+        let (all, by_address) = &mut *lock(slots);
+        if by_address.get(&from).copied().unwrap_or(0) >= 3 * (slots_max - *all) {
             return None;
         }
         *all += 1;
         *by_address.entry(from).or_default() += 1;
-        Some(Self(places.clone(), from))
+        Some(Self(slots.clone(), from))
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
         let (all, by_address) = &mut *lock(&self.0);
         *all -= 1;
@@ -278,14 +279,14 @@ mod tests {
 
     #[test]
     fn one_address_cannot_take_all_connections() {
-        let places = Arc::default();
+        let slots = Arc::default();
         let take_all = |last| {
             let from = IpAddr::from([10, 0, 0, last]);
-            std::iter::from_fn(|| Place::take(&places, from, 64)).collect::<Vec<_>>()
+            std::iter::from_fn(|| Slot::take(&slots, from, 64)).collect::<Vec<_>>()
         };
         let taken = [1, 2, 3, 4, 5].map(take_all);
         assert_eq!(taken.each_ref().map(Vec::len), [48, 12, 3, 1, 0]);
         drop(taken);
-        assert_eq!(*lock(&places), (0, HashMap::new()));
+        assert_eq!(*lock(&slots), (0, HashMap::new()));
     }
 }

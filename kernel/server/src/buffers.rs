@@ -153,7 +153,7 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    pub(crate) fn of(account: &Arc<Account>) -> Self {
+    pub(crate) fn charging(account: &Arc<Account>) -> Self {
         Self {
             bytes: Arc::default(),
             account: Some(account.clone()),
@@ -186,7 +186,7 @@ mod tests {
         let problems = Problems::default();
         let buffers = Buffers::new(100, problems.clone());
         let accounts = [buffers.account(), buffers.account()];
-        let [small, large] = accounts.each_ref().map(Meter::of);
+        let [small, large] = accounts.each_ref().map(Meter::charging);
         let evicted = || {
             accounts
                 .each_ref()

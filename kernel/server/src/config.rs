@@ -80,7 +80,7 @@ pub use self::monitor::Monitor;
 pub use self::sasl::ZooKeeperSasl;
 pub use self::tls::{ClientAuthority, Tls};
 pub use self::zookeeper::{ZooKeeper, ZooKeeperTls};
-use crate::store::Place;
+use crate::store::Store;
 
 /// The shortest timeout of a ZooKeeper client's session, in milliseconds. The reply to a ping must
 /// arrive within a third of it, and waits for a round in which the leader confirms the session.
@@ -421,7 +421,7 @@ impl ServerConfig {
         let backups = self.backups.as_mut().map(|backups| &mut backups.directory);
         let audit = self.audit.as_mut().map(|audit| &mut audit.directory);
         for place in backups.into_iter().chain(audit) {
-            if !Place::is_url(place) {
+            if !Store::is_url(place) {
                 *place = directory.join(&*place).to_string_lossy().into_owned();
             }
         }

@@ -54,6 +54,6 @@ pub use metrics::{Check, Metrics};
 pub use options::{CheckpointPolicy, ServerOptions};
 pub use problems::{ProblemKind, Problems};
 pub use server::Server;
-pub use store::{Place, PlaceError, Progress};
+pub use store::{Progress, Store, StoreError};
 pub use tls::http::HttpCertificates;
 pub use transport::server_tls::{ServerStream, ServerTls};

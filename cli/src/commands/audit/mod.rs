@@ -5,7 +5,7 @@ mod show;
 use std::path::PathBuf;
 
 use folkmoot_proto::Zxid;
-use folkmoot_server::{AuditReader, AuditVerdict, Place, Progress, ProvedLog};
+use folkmoot_server::{AuditReader, AuditVerdict, Progress, ProvedLog, Store};
 
 use crate::backups::progress;
 use crate::failure::{Code, Failure};
@@ -36,10 +36,10 @@ pub(crate) struct Files {
 
 impl Files {
     async fn open<'a>(&self, progress: Progress<'a>) -> Result<AuditReader<'a>, Failure> {
-        let places = self.directories.iter().map(|at| Place::open(at));
-        let places: Result<Vec<_>, _> = places.collect();
-        let places = places.map_err(Failure::configuration)?;
-        let reader = AuditReader::open(&places, self.from.map(Zxid), progress).await;
+        let stores = self.directories.iter().map(|at| Store::open(at));
+        let stores: Result<Vec<_>, _> = stores.collect();
+        let stores = stores.map_err(Failure::configuration)?;
+        let reader = AuditReader::open(&stores, self.from.map(Zxid), progress).await;
         reader.map_err(|error| {
             Failure::configuration(format!("cannot list the audit files in {error}"))
         })

@@ -10,7 +10,7 @@ use folkmoot_admin::backups::{Rescue, Summary};
 use folkmoot_client::back_up;
 use folkmoot_core::state::{State, View as _};
 use folkmoot_server::{
-    Archives, BackupError, BackupFile, BackupWriter, Place, Rescued, load_backup_from,
+    Archives, BackupError, BackupFile, BackupWriter, Rescued, Store, load_backup_from,
 };
 
 use crate::args::Global;
@@ -67,13 +67,13 @@ async fn verify(location: &Path) -> Result<State, BackupError> {
     if is_single(location) {
         return load(location, &progress).await;
     }
-    let mut archives = Archives::open(&Place::open(location)?, &progress).await?;
+    let mut archives = Archives::open(&Store::open(location)?, &progress).await?;
     Ok(archives.verify().await?.state)
 }
 
 fn rescue(config: &ConfigFile, file: &Path) -> Result<Summary, Failure> {
     let config = config.read_used()?;
-    let Some(path) = Place::local_path(file) else {
+    let Some(path) = Store::local_path(file) else {
         let text = format!("{} is a URL: rescue to a local file", file.display());
         return Err(Failure::configuration(text));
     };
@@ -102,13 +102,13 @@ fn rescue(config: &ConfigFile, file: &Path) -> Result<Summary, Failure> {
 
 /// Copies the state of the cluster to a file, which appears once it is complete and verified.
 async fn create(global: &Global, file: &Path) -> Result<State, Failure> {
-    let Some(path) = Place::local_path(file) else {
-        let place = Place::of_file(file).map_err(failed)?;
+    let Some(path) = Store::local_path(file) else {
+        let store = Store::containing(file).map_err(failed)?;
         let mut bytes = Vec::new();
         copy(global, file, &mut bytes).await?;
         yield_processor();
         let state = load_backup_from(&*bytes, file, &progress("verified")).map_err(failed)?;
-        let written = place.write(name(file), &bytes, &progress("uploaded")).await;
+        let written = store.write(name(file), &bytes, &progress("uploaded")).await;
         written.map_err(failed)?;
         return Ok(state);
     };
@@ -141,7 +141,7 @@ async fn copy(global: &Global, file: &Path, to: &mut impl Write) -> Result<(), F
 }
 
 fn summary(file: &Path, state: &State) -> Summary {
-    let metadata = Place::local_path(file).and_then(|path| fs::metadata(path).ok());
+    let metadata = Store::local_path(file).and_then(|path| fs::metadata(path).ok());
     let metadata = metadata.filter(fs::Metadata::is_file);
     Summary {
         file: file.display().to_string(),

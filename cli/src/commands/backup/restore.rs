@@ -36,7 +36,7 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
     let source = &options.source;
     let reading = source.to_time.and_then(Moment::reading);
     reading.into_iter().for_each(note);
-    let (loaded, places) = source.load().await?;
+    let (loaded, stores) = source.load().await?;
     let (state, time) = (loaded.state, loaded.time);
     let has_document = state.access().is_some();
     let after_zxid = Zxid(source.after_zxid.unwrap_or_default()).max(loaded.known_zxid);
@@ -55,7 +55,7 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
             loss: loaded.loss,
         },
         accept_loss: source.accept_loss,
-        after_zxid: after_zxid.max(earlier_restores(&places).await),
+        after_zxid: after_zxid.max(earlier_restores(&stores).await),
     };
     let restored = restore.run(
         |known| first_zxid(known, SystemTime::now()),
@@ -63,7 +63,7 @@ pub(crate) async fn run(options: &Restore, out: Output) -> Result<(), Failure> {
         &note,
     )?;
     let (cluster, zxid, found) = (restored.cluster, restored.zxid, &restored.found);
-    record_first_zxid(&places, zxid).await;
+    record_first_zxid(&stores, zxid).await;
     let (nodes, last, shown) = (found.nodes, found.restored_zxid, options.new.out.display());
     let time = found.restored_time.as_ref();
     let moment = time.map_or(String::new(), |time| format!(", of {time}"));

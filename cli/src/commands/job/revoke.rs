@@ -12,7 +12,7 @@ use folkmoot_client::{
 use serde::Serialize;
 
 use crate::args::duration;
-use crate::failure::{Code, Failure, of_kernel};
+use crate::failure::{Code, Failure, kernel_call_failure};
 use crate::ui::{Output, note};
 
 #[derive(Debug, clap::Args)]
@@ -127,7 +127,7 @@ async fn ask(session: &Session, grant: &Guard) -> Result<(), Failure> {
     match session.revoke(grant).await {
         // The holder has released it in the meantime.
         Err(CallError::Refused(Refusal::GuardFailed { .. })) => Ok(()),
-        result => result.map_err(of_kernel),
+        result => result.map_err(kernel_call_failure),
     }
 }
 

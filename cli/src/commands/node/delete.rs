@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::args::Delete;
 use super::progress::Progress;
-use super::subtree::{self, batches, of_operation};
+use super::subtree::{self, batches, operation_failure};
 use super::{nodes, txn};
 use crate::failure::{Code, Failure};
 use crate::ui::{Changed, Output};
@@ -129,7 +129,7 @@ impl Deletion<'_> {
         let guards: Vec<Guard> = guards.guards.clone();
         match txn::execute(self.session, &operations, guards).await {
             Ok((zxid, _)) => Ok(Some(zxid)),
-            Err(error) => match of_operation(error) {
+            Err(error) => match operation_failure(error) {
                 failure if matches!(failure.code, Code::NoNode | Code::NotEmpty) => Ok(None),
                 failure => Err(failure),
             },

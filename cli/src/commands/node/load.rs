@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::export::FORMAT;
 use super::progress::Progress;
-use super::subtree::{batches, of_operation};
+use super::subtree::{batches, operation_failure};
 use super::write::parents;
 use super::{input, nodes, txn};
 use crate::args::Global;
@@ -114,7 +114,7 @@ pub(super) async fn run(
     load: &Load,
     out: Output,
 ) -> Result<(), Failure> {
-    let tree = Tree::of(input::document(file, EXAMPLE)?, load.to.clone());
+    let tree = Tree::from_export(input::document(file, EXAMPLE)?, load.to.clone());
     let tree = tree.map_err(|mistake| input::invalid(file, mistake))?;
     let body = async |session: &Session| {
         // All later reads of the session are at least as recent as this one.
@@ -145,7 +145,7 @@ pub(super) async fn run(
 
 impl Tree {
     /// Checks a file, and moves its nodes to `to`. Returns its first mistake.
-    fn of(export: Export, to: Option<NodePath>) -> Result<Self, String> {
+    fn from_export(export: Export, to: Option<NodePath>) -> Result<Self, String> {
         if let Some(format) = export.format.filter(|format| *format != FORMAT) {
             return Err(format!(
                 "the format {format} is unknown: use the release that wrote it"
@@ -320,7 +320,7 @@ async fn round(
     let mut progress = Progress::new();
     for batch in batches(&writes) {
         let written = txn::execute(session, batch, load.guards.clone()).await;
-        let (_, outcomes) = written.map_err(|error| match of_operation(error) {
+        let (_, outcomes) = written.map_err(|error| match operation_failure(error) {
             failure if is_race(&failure.code) => Stopped::ByChange(failure),
             failure => Stopped::Failed(failure),
         })?;

@@ -90,7 +90,7 @@ pub(super) fn batches(mut rest: &[TreeOperation]) -> impl Iterator<Item = &[Tree
 }
 
 /// Returns the failure of a batch as that of its operation: the user has not written the batch.
-pub(super) fn of_operation(error: WriteError) -> Failure {
+pub(super) fn operation_failure(error: WriteError) -> Failure {
     match error {
         WriteError::Refused(Refusal::MultiRefused { reason, code, .. }) => {
             Failure::rejected(&code, reason)

@@ -365,7 +365,7 @@ async fn explain(
         let group = group.to_owned();
         MapError::NoPartition { group, partition }
     })?;
-    let waits = match Wait::of(&explanation.partition, &waits::absent(&members)) {
+    let waits = match Wait::find(&explanation.partition, &waits::absent(&members)) {
         Some(wait) => vec![format!("for {}", wait.text()), wait.limit(&view)],
         None if explanation.partition.live_owner().is_some() => Vec::new(),
         None => Vec::from_iter(waits::reached_limit(&view)),

@@ -90,7 +90,7 @@ fn columns(partitions: &[PartitionView], most: usize) -> Vec<&[PartitionView]> {
 impl Picture {
     /// Lays out `view` in at most `width` columns. `age` is the time for which the view may have
     /// been out of date.
-    pub(super) fn of(
+    pub(super) fn lay_out(
         view: &MapView,
         members: &[MemberInfo],
         policy: &str,
@@ -291,7 +291,7 @@ fn moves(rows: &[Row], columns: &[&[PartitionView]]) -> Vec<Moving> {
                 .as_deref()
                 .and_then(row_of)
                 .zip(to.and_then(|to| row_of(to)));
-            let wait = Wait::of(partition, &BTreeSet::new());
+            let wait = Wait::find(partition, &BTreeSet::new());
             let wait = wait.map_or_else(String::new, |wait| format!("; waits for {}", wait.text()));
             moves.push(Moving {
                 partition: partition.partition,
@@ -400,7 +400,7 @@ pub(super) mod tests {
         for (partition, label) in view.partitions.iter_mut().zip(["eu", "us", "eu"]) {
             label.clone_into(&mut partition.label);
         }
-        let picture = Picture::of(&view, &members, "p", Duration::from_millis(1500), 96);
+        let picture = Picture::lay_out(&view, &members, "p", Duration::from_millis(1500), 96);
         let rows: Vec<_> = picture
             .rows
             .iter()
@@ -457,7 +457,7 @@ g<1>: 3 partitions, p, version 40, 1.5 s old
         let owner = |id: u32| if id < 6 { "w1" } else { "w2" };
         let partitions = (0..40).map(|id| partition(id, Some((owner(id), true)), &[]));
         let (view, members) = view(partitions.collect());
-        let picture = Picture::of(&view, &members, "p", Duration::ZERO, 10);
+        let picture = Picture::lay_out(&view, &members, "p", Duration::ZERO, 10);
         assert_eq!(picture.columns.len(), 10);
         let w1 = picture.rows.iter().find(|row| row.member == "w1").unwrap();
         assert_eq!(
@@ -475,7 +475,7 @@ g<1>: 3 partitions, p, version 40, 1.5 s old
     #[test]
     fn an_svg_picture_is_well_formed_and_escapes_text() {
         let (view, members) = moving();
-        let picture = Picture::of(&view, &members, "p", Duration::ZERO, 96);
+        let picture = Picture::lay_out(&view, &members, "p", Duration::ZERO, 96);
         let drawn = svg::draw(&picture);
         assert!(drawn.contains("g&lt;1&gt;"), "{drawn}");
         assert!(!drawn.contains("g<1>"), "{drawn}");

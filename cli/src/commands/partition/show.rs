@@ -141,7 +141,7 @@ impl Drawing<'_> {
     }
 
     fn picture(&self, columns: usize) -> Picture {
-        Picture::of(&self.view, self.members, &self.policy, self.age, columns)
+        Picture::lay_out(&self.view, self.members, &self.policy, self.age, columns)
     }
 
     fn document(&self) -> impl Serialize {

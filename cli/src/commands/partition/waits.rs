@@ -19,7 +19,7 @@ pub(super) enum Wait<'a> {
 
 impl<'a> Wait<'a> {
     /// `absent` are the members whose partitions may wait for them.
-    pub(super) fn of(partition: &'a PartitionView, absent: &BTreeSet<&str>) -> Option<Self> {
+    pub(super) fn find(partition: &'a PartitionView, absent: &BTreeSet<&str>) -> Option<Self> {
         let owner = partition.owner.as_ref();
         let Some(movement) = &partition.movement else {
             let owner = owner.filter(|owner| absent.contains(owner.member.as_str()))?;
@@ -87,7 +87,10 @@ pub(super) fn absent(members: &[MemberInfo]) -> BTreeSet<&str> {
 
 /// Describes each kind of wait in a map once, and the limits that keep further moves from beginning.
 pub(super) fn notes(view: &MapView, absent: &BTreeSet<&str>) -> Vec<String> {
-    let waits = view.partitions.iter().filter_map(|it| Wait::of(it, absent));
+    let waits = view
+        .partitions
+        .iter()
+        .filter_map(|it| Wait::find(it, absent));
     let mut waits: Vec<Wait<'_>> = waits.collect();
     waits.sort();
     waits.dedup_by_key(|wait| std::mem::discriminant(wait));

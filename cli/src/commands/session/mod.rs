@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::args::{Global, duration};
 use crate::connect::{Interrupts, with_session};
-use crate::failure::{Code, Failure, of_kernel};
+use crate::failure::{Code, Failure, kernel_call_failure};
 use crate::ui::{Output, note};
 
 /// The time between two checks whether a session has ended.
@@ -69,9 +69,15 @@ pub(crate) async fn run(
         SessionCommand::Expire { id, now, wait } => {
             let id = SessionId(id);
             if now {
-                session.expire_session_now(id).await.map_err(of_kernel)?;
+                session
+                    .expire_session_now(id)
+                    .await
+                    .map_err(kernel_call_failure)?;
             } else {
-                session.expire_session(id).await.map_err(of_kernel)?;
+                session
+                    .expire_session(id)
+                    .await
+                    .map_err(kernel_call_failure)?;
                 note(format!("waiting until the lease of session {id} has ended"));
                 until_ended(session, id, wait).await?;
             }

@@ -10,11 +10,11 @@ use folkmoot_core::audit::{Auditor, Line};
 use folkmoot_proto::{ClusterId, ServerId, Zxid};
 
 use super::files::{self, CURSOR, Cursor, FORMAT, Hasher, Header, Seal};
-use crate::store::{Place, PlaceError};
+use crate::store::{Store, StoreError};
 
 /// The files of one server.
 pub(super) struct Chain {
-    place: Place,
+    store: Store,
     owner: (ClusterId, ServerId),
     /// The size of each file, by its name.
     sizes: BTreeMap<String, u64>,
@@ -29,7 +29,7 @@ pub(super) struct Chain {
 struct OpenFile {
     header_bytes: usize,
     hasher: Hasher,
-    /// The content, if the place can only replace files.
+    /// The content, if the store can only replace files.
     content: Option<Vec<u8>>,
 }
 
@@ -44,18 +44,18 @@ pub(super) enum Found {
 }
 
 impl Chain {
-    /// Finds the end of the files. `known` is the last cursor of this process, for a place that has
+    /// Finds the end of the files. `known` is the last cursor of this process, for a store that has
     /// lost it.
     pub(super) async fn open(
-        place: Place,
+        store: Store,
         owner: (ClusterId, ServerId),
         known: Option<Cursor>,
-    ) -> Result<(Self, Found), PlaceError> {
-        place.create().await?;
-        place.delete_partial().await?;
-        let mut sizes = place.sizes().await?;
+    ) -> Result<(Self, Found), StoreError> {
+        store.create().await?;
+        store.delete_partial().await?;
+        let mut sizes = store.sizes().await?;
         let stored = match sizes.contains_key(CURSOR) {
-            true => serde_json::from_slice(&place.read(CURSOR).await?).ok(),
+            true => serde_json::from_slice(&store.read(CURSOR).await?).ok(),
             false => None,
         };
         sizes.retain(|name, _| files::after(name).is_some());
@@ -65,7 +65,7 @@ impl Chain {
         let newest = sizes.keys().next_back().cloned();
         let newest = newest.filter(|name| sealed.as_ref().is_none_or(|seal| *name >= seal.file));
         let mut chain = Self {
-            place,
+            store,
             owner,
             sizes,
             cursor,
@@ -80,17 +80,17 @@ impl Chain {
         Ok((chain, found))
     }
 
-    async fn continue_file(&mut self, name: String) -> Result<Found, PlaceError> {
-        let mut content = self.place.read(&name).await?;
+    async fn continue_file(&mut self, name: String) -> Result<Found, StoreError> {
+        let mut content = self.store.read(&name).await?;
         let sealed = self.last.take().filter(|seal| seal.file == name);
         let after = files::after(&name).unwrap_or_default();
-        let header = Header::of(&name, &content);
+        let header = Header::parse(&name, &content);
         let is_intact = sealed.as_ref().is_none_or(|seal| seal.holds(&content));
         let Some((header, header_bytes)) = header.filter(|_| is_intact) else {
             self.last = Some(sealed.unwrap_or_else(|| Seal {
                 file: name.clone(),
                 bytes: content.len(),
-                sha256: Hasher::of(&content).digest(),
+                sha256: Hasher::starting_with(&content).digest(),
                 zxid: after,
             }));
             return Ok(Found::Damaged(name));
@@ -105,16 +105,16 @@ impl Chain {
             }
         }
         content.truncate(bytes);
-        if self.place.can_append() {
+        if self.store.can_append() {
             // Removes a torn line, and syncs the others.
-            self.place.append(&name, bytes, Bytes::new()).await?;
+            self.store.append(&name, bytes, Bytes::new()).await?;
         }
         self.set_open(name, content, header_bytes, zxid);
         Ok(Found::Intact(header.state))
     }
 
     fn set_open(&mut self, file: String, content: Vec<u8>, header_bytes: usize, zxid: Zxid) {
-        let hasher = Hasher::of(&content);
+        let hasher = Hasher::starting_with(&content);
         self.sizes.insert(file.clone(), content.len() as u64);
         self.last = Some(Seal {
             file,
@@ -125,12 +125,12 @@ impl Chain {
         self.open = Some(OpenFile {
             header_bytes,
             hasher,
-            content: (!self.place.can_append()).then_some(content),
+            content: (!self.store.can_append()).then_some(content),
         });
     }
 
-    pub(super) fn place(&self) -> &Place {
-        &self.place
+    pub(super) fn store(&self) -> &Store {
+        &self.store
     }
 
     pub(super) fn cursor(&self) -> Option<&Cursor> {
@@ -149,7 +149,7 @@ impl Chain {
     }
 
     /// Begins a file for the lines after this state, which must not be behind the written ones.
-    pub(super) async fn begin(&mut self, state: &Auditor) -> Result<(), PlaceError> {
+    pub(super) async fn begin(&mut self, state: &Auditor) -> Result<(), StoreError> {
         let (after, written) = (state.zxid(), self.written());
         assert!(
             written <= Some(after),
@@ -165,22 +165,22 @@ impl Chain {
             state: state.clone(),
         });
         let (name, bytes) = (files::name(after), header.len());
-        self.place.replace(&name, header.clone().into()).await?;
+        self.store.replace(&name, header.clone().into()).await?;
         self.set_open(name, header, bytes, after);
         Ok(())
     }
 
     /// Appends lines up to this zxid, durably. After a failure, the call can be repeated.
-    pub(super) async fn append(&mut self, lines: Bytes, zxid: Zxid) -> Result<(), PlaceError> {
+    pub(super) async fn append(&mut self, lines: Bytes, zxid: Zxid) -> Result<(), StoreError> {
         let (Some(open), Some(last)) = (&mut self.open, &mut self.last) else {
             panic!("lines up to zxid {zxid} have no file");
         };
         if let Some(content) = &mut open.content {
             let whole = [content, &lines[..]].concat();
-            self.place.replace(&last.file, whole.into()).await?;
+            self.store.replace(&last.file, whole.into()).await?;
             content.extend_from_slice(&lines);
         } else {
-            (self.place.append(&last.file, last.bytes, lines.clone())).await?;
+            (self.store.append(&last.file, last.bytes, lines.clone())).await?;
         }
         open.hasher.add(&lines);
         last.bytes += lines.len();
@@ -191,7 +191,7 @@ impl Chain {
 
     /// Writes the cursor if it has changed, and then deletes the oldest files beyond `keep_bytes`.
     /// A reader can thus tell these from files that somebody else has removed.
-    pub(super) async fn seal(&mut self, keep_bytes: u64) -> Result<(), PlaceError> {
+    pub(super) async fn seal(&mut self, keep_bytes: u64) -> Result<(), StoreError> {
         let Some(last) = self.last.clone() else {
             return Ok(());
         };
@@ -214,11 +214,11 @@ impl Chain {
         };
         if self.cursor.as_ref() != Some(&cursor) {
             let content = files::encode(&cursor);
-            self.place.replace(CURSOR, content.into()).await?;
+            self.store.replace(CURSOR, content.into()).await?;
             self.cursor = Some(cursor);
         }
         for name in outdated {
-            self.place.delete(&name).await?;
+            self.store.delete(&name).await?;
             self.sizes.remove(&name);
         }
         Ok(())

@@ -8,11 +8,11 @@ use folkmoot_proto::{ClusterId, Zxid};
 
 use super::files::{self, CURSOR, Cursor, Hasher, Header, Seal};
 use super::verdict::{AuditVerdict, FlawKind, ZxidRange};
-use crate::store::{Place, PlaceError, Progress};
+use crate::store::{Progress, Store, StoreError};
 
 /// The log of a cluster, as one server has written it.
 pub(super) struct ServerCopy {
-    pub(super) place: Place,
+    pub(super) store: Store,
     pub(super) cluster: ClusterId,
     cursor: Option<Cursor>,
     /// The files that are still to be read.
@@ -36,22 +36,22 @@ impl ServerCopy {
     /// Opens the files of a directory that can have lines after `start`. Returns none if neither the
     /// cursor nor a header can be read.
     pub(super) async fn open(
-        place: &Place,
+        store: &Store,
         start: Zxid,
         verdict: &mut AuditVerdict,
-    ) -> Result<Option<Self>, PlaceError> {
+    ) -> Result<Option<Self>, StoreError> {
         // First, so that the listing has all its files while the server writes.
-        let cursor: Option<Cursor> = match place.read(CURSOR).await {
+        let cursor: Option<Cursor> = match store.read(CURSOR).await {
             Ok(content) => serde_json::from_slice(&content).ok(),
             Err(error) if error.is_missing() => None,
             Err(error) => return Err(error),
         };
-        let mut names = VecDeque::from(place.list().await?.files);
+        let mut names = VecDeque::from(store.list().await?.files);
         names.retain(|name| files::after(name).is_some());
         let mut cluster = cursor.as_ref().map(|cursor| cursor.cluster);
         for name in &names {
             if cluster.is_none() {
-                let header = Header::of(name, &place.read(name).await?);
+                let header = Header::parse(name, &store.read(name).await?);
                 cluster = header.map(|(header, _)| header.cluster);
             }
         }
@@ -62,7 +62,7 @@ impl ServerCopy {
             let later = names.iter().filter(|name| **name > last.file).count();
             names.truncate(names.len() - later);
             if later > 0 {
-                let note = format!("{place}: {later} files after the cursor were not read");
+                let note = format!("{store}: {later} files after the cursor were not read");
                 verdict.notes.push(note);
             }
         }
@@ -70,7 +70,7 @@ impl ServerCopy {
             names.pop_front();
         }
         Ok(Some(Self {
-            place: place.clone(),
+            store: store.clone(),
             cluster,
             cursor,
             names,
@@ -96,8 +96,8 @@ impl ServerCopy {
 
     /// Returns the next line, and its text.
     pub(super) fn head(&self) -> Option<(&Line, &[u8])> {
-        let (line, place) = self.head.as_ref()?;
-        Some((line, self.content.get(place.clone())?))
+        let (line, span) = self.head.as_ref()?;
+        Some((line, self.content.get(span.clone())?))
     }
 
     /// Reports what the cursor shows before any file is read.
@@ -105,7 +105,7 @@ impl ServerCopy {
         let Some(Cursor { first, last, .. }) = &self.cursor else {
             let unsealed = self.names.back().map_or(Zxid::ZERO, |name| after(name));
             let zxids = ZxidRange::after(unsealed, Zxid(u64::MAX));
-            let cursor = self.place.name_of(CURSOR);
+            let cursor = self.store.name_of(CURSOR);
             let message = format!("{cursor} is missing or damaged, so the last file has no hash");
             return verdict.flaw(FlawKind::Removed, Some(zxids), message);
         };
@@ -124,7 +124,7 @@ impl ServerCopy {
     fn removed(&self, file: &str, last: Zxid, verdict: &mut AuditVerdict) {
         let (zxids, file) = (
             ZxidRange::after(after(file), last),
-            self.place.name_of(file),
+            self.store.name_of(file),
         );
         let message = format!("{file} was removed, but not by its server");
         verdict.flaw(FlawKind::Removed, Some(zxids), message);
@@ -159,20 +159,20 @@ impl ServerCopy {
 
     fn read_line(&mut self, verdict: &mut AuditVerdict) -> Option<(Line, Range<usize>)> {
         let text = files::lines(self.content.get(self.offset..)?).next()?;
-        let place = self.offset..self.offset + text.len();
-        self.offset = place.end;
+        let span = self.offset..self.offset + text.len();
+        self.offset = span.end;
         let range = self.range();
         let fits = |line: &Line| line.zxid > self.last && line.zxid <= range.last;
         let line = serde_json::from_slice(text).ok().filter(fits);
         let is_next = (line.as_ref()).is_some_and(|line| line.previous() == self.last);
         // A torn last line is reported as the truncation that it is.
         if !is_next && text.ends_with(b"\n") && !std::mem::replace(&mut self.has_flaw, true) {
-            let (file, last) = (self.place.name_of(&self.name), self.last);
+            let (file, last) = (self.store.name_of(&self.name), self.last);
             let message = format!("{file}: the line after zxid {last} is not the next one");
             verdict.flaw(FlawKind::Edited, Some(range), message);
         }
         self.last = line.as_ref()?.zxid;
-        Some((line?, place))
+        Some((line?, span))
     }
 
     async fn read_file(
@@ -191,7 +191,7 @@ impl ServerCopy {
             true => range,
             false => ZxidRange::after(after(&before), range.last),
         });
-        self.content = match self.place.read_with(&self.name, progress).await {
+        self.content = match self.store.read_with(&self.name, progress).await {
             Ok(content) => content,
             Err(error) => {
                 return verdict.flaw(FlawKind::Unreadable, with_previous, error.to_string());
@@ -200,13 +200,13 @@ impl ServerCopy {
         let found = Seal {
             file: self.name.clone(),
             bytes: self.content.len(),
-            sha256: Hasher::of(&self.content).digest(),
+            sha256: Hasher::starting_with(&self.content).digest(),
             zxid: Zxid::ZERO,
         };
         match self.cursor.as_ref().map(|cursor| &cursor.last) {
             Some(seal) if seal.file != self.name => {}
             Some(seal) if seal.bytes < found.bytes && seal.holds(&self.content) => {
-                let (file, bytes) = (self.place.name_of(&self.name), found.bytes - seal.bytes);
+                let (file, bytes) = (self.store.name_of(&self.name), found.bytes - seal.bytes);
                 let note = format!("{file}: {bytes} bytes after the cursor were not read");
                 verdict.notes.push(note);
                 self.content.truncate(seal.bytes);
@@ -215,7 +215,7 @@ impl ServerCopy {
             None => {}
         }
         self.found = Some(found);
-        let header = Header::of(&self.name, &self.content);
+        let header = Header::parse(&self.name, &self.content);
         match header.filter(|(header, _)| header.cluster == self.cluster) {
             Some((header, bytes)) => {
                 self.offset = bytes;
@@ -225,7 +225,7 @@ impl ServerCopy {
                 self.has_flaw = true;
                 let message = format!(
                     "{} has no header of this cluster that this release can read",
-                    self.place.name_of(&self.name)
+                    self.store.name_of(&self.name)
                 );
                 verdict.flaw(FlawKind::Edited, with_previous, message);
             }
@@ -241,8 +241,8 @@ impl ServerCopy {
     ) {
         let named = header.previous.as_ref();
         if let Some(seal) = named.filter(|seal| seal.zxid < self.last) {
-            let (place, gap) = (&self.place, ZxidRange::after(seal.zxid, self.last));
-            let note = format!("{place}: the server has recorded a gap at {gap}");
+            let (store, gap) = (&self.store, ZxidRange::after(seal.zxid, self.last));
+            let note = format!("{store}: the server has recorded a gap at {gap}");
             verdict.notes.push(note);
         }
         match (named, found) {
@@ -254,14 +254,14 @@ impl ServerCopy {
                     self.removed(&seal.file, seal.zxid, verdict);
                 }
                 let zxids = ZxidRange::after(after(before), self.last);
-                let message = format!("no file has the hash of {}", self.place.name_of(before));
+                let message = format!("no file has the hash of {}", self.store.name_of(before));
                 verdict.flaw(FlawKind::Removed, Some(zxids), message);
             }
         }
     }
 
     fn compare(&self, found: &Seal, seal: &Seal, verdict: &mut AuditVerdict) {
-        let file = self.place.name_of(&seal.file);
+        let file = self.store.name_of(&seal.file);
         let zxids = Some(ZxidRange::after(after(&seal.file), seal.zxid));
         if found.bytes < seal.bytes {
             let (has, had) = (found.bytes, seal.bytes);

@@ -39,7 +39,7 @@ pub(super) struct Header {
 
 impl Header {
     /// Returns the header of a file, and its length.
-    pub(super) fn of(name: &str, content: &[u8]) -> Option<(Self, usize)> {
+    pub(super) fn parse(name: &str, content: &[u8]) -> Option<(Self, usize)> {
         let line = lines(content).next().filter(|line| line.ends_with(b"\n"))?;
         let header: Self = serde_json::from_slice(line).ok()?;
         let is_valid = header.audit == FORMAT && Some(header.state.zxid()) == after(name);
@@ -61,7 +61,7 @@ impl Seal {
     /// Returns whether a file begins with the sealed bytes.
     pub(super) fn holds(&self, content: &[u8]) -> bool {
         let sealed = content.get(..self.bytes);
-        sealed.is_some_and(|sealed| Hasher::of(sealed).digest() == self.sha256)
+        sealed.is_some_and(|sealed| Hasher::starting_with(sealed).digest() == self.sha256)
     }
 }
 
@@ -94,7 +94,7 @@ pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
 pub(super) struct Hasher(Context);
 
 impl Hasher {
-    pub(super) fn of(bytes: &[u8]) -> Self {
+    pub(super) fn starting_with(bytes: &[u8]) -> Self {
         let mut hasher = Self(Context::new(&SHA256));
         hasher.add(bytes);
         hasher

@@ -24,7 +24,7 @@ use crate::data::log::LogLink;
 use crate::parts::Parts;
 use crate::problems::{ProblemKind, Problems};
 use crate::services::Services;
-use crate::store::{LogFeed, Place, PlaceError, Queue, Reporter, blocking, supervise};
+use crate::store::{LogFeed, Queue, Reporter, Store, StoreError, blocking, supervise};
 
 const WRITE: &str = "write the audit log";
 /// The size of the entries from which a file is complete, so that little of the log is kept for it.
@@ -62,7 +62,7 @@ pub(crate) trait Source {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Interrupted {
     #[error(transparent)]
-    Place(#[from] PlaceError),
+    Store(#[from] StoreError),
     #[error("the server is stopping")]
     Stopping,
 }
@@ -171,13 +171,13 @@ impl<S: Source> AuditKeeper<S> {
         }
     }
 
-    async fn open(&mut self) -> Result<Writer<'_, S>, PlaceError> {
+    async fn open(&mut self) -> Result<Writer<'_, S>, StoreError> {
         let (cluster, server) = self.owner;
         let open = async {
-            let place = Place::open_aside(PathBuf::from(&self.config.directory)).await?;
-            let place = place.directory(&cluster.to_string());
-            let place = place.directory(&format!("server-{server}"));
-            Chain::open(place, self.owner, self.cursor.clone()).await
+            let store = Store::open_aside(PathBuf::from(&self.config.directory)).await?;
+            let store = store.directory(&cluster.to_string());
+            let store = store.directory(&format!("server-{server}"));
+            Chain::open(store, self.owner, self.cursor.clone()).await
         };
         let (chain, found) = self.reporter.watch(WRITE, 0, open).await?;
         let mut kept_after = self.auditor.index();
@@ -191,7 +191,7 @@ impl<S: Source> AuditKeeper<S> {
             }
             Found::Damaged(file) => self.report(format!(
                 "the audit file {} was changed or removed: run `folkmoot audit verify`",
-                chain.place().name_of(&file)
+                chain.store().name_of(&file)
             )),
         }
         self.source.keep_after(kept_after);
@@ -249,7 +249,7 @@ impl<S: Source> Writer<'_, S> {
             return self.skip().await;
         }
         self.log_bytes += entry.payload.len() + BLOCK_BYTES;
-        let piece_bytes = self.chain.place().piece_bytes();
+        let piece_bytes = self.chain.store().piece_bytes();
         let is_due = self.lines.len() >= piece_bytes.min(self.file_bytes())
             || self.log_bytes >= FILE_LOG_BYTES
             || self.chain.open_bytes().is_none();
@@ -274,8 +274,8 @@ impl<S: Source> Writer<'_, S> {
         }
     }
 
-    /// Writes the waiting lines, however long the place fails, unless it has lost the file.
-    async fn flush(&mut self) -> Result<(), PlaceError> {
+    /// Writes the waiting lines, however long the store fails, unless it has lost the file.
+    async fn flush(&mut self) -> Result<(), StoreError> {
         if !self.lines.is_empty() {
             let lines = Bytes::from(std::mem::take(&mut self.lines));
             let (reporter, zxid) = (&self.keeper.reporter, self.keeper.auditor.zxid());
@@ -300,8 +300,8 @@ impl<S: Source> Writer<'_, S> {
     }
 
     /// Begins a file if the last one is complete, or cannot grow. No lines may wait.
-    async fn rotate(&mut self) -> Result<(), PlaceError> {
-        let limit = match self.chain.place().can_append() {
+    async fn rotate(&mut self) -> Result<(), StoreError> {
+        let limit = match self.chain.store().can_append() {
             true => self.file_bytes(),
             false => self.file_bytes().min(OBJECT_BYTES),
         };
@@ -315,7 +315,7 @@ impl<S: Source> Writer<'_, S> {
         }
     }
 
-    async fn begin(&mut self) -> Result<(), PlaceError> {
+    async fn begin(&mut self) -> Result<(), StoreError> {
         let (keeper, written) = (&*self.keeper, self.chain.written());
         let begin = self.chain.begin(&keeper.auditor);
         keeper.reporter.watch(WRITE, 0, begin).await?;
@@ -332,7 +332,7 @@ impl<S: Source> Writer<'_, S> {
         self.seal().await
     }
 
-    async fn seal(&mut self) -> Result<(), PlaceError> {
+    async fn seal(&mut self) -> Result<(), StoreError> {
         let seal = self.chain.seal(self.keeper.config.keep_bytes);
         self.keeper.reporter.watch(WRITE, 0, seal).await?;
         self.keeper.cursor = self.chain.cursor().cloned();

@@ -8,9 +8,9 @@ use folkmoot_proto::Zxid;
 use super::copy::ServerCopy;
 use super::files::{self, CURSOR};
 use super::verdict::{AuditVerdict, FlawKind, ProvedLog, ZxidRange};
-use crate::store::{Place, PlaceError, Progress};
+use crate::store::{Progress, Store, StoreError};
 
-/// The directories below a place that are searched: those of clusters, and of their servers.
+/// The directories below a store that are searched: those of clusters, and of their servers.
 const DEPTH: usize = 2;
 
 /// Reads each line once, cluster by cluster and in the order of zxids. It keeps one file of each
@@ -37,23 +37,23 @@ struct Merge {
 }
 
 impl<'a> AuditReader<'a> {
-    /// Finds the directories of servers in these places. With `from`, the lines from that zxid on
+    /// Finds the directories of servers in these stores. With `from`, the lines from that zxid on
     /// must exist, and earlier files need not.
     ///
     /// # Errors
     ///
-    /// One of the places cannot be listed.
+    /// One of the stores cannot be listed.
     pub async fn open(
-        places: &[Place],
+        stores: &[Store],
         from: Option<Zxid>,
         progress: Progress<'a>,
-    ) -> Result<Self, PlaceError> {
+    ) -> Result<Self, StoreError> {
         let mut verdict = AuditVerdict::default();
         let (mut clusters, mut seen) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
-        let mut directories: VecDeque<_> = places.iter().map(|at| (at.clone(), 0)).collect();
-        while let Some((place, depth)) = directories.pop_front() {
-            let name = place.to_string();
-            let listing = match place.list().await {
+        let mut directories: VecDeque<_> = stores.iter().map(|at| (at.clone(), 0)).collect();
+        while let Some((store, depth)) = directories.pop_front() {
+            let name = store.to_string();
+            let listing = match store.list().await {
                 Ok(_) if !seen.insert(name.clone()) => continue,
                 Ok(listing) => listing,
                 Err(error) if depth == 0 => return Err(error),
@@ -64,12 +64,13 @@ impl<'a> AuditReader<'a> {
             };
             let is_ours = |file: &String| file == CURSOR || files::after(file).is_some();
             let is_empty = listing.files.is_empty() && listing.directories.is_empty();
-            let of_server = (name.rsplit('/').next()).is_some_and(|it| it.starts_with("server-"));
-            if listing.files.iter().any(is_ours) || is_empty && of_server {
-                match ServerCopy::open(&place, before(from), &mut verdict).await {
+            let server_directory =
+                (name.rsplit('/').next()).is_some_and(|it| it.starts_with("server-"));
+            if listing.files.iter().any(is_ours) || is_empty && server_directory {
+                match ServerCopy::open(&store, before(from), &mut verdict).await {
                     Ok(Some(copy)) => clusters.entry(copy.cluster).or_default().push(copy),
                     Ok(None) => {
-                        let message = format!("{place} has neither a cursor nor an intact file");
+                        let message = format!("{store} has neither a cursor nor an intact file");
                         verdict.flaw(FlawKind::Removed, None, message);
                     }
                     Err(error) => verdict.flaw(FlawKind::Unreadable, None, error.to_string()),
@@ -78,7 +79,7 @@ impl<'a> AuditReader<'a> {
                 // Only root can list that directory of a file system.
                 let names = listing.directories.iter();
                 let names = names.filter(|name| *name != "lost+found");
-                directories.extend(names.map(|name| (place.directory(name), depth + 1)));
+                directories.extend(names.map(|name| (store.directory(name), depth + 1)));
             }
         }
         let mut clusters: Vec<_> = clusters.into_values().collect();
@@ -156,7 +157,7 @@ impl Merge {
         let (position, copy, (line, text)) = heads.clone().max_by_key(|(_, _, it)| count(it.1))?;
         for (_, other, _) in heads.filter(|(_, _, it)| it.1 != text) {
             let (first, last) = (zxid, zxid);
-            let message = format!("zxid {zxid} differs in {} and {}", other.place, copy.place);
+            let message = format!("zxid {zxid} differs in {} and {}", other.store, copy.store);
             let zxids = Some(ZxidRange { first, last });
             verdict.flaw(FlawKind::Differing, zxids, message);
         }
@@ -180,7 +181,7 @@ impl Merge {
         self.check_reached(end.unwrap_or_default(), verdict);
         let flaws = verdict.flaws.iter().skip(self.other_flaws);
         let doubted = flaws.filter_map(|flaw| flaw.zxids).collect();
-        let directories = self.copies.iter().map(|copy| copy.place.to_string());
+        let directories = self.copies.iter().map(|copy| copy.store.to_string());
         let log = self.copies.first().map(|copy| ProvedLog {
             cluster: copy.cluster,
             directories: directories.collect(),

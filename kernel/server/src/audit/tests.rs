@@ -18,7 +18,7 @@ use super::keeper::{AuditKeeper, Interrupted, Source, reporter};
 use super::{AuditReader, AuditVerdict, FlawKind};
 use crate::config::Audit;
 use crate::problems::Problems;
-use crate::store::{LogFeed, Place};
+use crate::store::{LogFeed, Store};
 
 const CLUSTER: ClusterId = ClusterId([1; 16]);
 /// The entry before which an import makes the zxid jump by 1000.
@@ -107,7 +107,7 @@ struct Setting {
 }
 
 impl Setting {
-    /// Creates a place whose files are complete after three entries.
+    /// Creates a store whose files are complete after three entries.
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let config = Audit {
@@ -147,14 +147,14 @@ impl Setting {
         keeper.source.kept_after.get().0
     }
 
-    fn of_server(&self, server: u64) -> PathBuf {
+    fn server_directory(&self, server: u64) -> PathBuf {
         let own = format!("{CLUSTER}/server-{server}");
         self.directory.path().join(own)
     }
 
     /// Returns the files with the lines of a server, in order.
     fn files(&self, server: u64) -> Vec<PathBuf> {
-        let entries = fs::read_dir(self.of_server(server)).unwrap();
+        let entries = fs::read_dir(self.server_directory(server)).unwrap();
         let mut files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
         files.retain(|file| !file.ends_with(CURSOR));
         files.sort();
@@ -183,8 +183,8 @@ impl Setting {
 type Checked = (Vec<FlawKind>, Vec<(u64, u64)>);
 
 async fn verify(directory: &Path, from: Option<u64>) -> Checked {
-    let places = [Place::open(directory).unwrap()];
-    let reader = AuditReader::open(&places, from.map(Zxid), &|_| {}).await;
+    let stores = [Store::open(directory).unwrap()];
+    let reader = AuditReader::open(&stores, from.map(Zxid), &|_| {}).await;
     let AuditVerdict {
         clusters, flaws, ..
     } = reader.unwrap().verdict().await;
@@ -228,7 +228,7 @@ async fn r57_a_crash_neither_loses_nor_doubles_a_line() {
 async fn r57_a_crash_between_a_new_file_and_its_cursor_loses_nothing() {
     let setting = Setting::new();
     setting.run(1, 0, 1..=2).await;
-    let cursor = setting.of_server(1).join(CURSOR);
+    let cursor = setting.server_directory(1).join(CURSOR);
     let before = fs::read(&cursor).unwrap();
     setting.run(1, 2, 1..=3).await;
     fs::write(&cursor, before).unwrap();
@@ -273,9 +273,9 @@ async fn r57_every_changed_byte_and_every_removed_file_is_found() {
             let covers = |(from, to): &(u64, u64)| (*from..=*to).contains(&first);
             assert!(!proved.iter().any(covers), "{first} in {proved:?}");
         };
-        for place in (0..content.len()).step_by(7) {
+        for offset in (0..content.len()).step_by(7) {
             let mut changed = content.clone();
-            changed[place] ^= 1;
+            changed[offset] ^= 1;
             fs::write(file, changed).unwrap();
             check(FlawKind::Edited).await;
         }
@@ -289,7 +289,7 @@ async fn r57_every_changed_byte_and_every_removed_file_is_found() {
         fs::write(file, content).unwrap();
     }
     assert_eq!(setting.verify().await, (vec![], vec![(1, 14)]));
-    fs::remove_file(setting.of_server(1).join(CURSOR)).unwrap();
+    fs::remove_file(setting.server_directory(1).join(CURSOR)).unwrap();
     let proved = vec![(1, 12)];
     assert_eq!(setting.verify().await, (vec![FlawKind::Removed], proved));
 }
@@ -320,11 +320,11 @@ async fn r57_only_the_server_may_remove_old_files() {
     assert!((1500..=2500).contains(&bytes.sum::<u64>()));
     let (flaws, proved) = setting.verify().await;
     assert!(flaws.is_empty() && proved[0].0 > 1000, "{proved:?}");
-    let place = setting.directory.path();
-    assert_eq!(verify(place, Some(1)).await.0, [FlawKind::Missing]);
+    let store = setting.directory.path();
+    assert_eq!(verify(store, Some(1)).await.0, [FlawKind::Missing]);
 
     fs::remove_file(&files[0]).unwrap();
     let (flaws, proved) = setting.verify().await;
     assert_eq!(flaws, [FlawKind::Removed]);
-    assert_eq!(verify(place, Some(proved[0].0)).await, (vec![], proved));
+    assert_eq!(verify(store, Some(proved[0].0)).await, (vec![], proved));
 }

@@ -8,7 +8,7 @@ use folkmoot_core::state::State;
 use tokio::sync::mpsc;
 
 use crate::backups::file::{BackupError, load_backup_from};
-use crate::store::{Download, Place, Progress};
+use crate::store::{Download, Progress, Store};
 
 /// Maximum number of pieces that wait for the thread that loads a backup.
 const PIECES_MAX: usize = 16;
@@ -19,7 +19,7 @@ const PIECES_MAX: usize = 16;
 ///
 /// The file cannot be read, or is not a complete backup.
 pub async fn download_backup(
-    store: &Place,
+    store: &Store,
     file: &str,
     progress: Progress<'_>,
 ) -> Result<State, BackupError> {

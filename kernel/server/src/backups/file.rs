@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::error::StartError;
 use crate::private_file::PrivateFile;
 use crate::services::state_access::records;
-use crate::store::{PlaceError, Progress};
+use crate::store::{Progress, StoreError};
 
 /// The first line of a backup.
 const BACKUP_HEADER: &[u8] = b"folkmoot backup 1\n";
@@ -41,28 +41,28 @@ pub enum BackupError {
     /// An archived entry cannot be applied.
     #[error("the archived entry {index} is not valid: {reason}")]
     Entry { index: LogIndex, reason: String },
-    #[error("{place} contains no regular backup{target} that loads")]
-    NoBackup { place: String, target: String },
+    #[error("{store} contains no regular backup{target} that loads")]
+    NoBackup { store: String, target: String },
     /// Archives have damaged or unreadable files, or gaps.
-    #[error("{place} has damage or gaps: {}. {outcome}", flaws.join("; "))]
+    #[error("{store} has damage or gaps: {}. {outcome}", flaws.join("; "))]
     Flawed {
-        place: String,
+        store: String,
         flaws: Vec<String>,
         outcome: String,
     },
     #[error(
-        "{place} contains the backups of several clusters: choose the directory of one of them: {}",
+        "{store} contains the backups of several clusters: choose the directory of one of them: {}",
         clusters.join(", ")
     )]
     SeveralClusters {
-        place: String,
+        store: String,
         clusters: Vec<String>,
     },
     /// The record of the last restore is damaged.
     #[error("{file} contains no zxid")]
     NoZxid { file: String },
     #[error("{0}")]
-    Place(#[from] PlaceError),
+    Store(#[from] StoreError),
     #[error("{} contains no data: use the data of another server", path.display())]
     NoData { path: PathBuf },
     #[error("{0}")]
@@ -357,7 +357,7 @@ impl BackupFile {
         };
         let mut encoder = Encoder::default();
         write(encoder.begin(state.meta()))?;
-        for records in Chunks::of(state) {
+        for records in Chunks::new(state) {
             write(encoder.chunk(records))?;
         }
         write(encoder.end())
@@ -399,7 +399,7 @@ pub(crate) struct Chunks<'a> {
 }
 
 impl<'a> Chunks<'a> {
-    pub(crate) fn of(state: &'a mut State) -> Self {
+    pub(crate) fn new(state: &'a mut State) -> Self {
         let Ok(view) = state.open_view(Span::Everything) else {
             panic!("a state that nobody else uses has no open views");
         };

@@ -6,7 +6,7 @@ use std::time::Duration;
 use folkmoot_io::units;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::store::Place;
+use crate::store::Store;
 
 /// The largest `file_bytes`. Readers keep a file of each server in memory.
 const FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
@@ -44,7 +44,7 @@ impl Audit {
     /// Returns the time between two writes. For an object store, each one uploads the whole last
     /// file.
     pub(crate) fn every(&self) -> Duration {
-        let is_local = Place::local_path(self.directory.as_ref()).is_some();
+        let is_local = Store::local_path(self.directory.as_ref()).is_some();
         let default = if is_local { 1000 } else { 10_000 };
         Duration::from_millis(self.every_ms.map_or(default, NonZeroU32::get).into())
     }

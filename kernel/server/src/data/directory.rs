@@ -441,9 +441,9 @@ mod tests {
 
     const CLUSTER: ClusterId = ClusterId([1; 16]);
 
-    struct Place(tempfile::TempDir);
+    struct Machine(tempfile::TempDir);
 
-    impl Place {
+    impl Machine {
         fn new() -> Self {
             let directory = tempfile::tempdir().expect("a temporary directory");
             fs::write(directory.path().join("bootstrap.json"), b"{}").expect("writable");
@@ -462,12 +462,12 @@ mod tests {
 
     #[test]
     fn a_data_directory_keeps_its_incarnation() {
-        let place = Place::new();
-        let first = place.open(CLUSTER, 1).expect("created");
+        let machine = Machine::new();
+        let first = machine.open(CLUSTER, 1).expect("created");
         assert_eq!(first.origin(), Origin::Bootstrap);
         let incarnation = first.incarnation();
         drop(first);
-        let again = place.open(CLUSTER, 1).expect("opened");
+        let again = machine.open(CLUSTER, 1).expect("opened");
         assert_eq!(again.incarnation(), incarnation);
         assert_eq!(again.origin(), Origin::Bootstrap);
     }
@@ -475,15 +475,15 @@ mod tests {
     /// Rule R21: a start after the data directory was lost is not a first start.
     #[test]
     fn r21_a_wiped_data_directory_is_distinguished_from_a_new_one() {
-        let place = Place::new();
-        let first = place.open(CLUSTER, 1).expect("created").incarnation();
-        fs::remove_dir_all(place.data()).expect("removable");
-        let wiped = place.open(CLUSTER, 1).expect("created again");
+        let machine = Machine::new();
+        let first = machine.open(CLUSTER, 1).expect("created").incarnation();
+        fs::remove_dir_all(machine.data()).expect("removable");
+        let wiped = machine.open(CLUSTER, 1).expect("created again");
         assert_eq!(wiped.origin(), Origin::Wiped);
         assert_ne!(wiped.incarnation(), first);
         drop(wiped);
         assert_eq!(
-            place.open(CLUSTER, 1).expect("opened").origin(),
+            machine.open(CLUSTER, 1).expect("opened").origin(),
             Origin::Wiped
         );
     }
@@ -491,55 +491,55 @@ mod tests {
     /// The files contain session secrets and everything that clients have written.
     #[test]
     fn only_the_owner_can_access_the_files() {
-        let place = Place::new();
-        drop(place.open(CLUSTER, 1).expect("created"));
+        let machine = Machine::new();
+        drop(machine.open(CLUSTER, 1).expect("created"));
         let mode = |path: PathBuf| fs::metadata(path).expect("exists").permissions().mode() & 0o777;
-        assert_eq!(mode(place.data()), 0o700);
+        assert_eq!(mode(machine.data()), 0o700);
         for file in ["lock", IDENTITY] {
-            assert_eq!(mode(place.data().join(file)), 0o600, "{file}");
+            assert_eq!(mode(machine.data().join(file)), 0o600, "{file}");
         }
     }
 
     #[test]
     fn a_data_directory_in_use_is_refused() {
-        let place = Place::new();
-        let _first = place.open(CLUSTER, 1).expect("created");
+        let machine = Machine::new();
+        let _first = machine.open(CLUSTER, 1).expect("created");
         assert!(matches!(
-            place.open(CLUSTER, 1),
+            machine.open(CLUSTER, 1),
             Err(StartError::DataDirInUse { .. })
         ));
     }
 
     #[test]
     fn the_data_directory_of_another_cluster_or_server_is_refused() {
-        let place = Place::new();
-        drop(place.open(CLUSTER, 1).expect("created"));
+        let machine = Machine::new();
+        drop(machine.open(CLUSTER, 1).expect("created"));
         assert!(matches!(
-            place.open(ClusterId([2; 16]), 1),
+            machine.open(ClusterId([2; 16]), 1),
             Err(StartError::OtherCluster { .. })
         ));
         assert!(matches!(
-            place.open(CLUSTER, 2),
+            machine.open(CLUSTER, 2),
             Err(StartError::OtherServer { .. })
         ));
     }
 
     #[test]
     fn older_formats_are_opened_and_later_ones_refused() {
-        let place = Place::new();
-        let first = place.open(CLUSTER, 1).expect("created").incarnation();
-        let file = place.data().join(IDENTITY);
+        let machine = Machine::new();
+        let first = machine.open(CLUSTER, 1).expect("created").incarnation();
+        let file = machine.data().join(IDENTITY);
         let text = fs::read_to_string(&file).expect("readable");
         let without = text.replace("\"format\": 1,", "");
         assert_ne!(without, text);
         fs::write(&file, without).expect("writable");
-        let older = place.open(CLUSTER, 1).expect("the first format");
+        let older = machine.open(CLUSTER, 1).expect("the first format");
         assert_eq!(older.incarnation(), first);
         drop(older);
 
         let later = text.replace("\"format\": 1,", "\"format\": 2, \"colour\": \"red\",");
         fs::write(&file, &later).expect("writable");
-        let error = place.open(CLUSTER, 1).expect_err("a later format");
+        let error = machine.open(CLUSTER, 1).expect_err("a later format");
         assert!(
             matches!(error, StartError::LaterFormat { found: 2, .. }),
             "{error}"
@@ -549,17 +549,17 @@ mod tests {
 
     #[test]
     fn the_identity_of_the_first_release_is_replaced_once_the_log_is_open() {
-        let place = Place::new();
-        let mut created = place.open(CLUSTER, 1).expect("created");
+        let machine = Machine::new();
+        let mut created = machine.open(CLUSTER, 1).expect("created");
         created.log_created().expect("writable");
         drop(created);
-        let file = place.data().join(IDENTITY);
+        let file = machine.data().join(IDENTITY);
         let present = fs::read_to_string(&file).expect("readable");
         let former = present.replace("\"format\": 1,", "");
         let former = former.replace("\"server\"", "\"member\"");
         fs::write(&file, &former).expect("writable");
 
-        let mut directory = place.open(CLUSTER, 1).expect("opened");
+        let mut directory = machine.open(CLUSTER, 1).expect("opened");
         assert_eq!(fs::read_to_string(&file).expect("readable"), former);
         directory.log_created().expect("writable");
         assert_eq!(fs::read_to_string(&file).expect("readable"), present);
@@ -567,12 +567,12 @@ mod tests {
 
     #[test]
     fn data_without_an_identity_is_refused_and_kept() {
-        let place = Place::new();
-        fs::create_dir_all(place.data().join("log")).expect("created");
+        let machine = Machine::new();
+        fs::create_dir_all(machine.data().join("log")).expect("created");
         assert!(matches!(
-            place.open(CLUSTER, 1),
+            machine.open(CLUSTER, 1),
             Err(StartError::Damaged { .. })
         ));
-        assert!(!place.data().join("identity.json").exists());
+        assert!(!machine.data().join("identity.json").exists());
     }
 }

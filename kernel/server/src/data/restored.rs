@@ -90,7 +90,7 @@ pub(crate) fn import(
 /// Writes a state as the prepared snapshot of a store.
 fn prepare(store: &mut FjallStore, state: &mut State) -> Result<(), CheckpointError> {
     let mut full = store.begin_full(state.meta())?;
-    for records in Chunks::of(state) {
+    for records in Chunks::new(state) {
         full.write(records)?;
     }
     full.finish()

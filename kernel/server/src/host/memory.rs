@@ -25,7 +25,7 @@ impl Memory {
         let process = read_to_string("/proc/self/status").ok()?;
         let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
         let kib = |text: &str, name: &str| Some(field(text, name)? * 1024);
-        let of_resource = |resource, name| {
+        let under_limit = |resource, name| {
             let free = getrlimit(resource)
                 .current?
                 .saturating_sub(kib(&process, name)?);
@@ -36,10 +36,10 @@ impl Memory {
             (kib(&machine, "MemAvailable:"), "the memory of the machine"),
             (of_cgroup, "the memory limit of the cgroup or container"),
             (
-                of_resource(Resource::Data, "VmData:"),
+                under_limit(Resource::Data, "VmData:"),
                 "LimitDATA or ulimit -d",
             ),
-            (of_resource(Resource::As, "VmSize:"), "LimitAS or ulimit -v"),
+            (under_limit(Resource::As, "VmSize:"), "LimitAS or ulimit -v"),
         ];
         let limits = limits.into_iter();
         let limits = limits.filter_map(|(free, limited_by)| Some((free?, limited_by)));
@@ -89,7 +89,7 @@ const NO_LIMIT: u64 = 1 << 60;
 /// Returns the least free memory of the process's cgroups and their ancestors. In a container, only
 /// some of their directories exist.
 fn free_in_cgroups(root: &Path, groups: &str) -> Option<u64> {
-    let of_group = |line: &str| {
+    let in_group = |line: &str| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
         let (root, version) = match controllers {
             "" => (root.to_owned(), V2),
@@ -100,7 +100,7 @@ fn free_in_cgroups(root: &Path, groups: &str) -> Option<u64> {
         let free = levels.filter_map(|level| free_in_cgroup(&root.join(level), &version));
         free.min()
     };
-    groups.lines().filter_map(of_group).min()
+    groups.lines().filter_map(in_group).min()
 }
 
 fn free_in_cgroup(directory: &Path, version: &Version) -> Option<u64> {

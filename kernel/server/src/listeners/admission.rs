@@ -52,7 +52,7 @@ impl Authenticated {
         certificate: &CertificateDer<'_>,
         from: SocketAddr,
     ) -> Result<Self, Rejection> {
-        let claim = Claim::of(certificate, SystemTime::now())?;
+        let claim = Claim::read(certificate, SystemTime::now())?;
         let key = key_hash(certificate).ok_or(Rejection::UnreadableKey)?;
         Ok(Self::new(
             claim.identity,

@@ -77,11 +77,11 @@ pub(super) fn histogram(name: &'static str, help: &'static str, histogram: Histo
 impl Family {
     /// Adds the only series.
     pub(super) fn is(self, value: impl Number) -> Self {
-        self.of(Some(value))
+        self.if_known(Some(value))
     }
 
     /// Adds the only series, if there is a value.
-    pub(super) fn of(self, value: Option<impl Number>) -> Self {
+    pub(super) fn if_known(self, value: Option<impl Number>) -> Self {
         self.with(&[], value.map(|value| (Vec::new(), value)))
     }
 

@@ -82,7 +82,7 @@ impl Metrics {
     /// Returns all series, in the text format of Prometheus.
     #[must_use]
     pub fn text(&self) -> String {
-        let sections = series::sections(&Sample::of(&self.0)).into_iter();
+        let sections = series::sections(&Sample::take(&self.0)).into_iter();
         let families = sections.flat_map(|(_, families)| families);
         family::encode(families.collect(), &self.0.labels)
     }
@@ -90,13 +90,13 @@ impl Metrics {
     /// Returns the checks that fail only if a restart helps.
     #[must_use]
     pub fn liveness(&self) -> Vec<Check> {
-        probes::liveness(&Sample::of(&self.0))
+        probes::liveness(&Sample::take(&self.0))
     }
 
     /// Returns the checks that succeed if clients should use this server.
     #[must_use]
     pub fn readiness(&self) -> Vec<Check> {
-        probes::readiness(&Sample::of(&self.0))
+        probes::readiness(&Sample::take(&self.0))
     }
 
     /// Counts a response of the HTTP API.

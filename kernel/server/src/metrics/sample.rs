@@ -79,7 +79,7 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    pub(super) fn of(shared: &Shared) -> Self {
+    pub(super) fn take(shared: &Shared) -> Self {
         let (figures, sources) = (lock(&shared.figures).clone(), shared.sources.get());
         Self {
             now: clock::now().tick,

@@ -52,7 +52,7 @@ fn health(sample: &Sample) -> Vec<Family> {
         counter("folkmoot_problems_total", "The failures with this code.")
             .by(&["code"], problems.map(|(code, of)| (code, of.map_or(0, |of| of.count)))),
         gauge("folkmoot_certificate_expiry_timestamp_seconds", "The first expiry among the certificates of the server and its authority.")
-            .of(sample.figures.certificate_expires),
+            .if_known(sample.figures.certificate_expires),
     ]
 }
 
@@ -67,24 +67,24 @@ fn consensus(sample: &Sample) -> Vec<Family> {
     vec![
         gauge("folkmoot_role", "1 for the present role: leader, follower, candidate or recovering.")
             .by(&["role"], known.into_iter().flat_map(roles)),
-        gauge("folkmoot_has_leader", "1 if the server has a leader, or leads.").of(known.map(|of| of.has_leader)),
-        gauge("folkmoot_term", "The present term.").of(known.map(|of| of.term.0)),
+        gauge("folkmoot_has_leader", "1 if the server has a leader, or leads.").if_known(known.map(|of| of.has_leader)),
+        gauge("folkmoot_term", "The present term.").if_known(known.map(|of| of.term.0)),
         counter("folkmoot_leader_changes_total", "The terms with a leader, after the first one of this process.")
             .is(figures.leader_changes),
-        gauge("folkmoot_last_index", "The last entry of the log.").of(known.map(|of| of.last_index.0)),
-        gauge("folkmoot_commit_index", "The last committed entry.").of(known.map(|of| of.commit_index.0)),
+        gauge("folkmoot_last_index", "The last entry of the log.").if_known(known.map(|of| of.last_index.0)),
+        gauge("folkmoot_commit_index", "The last committed entry.").if_known(known.map(|of| of.commit_index.0)),
         gauge("folkmoot_applied_index", "The last applied entry.")
-            .of(sample.running.as_ref().map(|of| of.status.applied_index.0)),
+            .if_known(sample.running.as_ref().map(|of| of.status.applied_index.0)),
         gauge("folkmoot_servers", "The servers that are a voter, a learner or an observer.")
             .by(&["role"], known.into_iter().flat_map(|of| of.servers)),
         gauge("folkmoot_failures_survived", "Leader only: the further failures that the cluster survives.")
-            .of(known.and_then(|of| of.failures_survived)),
+            .if_known(known.and_then(|of| of.failures_survived)),
         gauge("folkmoot_peer_silence_seconds", "Leader only: the time since the last answer of a peer, or since the election.")
             .by(&["peer"], peers().map(|peer| (peer.server, peer.silence))),
         gauge("folkmoot_peer_lag_entries", "Leader only: the committed entries that a peer lacks.")
             .by(&["peer"], peers().map(|peer| (peer.server, peer.lag_entries))),
         histogram("folkmoot_commit_seconds", "The time from proposing a batch to applying it, while this server leads.", figures.commits),
-        gauge("folkmoot_feature_level", "The feature level of the cluster.").of(known.map(|of| of.feature_level)),
+        gauge("folkmoot_feature_level", "The feature level of the cluster.").if_known(known.map(|of| of.feature_level)),
         gauge("folkmoot_feature_level_supported", "The highest feature level of this program.").is(FEATURE_LEVEL),
     ]
 }
@@ -95,19 +95,19 @@ fn state(sample: &Sample) -> Vec<Family> {
     let ownerless = figures.ownerless.iter().filter(|_| leads(sample)).cloned();
     vec![
         gauge("folkmoot_applied_zxid", "The last applied transaction. It is low after a start, until the server has caught up.")
-            .of(running.map(|of| of.status.applied_zxid.0)),
+            .if_known(running.map(|of| of.status.applied_zxid.0)),
         counter("folkmoot_state_mismatches_total", "The comparisons in which a peer had another state at the same entry.")
             .is(figures.mismatches),
-        gauge("folkmoot_state_bytes", "The size of the state.").of(running.map(|of| of.status.state_bytes)),
+        gauge("folkmoot_state_bytes", "The size of the state.").if_known(running.map(|of| of.status.state_bytes)),
         gauge("folkmoot_state_limit_bytes", "The size for which this server has room. The lowest of all servers applies.")
-            .of(running.map(|of| of.state_bytes_max)),
-        gauge("folkmoot_nodes", "The nodes, including those of the kernel.").of(counters.map(|of| of.nodes)),
-        gauge("folkmoot_sessions", "The open sessions of the cluster.").of(counters.map(|of| of.sessions)),
+            .if_known(running.map(|of| of.state_bytes_max)),
+        gauge("folkmoot_nodes", "The nodes, including those of the kernel.").if_known(counters.map(|of| of.nodes)),
+        gauge("folkmoot_sessions", "The open sessions of the cluster.").if_known(counters.map(|of| of.sessions)),
         counter("folkmoot_session_expiries_total", "The sessions that ended without being closed by their clients, while this server led.")
             .is(figures.expiries),
-        gauge("folkmoot_waits", "The calls that wait, for a lock for example.").of(counters.map(|of| of.waits)),
-        gauge("folkmoot_mounts", "The mounts.").of(counters.map(|of| of.mounts)),
-        gauge("folkmoot_partitions", "The partitions of all maps.").of(counters.map(|of| of.partitions)),
+        gauge("folkmoot_waits", "The calls that wait, for a lock for example.").if_known(counters.map(|of| of.waits)),
+        gauge("folkmoot_mounts", "The mounts.").if_known(counters.map(|of| of.mounts)),
+        gauge("folkmoot_partitions", "The partitions of all maps.").if_known(counters.map(|of| of.partitions)),
         gauge("folkmoot_ownerless_partitions", "Leader only: the partitions without a live owner, as of some seconds ago.")
             .by(&["group"], ownerless),
     ]
@@ -118,11 +118,11 @@ fn clients(sample: &Sample) -> Vec<Family> {
     let (figures, running) = (&sample.figures, sample.running.as_ref());
     let refusals = ["disk-full", "memory-full", "quota-exceeded", "mount-throttled", "plugin-fault"];
     vec![
-        gauge("folkmoot_connections", "The connections of this server's clients.").of(running.map(|of| of.connections)),
-        gauge("folkmoot_tcp_connections", "The connections of clients that have fallen back from QUIC to TCP.").of(running.map(|of| of.tcp_connections)),
-        gauge("folkmoot_watches", "Their watches, without those of ZooKeeper's clients.").of(running.map(|of| of.status.watches)),
-        gauge("folkmoot_buffer_bytes", "The size of their buffers.").of(running.map(|of| of.buffer_bytes)),
-        gauge("folkmoot_buffer_limit_bytes", "The budget for these buffers.").of(running.map(|of| of.buffer_bytes_max)),
+        gauge("folkmoot_connections", "The connections of this server's clients.").if_known(running.map(|of| of.connections)),
+        gauge("folkmoot_tcp_connections", "The connections of clients that have fallen back from QUIC to TCP.").if_known(running.map(|of| of.tcp_connections)),
+        gauge("folkmoot_watches", "Their watches, without those of ZooKeeper's clients.").if_known(running.map(|of| of.status.watches)),
+        gauge("folkmoot_buffer_bytes", "The size of their buffers.").if_known(running.map(|of| of.buffer_bytes)),
+        gauge("folkmoot_buffer_limit_bytes", "The budget for these buffers.").if_known(running.map(|of| of.buffer_bytes_max)),
         counter("folkmoot_reads_total", "The replies to reads.").is(figures.reads),
         counter("folkmoot_writes_total", "The replies to writes and calls, including refusals.").is(figures.writes),
         counter("folkmoot_refusals_total", "The refused writes and calls, by error code. Most are ordinary answers.")
@@ -162,16 +162,16 @@ fn disk(sample: &Sample) -> Vec<Family> {
     vec![
         histogram("folkmoot_log_sync_seconds", "The duration of a write to the log, with its sync.", figures.log_syncs),
         gauge("folkmoot_log_last_sync_seconds", "That of the last write, or of the pending one so far if that is longer.")
-            .of(running.map(|of| of.last_sync)),
+            .if_known(running.map(|of| of.last_sync)),
         gauge("folkmoot_log_replay_bytes", "The log after the last checkpoint, which a start must read.")
-            .of(running.map(|of| of.replay_bytes)),
+            .if_known(running.map(|of| of.replay_bytes)),
         histogram("folkmoot_checkpoint_seconds", "The duration of a checkpoint.", figures.checkpoints),
-        gauge("folkmoot_disk_full", "1 while the disk has no room for writes of clients.").of(running.map(|of| of.is_disk_full)),
-        gauge("folkmoot_disk_free_bytes", "The free space of the log's file system.").of(figures.disk.map(|(free, _)| free)),
-        gauge("folkmoot_disk_size_bytes", "The size of that file system.").of(figures.disk.map(|(_, size)| size)),
+        gauge("folkmoot_disk_full", "1 while the disk has no room for writes of clients.").if_known(running.map(|of| of.is_disk_full)),
+        gauge("folkmoot_disk_free_bytes", "The free space of the log's file system.").if_known(figures.disk.map(|(free, _)| free)),
+        gauge("folkmoot_disk_size_bytes", "The size of that file system.").if_known(figures.disk.map(|(_, size)| size)),
         gauge("folkmoot_backup_age_seconds", "With `[backups]`: the age of this server's last backup; +Inf without one.")
-            .of(sample.backup_interval.and(running).map(|of| or_infinite(of.backup_age))),
-        gauge("folkmoot_backup_interval_seconds", "With `[backups]`: the configured time between two backups.").of(sample.backup_interval),
+            .if_known(sample.backup_interval.and(running).map(|of| or_infinite(of.backup_age))),
+        gauge("folkmoot_backup_interval_seconds", "With `[backups]`: the configured time between two backups.").if_known(sample.backup_interval),
     ]
 }
 
@@ -181,10 +181,10 @@ fn process(sample: &Sample) -> Vec<Family> {
     let build = [env!("CARGO_PKG_VERSION"), sample.commit.unwrap_or("unknown")].map(str::to_owned);
     vec![
         gauge("folkmoot_build_info", "Always 1. The commit is `unknown` if the build had none.").with(&["version", "commit"], [(build.into(), true)]),
-        gauge("process_start_time_seconds", "The start of the process, in Unix time.").of(sample.started),
-        counter("process_cpu_seconds_total", "The processor time.").of(Duration::try_from(used).ok()),
-        gauge("process_resident_memory_bytes", "The resident memory.").of(process.and_then(|of| of.resident_bytes)),
-        gauge("process_open_fds", "The open files and sockets.").of(process.map(|of| of.open_files)),
-        gauge("process_max_fds", "Their limit.").of(process.map(|of| of.files_max)),
+        gauge("process_start_time_seconds", "The start of the process, in Unix time.").if_known(sample.started),
+        counter("process_cpu_seconds_total", "The processor time.").if_known(Duration::try_from(used).ok()),
+        gauge("process_resident_memory_bytes", "The resident memory.").if_known(process.and_then(|of| of.resident_bytes)),
+        gauge("process_open_fds", "The open files and sockets.").if_known(process.map(|of| of.open_files)),
+        gauge("process_max_fds", "Their limit.").if_known(process.map(|of| of.files_max)),
     ]
 }

@@ -29,27 +29,27 @@ pub type Progress<'a> = &'a dyn Fn(usize);
 
 /// A directory, or the URL of one in an object store, such as `s3://bucket/backups`.
 #[derive(Clone, Debug)]
-pub struct Place {
-    store: Store,
+pub struct Store {
+    backend: Backend,
     /// As the user wrote it.
     name: String,
 }
 
 #[derive(Clone, Debug)]
-enum Store {
+enum Backend {
     Directory(PathBuf),
     S3(Prefix),
 }
 
-/// The reason a place cannot be used.
+/// The reason a store cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[error("{place}: {}", with_causes(.error))]
-pub struct PlaceError {
-    place: String,
+#[error("{store}: {}", with_causes(.error))]
+pub struct StoreError {
+    store: String,
     error: io::Error,
 }
 
-impl PlaceError {
+impl StoreError {
     /// Returns whether the file or directory does not exist.
     pub(crate) fn is_missing(&self) -> bool {
         self.error.kind() == io::ErrorKind::NotFound
@@ -80,7 +80,7 @@ pub(crate) struct Listing {
     pub(crate) directories: Vec<String>,
 }
 
-impl Place {
+impl Store {
     /// Returns whether this is a URL and not the path of a local file.
     #[must_use]
     pub fn is_url(text: &str) -> bool {
@@ -97,46 +97,46 @@ impl Place {
         url.to_file_path().ok()
     }
 
-    /// Opens a place, which need not exist. The credentials for an object store are read from its
+    /// Opens a store, which need not exist. The credentials for an object store are read from its
     /// usual environment variables, such as `AWS_ACCESS_KEY_ID`.
     ///
     /// # Errors
     ///
     /// The URL is not that of a directory or of S3, or the variables are not valid.
-    pub fn open(location: &Path) -> Result<Self, PlaceError> {
+    pub fn open(location: &Path) -> Result<Self, StoreError> {
         let text = location.to_string_lossy();
         let name = text.trim_end_matches('/').to_owned();
-        let store = match Self::local_path(location) {
-            Some(path) => Ok(Store::Directory(path)),
-            None => Prefix::open(&text).map(Store::S3),
+        let backend = match Self::local_path(location) {
+            Some(path) => Ok(Backend::Directory(path)),
+            None => Prefix::open(&text).map(Backend::S3),
         };
-        match store {
-            Ok(store) => Ok(Self { store, name }),
-            Err(error) => Err(PlaceError { place: name, error }),
+        match backend {
+            Ok(backend) => Ok(Self { backend, name }),
+            Err(error) => Err(StoreError { store: name, error }),
         }
     }
 
-    /// Opens a place on another thread, because that can read files of credentials.
-    pub(crate) async fn open_aside(location: PathBuf) -> Result<Self, PlaceError> {
-        let place = location.display().to_string();
+    /// Opens a store on another thread, because that can read files of credentials.
+    pub(crate) async fn open_aside(location: PathBuf) -> Result<Self, StoreError> {
+        let store = location.display().to_string();
         let opened = blocking(move || Ok(Self::open(&location))).await;
-        opened.map_err(|error| PlaceError { place, error })?
+        opened.map_err(|error| StoreError { store, error })?
     }
 
-    /// Opens the place that contains a file.
+    /// Opens the store that contains a file.
     ///
     /// # Errors
     ///
-    /// As for [`Place::open`].
-    pub fn of_file(file: &Path) -> Result<Self, PlaceError> {
+    /// As for [`Store::open`].
+    pub fn containing(file: &Path) -> Result<Self, StoreError> {
         match Self::local_path(file) {
             Some(path) => Self::open(parent(&path)),
             None => {
                 let url = file.to_string_lossy();
                 let directory = url.rsplit_once('/').map(|(directory, _)| directory);
                 let directory = directory.filter(|directory| Self::is_url(directory));
-                let directory = directory.ok_or_else(|| PlaceError {
-                    place: url.to_string(),
+                let directory = directory.ok_or_else(|| StoreError {
+                    store: url.to_string(),
                     error: io::Error::other("the URL names no file: use s3://BUCKET/FILE"),
                 })?;
                 Self::open(directory.as_ref())
@@ -146,12 +146,12 @@ impl Place {
 
     /// Returns a directory in this one. It need not exist.
     pub(crate) fn directory(&self, name: &str) -> Self {
-        let store = match &self.store {
-            Store::Directory(path) => Store::Directory(path.join(name)),
-            Store::S3(prefix) => Store::S3(prefix.directory(name)),
+        let backend = match &self.backend {
+            Backend::Directory(path) => Backend::Directory(path.join(name)),
+            Backend::S3(prefix) => Backend::S3(prefix.directory(name)),
         };
         let name = self.name_of(name);
-        Self { store, name }
+        Self { backend, name }
     }
 
     /// Returns the name of a file for messages.
@@ -159,17 +159,17 @@ impl Place {
         format!("{}/{file}", self.name)
     }
 
-    pub(crate) fn failed(&self, file: &str) -> impl Fn(io::Error) -> PlaceError + use<> {
-        let place = self.name_of(file);
-        move |error| PlaceError {
-            place: place.clone(),
+    pub(crate) fn failed(&self, file: &str) -> impl Fn(io::Error) -> StoreError + use<> {
+        let store = self.name_of(file);
+        move |error| StoreError {
+            store: store.clone(),
             error,
         }
     }
 
     /// Creates the directory of an archive, which only its owner can read.
-    pub(crate) async fn create(&self) -> Result<(), PlaceError> {
-        let Store::Directory(path) = self.store.clone() else {
+    pub(crate) async fn create(&self) -> Result<(), StoreError> {
+        let Backend::Directory(path) = self.backend.clone() else {
             return Ok(());
         };
         let created = blocking(move || {
@@ -188,8 +188,8 @@ impl Place {
     }
 
     /// Deletes the files that a crash has left incomplete. Nobody may be writing to the directory.
-    pub(crate) async fn delete_partial(&self) -> Result<(), PlaceError> {
-        if let Store::Directory(_) = self.store {
+    pub(crate) async fn delete_partial(&self) -> Result<(), StoreError> {
+        if let Backend::Directory(_) = self.backend {
             for file in self.list().await?.files {
                 if Path::new(&file)
                     .extension()
@@ -203,20 +203,20 @@ impl Place {
     }
 
     /// Writes a small file, or replaces it, in one step.
-    pub(crate) async fn replace(&self, file: &str, content: Bytes) -> Result<(), PlaceError> {
-        let written = match &self.store {
-            Store::Directory(path) => {
+    pub(crate) async fn replace(&self, file: &str, content: Bytes) -> Result<(), StoreError> {
+        let written = match &self.backend {
+            Backend::Directory(path) => {
                 let path = path.join(file);
                 blocking(move || PrivateFile::replace(&path, &content)).await
             }
-            Store::S3(prefix) => prefix.put(file, content).await,
+            Backend::S3(prefix) => prefix.put(file, content).await,
         };
         written.map_err(self.failed(file))
     }
 
     /// Returns whether files can grow. Objects cannot.
     pub(crate) const fn can_append(&self) -> bool {
-        matches!(self.store, Store::Directory(_))
+        matches!(self.backend, Backend::Directory(_))
     }
 
     /// Replaces everything after the first `kept` bytes of a file, durably. A shorter file counts as
@@ -226,8 +226,8 @@ impl Place {
         file: &str,
         kept: usize,
         content: Bytes,
-    ) -> Result<(), PlaceError> {
-        let Store::Directory(path) = &self.store else {
+    ) -> Result<(), StoreError> {
+        let Backend::Directory(path) = &self.backend else {
             return Err(self.failed(file)(io::ErrorKind::Unsupported.into()));
         };
         let (path, kept) = (path.join(file), kept as u64);
@@ -248,9 +248,9 @@ impl Place {
     }
 
     /// Returns the size of each file in this directory.
-    pub(crate) async fn sizes(&self) -> Result<BTreeMap<String, u64>, PlaceError> {
-        let listed = match self.store.clone() {
-            Store::Directory(path) => {
+    pub(crate) async fn sizes(&self) -> Result<BTreeMap<String, u64>, StoreError> {
+        let listed = match self.backend.clone() {
+            Backend::Directory(path) => {
                 let size = |path: &Path, name: String| {
                     let bytes = fs::metadata(path.join(&name))?.len();
                     Ok((name, bytes))
@@ -261,27 +261,27 @@ impl Place {
                 })
                 .await
             }
-            Store::S3(prefix) => prefix.sizes().await,
+            Backend::S3(prefix) => prefix.sizes().await,
         };
         listed.map_err(self.failed(""))
     }
 
     /// Returns the bytes that are sent at a time.
     pub(crate) const fn piece_bytes(&self) -> usize {
-        match self.store {
-            Store::Directory(_) => BLOCK_BYTES,
-            Store::S3(_) => PART_BYTES,
+        match self.backend {
+            Backend::Directory(_) => BLOCK_BYTES,
+            Backend::S3(_) => PART_BYTES,
         }
     }
 
     /// Deletes a file, if it exists.
-    pub(crate) async fn delete(&self, file: &str) -> Result<(), PlaceError> {
-        let deleted = match &self.store {
-            Store::Directory(path) => {
+    pub(crate) async fn delete(&self, file: &str) -> Result<(), StoreError> {
+        let deleted = match &self.backend {
+            Backend::Directory(path) => {
                 let path = path.join(file);
                 blocking(move || fs::remove_file(path)).await
             }
-            Store::S3(prefix) => prefix.delete(file).await,
+            Backend::S3(prefix) => prefix.delete(file).await,
         };
         match deleted.map_err(self.failed(file)) {
             Err(error) if !error.is_missing() => Err(error),
@@ -290,10 +290,10 @@ impl Place {
     }
 
     /// Returns the names in this directory, in order.
-    pub(crate) async fn list(&self) -> Result<Listing, PlaceError> {
-        let listed = match self.store.clone() {
-            Store::Directory(path) => blocking(move || list_directory(&path)).await,
-            Store::S3(prefix) => prefix.list().await,
+    pub(crate) async fn list(&self) -> Result<Listing, StoreError> {
+        let listed = match self.backend.clone() {
+            Backend::Directory(path) => blocking(move || list_directory(&path)).await,
+            Backend::S3(prefix) => prefix.list().await,
         };
         let mut listing = listed.map_err(self.failed(""))?;
         listing.files.sort_unstable();
@@ -323,7 +323,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(function).await?
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name)
     }

@@ -25,7 +25,7 @@ const LAST_WRITE: Duration = Duration::from_secs(2);
 pub(crate) struct Reporter {
     problems: Problems,
     kind: ProblemKind,
-    /// The table of `server.toml` that names the place.
+    /// The table of `server.toml` that names the store.
     table: &'static str,
     /// The action that fails if the thread panics.
     task: &'static str,

@@ -1,4 +1,4 @@
-//! Reading and writing of large files in a place, piece by piece.
+//! Reading and writing of large files in a store, piece by piece.
 
 use std::io::{self, Write as _};
 
@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::AsyncReadExt as _;
 
 use super::s3::{Object, Parts};
-use super::{Place, PlaceError, Progress, Store, blocking};
+use super::{Backend, Progress, Store, StoreError, blocking};
 use crate::private_file::PrivateFile;
 
 /// The size of each read or write of a local file.
@@ -21,10 +21,10 @@ pub(crate) enum Download {
 }
 
 impl Download {
-    pub(crate) async fn open(place: &Place, file: &str) -> io::Result<Self> {
-        Ok(match &place.store {
-            Store::Directory(path) => Self::File(tokio::fs::File::open(path.join(file)).await?),
-            Store::S3(prefix) => Self::Object(prefix.get(file).await?),
+    pub(crate) async fn open(store: &Store, file: &str) -> io::Result<Self> {
+        Ok(match &store.backend {
+            Backend::Directory(path) => Self::File(tokio::fs::File::open(path.join(file)).await?),
+            Backend::S3(prefix) => Self::Object(prefix.get(file).await?),
         })
     }
 
@@ -41,9 +41,9 @@ impl Download {
     }
 }
 
-impl Place {
+impl Store {
     /// Reads a whole file.
-    pub(crate) async fn read(&self, file: &str) -> Result<Vec<u8>, PlaceError> {
+    pub(crate) async fn read(&self, file: &str) -> Result<Vec<u8>, StoreError> {
         self.read_with(file, &|_| {}).await
     }
 
@@ -51,7 +51,7 @@ impl Place {
         &self,
         file: &str,
         progress: Progress<'_>,
-    ) -> Result<Vec<u8>, PlaceError> {
+    ) -> Result<Vec<u8>, StoreError> {
         let read = async || {
             let mut download = Download::open(self, file).await?;
             let mut content = Vec::new();
@@ -72,13 +72,13 @@ impl Place {
     ///
     /// # Errors
     ///
-    /// The place cannot be reached, or refuses the file.
+    /// The store cannot be reached, or refuses the file.
     pub async fn write(
         &self,
         file: &str,
         content: &[u8],
         progress: Progress<'_>,
-    ) -> Result<(), PlaceError> {
+    ) -> Result<(), StoreError> {
         let mut upload = Upload::new(self, file);
         let written = async {
             for piece in content.chunks(upload.piece_bytes()) {
@@ -97,7 +97,7 @@ impl Place {
 
 /// A file that is being written. It appears with [`Upload::finish`].
 pub(crate) struct Upload<'a> {
-    place: &'a Place,
+    store: &'a Store,
     name: &'a str,
     buffer: BytesMut,
     /// None until the content exceeds one piece.
@@ -110,9 +110,9 @@ enum Begun {
 }
 
 impl<'a> Upload<'a> {
-    pub(crate) fn new(place: &'a Place, name: &'a str) -> Self {
+    pub(crate) fn new(store: &'a Store, name: &'a str) -> Self {
         Self {
-            place,
+            store,
             name,
             buffer: BytesMut::new(),
             begun: None,
@@ -121,23 +121,23 @@ impl<'a> Upload<'a> {
 
     /// Returns the bytes that are sent at a time.
     pub(crate) fn piece_bytes(&self) -> usize {
-        self.place.piece_bytes()
+        self.store.piece_bytes()
     }
 
-    pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), PlaceError> {
+    pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         self.buffer.extend_from_slice(bytes);
         while self.buffer.len() > self.piece_bytes() {
             let piece = self.buffer.split_to(self.piece_bytes()).freeze();
             let sent = self.send(piece).await;
-            sent.map_err(self.place.failed(self.name))?;
+            sent.map_err(self.store.failed(self.name))?;
         }
         Ok(())
     }
 
-    pub(crate) async fn finish(&mut self) -> Result<(), PlaceError> {
+    pub(crate) async fn finish(&mut self) -> Result<(), StoreError> {
         let rest = self.buffer.split().freeze();
         if self.begun.is_none() {
-            return self.place.replace(self.name, rest).await;
+            return self.store.replace(self.name, rest).await;
         }
         let finished = async {
             self.send(rest).await?;
@@ -146,7 +146,7 @@ impl<'a> Upload<'a> {
                 _ => self.with_file(|file| file.publish()).await,
             }
         };
-        finished.await.map_err(self.place.failed(self.name))
+        finished.await.map_err(self.store.failed(self.name))
     }
 
     /// Deletes what was written, after a failure.
@@ -166,12 +166,12 @@ impl<'a> Upload<'a> {
 
     async fn send(&mut self, piece: Bytes) -> io::Result<()> {
         if self.begun.is_none() {
-            self.begun = Some(match &self.place.store {
-                Store::Directory(path) => {
+            self.begun = Some(match &self.store.backend {
+                Backend::Directory(path) => {
                     let path = path.join(self.name);
                     Begun::File(blocking(move || PrivateFile::create(&path)).await?)
                 }
-                Store::S3(prefix) => Begun::Object(prefix.begin(self.name).await?),
+                Backend::S3(prefix) => Begun::Object(prefix.begin(self.name).await?),
             });
         }
         match &mut self.begun {

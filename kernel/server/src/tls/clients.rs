@@ -49,7 +49,7 @@ pub(crate) enum ClaimError {
 
 impl Claim {
     /// Reads a certificate, without verifying it.
-    pub(crate) fn of(
+    pub(crate) fn read(
         certificate: &CertificateDer<'_>,
         now: SystemTime,
     ) -> Result<Self, ClaimError> {
@@ -147,7 +147,7 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
         let time = SystemTime::UNIX_EPOCH + Duration::from_secs(now.as_secs());
-        let claim = Claim::of(end_entity, time)
+        let claim = Claim::read(end_entity, time)
             .map_err(|error| rustls::Error::General(error.to_string()))?;
         // The hello refuses a named certificate that has expired, in the same way as a revoked one.
         let end = claim.expires.filter(|_| !is_built_in(&claim.identity));

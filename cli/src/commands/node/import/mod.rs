@@ -225,12 +225,17 @@ impl Copier<'_> {
         let pass = self.examine(tree).await?;
         let mut differences = verify::compare(self.session, &pass.checked, &pass.left_out).await?;
         let surplus = pass.surplus.iter();
-        differences.extend(surplus.map(|path| Difference::of_node(shown(path), "is only here")));
+        differences
+            .extend(surplus.map(|path| Difference::in_whole_node(shown(path), "is only here")));
         let findings = pass.checked.findings.list();
         for Finding { kind, paths, .. } in &findings {
             if kind.leaves_out() && !self.options.accept_loss {
                 let message = format!("cannot be compared: {}", kind.message());
-                differences.extend(paths.iter().map(|path| Difference::of_node(path, &message)));
+                differences.extend(
+                    paths
+                        .iter()
+                        .map(|path| Difference::in_whole_node(path, &message)),
+                );
             }
         }
         differences.sort_by(|a, b| a.path.cmp(&b.path));

@@ -15,7 +15,7 @@ use folkmoot_proto::zookeeper::ROOT;
 
 use super::check::Checked;
 use crate::commands::node::progress::Progress;
-use crate::failure::{Code, Failure, of_kernel};
+use crate::failure::{Code, Failure, kernel_call_failure};
 
 /// The size of a call's transaction, unless it has only one node. It fits in every cluster.
 const CALL_BYTES_MAX: usize = TXN_BYTES_MIN as usize / 2;
@@ -38,7 +38,7 @@ pub(super) struct Target {
 /// Checks that all servers support imports.
 pub(super) async fn check_level(session: &Session) -> Result<(), Failure> {
     let nothing = session.kernel_operation(ImportCompare(Vec::new())).await;
-    nothing.map(drop).map_err(of_kernel)
+    nothing.map(drop).map_err(kernel_call_failure)
 }
 
 impl Target {
@@ -101,7 +101,7 @@ pub(super) async fn write(
     removed: &[String],
 ) -> Result<(), Failure> {
     let advanced = session.kernel_operation(ImportAdvance(checked.floor));
-    advanced.await.map_err(of_kernel)?;
+    advanced.await.map_err(kernel_call_failure)?;
     let paths = checked.nodes.iter().map(|node| &node.path).chain(removed);
     let parents: HashSet<_> = paths.filter_map(|path| Some(split_last(path)?.0)).collect();
     let is_parent = |node: &&CopiedNode| parents.contains(node.path.as_str());

@@ -120,12 +120,12 @@ mod tests {
 
     #[test]
     fn the_next_number_survives_a_wrapped_cversion() {
-        let of = |stored: i32, children: i32| {
+        let imported = |stored: i32, children: i32| {
             let cversion = stored.wrapping_mul(2).wrapping_sub(children);
             next_child(cversion.cast_unsigned(), children.cast_unsigned()).cast_signed()
         };
         for (stored, children) in [(0, 1), (7, 3), (1 << 30, 0), (i32::MAX, 5)] {
-            assert_eq!(of(stored, children), stored);
+            assert_eq!(imported(stored, children), stored);
         }
     }
 

@@ -22,7 +22,7 @@ pub(super) struct Difference {
 }
 
 impl Difference {
-    pub(super) fn of_node(path: &str, message: &str) -> Self {
+    pub(super) fn in_whole_node(path: &str, message: &str) -> Self {
         Self {
             path: path.to_owned(),
             field: "node",
@@ -52,7 +52,10 @@ pub(super) async fn compare(
             let node = node.ok_or_else(bad_reply)?;
             match present {
                 _ if node.path == OWN => {}
-                None => differences.push(Difference::of_node(shown(&node.path), "is missing here")),
+                None => differences.push(Difference::in_whole_node(
+                    shown(&node.path),
+                    "is missing here",
+                )),
                 Some(present) => differences.extend(describe(node, present, left_out)),
             }
         }

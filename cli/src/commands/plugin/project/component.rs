@@ -46,7 +46,7 @@ pub(super) struct Component {
 
 /// Builds the component of the project in a directory.
 pub(super) fn build(directory: &Path) -> Result<Component, Failure> {
-    let (name, file) = match Language::of(directory)? {
+    let (name, file) = match Language::detect(directory)? {
         Language::Rust => build_rust(directory)?,
         Language::Python => build_python(directory)?,
         Language::Javascript => build_javascript(directory)?,

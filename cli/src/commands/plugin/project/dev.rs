@@ -29,7 +29,7 @@ pub(crate) struct Dev {
 }
 
 pub(super) async fn run(global: &Global, arguments: &Dev) -> Result<(), Failure> {
-    super::Language::of(&arguments.project.directory)?;
+    super::Language::detect(&arguments.project.directory)?;
     let chosen = global.context.is_some() || !global.endpoints.is_empty();
     if chosen || dev::is_running() {
         note("The server's own output shows what the plugin logs.");

@@ -92,7 +92,7 @@ pub(crate) enum Language {
 
 impl Language {
     /// Returns the language of the project in a directory.
-    fn of(directory: &Path) -> Result<Self, Failure> {
+    fn detect(directory: &Path) -> Result<Self, Failure> {
         let sources = [
             ("Cargo.toml", Self::Rust),
             ("plugin.py", Self::Python),
@@ -132,7 +132,7 @@ const SCENARIOS: &str = "scenarios";
 
 /// Runs the tests of the language, and then the scenarios.
 fn test(directory: &Path, out: Output) -> Result<(), Failure> {
-    if Language::of(directory)? == Language::Rust {
+    if Language::detect(directory)? == Language::Rust {
         packed::unpack_crates(directory)?;
         execute(Command::new("cargo").arg("test").current_dir(directory))?;
     }

@@ -27,7 +27,7 @@ struct Migration {
 }
 
 impl Migration {
-    fn of(report: &Value) -> Option<Self> {
+    fn from_report(report: &Value) -> Option<Self> {
         Self::deserialize(report.get("migration")?).ok()
     }
 
@@ -39,7 +39,8 @@ impl Migration {
 
 /// Fails if the nodes could not be migrated for a call.
 pub(crate) fn check_migration(report: &Value) -> Result<(), Failure> {
-    let Some(migration) = Migration::of(report).filter(|migration| migration.failed > 0) else {
+    let Some(migration) = Migration::from_report(report).filter(|migration| migration.failed > 0)
+    else {
         return Ok(());
     };
     Err(Code::MigrationFailed.because(format!(
@@ -53,7 +54,7 @@ pub(crate) fn check_migration(report: &Value) -> Result<(), Failure> {
 /// Describes the migration, and one difference of each kind. Those that a client can see come first.
 pub(crate) fn differences(report: &Value) -> Vec<String> {
     let mut lines = Vec::new();
-    if let Some(migration) = Migration::of(report) {
+    if let Some(migration) = Migration::from_report(report) {
         let versions = migration.versions();
         lines.push(match report.get("compared").and_then(Value::as_u64) {
             None | Some(0) => format!("the candidate needs a migration {versions}"),

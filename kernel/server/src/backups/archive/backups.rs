@@ -12,7 +12,7 @@ use super::keeper::Shared;
 use crate::backups::file::Encoder;
 use crate::config::Backups;
 use crate::services::state_access::{BACKUP_PAUSE, OpenView, StateAccess, ViewLost};
-use crate::store::{PlaceError, Upload, Waiting};
+use crate::store::{StoreError, Upload, Waiting};
 use crate::views::LastBackup;
 
 /// The pause between two backups if the first one is too early, because the server has not yet
@@ -40,7 +40,7 @@ enum WriteError {
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error(transparent)]
-    Place(#[from] PlaceError),
+    Store(#[from] StoreError),
     #[error("it took more than {} minutes: raise every_minutes", .0.as_secs() / 60)]
     TooSlow(Duration),
 }
@@ -100,12 +100,12 @@ impl KeptBackups<'_> {
         let _ = tokio::time::timeout(due, gap).await;
     }
 
-    /// Waits until the place no longer has a backup, because its disk was replaced for example.
+    /// Waits until the store no longer has a backup, because its disk was replaced for example.
     async fn until_lost(&self, newest: BackupName) {
         loop {
             let _ = tokio::time::timeout(CHECK_EVERY, self.shared.recovered.notified()).await;
             let list = async || {
-                self.shared.place.create().await?;
+                self.shared.store.create().await?;
                 self.written().await
             };
             let written = self.shared.reporter.insist(LIST, 0, list).await;
@@ -118,11 +118,11 @@ impl KeptBackups<'_> {
     /// Writes a backup, and deletes the oldest ones. Returns none if this server has no data yet.
     async fn write(&self, newest: Option<BackupName>) -> Result<Option<BackupName>, WriteError> {
         let Shared {
-            place, reporter, ..
+            store, reporter, ..
         } = self.shared;
-        // The check that was waiting for the place has ended, and this write takes over.
+        // The check that was waiting for the store has ended, and this write takes over.
         reporter.succeeded(LIST);
-        reporter.watch(WRITE, 0, place.create()).await?;
+        reporter.watch(WRITE, 0, store.create()).await?;
         let view = self.state.open_view().await?;
         // The next whole second, so that no transaction in the backup is later.
         let at = Utc::now().trunc_subsecs(0) + TimeDelta::seconds(1);
@@ -136,14 +136,14 @@ impl KeptBackups<'_> {
             return Ok(Some(name));
         }
         let file = name.to_string();
-        let mut upload = Upload::new(place, &file);
+        let mut upload = Upload::new(store, &file);
         let limit = BACKUP_TIMEOUT.max(self.interval());
         let written = tokio::time::timeout(limit, self.send(view, &mut upload)).await;
         if let Err(error) = written.unwrap_or(Err(WriteError::TooSlow(limit))) {
             reporter.watch(WRITE, 0, upload.abort()).await;
             return Err(error);
         }
-        tracing::info!(%zxid, %place, "wrote a backup");
+        tracing::info!(%zxid, place = %store, "wrote a backup");
         reporter.result(DELETE, self.delete_old().await);
         Ok(Some(name))
     }
@@ -173,19 +173,19 @@ impl KeptBackups<'_> {
     }
 
     /// Returns the backups in the order of the log.
-    async fn written(&self) -> Result<Vec<BackupName>, PlaceError> {
-        let names = self.shared.place.list().await?.files;
+    async fn written(&self) -> Result<Vec<BackupName>, StoreError> {
+        let names = self.shared.store.list().await?.files;
         let names = names.iter().filter_map(|name| BackupName::parse(name));
         Ok(names.collect())
     }
 
     /// Deletes the backups that are not kept any longer, and the log before the others.
-    async fn delete_old(&self) -> Result<(), PlaceError> {
+    async fn delete_old(&self) -> Result<(), StoreError> {
         let Shared {
-            place, reporter, ..
+            store, reporter, ..
         } = self.shared;
         let _deleting = self.shared.deleting.lock().await;
-        let names = reporter.watch(DELETE, 0, place.list()).await?.files;
+        let names = reporter.watch(DELETE, 0, store.list()).await?.files;
         let backups = names.iter().filter_map(|name| BackupName::parse(name));
         let backups: Vec<_> = backups.collect();
         let intervals = i32::try_from(self.config.keep.get()).unwrap_or(i32::MAX);
@@ -202,7 +202,7 @@ impl KeptBackups<'_> {
         // The last one can contain the entry after the backup.
         old_logs.pop();
         for name in old.iter().map(ToString::to_string).chain(old_logs) {
-            reporter.watch(DELETE, 0, place.delete(&name)).await?;
+            reporter.watch(DELETE, 0, store.delete(&name)).await?;
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use super::log::{Log, LogProgress};
 use crate::config::{Backups, ServerConfig};
 use crate::problems::{ProblemKind, Problems};
 use crate::services::Services;
-use crate::store::{LogFeed, Place, PlaceError, Queue, Reporter, supervise};
+use crate::store::{LogFeed, Queue, Reporter, Store, StoreError, supervise};
 
 /// Keeps the archive of one server.
 #[derive(Debug)]
@@ -28,10 +28,10 @@ pub(crate) struct Keeper {
 
 /// The things that the writers of the backups and of the log share.
 pub(super) struct Shared {
-    pub(super) place: Place,
+    pub(super) store: Store,
     pub(super) reporter: Reporter,
     pub(super) log: watch::Sender<LogProgress>,
-    /// Signals that the place works again after a failure, in which it may have lost its files.
+    /// Signals that the store works again after a failure, in which it may have lost its files.
     pub(super) recovered: Notify,
     /// Held for deletions in the log. During a merge, a file has more entries than the name of the
     /// next one shows.
@@ -39,9 +39,9 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(place: Place, reporter: Reporter) -> Self {
+    pub(super) fn new(store: Store, reporter: Reporter) -> Self {
         Self {
-            place,
+            store,
             reporter,
             log: watch::Sender::default(),
             recovered: Notify::new(),
@@ -81,14 +81,14 @@ impl Keeper {
         let [cluster, server] = &self.directories;
         let open = async || {
             let directory = PathBuf::from(&self.config.directory);
-            let place = Place::open_aside(directory).await?;
-            let place = place.directory(cluster).directory(server);
-            place.create().await?;
-            place.delete_partial().await?;
-            Ok::<_, PlaceError>(place)
+            let store = Store::open_aside(directory).await?;
+            let store = store.directory(cluster).directory(server);
+            store.create().await?;
+            store.delete_partial().await?;
+            Ok::<_, StoreError>(store)
         };
-        let place = self.reporter.insist("open the archive", 0, open).await;
-        let shared = Shared::new(place, self.reporter.clone());
+        let store = self.reporter.insist("open the archive", 0, open).await;
+        let shared = Shared::new(store, self.reporter.clone());
         let every = Duration::from_millis(self.config.log_every_ms.get().into());
         let log = Log::new(&shared, every, || self.services.view.status().applied_index);
         let backups = KeptBackups {

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 use super::files::{LogName, decode_log, encode_entries, log_file};
 use super::keeper::Shared;
-use crate::store::{PlaceError, Queue};
+use crate::store::{Queue, StoreError};
 
 /// The size from which a part of the log is complete.
 const PART_BYTES: usize = 4 * 1024 * 1024;
@@ -103,14 +103,14 @@ impl<'a, A: Fn() -> LogIndex> Log<'a, A> {
     }
 
     /// Continues after the entries that an earlier process has archived.
-    async fn continue_archived(&mut self) -> Result<(), PlaceError> {
-        let place = &self.shared.place;
-        let names = place.list().await?.files;
+    async fn continue_archived(&mut self) -> Result<(), StoreError> {
+        let store = &self.shared.store;
+        let names = store.list().await?.files;
         let mut logs = names.iter().filter_map(|name| LogName::parse(name)).rev();
         let Some(last) = logs.clone().next() else {
             return Ok(());
         };
-        let file = decode_log(last.first, &place.read(&last.to_string()).await?);
+        let file = decode_log(last.first, &store.read(&last.to_string()).await?);
         // Damaged entries are written again if the server still receives them.
         let intact = file.run_from(last.first).last();
         self.after_gap = intact.is_none() && last.after_gap;
@@ -176,18 +176,18 @@ impl<'a, A: Fn() -> LogIndex> Log<'a, A> {
         }
     }
 
-    /// Writes a file, however long the place fails.
+    /// Writes a file, however long the store fails.
     async fn store(&self, name: LogName, content: Bytes) {
         let Shared {
-            place, reporter, ..
+            store, reporter, ..
         } = self.shared;
         let (name, mut attempts) = (name.to_string(), 0_u64);
         let write = async || {
             attempts += 1;
             if attempts > 1 {
-                place.create().await?;
+                store.create().await?;
             }
-            place.replace(&name, content.clone()).await
+            store.replace(&name, content.clone()).await
         };
         reporter.insist("write the log", content.len(), write).await;
         if attempts > 1 {
@@ -202,7 +202,7 @@ impl<'a, A: Fn() -> LogIndex> Log<'a, A> {
 async fn merge(shared: &Shared, part: Part) {
     const WHAT: &str = "merge the files of the log";
     let Shared {
-        place, reporter, ..
+        store, reporter, ..
     } = shared;
     let content = log_file(part.iter().map(|(_, write)| write));
     let names: Vec<_> = part.into_iter().map(|(name, _)| name.to_string()).collect();
@@ -212,12 +212,12 @@ async fn merge(shared: &Shared, part: Part) {
     let _deleting = shared.deleting.lock().await;
     let merged = async {
         let bytes = content.len();
-        let replace = place.replace(first, content);
+        let replace = store.replace(first, content);
         reporter.watch(WHAT, bytes, replace).await?;
         for name in others {
-            reporter.watch(WHAT, 0, place.delete(name)).await?;
+            reporter.watch(WHAT, 0, store.delete(name)).await?;
         }
-        Ok::<_, PlaceError>(())
+        Ok::<_, StoreError>(())
     };
     reporter.result(WHAT, merged.await);
 }

@@ -10,14 +10,14 @@ use folkmoot_proto::entry::Entry;
 use super::files::{BackupName, DecodedLog, LogName, decode_log};
 use crate::backups::download::download_backup;
 use crate::backups::file::BackupError;
-use crate::store::{Listing, Place, Progress};
+use crate::store::{Listing, Progress, Store};
 
-/// The directories below a place that are searched: those of clusters, and of their servers.
+/// The directories below a store that are searched: those of clusters, and of their servers.
 const DEPTH: usize = 2;
 
 /// The archives of the servers of one cluster. They all contain the same committed log.
 pub struct Archives<'a> {
-    pub(super) place: Place,
+    pub(super) store: Store,
     pub(super) archives: Vec<Archive<'a>>,
     /// The errors of directories that can contain further archives.
     pub(super) unlisted: Vec<String>,
@@ -25,7 +25,7 @@ pub struct Archives<'a> {
 
 /// The archive of one server.
 pub(super) struct Archive<'a> {
-    pub(super) place: Place,
+    pub(super) store: Store,
     cluster: String,
     /// In the order of the log.
     pub(super) backups: Vec<BackupName>,
@@ -40,21 +40,21 @@ pub(super) struct Archive<'a> {
 }
 
 impl<'a> Archives<'a> {
-    /// Finds the archives in `place`: the directory of one server, or one that contains those of
+    /// Finds the archives in `store`: the directory of one server, or one that contains those of
     /// several servers of the same cluster.
     ///
     /// # Errors
     ///
-    /// The place cannot be listed, or contains the archives of several clusters.
-    pub async fn open(place: &Place, progress: Progress<'a>) -> Result<Self, BackupError> {
+    /// The store cannot be listed, or contains the archives of several clusters.
+    pub async fn open(store: &Store, progress: Progress<'a>) -> Result<Self, BackupError> {
         let mut found = Self {
-            place: place.clone(),
+            store: store.clone(),
             archives: Vec::new(),
             unlisted: Vec::new(),
         };
-        let mut directories = vec![(place.clone(), String::new(), 0)];
-        while let Some((place, cluster, depth)) = directories.pop() {
-            let listing = match place.list().await {
+        let mut directories = vec![(store.clone(), String::new(), 0)];
+        while let Some((store, cluster, depth)) = directories.pop() {
+            let listing = match store.list().await {
                 Ok(listing) => listing,
                 Err(error) if depth == 0 => return Err(error.into()),
                 Err(error) => {
@@ -62,7 +62,7 @@ impl<'a> Archives<'a> {
                     continue;
                 }
             };
-            let archive = Archive::new(place.clone(), cluster.clone(), &listing, progress);
+            let archive = Archive::new(store.clone(), cluster.clone(), &listing, progress);
             if !archive.backups.is_empty() || !archive.logs.is_empty() {
                 found.archives.push(archive);
             } else if depth < DEPTH {
@@ -72,7 +72,7 @@ impl<'a> Archives<'a> {
                     // The directories of servers are in that of their cluster.
                     let is_server = name.starts_with("server-");
                     let cluster = if is_server { &cluster } else { name };
-                    directories.push((place.directory(name), cluster.clone(), depth + 1));
+                    directories.push((store.directory(name), cluster.clone(), depth + 1));
                 }
             }
         }
@@ -101,17 +101,17 @@ impl<'a> Archives<'a> {
             }
         };
         Err(BackupError::SeveralClusters {
-            place: self.place.to_string(),
+            store: self.store.to_string(),
             clusters: clusters.iter().map(describe).collect(),
         })
     }
 
     /// Returns the directories of the servers.
     #[must_use]
-    pub fn places(&self) -> Vec<Place> {
+    pub fn stores(&self) -> Vec<Store> {
         self.archives
             .iter()
-            .map(|archive| archive.place.clone())
+            .map(|archive| archive.store.clone())
             .collect()
     }
 
@@ -128,9 +128,9 @@ impl<'a> Archives<'a> {
 }
 
 impl<'a> Archive<'a> {
-    fn new(place: Place, cluster: String, listing: &Listing, progress: Progress<'a>) -> Self {
+    fn new(store: Store, cluster: String, listing: &Listing, progress: Progress<'a>) -> Self {
         let mut archive = Self {
-            place,
+            store,
             cluster,
             backups: Vec::new(),
             logs: Vec::new(),
@@ -155,7 +155,7 @@ impl<'a> Archive<'a> {
 
     /// Lists the files again, which the server may have merged or deleted.
     async fn list_again(&mut self) {
-        match self.place.list().await {
+        match self.store.list().await {
             Ok(listing) => self.take(&listing),
             Err(error) => {
                 self.checked.insert(String::new(), Some(error.to_string()));
@@ -166,17 +166,17 @@ impl<'a> Archive<'a> {
     /// Loads a backup. Returns none if it has a flaw, or if the server has deleted it meanwhile.
     pub(super) async fn load(&mut self, backup: BackupName) -> Option<State> {
         let name = backup.to_string();
-        let flaw = match download_backup(&self.place, &name, self.progress).await {
+        let flaw = match download_backup(&self.store, &name, self.progress).await {
             Ok(state) => {
                 let position = state.position();
                 if (position.index, position.zxid) == (backup.index, backup.zxid) {
                     self.checked.insert(name, None);
                     return Some(state);
                 }
-                let file = self.place.name_of(&name);
+                let file = self.store.name_of(&name);
                 format!("{file} is damaged: its content does not match its name")
             }
-            Err(BackupError::Place(error)) if error.is_missing() => {
+            Err(BackupError::Store(error)) if error.is_missing() => {
                 self.list_again().await;
                 if !self.backups.contains(&backup) {
                     return None;
@@ -193,10 +193,10 @@ impl<'a> Archive<'a> {
     pub(super) async fn read(&mut self, log: LogName) -> Option<&DecodedLog> {
         if self.current.as_ref().is_none_or(|(name, _)| *name != log) {
             let name = log.to_string();
-            let (file, flaw) = match self.place.read_with(&name, self.progress).await {
+            let (file, flaw) = match self.store.read_with(&name, self.progress).await {
                 Ok(content) => {
                     let file = decode_log(log.first, &content);
-                    let flaw = || format!("{} is damaged", self.place.name_of(&name));
+                    let flaw = || format!("{} is damaged", self.store.name_of(&name));
                     let flaw = (!file.is_intact).then(flaw);
                     (file, flaw)
                 }

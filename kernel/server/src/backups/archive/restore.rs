@@ -146,7 +146,7 @@ impl Archives<'_> {
         }
         let Some(mut restored) = best else {
             return Err(BackupError::NoBackup {
-                place: self.place.to_string(),
+                store: self.store.to_string(),
                 target: target.describe(),
             });
         };
@@ -211,7 +211,7 @@ impl Archives<'_> {
 
     /// Returns the reason a state at the end of the log is, or can be, older than the target.
     async fn loss(&mut self, restored: &Restored, target: Target) -> Option<String> {
-        let (place, position) = (&self.place, restored.state.position());
+        let (store, position) = (&self.store, restored.state.position());
         let at = restored.time.map_or(String::new(), |time| {
             format!(", of {}", time.to_rfc3339_opts(SecondsFormat::Millis, true))
         });
@@ -219,7 +219,7 @@ impl Archives<'_> {
         for archive in &mut self.archives {
             if let Some(later) = archive.later_file(position.index, position.zxid).await {
                 return Some(format!(
-                    "{place} lacks some of the transactions after {end}, because {later}"
+                    "{store} lacks some of the transactions after {end}, because {later}"
                 ));
             }
         }
@@ -228,9 +228,9 @@ impl Archives<'_> {
                 "a directory that cannot be read can have transactions after {end} ({error})"
             )),
             (None, Target::Latest) => None,
-            (None, Target::Zxid(_)) => Some(format!("{place} ends with {end}")),
+            (None, Target::Zxid(_)) => Some(format!("{store} ends with {end}")),
             (None, Target::Time(_)) => Some(format!(
-                "{place} ends with {end}, before the requested time, so either the cluster was \
+                "{store} ends with {end}, before the requested time, so either the cluster was \
                  idle or later transactions were not archived"
             )),
         }
@@ -273,13 +273,13 @@ impl Archive<'_> {
     /// Describes a file that has, or can have, entries after `last`, whose zxid is `zxid`.
     async fn later_file(&mut self, last: LogIndex, zxid: Zxid) -> Option<String> {
         if let Some(backup) = self.backups.last().filter(|backup| backup.zxid > zxid) {
-            let file = self.place.name_of(&backup.to_string());
+            let file = self.store.name_of(&backup.to_string());
             return Some(format!("{file} is later"));
         }
         // Each file but the last ends where another one begins.
         loop {
             let log = *self.logs.last()?;
-            let name = self.place.name_of(&log.to_string());
+            let name = self.store.name_of(&log.to_string());
             let Some(file) = self.read(log).await else {
                 continue;
             };

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use folkmoot_proto::Zxid;
 
 use crate::backups::file::BackupError;
-use crate::store::{Place, PlaceError};
+use crate::store::{Store, StoreError};
 
 /// The file beside the backups with the first zxid of the last cluster that was restored from them.
 const RECORD: &str = "last-restore.txt";
@@ -33,18 +33,18 @@ pub fn first_zxid(known: Zxid, now: SystemTime) -> Option<Zxid> {
     (first <= FIRST_ZXID_MAX).then_some(Zxid(first))
 }
 
-/// Returns the first zxid of the last cluster that was restored from this place; 0 if there is none.
+/// Returns the first zxid of the last cluster that was restored from this store; 0 if there is none.
 ///
 /// # Errors
 ///
 /// The record cannot be read, or contains no zxid.
-pub async fn last_restore(place: &Place) -> Result<Zxid, BackupError> {
-    match place.read(RECORD).await {
+pub async fn last_restore(store: &Store) -> Result<Zxid, BackupError> {
+    match store.read(RECORD).await {
         Ok(content) => {
             let zxid = String::from_utf8_lossy(&content).trim().parse().ok();
             let zxid = zxid.filter(|zxid| *zxid <= FIRST_ZXID_MAX).map(Zxid);
             zxid.ok_or_else(|| BackupError::NoZxid {
-                file: place.name_of(RECORD),
+                file: store.name_of(RECORD),
             })
         }
         Err(error) if error.is_missing() => Ok(Zxid::ZERO),
@@ -52,13 +52,13 @@ pub async fn last_restore(place: &Place) -> Result<Zxid, BackupError> {
     }
 }
 
-/// Records the first zxid of a cluster that is restored from this place.
+/// Records the first zxid of a cluster that is restored from this store.
 ///
 /// # Errors
 ///
-/// The place cannot be written.
-pub async fn record_restore(place: &Place, first: Zxid) -> Result<(), PlaceError> {
-    place.replace(RECORD, format!("{first}\n").into()).await
+/// The store cannot be written.
+pub async fn record_restore(store: &Store, first: Zxid) -> Result<(), StoreError> {
+    store.replace(RECORD, format!("{first}\n").into()).await
 }
 
 #[cfg(test)]

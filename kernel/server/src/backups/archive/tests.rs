@@ -20,7 +20,7 @@ use super::log::{Log, PART_FILES};
 use super::{Archives, Target};
 use crate::backups::file::{BackupFile, load_backup_from};
 use crate::problems::Problems;
-use crate::store::{LogFeed, Place, supervise};
+use crate::store::{LogFeed, Store, supervise};
 
 fn bootstrap() -> Bytes {
     let server = serde_json::json!({"id": 1, "peer_address": "h:1", "client_address": "h:2"});
@@ -58,8 +58,8 @@ fn minute(number: u64) -> DateTime<Utc> {
 
 fn flip(file: &Path, from_end: usize) {
     let mut content = fs::read(file).unwrap();
-    let place = content.len() - from_end;
-    content[place] ^= 1;
+    let offset = content.len() - from_end;
+    content[offset] ^= 1;
     fs::write(file, content).unwrap();
 }
 
@@ -109,8 +109,8 @@ impl Folder {
     }
 
     async fn open(&self) -> Archives<'static> {
-        let place = Place::open(self.0.path()).unwrap();
-        Archives::open(&place, &|_| {}).await.unwrap()
+        let store = Store::open(self.0.path()).unwrap();
+        Archives::open(&store, &|_| {}).await.unwrap()
     }
 
     /// Returns the last entry, whether later ones can be lost, and the number of flaws.
@@ -133,7 +133,7 @@ impl Folder {
     fn shared(&self, problems: &Problems) -> Shared {
         let mut reporter = reporter(problems.clone());
         reporter.retry = Duration::from_millis(1);
-        Shared::new(Place::open(&self.server(1)).unwrap(), reporter)
+        Shared::new(Store::open(&self.server(1)).unwrap(), reporter)
     }
 
     /// Returns the entries in each file of the log of server 1.
@@ -312,8 +312,8 @@ async fn several_clusters_are_named_with_their_dates() {
         folder.backup(1, index);
         fs::rename(folder.0.path(), root.path().join(cluster)).unwrap();
     }
-    let place = Place::open(root.path()).unwrap();
-    let error = Archives::open(&place, &|_| {}).await.err().unwrap();
+    let store = Store::open(root.path()).unwrap();
+    let error = Archives::open(&store, &|_| {}).await.err().unwrap();
     let expected = "b (backups from 1970-01-01T00:02:00Z to 1970-01-01T00:02:00Z), a (";
     assert!(error.to_string().contains(expected), "{error}");
 }
@@ -328,10 +328,10 @@ fn each_byte_of_a_backup_is_checked() {
         "the format without a checksum"
     );
     assert!(!loads(&[&file[..], b"x"].concat()));
-    for place in 0..file.len() {
+    for offset in 0..file.len() {
         let mut damaged = file.clone();
-        damaged[place] ^= 1;
-        assert!(!loads(&damaged), "{place}");
+        damaged[offset] ^= 1;
+        assert!(!loads(&damaged), "{offset}");
     }
 }
 
@@ -407,7 +407,7 @@ async fn until_present(problems: &Problems) -> String {
 }
 
 #[tokio::test]
-async fn a_failing_place_is_reported_until_it_works() {
+async fn a_failing_store_is_reported_until_it_works() {
     let (folder, problems) = (Folder::new(), Problems::default());
     let (shared, path) = (folder.shared(&problems), folder.server(1));
     let (feed, mut queue) = LogFeed::new();
@@ -431,7 +431,7 @@ async fn a_failing_place_is_reported_until_it_works() {
 }
 
 #[tokio::test]
-async fn a_hanging_place_is_reported() {
+async fn a_hanging_store_is_reported() {
     let problems = Problems::default();
     let mut reporter = reporter(problems.clone());
     reporter.patience = Duration::from_millis(1);

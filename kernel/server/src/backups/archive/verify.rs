@@ -28,7 +28,7 @@ impl Archives<'_> {
             return restored;
         }
         Err(BackupError::Flawed {
-            place: self.place.to_string(),
+            store: self.store.to_string(),
             flaws,
             outcome: match restored {
                 Ok(restored) if restored.loss.is_none() => {
@@ -63,8 +63,8 @@ impl Archive<'_> {
             let Some(resumes) = self.resumes_after(next).await else {
                 return gaps;
             };
-            let (place, last) = (&self.place, resumes.0 - 1);
-            gaps.push(format!("{place} lacks the entries {next} to {last}"));
+            let (store, last) = (&self.store, resumes.0 - 1);
+            gaps.push(format!("{store} lacks the entries {next} to {last}"));
             next = resumes;
         }
     }

@@ -277,8 +277,8 @@ async fn serve(connection: Handle, proved: Option<Authenticated>, context: Clien
     let services = context.services.clone();
     let account = services.buffers.account();
     let budget = Budget {
-        unfinished: Meter::of(&account),
-        unread: Meter::of(&account),
+        unfinished: Meter::charging(&account),
+        unread: Meter::charging(&account),
         streams: Arc::default(),
     };
     let mut evicted = std::pin::pin!(account.evicted());

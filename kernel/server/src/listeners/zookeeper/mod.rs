@@ -47,7 +47,7 @@ use crate::transport::stream::Outgoing;
 
 use self::refusals::{Refusals, warn_of_lower_limits};
 pub(crate) use self::sockets::{Bound, bind};
-use self::sockets::{Places, Socket};
+use self::sockets::{Slots, Socket};
 
 /// The number of turns of execution whose results wait for the gateway.
 const TURNS_MAX: usize = 64;
@@ -129,7 +129,7 @@ struct State {
     connections: HashMap<StreamId, Connection>,
     /// The time until which the thread sleeps.
     sleeps_until: Option<Tick>,
-    places: Places,
+    slots: Slots,
     refusals: Refusals,
     /// The number of queued turns that were handled.
     turns: u64,
@@ -250,7 +250,7 @@ impl ZooKeeperThread {
                 gateway: Gateway::new(settings, clock::now().tick),
                 connections: HashMap::new(),
                 sleeps_until: None,
-                places: Places::new(&config),
+                slots: Slots::new(&config),
                 refusals: Refusals::default(),
                 turns: 0,
                 inputs: Vec::new(),
@@ -326,8 +326,8 @@ impl Shared {
         let section = tls.as_ref().map_or("zookeeper", |_| "zookeeper.tls");
         loop {
             let (stream, address) = next_connection(&socket, section).await;
-            let place = self.state().places.take(address.ip());
-            if let Err(reason) = place {
+            let slot = self.state().slots.take(address.ip());
+            if let Err(reason) = slot {
                 self.state()
                     .refused(address, "connections", &reason.to_string());
                 continue;
@@ -343,7 +343,7 @@ impl Shared {
                     }
                     None => shared.connected(stream, address, None, pending()).await,
                 }
-                shared.state().places.release(address.ip());
+                shared.state().slots.release(address.ip());
             });
         }
     }
@@ -371,7 +371,8 @@ impl Shared {
             Ok(Ok(stream)) => {
                 let (_, session) = stream.get_ref();
                 let own = session.peer_certificates().and_then(<[_]>::first);
-                let certificate = own.and_then(|own| subject::of(own).zip(key_hash(own)));
+                let certificate =
+                    own.and_then(|own| subject::distinguished_name(own).zip(key_hash(own)));
                 let expires = own.and_then(crate::tls::not_after);
                 // Without a document, a connection outlasts its certificate, as in ZooKeeper.
                 let expired = until_denied(self.services.view.gates(), move |gate| {
@@ -411,13 +412,13 @@ impl Shared {
         }
         let id = StreamId(self.ids.next());
         let account = self.services.buffers.account();
-        let unread = Meter::of(&account);
+        let unread = Meter::charging(&account);
         let connection = Connection {
             address,
             outgoing: Outgoing::new(unread.clone()),
             unread,
-            kept: Meter::of(&account),
-            unfinished: Meter::of(&account),
+            kept: Meter::charging(&account),
+            unfinished: Meter::charging(&account),
             sent: Arc::default(),
             closing: Arc::default(),
             silent: Arc::default(),

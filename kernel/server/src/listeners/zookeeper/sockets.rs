@@ -63,8 +63,8 @@ fn listen(what: &'static str, address: SocketAddr) -> Result<TcpListener, StartE
 /// without free ones could not write its log.
 fn connections_max() -> usize {
     let files = getrlimit(Resource::Nofile).current;
-    let places = files.map_or(CONNECTIONS_MAX, |files| files.saturating_sub(OTHER_FILES));
-    usize::try_from(places.min(CONNECTIONS_MAX)).unwrap_or(usize::MAX)
+    let slots = files.map_or(CONNECTIONS_MAX, |files| files.saturating_sub(OTHER_FILES));
+    usize::try_from(slots.min(CONNECTIONS_MAX)).unwrap_or(usize::MAX)
 }
 
 /// The reason a connection is refused, with the number of open ones.
@@ -78,13 +78,13 @@ pub(super) enum TooMany {
 
 /// Counts the open connections, so that one machine cannot keep all others from connecting.
 #[derive(Debug)]
-pub(super) struct Places {
+pub(super) struct Slots {
     free: usize,
     pub(super) per_address_max: usize,
     taken: HashMap<IpAddr, usize>,
 }
 
-impl Places {
+impl Slots {
     pub(super) fn new(config: &ZooKeeper) -> Self {
         let free = connections_max();
         Self {
@@ -96,7 +96,7 @@ impl Places {
         }
     }
 
-    /// Takes a place for a connection, or returns why there is none.
+    /// Takes a slot for a connection, or returns why there is none.
     pub(super) fn take(&mut self, address: IpAddr) -> Result<(), TooMany> {
         let taken = self.taken.get(&address).copied().unwrap_or_default();
         if self.free == 0 {

@@ -31,7 +31,7 @@ struct Value<'a> {
 }
 
 /// Returns the name of a certificate, such as `CN=ann,O=Example\, Inc.`. A verified one has a name.
-pub(super) fn of(certificate: &[u8]) -> Option<String> {
+pub(super) fn distinguished_name(certificate: &[u8]) -> Option<String> {
     let signed = *values(values(certificate)?.first()?.content)?.first()?;
     let fields = values(signed.content)?;
     // The serial number, the algorithm, the issuer and the validity come first.
@@ -170,9 +170,9 @@ mod tests {
 
     #[test]
     fn invalid_texts_keep_different_names() {
-        let of_byte = |byte| name(&[0x31, 10, 0x30, 8, 6, 3, 0x55, 4, 3, 12, 1, byte]);
-        assert_eq!(of_byte(0xfe).as_deref(), Some("CN=#0c01fe"));
-        assert_eq!(of_byte(0xff).as_deref(), Some("CN=#0c01ff"));
+        let name_with_byte = |byte| name(&[0x31, 10, 0x30, 8, 6, 3, 0x55, 4, 3, 12, 1, byte]);
+        assert_eq!(name_with_byte(0xfe).as_deref(), Some("CN=#0c01fe"));
+        assert_eq!(name_with_byte(0xff).as_deref(), Some("CN=#0c01ff"));
     }
 
     #[test]
@@ -183,7 +183,7 @@ mod tests {
         subject.push(DnType::CommonName, "a, b");
         subject.push(DnType::OrganizationalUnitName, unit.as_str());
         let certificate = parameters.self_signed(&KeyPair::generate().expect("a key"));
-        let name = of(certificate.expect("a certificate").der());
+        let name = distinguished_name(certificate.expect("a certificate").der());
         assert_eq!(name, Some(format!("OU={unit},CN=a\\, b")));
     }
 }

@@ -121,7 +121,7 @@ async fn answer(shared: &Shared, word: Word) -> String {
 fn settings(shared: &Shared) -> Vec<(&'static str, String)> {
     let port = |address: Option<SocketAddr>| address.map_or(-1, |at| i32::from(at.port()));
     let secure = shared.config.tls.as_ref().map(|tls| tls.listen);
-    let per_address_max = shared.state().places.per_address_max;
+    let per_address_max = shared.state().slots.per_address_max;
     vec![
         ("clientPort", port(shared.config.listen).to_string()),
         ("secureClientPort", port(secure).to_string()),
@@ -160,10 +160,10 @@ async fn directories(shared: &Shared) -> Option<[(PathBuf, u64); 2]> {
 
 /// Returns the size of all files below a directory, without those that are deleted meanwhile.
 fn size(directory: &Path) -> io::Result<u64> {
-    let of_entry = |entry: fs::DirEntry| match entry.metadata()? {
+    let entry_bytes = |entry: fs::DirEntry| match entry.metadata()? {
         metadata if metadata.is_dir() => size(&entry.path()),
         metadata => Ok(metadata.len()),
     };
     let entries = fs::read_dir(directory)?;
-    Ok(entries.flatten().flat_map(of_entry).sum())
+    Ok(entries.flatten().flat_map(entry_bytes).sum())
 }

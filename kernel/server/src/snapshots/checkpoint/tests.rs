@@ -14,7 +14,7 @@ fn snapshot(index: u64) -> (StateMeta, Vec<RecordChange>) {
     let mut state = empty_state();
     let mut meta = state.meta();
     meta.index = LogIndex(index);
-    (meta, Chunks::of(&mut state).flatten().collect())
+    (meta, Chunks::new(&mut state).flatten().collect())
 }
 
 /// A checkpoint thread whose jobs are called directly.

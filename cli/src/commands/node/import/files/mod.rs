@@ -139,7 +139,7 @@ impl Files {
             let input = open(snapshot, progress);
             match input.and_then(|mut input| Replay::from_snapshot(zxid, &mut input)) {
                 Ok(replay) => return Ok(replay),
-                Err(error) if is_of_system(&error) || (older == 0 && !has_first_log) => {
+                Err(error) if is_system_error(&error) || (older == 0 && !has_first_log) => {
                     return Err(failed(path, error, warnings));
                 }
                 Err(error) => warnings.push(format!(
@@ -211,7 +211,7 @@ fn wrong(path: &Path, problem: impl Display) -> Failure {
 }
 
 /// Returns whether an error is the fault of this machine, and not of the file's contents.
-fn is_of_system(error: &Error) -> bool {
+fn is_system_error(error: &Error) -> bool {
     matches!(error, Error::Io(error)
         if error.raw_os_error().is_some() || error.kind() == io::ErrorKind::OutOfMemory)
 }
@@ -219,7 +219,7 @@ fn is_of_system(error: &Error) -> bool {
 /// Returns the failure for a file. The warnings so far tell why this file was needed.
 fn failed(path: &Path, error: Error, warnings: &[String]) -> Failure {
     let advice = match &error {
-        _ if is_of_system(&error) => return wrong(path, error),
+        _ if is_system_error(&error) => return wrong(path, error),
         Error::Foreign { .. } => "pass ZooKeeper's dataDir, or a snapshot from it".to_owned(),
         Error::Format { .. } => {
             "import from the running ZooKeeper with --from-zookeeper".to_owned()
