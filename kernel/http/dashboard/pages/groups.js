@@ -106,7 +106,7 @@ function verdict({ group, map, config, members_live }) {
   const has = (/** @type {string} */ text) => [name(group), ` ${text}`];
   if (!map) return { title: has(`has ${count(members_live, 'live member')}`), lead: 'It has no partition map.' };
   const policy = [
-    map.policy === 'no policy' ? 'No policy balances the map.' : ['The policy is ', name(map.policy), '.'],
+    config?.policy ? ['The policy is ', name(map.policy), '.'] : 'No policy balances the map.',
     map.frozen && ' The map is frozen: only partitions without an owner move.',
     map.breaker && [' It is stopped until you approve it: ', h('bdi', {}, map.breaker), '.'],
   ];
