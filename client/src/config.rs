@@ -12,6 +12,7 @@ use crate::origins;
 /// The default time limit for replies. It is longer than a leader change, a server's restart and
 /// the default session timeout, so that requests fail only in an outage.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The servers to connect to, the certificates to use, and the timeouts.
 ///
@@ -82,10 +83,27 @@ impl ClientConfig {
             ca: ca.into(),
             certificate: certificate.into(),
             key: key.into(),
-            session_timeout: Duration::from_secs(10),
+            session_timeout: SESSION_TIMEOUT,
             connect_timeout: Duration::from_secs(10),
             request_timeout: Some(REQUEST_TIMEOUT),
             learn_servers: true,
+        }
+    }
+
+    /// Creates the configuration of [`Client::over_pipes`](crate::Client::over_pipes), which needs
+    /// no servers and no certificates.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_pipes(connect_timeout: Duration, request_timeout: Duration) -> Self {
+        Self {
+            endpoints: Vec::new(),
+            ca: Vec::new(),
+            certificate: Vec::new(),
+            key: Vec::new(),
+            session_timeout: SESSION_TIMEOUT,
+            connect_timeout,
+            request_timeout: Some(request_timeout),
+            learn_servers: false,
         }
     }
 

@@ -1,6 +1,6 @@
 //! The requests of HTTP clients, and the responses to them.
 
-use folkmoot_proto::client::{AttachRefused, Guard, NotAdmitted, Operation};
+use folkmoot_proto::client::{AttachRefused, Guard, NotAdmitted, Operation, Watch};
 use folkmoot_proto::partition::{PartitionId, PartitionKey, PartitionLoad};
 use folkmoot_proto::reply::Reply;
 use folkmoot_proto::session::{ClientProcess, Revocations};
@@ -30,6 +30,9 @@ pub enum Call {
         process: ClientProcess,
     },
     Session(SessionKey, Ask),
+    /// A request within a session that this relay has opened, and whose secret has never left this
+    /// server. It uses the stream of the opening, and fails once that has ended.
+    Local(SessionSecret, Ask),
 }
 
 /// A request within a session.
@@ -48,6 +51,10 @@ pub enum Ask {
         group: String,
         loads: Vec<PartitionLoad>,
     },
+    /// Begins a watch, and waits until the stream ends. The driver takes the frames of the watch from
+    /// the stream, at the pace of their reader. From now on, heartbeats only extend the lease,
+    /// because the replies to their reads would wait behind those frames.
+    Watch(Watch),
     /// Closes the session, which needs no number. Returns [`Response::Done`], also if the session
     /// has ended before.
     Close,
@@ -84,6 +91,8 @@ pub enum Response {
         timeout_ms: u32,
         /// The number of the next write.
         next: RequestId,
+        /// The last transaction that this server had applied when it attached the session.
+        zxid: Zxid,
         terms: Terms,
     },
     /// The reply to a write, or the result of a wait.

@@ -79,7 +79,7 @@ impl Default for Limits {
 
 /// The secret of a session, and its id unless it is being opened. Only a request with both finds a
 /// cached session. Any other one gets a stream of its own, and the kernel decides. The stream of
-/// an opening serves nothing else, because it cannot wait for [`SEEN_ALL`].
+/// an opening serves no [`Call::Session`], because it cannot wait for [`SEEN_ALL`].
 type Name = (SecretHash, Option<SessionId>);
 
 /// The outputs, and the books that all sessions share.
@@ -153,7 +153,7 @@ impl Relay {
                     timeout_ms,
                     process: Box::new(process),
                 };
-                ((secret.hash(), None), greeting, Task::open())
+                ((secret.hash(), None), Some(greeting), Task::open())
             }
             Call::Session(SessionKey { id, secret }, ask) => {
                 let greeting = ClientFrame::Resume {
@@ -166,15 +166,23 @@ impl Relay {
                         false => SEEN_ALL,
                     },
                 };
-                ((secret.hash(), Some(id)), greeting, Task::new(now, ask)?)
+                (
+                    (secret.hash(), Some(id)),
+                    Some(greeting),
+                    Task::new(now, ask)?,
+                )
             }
+            Call::Local(secret, ask) => ((secret.hash(), None), None, Task::new(now, ask)?),
         };
         if self.outbox.calls.len() >= self.limits.calls_max && !task.is_heartbeat() {
             return Err(Unavailable::Busy.into());
         }
-        let stream = match self.names.get(&name) {
-            Some(stream) => *stream,
-            None => self.attach(now, name, greeting)?,
+        let stream = match (self.names.get(&name), greeting) {
+            (Some(stream), _) => *stream,
+            (None, Some(greeting)) => self.attach(now, name, greeting)?,
+            (None, None) => {
+                return Err(Unavailable::Detached("the stream has ended".to_owned()).into());
+            }
         };
         let deadline = now.plus_millis(self.limits.call_ms);
         self.outbox.calls.insert(id, stream);

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::client::{
-    AttachRefused, ClientFrame, Closure, ControlRequest, NotAdmitted, Query, Read, ReadOutcome,
-    ReadRefusal, ServerFrame,
+    AttachRefused, ClientFrame, Closure, ControlRequest, NotAdmitted, Query, Read, ReadOutcome, ReadRefusal,
+    ServerFrame, Watch,
 };
 use folkmoot_proto::group::check_name;
 use folkmoot_proto::limits::{MAP_NAMED_MAX, STREAM_MAPS_MAX};
@@ -36,6 +36,7 @@ pub(crate) enum Task {
     Write(Numbered),
     Wait { number: RequestId, until: Tick },
     Loads(String, Vec<PartitionLoad>),
+    Watch { unsent: Option<Watch> },
     Close { tried: Option<RequestId> },
 }
 
@@ -62,6 +63,9 @@ impl Task {
                 check_name("group", &group).map_err(Failure::Invalid)?;
                 Self::Loads(group, loads)
             }
+            Ask::Watch(watch) => Self::Watch {
+                unsent: Some(watch),
+            },
             Ask::Close => Self::Close { tried: None },
         })
     }
@@ -98,13 +102,14 @@ struct Pending {
 }
 
 impl Pending {
-    /// Returns the time at which the call gets a response at the latest.
-    fn due(&self) -> Tick {
-        match (&self.task, self.check) {
+    /// Returns the time at which the call gets a response at the latest. A watch has none.
+    fn due(&self) -> Option<Tick> {
+        Some(match (&self.task, self.check) {
+            (Task::Watch { unsent: None }, _) => return None,
             (Task::Wait { until, .. }, Check::Passed { .. }) => *until,
             (Task::Open(beat) | Task::Heartbeat(beat), _) => beat.due().unwrap_or(self.deadline),
             _ => self.deadline,
-        }
+        })
     }
 }
 
@@ -129,6 +134,8 @@ struct Attached {
     id: SessionId,
     epoch: ConnEpoch,
     timeout_ms: u32,
+    zxid: Zxid,
+    has_watch: bool,
     writes: Writes,
     maps: BTreeMap<String, MapCopy>,
     last_read: ReadId,
@@ -226,13 +233,15 @@ impl Session {
                 epoch,
                 timeout_ms,
                 last_id,
-                ..
+                zxid,
             } => {
                 let attached = self.attached.insert(Attached {
                     stream: self.stream,
                     id: session,
                     epoch,
                     timeout_ms,
+                    zxid,
+                    has_watch: false,
                     writes: Writes::after(last_id),
                     maps: BTreeMap::new(),
                     last_read: ReadId::ZERO,
@@ -354,7 +363,7 @@ impl Session {
                 (None, Some(attached)) => attached.advance(now, outbox, call),
                 (None, None) => None,
             };
-            let timeout = || (call.due() <= now).then(|| Err(Unavailable::Timeout.into()));
+            let timeout = || (call.due()? <= now).then(|| Err(Unavailable::Timeout.into()));
             let Some(answer) = answer.or_else(timeout) else {
                 return true;
             };
@@ -373,14 +382,20 @@ impl Session {
             return self.advance(now, outbox);
         }
         // An attachment without a call would only take the session from the server that has it now.
-        let Some(due) = self.calls.iter().map(Pending::due).min().or_else(|| {
-            let attached = self.attached.as_ref()?;
-            let halvings = u32::from(mutation::is_on(Mutation::RelayKeepsSession));
-            Some(
-                self.used
-                    .plus_millis((attached.timeout_ms >> halvings).into()),
-            )
-        }) else {
+        let Some(due) = self
+            .calls
+            .iter()
+            .filter_map(Pending::due)
+            .min()
+            .or_else(|| {
+                let attached = self.attached.as_ref()?;
+                let halvings = u32::from(mutation::is_on(Mutation::RelayKeepsSession));
+                Some(
+                    self.used
+                        .plus_millis((attached.timeout_ms >> halvings).into()),
+                )
+            })
+        else {
             return false;
         };
         self.due = due;
@@ -424,6 +439,7 @@ impl Attached {
                     session: self.id,
                     timeout_ms: self.timeout_ms,
                     next: self.writes.next(),
+                    zxid: self.zxid,
                     terms: Terms::of(self.timeout_ms),
                 }));
             }
@@ -446,6 +462,11 @@ impl Attached {
                 let (group, loads) = (std::mem::take(group), std::mem::take(loads));
                 self.send(outbox, ClientFrame::Loads { group, loads });
                 return Some(Ok(Response::Done));
+            }
+            Task::Watch { unsent } => {
+                self.has_watch = true;
+                self.send(outbox, ClientFrame::Watch(unsent.take()?));
+                return None;
             }
             Task::Write(write) => {
                 if mutation::is_on(Mutation::RenumberRepetition) {
@@ -488,7 +509,7 @@ impl Attached {
     /// Sends a heartbeat for this request alone. The acknowledgement of an earlier one would not
     /// cover a lease that counts from this request.
     fn beat(&mut self, outbox: &mut Outbox, beat: &mut Beat) {
-        if !std::mem::replace(&mut beat.has_begun, true) {
+        if !std::mem::replace(&mut beat.has_begun, true) && !self.has_watch {
             for (group, ids) in beat.groups() {
                 if self.maps.entry(group.clone()).or_default().follow(ids) {
                     let (detail, since) = (MapDetail::Full, None);

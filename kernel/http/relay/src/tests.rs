@@ -4,7 +4,7 @@ mod arbitrary;
 
 use folkmoot_proto::client::{
     AttachRefused, Guard, NodeKind, NotAdmitted, Operation, ReadOutcome, ReadRefusal, Request,
-    Stat, TreeOperation,
+    Stat, TreeOperation, Watch, WatchScope,
 };
 use folkmoot_proto::codec::Compact as _;
 use folkmoot_proto::limits::{MAP_NAMED_MAX, SESSION_MEMBERSHIPS_MAX};
@@ -14,7 +14,7 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::reply::Outcome;
 use folkmoot_proto::session::SessionInfo;
-use folkmoot_proto::{ConnEpoch, LogTime, ReadId, RequestId, SessionSecret, Ticket};
+use folkmoot_proto::{ConnEpoch, LogTime, ReadId, RequestId, SessionSecret, Ticket, WatchId};
 
 use super::*;
 
@@ -47,10 +47,18 @@ impl Bench {
         self
     }
 
-    fn ask_as(&mut self, key: SessionKey, ask: Ask) -> &mut Self {
+    fn submit(&mut self, call: Call) -> &mut Self {
         self.calls += 1;
         let id = CallId(self.calls);
-        self.step(|relay, now| relay.submit(now, id, Call::Session(key, ask)))
+        self.step(|relay, now| relay.submit(now, id, call))
+    }
+
+    fn ask_as(&mut self, key: SessionKey, ask: Ask) -> &mut Self {
+        self.submit(Call::Session(key, ask))
+    }
+
+    fn ask_locally(&mut self, ask: Ask) -> &mut Self {
+        self.submit(Call::Local(KEY.secret, ask))
     }
 
     fn ask(&mut self, ask: Ask) -> &mut Self {
@@ -491,4 +499,63 @@ fn the_limits_displace_idle_sessions_and_spare_heartbeats() {
     bench.ask_as(key(3), heartbeat());
     bench.ask_as(key(4), heartbeat());
     assert_eq!(bench.outputs[0], Output::Close(StreamKey(2)));
+}
+
+/// Opens a session, and begins a watch as the second call.
+fn watching() -> Bench {
+    let mut bench = Bench::default();
+    let open = Call::Open {
+        secret: KEY.secret,
+        timeout_ms: TIMEOUT_MS,
+        process: Default::default(),
+    };
+    let path = String::new();
+    bench.submit(open).attach(0);
+    bench.read(1, Err(ReadRefusal::NoNode { path }));
+    let opened = bench.ack(1, vec![(KEY.id, None)]).responses();
+    assert!(matches!(
+        opened[..],
+        [Ok(Response::Opened { zxid: Zxid(50), .. })]
+    ));
+    let watch = Watch {
+        id: WatchId(1),
+        path: "/a".to_owned(),
+        scope: WatchScope::Node,
+        from: None,
+        with_snapshot: false,
+        with_data: false,
+    };
+    bench.ask_locally(Ask::Watch(watch.clone()));
+    assert_eq!(
+        bench.outputs,
+        [Output::Send(STREAM, ClientFrame::Watch(watch))]
+    );
+    bench
+}
+
+#[test]
+fn a_watch_waits_until_its_stream_ends_and_gets_no_other_one() {
+    let mut bench = watching();
+    for _ in 0..3 {
+        assert_eq!(bench.pass(TIMEOUT_MS.into()).outputs, []);
+    }
+    bench.step(|relay, now| relay.handle_stream_lost(now, STREAM, "lost"));
+    let lost = Unavailable::Detached("lost".to_owned());
+    assert_eq!(bench.responses(), [Err(lost.into())]);
+    bench.ask_locally(Ask::Close);
+    assert!(matches!(bench.outputs[..], [Output::Respond(_, Err(_))]));
+    assert!(bench.relay.is_empty());
+}
+
+#[test]
+fn the_heartbeats_of_a_watch_do_not_use_its_stream_and_the_close_does() {
+    let mut bench = watching();
+    bench.ask_locally(Ask::Heartbeat(Interests::default()));
+    assert!(matches!(bench.outputs[..], [Output::Control(_)]));
+    bench.ack(2, vec![(KEY.id, None)]).renewal();
+
+    bench.step(|relay, now| relay.abandon(now, CallId(2)));
+    assert_eq!(bench.ask_locally(Ask::Close).numbers(), [1]);
+    bench.reply(1, Outcome::SessionClosed);
+    assert_eq!(bench.responses(), [Ok(Response::Done)]);
 }

@@ -95,10 +95,9 @@ async fn call_alone(
     wait: Duration,
     mut respond: oneshot::Sender<Result<Response, ApiError>>,
 ) {
-    let open = async { Ok::<_, ApiError>(caller.client().await?.open_session().await?) };
-    let session = match open.await {
+    let session = match caller.client().open_session().await {
         Ok(session) => session,
-        Err(error) => return drop(respond.send(Err(error))),
+        Err(error) => return drop(respond.send(Err(error.into()))),
     };
     let response = tokio::select! {
         biased;

@@ -1,9 +1,8 @@
 //! The callers of the API, and what the server keeps for each.
 
-use std::any::{Any, TypeId};
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use axum::extract::FromRequestParts;
@@ -14,6 +13,7 @@ use folkmoot_client::{AttemptError, Client, ClientConfig, EndpointReport, Sessio
 use folkmoot_io::pipes;
 use folkmoot_proto::Digest;
 use folkmoot_proto::access::Proof;
+use folkmoot_relay::Limits;
 use folkmoot_server::{Admitted, Entrance, Report, config};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -21,6 +21,8 @@ use tokio::time::{Instant, timeout};
 
 use super::error::ApiError;
 use super::guard::{BODIES_BYTES_MAX, Rate};
+use super::inspect::Lingering;
+use super::sessions::RelayHandle;
 use crate::lock;
 
 /// The time after its last request at which a caller is removed, and its session closed.
@@ -58,7 +60,7 @@ impl Callers {
     }
 
     /// Returns the caller that the server has just admitted.
-    pub(super) fn of(&self, admitted: Admitted, from: SocketAddr) -> Caller {
+    pub(super) fn get_or_add(&self, admitted: Admitted, from: SocketAddr) -> Caller {
         let credential = admitted.credential();
         let (identity, proof) = (credential.identity.clone(), credential.proof);
         let mut all = lock(&self.all);
@@ -114,7 +116,8 @@ struct State {
     admitted: Arc<Mutex<Admitted>>,
     client: Client,
     session: tokio::sync::Mutex<Option<Session>>,
-    shared: Mutex<HashMap<TypeId, Arc<dyn Any + Send + Sync>>>,
+    relay: OnceLock<RelayHandle>,
+    lingering: Arc<Lingering>,
     used: Mutex<Instant>,
     /// For heartbeats, and for all other requests.
     rates: [Rate; 2],
@@ -124,8 +127,7 @@ impl Caller {
     fn new(callers: &Callers, admitted: Admitted) -> Self {
         let identity = admitted.credential().identity.clone();
         let admitted = Arc::new(Mutex::new(admitted));
-        let mut config = ClientConfig::new([""; 0], [], [], []).request_timeout(REPLY_TIMEOUT);
-        (config.connect_timeout, config.learn_servers) = (OPEN_TIMEOUT, false);
+        let config = ClientConfig::for_pipes(OPEN_TIMEOUT, REPLY_TIMEOUT);
         let (entrance, own) = (callers.entrance.clone(), admitted.clone());
         Self(Arc::new(State {
             identity,
@@ -133,7 +135,8 @@ impl Caller {
             admitted,
             client: Client::over_pipes(config, move || entrance.connect(&lock(&own))),
             session: Default::default(),
-            shared: Mutex::default(),
+            relay: OnceLock::new(),
+            lingering: Arc::default(),
             used: Mutex::new(Instant::now()),
             rates: [callers.section.requests_per_second_max; 2].map(Rate::new),
         }))
@@ -178,8 +181,8 @@ impl Caller {
     }
 
     /// Returns a client with the caller's rights, for further sessions.
-    pub(crate) async fn client(&self) -> Result<Client, ApiError> {
-        Ok(self.0.client.clone())
+    pub(crate) fn client(&self) -> &Client {
+        &self.0.client
     }
 
     /// Opens a connection to the kernel. Its first stream is the control stream.
@@ -187,15 +190,14 @@ impl Caller {
         self.0.entrance.connect(&lock(&self.0.admitted))
     }
 
-    /// Returns the caller's value of a type, such as a cache. It lives as long as the caller, so it
-    /// must not contain the caller.
-    pub(crate) fn shared<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
-        let mut shared = lock(&self.0.shared);
-        let value = shared.entry(TypeId::of::<T>());
-        let value = value.or_insert_with(|| Arc::new(T::default())).clone();
-        value
-            .downcast()
-            .unwrap_or_else(|_| panic!("a value is stored under the id of its type"))
+    /// Returns the relay of the sessions that the caller keeps alive.
+    pub(super) fn relay(&self) -> &RelayHandle {
+        let start = || RelayHandle::start(Limits::default(), None);
+        self.0.relay.get_or_init(start)
+    }
+
+    pub(super) fn lingering(&self) -> Arc<Lingering> {
+        self.0.lingering.clone()
     }
 
     /// Returns the reports of all servers, as far as the caller may read them. This needs no leader.

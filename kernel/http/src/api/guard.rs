@@ -209,7 +209,7 @@ fn authenticate(callers: &Callers, parts: &Parts) -> Result<Caller, ApiError> {
         }
     })?;
     peer.is_admitted();
-    Ok(callers.of(admitted, from))
+    Ok(callers.get_or_add(admitted, from))
 }
 
 fn bearer(authorization: &str) -> Result<BearerToken, ApiError> {

@@ -81,7 +81,7 @@ impl Visit {
         check_group_name(group)?;
         let session = caller.session().await?;
         let visit = Self {
-            lingering: caller.shared(),
+            lingering: caller.lingering(),
             key: (group.to_owned(), detail),
             partitions: usize::MAX,
             watch: Some(Group::new(&session, group).keep_map(detail)?),
@@ -109,7 +109,7 @@ impl Drop for Visit {
 
 /// The watches of the largest maps that a caller has read lately.
 #[derive(Default)]
-struct Lingering(Mutex<Vec<Kept>>);
+pub(crate) struct Lingering(Mutex<Vec<Kept>>);
 
 struct Kept {
     key: (String, MapDetail),

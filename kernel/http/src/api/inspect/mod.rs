@@ -15,6 +15,8 @@ use axum::Router;
 use axum::routing::get;
 use serde::Deserialize;
 
+pub(super) use self::copies::Lingering;
+
 pub(super) fn routes() -> Router {
     Router::new()
         .route("/v1/status", get(status::get))

@@ -1,4 +1,4 @@
-//! Runs the relay of a caller: one task for the relay, and one for each stream.
+//! Runs a relay: one task for the relay, and one for each stream.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +10,9 @@ use folkmoot_proto::Tick;
 use folkmoot_proto::client::{ClientFrame, Closure, ControlReply, ControlRequest, ServerFrame};
 use folkmoot_proto::frame::Frame;
 use folkmoot_proto::limits::FRAME_BYTES_MAX;
-use folkmoot_relay::{Call, CallId, Failure, Output, Relay, Response, StreamKey, Unavailable};
+use folkmoot_relay::{
+    Call, CallId, Failure, Limits, Output, Relay, Response, StreamKey, Unavailable,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
@@ -25,30 +27,26 @@ type Answer = Result<Response, Failure>;
 
 /// Passes a request to the caller's relay, and waits for the response.
 pub(super) async fn ask(caller: &Caller, call: Call) -> Answer {
-    let handle = caller.shared::<Handle>();
-    let id = CallId(handle.calls.fetch_add(1, Ordering::Relaxed));
-    let (respond, response) = oneshot::channel();
-    let _waiting = Waiting(&handle, id);
-    let submit = Command::Submit(id, Box::new(call), caller.clone(), respond);
-    let _ = handle.commands.send(submit);
-    let stopped = |_| Err(Unavailable::Detached("the server is stopping".to_owned()).into());
-    response.await.unwrap_or_else(stopped)
+    caller.relay().ask(caller, call).await
 }
 
-/// The way to a caller's task, which ends with it. The caller's limit on open requests bounds the
+/// The way to the task of a relay, which ends with it. The caller's limit on open requests bounds the
 /// channel.
-struct Handle {
+pub(crate) struct RelayHandle {
     commands: mpsc::UnboundedSender<Command>,
     calls: AtomicU64,
 }
 
-impl Default for Handle {
-    fn default() -> Self {
+impl RelayHandle {
+    /// Starts a relay with a connection of its own. It sends the frames of watches to `watch`, and
+    /// reads no stream of a session while that channel is full.
+    pub(crate) fn start(limits: Limits, watch: Option<mpsc::Sender<ServerFrame>>) -> Self {
         let (commands, inbox) = mpsc::unbounded_channel();
         let driver = Driver {
-            relay: Relay::default(),
+            relay: Relay::new(limits),
             began: Instant::now(),
             waiting: BTreeMap::new(),
+            watch,
             link: None,
         };
         tokio::spawn(driver.run(inbox));
@@ -56,6 +54,17 @@ impl Default for Handle {
             commands,
             calls: AtomicU64::new(0),
         }
+    }
+
+    /// Passes a request to the relay, and waits for the response.
+    pub(crate) async fn ask(&self, caller: &Caller, call: Call) -> Answer {
+        let id = CallId(self.calls.fetch_add(1, Ordering::Relaxed));
+        let (respond, response) = oneshot::channel();
+        let _waiting = Waiting(self, id);
+        let submit = Command::Submit(id, Box::new(call), caller.clone(), respond);
+        let _ = self.commands.send(submit);
+        let stopped = |_| Err(Unavailable::Detached("the server is stopping".to_owned()).into());
+        response.await.unwrap_or_else(stopped)
     }
 }
 
@@ -65,7 +74,7 @@ enum Command {
 }
 
 /// Abandons a call when its client goes away, so that the relay sends nothing more for it.
-struct Waiting<'a>(&'a Handle, CallId);
+struct Waiting<'a>(&'a RelayHandle, CallId);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
@@ -85,6 +94,7 @@ struct Driver {
     /// The origin of the relay's clock. No lease depends on it.
     began: Instant,
     waiting: BTreeMap<CallId, oneshot::Sender<Answer>>,
+    watch: Option<mpsc::Sender<ServerFrame>>,
     /// Exists while the relay has a session.
     link: Option<Link>,
 }
@@ -119,9 +129,11 @@ impl Driver {
     fn handle_command(&mut self, command: Command) {
         match command {
             Command::Submit(id, call, caller, respond) => {
-                self.link.get_or_insert_with(|| Link::open(caller));
                 self.waiting.insert(id, respond);
                 self.relay.submit(self.now(), id, *call);
+                if !self.relay.is_empty() {
+                    self.link.get_or_insert_with(|| Link::open(caller));
+                }
             }
             Command::Abandon(id) => {
                 self.waiting.remove(&id);
@@ -158,9 +170,10 @@ impl Driver {
                 }
             }
             (Output::Open(key, frame), Some(link)) => {
-                let (connection, events) = (&link.connection, &link.sender);
+                let (relay, watch) = (link.sender.clone(), self.watch.clone());
+                let recipients = Recipients { relay, watch };
                 let event = move |frame| Event::Frame(key, frame);
-                let stream = open_stream(connection, Some(key), frame, events.clone(), event);
+                let stream = open_stream(&link.connection, Some(key), frame, recipients, event);
                 link.streams.insert(key, stream);
             }
             (Output::Send(key, frame), Some(link)) => {
@@ -191,8 +204,10 @@ impl Link {
         let connection = caller.connect();
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         let hello = ControlRequest::Hello { cluster: None };
+        let (relay, watch) = (sender.clone(), None);
+        let recipients = Recipients { relay, watch };
         Self {
-            control: open_stream(&connection, None, hello, sender.clone(), Event::Control),
+            control: open_stream(&connection, None, hello, recipients, Event::Control),
             connection,
             streams: BTreeMap::new(),
             events,
@@ -202,12 +217,46 @@ impl Link {
     }
 }
 
+/// The recipients of the events of one stream.
+struct Recipients {
+    relay: mpsc::Sender<Event>,
+    watch: Option<mpsc::Sender<ServerFrame>>,
+}
+
+impl Recipients {
+    /// Waits until the watch can take a frame, or has ended.
+    async fn has_room(&self) {
+        if let Some(watch) = &self.watch {
+            let _ = watch.reserve().await;
+        }
+    }
+
+    async fn send(&self, event: Event) {
+        match (event, &self.watch) {
+            (Event::Frame(_, frame), Some(watch)) if belongs_to_watch(&frame) => {
+                let _ = watch.send(frame).await;
+            }
+            (event, _) => _ = self.relay.send(event).await,
+        }
+    }
+}
+
+fn belongs_to_watch(frame: &ServerFrame) -> bool {
+    matches!(
+        frame,
+        ServerFrame::Events { .. }
+            | ServerFrame::WatchSnapshot { .. }
+            | ServerFrame::Progress { .. }
+            | ServerFrame::WatchEnded { .. }
+    )
+}
+
 /// Opens a stream, which lasts until the returned sender is dropped.
 fn open_stream<Out: Frame + Send + 'static, In: Frame + Send>(
     connection: &pipes::Connection,
     key: Option<StreamKey>,
     first: Out,
-    events: mpsc::Sender<Event>,
+    recipients: Recipients,
     event: impl Fn(In) -> Event + Send + Sync + 'static,
 ) -> mpsc::UnboundedSender<Out> {
     let mut stream = FrameStream::open(connection);
@@ -216,22 +265,26 @@ fn open_stream<Out: Frame + Send + 'static, In: Frame + Send>(
     tokio::spawn(async move {
         let passed: Result<(), StreamLost> = async {
             loop {
+                let incoming = async {
+                    recipients.has_room().await;
+                    stream.next().await
+                };
                 tokio::select! {
                     frame = outgoing.recv() => match frame {
                         Some(_) if stream.queued() > QUEUED_BYTES_MAX => return Err(StreamLost::Ended),
                         Some(frame) => stream.queue(&frame)?,
                         None => return Ok(()),
                     },
-                    frame = stream.next() => {
+                    frame = incoming => {
                         let event = event(frame?);
-                        let _ = events.send(event).await;
+                        recipients.send(event).await;
                     }
                 }
             }
         }
         .await;
         if let Err(lost) = passed {
-            let _ = events.send(Event::Lost(key, lost)).await;
+            recipients.send(Event::Lost(key, lost)).await;
         }
     });
     sender

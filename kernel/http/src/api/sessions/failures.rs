@@ -92,6 +92,6 @@ fn unavailable(reason: Unavailable) -> ApiError {
 }
 
 /// Stops a request whose response breaks the contract of the relay.
-pub(super) fn unexpected(response: &Response) -> ! {
+pub(crate) fn unexpected(response: &Response) -> ! {
     panic!("the relay has answered another kind of request: {response:?}")
 }

@@ -20,6 +20,8 @@ use folkmoot_relay::{self as relay, Ask, Call, SessionKey, Write};
 use ring::rand::{SystemRandom, generate};
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::driver::RelayHandle;
+pub(super) use self::failures::unexpected;
 use self::headers::Held;
 pub(super) use self::headers::Numbered;
 use self::heartbeat::Lease;
@@ -100,6 +102,7 @@ async fn open(
             timeout_ms,
             next,
             terms,
+            ..
         } => {
             let opened = Opened {
                 session: headers::session_header(SessionKey { id, secret }),
@@ -114,7 +117,7 @@ async fn open(
     }
 }
 
-fn random_secret() -> SessionSecret {
+pub(super) fn random_secret() -> SessionSecret {
     match generate(&SystemRandom::new()) {
         Ok(random) => SessionSecret(random.expose()),
         Err(_) => panic!("the operating system provides no random bytes"),

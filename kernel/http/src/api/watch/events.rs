@@ -11,7 +11,7 @@ use folkmoot_proto::Zxid;
 use folkmoot_proto::client::ServerFrame;
 use serde::Serialize;
 
-use super::link::interrupted;
+use super::session::interrupted;
 use crate::api::error::ApiError;
 
 /// The least time between two events of progress. The kernel reports it far more often.
@@ -120,8 +120,6 @@ impl Events {
                 (Kind::Position, with_id("progress", zxid, Nothing {}))
             }
             ServerFrame::WatchEnded { reason, .. } => return Err(ended(reason.into())),
-            ServerFrame::SessionEnded { .. } => return Err(interrupted("its session has ended")),
-            ServerFrame::Closing { reason } => return Err(interrupted(&reason.to_string())),
             _ => return Ok(None),
         }))
     }

@@ -1,11 +1,11 @@
 //! Watches, as server-sent events.
 //!
-//! Each watch has a stream of frames, and thus a session, of its own. The reader's pace then reaches
-//! the kernel, which limits the events that wait and sends a snapshot chunk by chunk. The client
-//! library would keep the whole snapshot, and 16 MiB of events, in this server's memory.
+//! Each watch has a relay, and thus a connection and a session, of its own. The reader's pace then
+//! reaches the kernel, which limits the events that wait and sends a snapshot chunk by chunk. The
+//! client library would keep the whole snapshot, and 16 MiB of events, in this server's memory.
 
 mod events;
-mod link;
+mod session;
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use folkmoot_admin::Code;
 use folkmoot_client::{WatchEnd, WatchError};
-use folkmoot_proto::client::{ClientFrame, Watch, WatchScope};
+use folkmoot_proto::client::{ServerFrame, Watch, WatchScope};
 use folkmoot_proto::{WatchId, Zxid};
 use futures_util::{StreamExt as _, stream};
 use serde::Deserialize;
@@ -25,7 +25,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use self::events::{Events, Kind};
-use self::link::{Frames, Link};
+use self::session::{WatchSession, interrupted};
 use super::caller::Caller;
 use super::error::ApiError;
 use super::fields::{NodePath, for_each_path};
@@ -127,34 +127,23 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, ApiError> {
 
 /// Runs a watch until it ends or its reader goes away, and closes its session.
 async fn serve(caller: Caller, watch: Watch, options: Options, sink: Sink) {
-    let connection = caller.connect();
-    match timeout(BEGIN_WITHIN, Link::open(&connection)).await {
-        Ok(Ok(mut link)) => {
-            let ended = tokio::select! {
-                () = sink.closed() => Ok(()),
-                ended = link.heartbeats.run() => ended,
-                ended = forward(&mut link.stream, link.opened, watch, options, &sink) => ended,
-            };
-            let last = async move {
-                let last = ended.map(|()| events::end(None));
-                let _ = sink.send_timeout(last, UNREAD_MAX).await;
-            };
-            tokio::join!(last, link.close());
-        }
-        Ok(Err(error)) => drop(sink.send(Err(error)).await),
-        Err(_) => {}
-    }
-    connection.close("the watch has ended");
+    let (session, frames) = WatchSession::new(caller);
+    let ended = run(&session, frames, watch, options, &sink).await;
+    let last = async move {
+        let last = ended.map(|()| events::end(None));
+        let _ = sink.send_timeout(last, UNREAD_MAX).await;
+    };
+    tokio::join!(last, session.close());
 }
 
-/// Begins the watch, and passes its events on until `count` or `duration_ms` is reached.
-async fn forward(
-    stream: &mut Frames,
-    opened: Zxid,
+async fn run(
+    session: &WatchSession,
+    frames: mpsc::Receiver<ServerFrame>,
     watch: Watch,
     options: Options,
     sink: &Sink,
 ) -> Result<(), ApiError> {
+    let (opened, terms) = session.open().await?;
     // This server has applied the opening of the session, and with it every transaction that another
     // server had sent before. A later zxid is wrong, and would hide events.
     if let Some(from) = watch.from.filter(|from| *from > opened) {
@@ -164,18 +153,34 @@ async fn forward(
         );
         return Err(Code::Compacted.because(message).into());
     }
-    stream.queue(&ClientFrame::Watch(watch))?;
+    tokio::select! {
+        // The frames that have arrived come before the end of their stream.
+        biased;
+        () = sink.closed() => Ok(()),
+        ended = forward(frames, options, sink) => ended,
+        error = session.watch(watch) => Err(error),
+        error = session.keep_alive(terms) => Err(error),
+    }
+}
+
+/// Passes the events of a watch on until `count` or `duration_ms` is reached.
+async fn forward(
+    mut frames: mpsc::Receiver<ServerFrame>,
+    options: Options,
+    sink: &Sink,
+) -> Result<(), ApiError> {
     let mut events = Events::new(options.data, options.stat);
     let (mut left, mut until) = (options.count, None);
     loop {
         let frame = match until {
-            None => stream.next().await?,
+            None => frames.recv().await,
             Some(until) if Instant::now() >= until => return Ok(()),
-            Some(until) => match timeout_at(until, stream.next()).await {
-                Ok(frame) => frame?,
+            Some(until) => match timeout_at(until, frames.recv()).await {
+                Ok(frame) => frame,
                 Err(_) => return Ok(()),
             },
         };
+        let frame = frame.ok_or_else(|| interrupted("the server is stopping"))?;
         let Some((kind, text)) = events.handle(frame)? else {
             continue;
         };
@@ -186,7 +191,7 @@ async fn forward(
             *left -= 1;
         }
         let sent = sink.send_timeout(Ok(text), UNREAD_MAX).await;
-        sent.map_err(|_| link::interrupted("the events were not read"))?;
+        sent.map_err(|_| interrupted("the events were not read"))?;
         // A snapshot is never cut short.
         if kind != Kind::PartOfSnapshot {
             if left == Some(0) {
