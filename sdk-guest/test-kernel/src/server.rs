@@ -7,31 +7,21 @@ mod policies;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
-use folkmoot_core::consensus::{ConsensusEvent, ProposedBatch};
-use folkmoot_core::execution::{
-    ClientEvent, ConnectionId, Execution, ExecutionAction, ExecutionConfig, Progress, StreamId,
-};
+use folkmoot_core::execution::testbed::{self, START, Testbed};
+use folkmoot_core::execution::{ExecutionAction, StreamId};
 use folkmoot_core::plugin::{
     CallResult, Discard, FaultKind, GuestCall, GuestOutcome, InstanceKey, PluginFault,
     PluginRuntime, TxnView,
 };
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall, PolicyCallId};
-use folkmoot_core::state::{FEATURE_LEVEL, State};
+use folkmoot_core::state::State;
 use folkmoot_proto::access::Credential;
-use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
 use folkmoot_proto::client::{ClientFrame, Guard, Operation, Request, ServerFrame};
 use folkmoot_proto::effect::MountEvent;
-use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::limits::{CHUNK_BYTES_MAX, Limits};
-use folkmoot_proto::peer::ReadContext;
 use folkmoot_proto::released::Reply;
 use folkmoot_proto::reply::Outcome;
-use folkmoot_proto::servers::Servers;
-use folkmoot_proto::{
-    ClusterId, Digest, LogIndex, LogTime, Now, RequestId, ServerId, SessionId, SessionSecret, Term,
-    Tick, Ticket, WallTime, Zxid,
-};
+use folkmoot_proto::{Digest, LogTime, RequestId, ServerId, SessionId, SessionSecret, Ticket};
 
 pub use self::leadership::Heartbeat;
 
@@ -40,13 +30,6 @@ const SERVER: ServerId = ServerId(1);
 const HELD_BACK: &str = "events are held back";
 /// The timeout of sessions in milliseconds, unless the caller chooses one.
 const SESSION_TIMEOUT_MS: u32 = 60_000;
-/// The server's clock when the log clock starts.
-const START: Now = Now {
-    tick: Tick(1_000_000_000),
-    wall: WallTime(1_700_000_000_000),
-};
-/// The number of steps after which a server that still has work is considered to be in a loop.
-const STEPS_MAX: u32 = 100_000;
 
 /// The plugin host of a [`Server`].
 pub trait PluginHost: PluginRuntime {
@@ -73,19 +56,9 @@ pub trait PluginHost: PluginRuntime {
 /// Everything that it does takes no time. Its clock advances only when the caller advances it.
 /// Sessions expire only in [`Server::take_turn`], because that takes a quorum round.
 pub struct Server {
-    execution: Execution,
-    plugins: Plugins,
-    now: Now,
-    term: Term,
-    last_index: LogIndex,
-    /// The quorum rounds that have begun.
-    rounds: Vec<ReadContext>,
+    testbed: Testbed<Plugins>,
     /// The calls that wait for the caller's answer; `None` if the plugin host answers them.
     questions: Option<VecDeque<(PolicyCallId, PolicyCall)>>,
-    /// Entries that execution has not received yet. They are committed immediately.
-    committed: Vec<Entry>,
-    frames: BTreeMap<StreamId, Vec<ServerFrame>>,
-    credentials: BTreeMap<StreamId, Arc<Credential>>,
     completions: BTreeMap<Ticket, Reply>,
     /// Completions that their clients have not acknowledged.
     unacknowledged: BTreeMap<StreamId, Vec<Ticket>>,
@@ -174,6 +147,16 @@ impl PluginRuntime for Plugins {
     }
 }
 
+impl testbed::Plugins for Plugins {
+    fn examine(&mut self, digest: Digest, bytes: &[u8]) -> Result<String, String> {
+        self.host.examine(digest, bytes)
+    }
+
+    fn compile(&mut self, digest: Digest, bytes: &[u8]) {
+        self.host.compile(digest, bytes);
+    }
+}
+
 impl Server {
     /// Starts a server with an empty tree.
     #[must_use]
@@ -182,74 +165,38 @@ impl Server {
     }
 
     fn with_limits(host: Box<dyn PluginHost>, limits: Limits) -> Self {
-        let bootstrap = Bootstrap {
-            cluster: ClusterId([7; 16]),
-            created: WallTime(1),
-            servers: vec![BootstrapServer {
-                id: SERVER,
-                peer_address: String::new(),
-                client_address: String::new(),
-            }],
-            limits,
-            restored: None,
-            feature_level: None,
+        let plugins = Plugins {
+            host,
+            hold_events: false,
+            lost_events: 0,
+            last_result: None,
         };
-        let servers = Servers {
-            feature_level: Some(FEATURE_LEVEL),
-            ..Servers::of_bootstrap(&bootstrap)
-        };
-        let bootstrap = Bytes::from(bootstrap.to_bytes());
-        let state = match State::new(bootstrap.clone()) {
-            Ok(state) => state,
-            Err(error) => panic!("the bootstrap entry is invalid: {error}"),
-        };
-        let mut server = Self {
-            execution: Execution::new(
-                ExecutionConfig {
-                    // Time passes only when a test advances it.
-                    batch_linger_ms: 0,
-                    ..ExecutionConfig::new(SERVER, 1)
-                },
-                state,
-                START,
-            ),
-            plugins: Plugins {
-                host,
-                hold_events: false,
-                lost_events: 0,
-                last_result: None,
-            },
-            now: START,
-            term: Term(1),
-            last_index: LogIndex(0),
-            rounds: Vec::new(),
+        let servers = [(testbed::config(SERVER), plugins)];
+        let mut testbed = Testbed::start(testbed::bootstrap(1, limits), START, servers);
+        // Only `take_turn` completes quorum rounds.
+        (testbed.hold_barriers, testbed.stall_reads) = (true, true);
+        testbed.elect(SERVER);
+        testbed.raise_feature_level();
+        Self {
+            testbed,
             questions: None,
-            committed: Vec::new(),
-            frames: BTreeMap::new(),
-            credentials: BTreeMap::new(),
             completions: BTreeMap::new(),
             unacknowledged: BTreeMap::new(),
             lines: Vec::new(),
             policy_calls: 0,
-        };
-        server.append(Term(1), EntryKind::Bootstrap, Zxid::ZERO, bootstrap);
-        server.begin_term();
-        let servers = servers.to_bytes().into();
-        server.append(server.term, EntryKind::Servers, Zxid::ZERO, servers);
-        server.run();
-        server
+        }
     }
 
     /// Returns the state of the cluster.
     #[must_use]
     pub fn state(&self) -> &State {
-        self.execution.state()
+        self.testbed.state(SERVER)
     }
 
     /// Returns the time on the log clock.
     #[must_use]
     pub fn log_time(&self) -> LogTime {
-        LogTime(self.now.tick.millis_since(START.tick))
+        LogTime(self.testbed.now.millis_since(START.tick))
     }
 
     /// Returns the lines that plugins have logged, the oldest first.
@@ -267,28 +214,28 @@ impl Server {
     /// Returns the result of the last call to a recipe, as the plugin host returned it.
     #[must_use]
     pub fn last_result(&self) -> Option<&CallResult> {
-        self.plugins.last_result.as_ref()
+        self.testbed.server_ref(SERVER).plugins.last_result.as_ref()
     }
 
     /// Advances the clock in one step.
     pub fn advance_millis(&mut self, millis: u64) {
-        self.advance_clock(millis);
+        self.testbed.advance_clock(millis);
         self.run();
     }
 
     /// Sets whether the handlers of events fail, so that the kernel delivers the events later.
     pub fn hold_events(&mut self, hold: bool) {
-        self.plugins.hold_events = hold;
+        self.plugins().hold_events = hold;
     }
 
     /// Replaces the next `count` events by one `resync`.
     pub fn lose_events(&mut self, count: u64) {
-        self.plugins.lost_events = count;
+        self.plugins().lost_events = count;
     }
 
     /// Discards all instances of recipes.
     pub fn discard_instances(&mut self) {
-        self.plugins.discard(Discard::All);
+        self.plugins().discard(Discard::All);
     }
 
     /// Opens a session.
@@ -302,8 +249,8 @@ impl Server {
     }
 
     fn open_with(&mut self, credential: Arc<Credential>, timeout_ms: u32) -> Client {
-        let stream = StreamId(self.frames.len() as u64 + 1);
-        self.credentials.insert(stream, credential);
+        let stream = self.testbed.new_stream();
+        self.testbed.credentials.insert(stream, credential);
         let mut secret = [0; 32];
         secret[..8].copy_from_slice(&stream.0.to_be_bytes());
         let open = ClientFrame::Open {
@@ -428,109 +375,60 @@ impl Server {
 }
 
 impl Server {
-    fn advance_clock(&mut self, millis: u64) {
-        self.now.tick = self.now.tick.plus_millis(millis);
-        self.now.wall.0 += millis;
-    }
-
-    fn append(&mut self, term: Term, kind: EntryKind, last_zxid: Zxid, payload: Bytes) {
-        self.last_index = self.last_index.next();
-        self.committed.push(Entry {
-            index: self.last_index,
-            term,
-            last_zxid,
-            kind,
-            payload,
-        });
-    }
-
-    fn consensus(&mut self, event: ConsensusEvent) {
-        self.execution.handle_consensus(self.now, event);
+    fn plugins(&mut self) -> &mut Plugins {
+        &mut self.testbed.server(SERVER).plugins
     }
 
     /// Sends a frame, and returns the first frame that the stream gets back.
     fn exchange(&mut self, stream: StreamId, frame: ClientFrame) -> Option<ServerFrame> {
-        let connection = ConnectionId(stream.0);
-        let event = ClientEvent::Frame {
-            connection,
-            stream,
-            credential: (self.credentials.get(&stream)).map_or_else(Credential::client, Arc::clone),
-            frame,
-        };
-        self.execution.handle_client(self.now, event);
+        self.testbed.frame(SERVER, stream, frame);
         self.run();
-        let frames = std::mem::take(self.frames.entry(stream).or_default());
-        frames.into_iter().next()
+        self.testbed.frames_of(stream).into_iter().next()
     }
 
     /// Works until there is nothing left to do at this time.
     fn run(&mut self) {
-        for _ in 0..STEPS_MAX {
-            let entries = std::mem::take(&mut self.committed);
-            if !entries.is_empty() {
-                self.consensus(ConsensusEvent::Committed { entries });
+        self.testbed.run_with(|testbed| {
+            let (now, actions) = (testbed.now(), std::mem::take(&mut testbed.others));
+            let (server, is_busy) = (testbed.server(SERVER), !actions.is_empty());
+            for (_, action) in actions {
+                match action {
+                    ExecutionAction::AskPolicy { id, call } => {
+                        self.policy_calls += 1;
+                        if let Some(questions) = &mut self.questions {
+                            questions.push_back((id, *call));
+                        } else {
+                            let answer = server.plugins.host.ask_policy(*call);
+                            server.execution.handle_policy(now, id, answer);
+                        }
+                    }
+                    // The recipe did not cause this fault.
+                    ExecutionAction::GuestLog { line, .. } if line.ends_with(HELD_BACK) => {}
+                    ExecutionAction::GuestLog { line, .. } => self.lines.push(line),
+                    ExecutionAction::Stop { reason } => panic!("the server stops: {reason}"),
+                    _ => {}
+                }
             }
-            let progress = self.execution.step(self.now, &mut self.plugins);
-            let mut is_busy = progress == Progress::More;
-            while let Some(action) = self.execution.poll_action() {
-                is_busy = true;
-                self.carry_out(action);
-            }
-            if !is_busy {
-                return;
-            }
-        }
-        panic!("the server does not become idle");
+            is_busy
+        });
+        self.take_completions();
+        self.testbed.trim_log();
     }
 
-    fn carry_out(&mut self, action: ExecutionAction) {
-        match action {
-            ExecutionAction::ToStream {
-                stream,
-                frame: ServerFrame::Completion { ticket, reply, .. },
-            } => {
-                self.completions.insert(ticket, reply.map_err(Into::into));
-                self.unacknowledged.entry(stream).or_default().push(ticket);
-            }
-            ExecutionAction::ToStream { stream, frame } => {
-                self.frames.entry(stream).or_default().push(frame);
-            }
-            ExecutionAction::Propose { batch } => {
-                let ProposedBatch {
-                    term,
-                    last_zxid,
-                    payload,
-                    ..
-                } = batch;
-                self.append(term, EntryKind::Batch, last_zxid, payload);
-            }
-            ExecutionAction::ExamineComponent {
-                digest,
-                ticket,
-                bytes,
-            } => {
-                let examined = self.plugins.host.examine(digest, &bytes);
-                self.execution
-                    .handle_examined(self.now, (digest, ticket), examined);
-            }
-            ExecutionAction::CompileComponent { digest, bytes } => {
-                self.plugins.host.compile(digest, &bytes);
-                self.execution.component_ready(self.now, digest);
-            }
-            ExecutionAction::AskPolicy { id, call } => {
-                self.policy_calls += 1;
-                if let Some(questions) = &mut self.questions {
-                    return questions.push_back((id, *call));
-                }
-                let answer = self.plugins.host.ask_policy(*call);
-                self.execution.handle_policy(self.now, id, answer);
-            }
-            ExecutionAction::ConfirmLeadership { context } => self.rounds.push(context),
-            // The recipe did not cause this fault.
-            ExecutionAction::GuestLog { line, .. } if line.ends_with(HELD_BACK) => {}
-            ExecutionAction::GuestLog { line, .. } => self.lines.push(line),
-            ExecutionAction::Stop { reason } => panic!("the server stops: {reason}"),
-            _ => {}
-        }
+    fn take_completions(&mut self) {
+        self.testbed.frames.retain(|stream, frames| {
+            frames.retain(|frame| {
+                let ServerFrame::Completion { ticket, reply, .. } = frame else {
+                    return true;
+                };
+                self.completions.insert(*ticket, reply.clone().map_err(Into::into));
+                self.unacknowledged
+                    .entry(*stream)
+                    .or_default()
+                    .push(*ticket);
+                false
+            });
+            !frames.is_empty()
+        });
     }
 }

@@ -8,26 +8,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use bytes::Bytes;
-use folkmoot_core::consensus::ConsensusEvent;
-use folkmoot_core::execution::{
-    ConnectionId, Execution, ExecutionAction, ExecutionConfig, ListenerId, Progress, StreamId,
-};
+use folkmoot_core::execution::testbed::{self, Plugins, START, Testbed};
+use folkmoot_core::execution::{ConnectionId, ExecutionAction, ListenerId, StreamId};
 use folkmoot_core::plugin::{CallResult, Discard, GuestCall, InstanceKey, PluginRuntime, TxnView};
-use folkmoot_core::state::State;
-use folkmoot_proto::bootstrap::{Bootstrap, BootstrapServer};
-use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::zookeeper::ROOT;
-use folkmoot_proto::{ClusterId, Digest, LogIndex, Now, ServerId, Term, Tick, WallTime, Zxid};
+use folkmoot_proto::{Digest, ServerId};
 use folkmoot_zookeeper::{Action, Gateway, GatewayConfig};
 use libfuzzer_sys::fuzz_target;
 
 const SERVER: ServerId = ServerId(1);
 const CONNECTION: ConnectionId = ConnectionId(1);
-const TERM: Term = Term(2);
-/// The number of rounds after which a server that still has work is considered to be in a loop.
-const ROUNDS_MAX: usize = 100_000;
+const LISTENER: ListenerId = ListenerId(0);
 
 const PATHS: [&str; 8] = [
     "/",
@@ -95,13 +87,13 @@ fuzz_target!(|data: &[u8]| {
         let step = script.byte();
         let client = &mut clients[usize::from(step % 4)];
         match step / 4 % 16 {
-            0 => server.disconnect(*client),
+            0 => server.listener.disconnect(*client),
             // The earlier connection stays open.
             1 => *client = server.connect(script.bytes()),
             2 => *client = server.connect(&hello(&[0; 28])),
-            3 if !server.sessions.is_empty() => {
-                let place = usize::from(script.byte()) % server.sessions.len();
-                *client = server.connect(&hello(&server.sessions[place]));
+            3 if !server.listener.sessions.is_empty() => {
+                let place = usize::from(script.byte()) % server.listener.sessions.len();
+                *client = server.connect(&hello(&server.listener.sessions[place]));
             }
             4 => server.advance(u64::from(script.byte()).pow(2)),
             5 | 6 => server.receive(*client, script.bytes()),
@@ -119,8 +111,8 @@ fuzz_target!(|data: &[u8]| {
         }
     }
     server.run();
-    for client in 1..=server.last_client {
-        server.disconnect(StreamId(client));
+    for client in 1..=server.listener.last_client {
+        server.listener.disconnect(StreamId(client));
     }
     server.run();
 });
@@ -222,10 +214,13 @@ fn write_text(text: &[u8], out: &mut Vec<u8>) {
 
 /// A cluster of one server, which commits each entry immediately.
 struct Server {
+    testbed: Testbed<NoPlugins>,
+    listener: Listener,
+}
+
+/// The gateway, and the state of its connections.
+struct Listener {
     gateway: Gateway,
-    execution: Execution,
-    now: Now,
-    last_index: LogIndex,
     last_client: u64,
     open: BTreeSet<StreamId>,
     /// Clients that have not received the answer to their hello.
@@ -238,28 +233,11 @@ struct Server {
 
 impl Server {
     fn start(settings: u8) -> Self {
-        let now = Now {
-            tick: Tick(1_000_000_000),
-            wall: WallTime(1_700_000_000_000),
-        };
-        let bootstrap = Bootstrap {
-            cluster: ClusterId([7; 16]),
-            created: WallTime(1),
-            servers: vec![BootstrapServer {
-                id: SERVER,
-                peer_address: String::new(),
-                client_address: String::new(),
-            }],
-            limits: Limits::default(),
-            restored: None,
-            feature_level: None,
-        };
-        let bootstrap = Bytes::from(bootstrap.to_bytes());
-        let state = State::new(bootstrap.clone()).expect("a valid bootstrap entry");
-        let execution = ExecutionConfig {
-            batch_linger_ms: 0,
-            ..ExecutionConfig::new(SERVER, 1)
-        };
+        let servers = [(testbed::config(SERVER), NoPlugins)];
+        let mut testbed = Testbed::start(testbed::bootstrap(1, Limits::default()), START, servers);
+        testbed.listener = Some(LISTENER);
+        testbed.server(SERVER).execution.subscribe(LISTENER, ROOT);
+        testbed.elect(SERVER);
         let gateway = GatewayConfig {
             // The hash of `super:secret`.
             super_digest: Some("super:lK75jTNcA+U9vtVEw5vB51mj/w4=".to_owned()),
@@ -267,83 +245,92 @@ impl Server {
             watch_bytes_max: 1024 * (256 - usize::from(settings)),
             ..GatewayConfig::new(CONNECTION)
         };
-        let mut server = Self {
-            gateway: Gateway::new(gateway, now.tick),
-            execution: Execution::new(execution, state, now),
-            now,
-            last_index: LogIndex(0),
+        let listener = Listener {
+            gateway: Gateway::new(gateway, START.tick),
             last_client: 0,
             open: BTreeSet::new(),
             new: BTreeSet::new(),
             unfinished: BTreeMap::new(),
             sessions: Vec::new(),
         };
-        server.execution.subscribe(ListenerId(0), ROOT);
-        let (term, leader, first_index) = (TERM, Some(SERVER), LogIndex(2));
-        server.consensus(ConsensusEvent::Elected { term, first_index });
-        server.consensus(ConsensusEvent::LeaderChanged { term, leader });
-        server.commit(Term(1), EntryKind::Bootstrap, Zxid::ZERO, bootstrap);
-        server.commit(TERM, EntryKind::NoOp, Zxid::ZERO, Bytes::new());
+        let mut server = Self { testbed, listener };
         server.run();
         server
     }
 
     fn connect(&mut self, hello: &[u8]) -> StreamId {
-        self.last_client += 1;
-        let client = StreamId(self.last_client);
+        let listener = &mut self.listener;
+        listener.last_client += 1;
+        let client = StreamId(listener.last_client);
         let address = (Ipv4Addr::new(127, 0, 0, (client.0 % 4) as u8), 1).into();
-        self.gateway.connected(self.now.tick, client, address, None);
-        self.open.insert(client);
-        self.new.insert(client);
+        listener
+            .gateway
+            .connected(self.testbed.now, client, address, None);
+        listener.open.insert(client);
+        listener.new.insert(client);
         self.receive(client, hello);
         client
     }
 
     fn receive(&mut self, client: StreamId, frame: &[u8]) {
         let password = || u128::from(client.0).to_le_bytes();
-        self.gateway
-            .received(self.now.tick, client, frame, password);
+        let gateway = &mut self.listener.gateway;
+        gateway.received(self.testbed.now, client, frame, password);
     }
 
+    fn advance(&mut self, millis: u64) {
+        self.testbed.advance_clock(millis);
+        self.listener.gateway.handle_timeout(self.testbed.now);
+    }
+
+    /// Works until there is nothing left to do at this time.
+    fn run(&mut self) {
+        let listener = &mut self.listener;
+        listener.exchange(&mut self.testbed);
+        self.testbed.run_with(|testbed| listener.exchange(testbed));
+        let is_cut_off = |client| {
+            listener
+                .unfinished
+                .get(client)
+                .is_some_and(|left| *left > 0)
+        };
+        assert!(
+            !listener.open.iter().any(is_cut_off),
+            "a frame is incomplete"
+        );
+    }
+}
+
+impl Listener {
     fn disconnect(&mut self, client: StreamId) {
         if self.open.remove(&client) {
             self.gateway.disconnected(client);
         }
     }
 
-    fn advance(&mut self, millis: u64) {
-        self.now.tick = self.now.tick.plus_millis(millis);
-        self.now.wall.0 += millis;
-        self.gateway.handle_timeout(self.now.tick);
-    }
-
-    /// Works until there is nothing left to do at this time.
-    fn run(&mut self) {
-        for _ in 0..ROUNDS_MAX {
-            let mut is_busy = false;
-            while let Some(action) = self.gateway.poll_action() {
-                is_busy = true;
-                self.carry_out_for_gateway(action);
-            }
-            is_busy |= self.execution.step(self.now, &mut NoPlugins) == Progress::More;
-            while let Some(action) = self.execution.poll_action() {
-                is_busy = true;
-                self.carry_out_for_execution(action);
-            }
-            if !is_busy {
-                let is_cut_off = |client| self.unfinished.get(client).is_some_and(|left| *left > 0);
-                assert!(!self.open.iter().any(is_cut_off), "a frame is incomplete");
-                return;
+    /// Passes actions between execution and the gateway. Returns whether the gateway had any.
+    fn exchange(&mut self, testbed: &mut Testbed<NoPlugins>) -> bool {
+        for (_, action) in testbed.others.drain(..) {
+            if let ExecutionAction::Stop { reason } = action {
+                panic!("the server stops: {reason}");
             }
         }
-        panic!("the server does not become idle");
+        for action in testbed.for_listener.drain(..) {
+            self.gateway.handle_execution(testbed.now, action);
+        }
+        let mut is_busy = false;
+        while let Some(action) = self.gateway.poll_action() {
+            is_busy = true;
+            self.carry_out(testbed, action);
+        }
+        is_busy
     }
 
-    fn carry_out_for_gateway(&mut self, action: Action) {
+    fn carry_out(&mut self, testbed: &mut Testbed<NoPlugins>, action: Action) {
         match action {
             Action::Send { client, bytes } => {
                 skip_frames(&bytes, self.unfinished.entry(client).or_default());
-                self.gateway.written(self.now.tick, client, bytes.len());
+                self.gateway.written(testbed.now, client, bytes.len());
                 if self.new.remove(&client) {
                     // The length, the version and the timeout come first.
                     let session = bytes[12..].first_chunk().expect("an answer to the hello");
@@ -351,43 +338,12 @@ impl Server {
                 }
             }
             Action::Close { client } => self.disconnect(client),
-            Action::Event(event) => self.execution.handle_client(self.now, event),
+            Action::Event(event) => testbed.client_event(SERVER, event),
             Action::Silence { .. }
             | Action::Keeps { .. }
             | Action::Refused { .. }
             | Action::NotAuthenticated { .. } => {}
         }
-    }
-
-    fn carry_out_for_execution(&mut self, action: ExecutionAction) {
-        match action {
-            ExecutionAction::Propose { batch } => {
-                self.commit(batch.term, EntryKind::Batch, batch.last_zxid, batch.payload);
-            }
-            ExecutionAction::ReadBarrier { context }
-            | ExecutionAction::ConfirmLeadership { context } => {
-                let index = self.last_index;
-                self.consensus(ConsensusEvent::ReadReady { context, index });
-            }
-            ExecutionAction::Stop { reason } => panic!("the server stops: {reason}"),
-            action => self.gateway.handle_execution(self.now.tick, action),
-        }
-    }
-
-    fn commit(&mut self, term: Term, kind: EntryKind, last_zxid: Zxid, payload: Bytes) {
-        self.last_index = self.last_index.next();
-        let entries = vec![Entry {
-            index: self.last_index,
-            term,
-            last_zxid,
-            kind,
-            payload,
-        }];
-        self.consensus(ConsensusEvent::Committed { entries });
-    }
-
-    fn consensus(&mut self, event: ConsensusEvent) {
-        self.execution.handle_consensus(self.now, event);
     }
 }
 
@@ -402,6 +358,14 @@ fn skip_frames(mut bytes: &[u8], unfinished: &mut usize) {
 
 /// The plugin host of a server without mounts.
 struct NoPlugins;
+
+impl Plugins for NoPlugins {
+    fn examine(&mut self, _: Digest, _: &[u8]) -> Result<String, String> {
+        unreachable!("nothing is uploaded")
+    }
+
+    fn compile(&mut self, _: Digest, _: &[u8]) {}
+}
 
 impl PluginRuntime for NoPlugins {
     fn is_ready(&self, _: Digest) -> bool {

@@ -6,6 +6,7 @@
 //! - `Context` is what they share. Otherwise, leader and frontend only exchange messages, also on
 //!   the same server.
 //! - [`Watches`]: the watches of the clients that are connected to this server.
+//! - [`testbed`] drives execution in tests.
 
 mod action;
 mod clock;
@@ -18,6 +19,7 @@ mod quotas;
 mod recounts;
 mod request;
 mod room;
+pub mod testbed;
 #[cfg(test)]
 mod tests;
 mod watch;

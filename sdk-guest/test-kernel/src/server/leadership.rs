@@ -1,12 +1,10 @@
 //! The inputs of a leader by which sessions live and expire: heartbeats, quorum rounds and
 //! elections.
 
-use bytes::Bytes;
 use folkmoot_core::consensus::ConsensusEvent;
 use folkmoot_core::state::View;
-use folkmoot_proto::entry::EntryKind;
 use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
-use folkmoot_proto::{ServerId, SessionId, Term, Tick};
+use folkmoot_proto::{ServerId, SessionId, Tick};
 
 use super::{SERVER, Server};
 
@@ -28,7 +26,7 @@ impl Server {
     /// A round accepts heartbeats, and lets silent sessions expire (rule R16). A leader takes a turn
     /// every 50 ms. The kernel counts a longer interval as a delay of its own process.
     pub fn take_turn(&mut self, millis: u64, heartbeats: &[Heartbeat]) {
-        self.advance_clock(millis);
+        self.testbed.advance_clock(millis);
         for heartbeat in heartbeats {
             let Some(session) = self.state().session(heartbeat.session) else {
                 continue;
@@ -40,31 +38,21 @@ impl Server {
                 sessions: vec![(heartbeat.session, session.epoch)],
             });
             let from = ServerId(SERVER.0 + 1 + heartbeat.server);
-            self.execution.handle_peer(self.now, from, touch);
+            self.testbed.peer(SERVER, from, touch);
         }
-        for context in std::mem::take(&mut self.rounds) {
-            let index = self.last_index;
-            self.consensus(ConsensusEvent::ReadReady { context, index });
-        }
+        self.testbed.answer_barriers();
         self.run();
     }
 
     /// Elects the server again, after `millis` without a leader. Like any new leader, it has only
     /// the replicated state.
     pub fn elect_after(&mut self, millis: u64) {
-        self.consensus(ConsensusEvent::Deposed { term: self.term });
-        self.rounds.clear();
-        self.advance_clock(millis);
-        self.begin_term();
+        let term = self.testbed.term();
+        self.testbed
+            .consensus(SERVER, ConsensusEvent::Deposed { term });
+        self.testbed.barriers.clear();
+        self.testbed.advance_clock(millis);
+        self.testbed.begin_term(SERVER);
         self.run();
-    }
-
-    pub(super) fn begin_term(&mut self) {
-        self.term = Term(self.term.0 + 1);
-        let (term, leader) = (self.term, Some(SERVER));
-        self.append(term, EntryKind::NoOp, self.state().zxid(), Bytes::new());
-        let first_index = self.last_index;
-        self.consensus(ConsensusEvent::Elected { term, first_index });
-        self.consensus(ConsensusEvent::LeaderChanged { term, leader });
     }
 }

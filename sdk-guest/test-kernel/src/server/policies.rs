@@ -9,7 +9,7 @@ use folkmoot_proto::limits::Limits;
 use folkmoot_proto::partition::PolicyConfig;
 use folkmoot_sdk::table::Table;
 
-use super::{Client, PluginHost, Server};
+use super::{Client, PluginHost, SERVER, Server};
 use crate::tables::{from_sdk, to_sdk};
 
 impl Server {
@@ -48,7 +48,8 @@ impl Server {
     /// Answers a question to a policy.
     pub fn answer(&mut self, id: PolicyCallId, tables: Vec<Table>) {
         let tables = tables.into_iter().map(from_sdk).collect();
-        self.execution.handle_policy(self.now, id, Ok(tables));
+        let (now, server) = (self.testbed.now(), self.testbed.server(SERVER));
+        server.execution.handle_policy(now, id, Ok(tables));
         self.run();
     }
 }

@@ -62,7 +62,7 @@ pub(super) fn a_stream_does_not_write_under_another_key() -> Result<(), String> 
         leader.credential = with_key(lost);
         let owner = leader.open(2)?;
 
-        leader.holds_proposals = true;
+        leader.hold_proposals();
         leader.credential = with_key(valid);
         let other = leader.ask_again(&owner);
         leader.run()?;
@@ -80,7 +80,7 @@ pub(super) fn a_stream_does_not_write_under_another_key() -> Result<(), String> 
         leader.run()?;
         leader.commit()?;
 
-        leader.holds_proposals = true;
+        leader.hold_proposals();
         let mut document = writing("/");
         document["revoked"] = json!([lost]);
         leader.ask(&mut root, replace(1, &document));
@@ -89,7 +89,7 @@ pub(super) fn a_stream_does_not_write_under_another_key() -> Result<(), String> 
         leader.frame(stream, ClientFrame::Request(write));
         leader.run()?;
         leader.commit()?;
-        let state = leader.execution.state();
+        let state = leader.state();
         if state.access().map(|access| access.version()) != Some(2) {
             return Err("the key is not revoked".to_owned());
         }
@@ -114,7 +114,7 @@ pub(super) fn a_former_attachment_does_not_write_under_a_later_name() -> Result<
     };
     leader.peer(2, ExecutionMessage::ToLeader(write));
     leader.run()?;
-    let state = leader.execution.state();
+    let state = leader.state();
     match (state.credential(root.session), state.node("/foreign")) {
         (Some(_), None) => Ok(()),
         (None, _) => Err("the session gets no name".to_owned()),
@@ -126,7 +126,7 @@ pub(super) fn a_former_attachment_does_not_write_under_a_later_name() -> Result<
 pub(super) fn a_write_is_checked_by_the_document_before_it() -> Result<(), String> {
     let (mut leader, mut root) = with_document(&writing("/a"))?;
     let mut team = open_as(&mut leader, 2, "team")?;
-    leader.holds_proposals = true;
+    leader.hold_proposals();
     leader.ask(&mut root, replace(1, &writing("/b")));
     let id = leader.ask(&mut team, create("/a", false));
     leader.run()?;
@@ -168,7 +168,7 @@ pub(super) fn a_cut_session_ends_after_its_lease() -> Result<(), String> {
     for (millis, exists) in [(u64::from(TIMEOUT_MS) - 100, true), (2_000, false)] {
         leader.heartbeat(&team, millis);
         leader.pass(millis)?;
-        if leader.execution.state().node("/a").is_some() != exists {
+        if leader.state().node("/a").is_some() != exists {
             return Err(format!(
                 "the node must exist: {exists}, after {millis} ms more"
             ));

@@ -10,7 +10,7 @@ use super::leader::{Leader, create};
 /// Returns the lines that a server writes whose audit log ends with transaction `written`.
 fn lines_after(leader: &Leader, written: Zxid) -> Result<Vec<Line>, String> {
     let (mut auditor, mut bytes) = (Auditor::default(), Vec::new());
-    for entry in &leader.committed {
+    for entry in &leader.testbed.log {
         let result = auditor.write(entry, written, &mut bytes);
         result.map_err(|error| error.to_string())?;
     }
@@ -39,7 +39,7 @@ pub(super) fn the_audit_log_continues_within_an_entry() -> Result<(), String> {
         leader.ask(&mut client, create(path, false));
     }
     leader.run()?;
-    let last = leader.execution.state().zxid();
+    let last = leader.state().zxid();
     let lines = lines_after(&leader, Zxid(last.0 - 1))?;
     let zxids = Vec::from_iter(lines.iter().map(|line| line.zxid));
     match zxids == [last] {

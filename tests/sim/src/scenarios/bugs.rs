@@ -59,7 +59,7 @@ pub(super) fn a_wrong_usage_is_recounted() -> Result<(), String> {
     drop(bug);
     call(&mut leader, TreeOperation::delete("/missed", None).into())?;
     leader.pass(100)?;
-    match leader.execution.state().miscounts().first() {
+    match leader.state().miscounts().first() {
         Some(miscount) => Err(miscount.to_string()),
         None if leader.bugs.is_empty() => Err("the wrong usage is not reported".to_owned()),
         None => Ok(()),
@@ -91,7 +91,7 @@ pub(super) fn no_later_leader_repeats_an_expiry_that_panics() -> Result<(), Stri
     let first = leader.bugs.len();
     leader.elect()?;
     leader.pass(2 * timeouts)?;
-    let is_whole = leader.execution.state().node("/doomed").is_some();
+    let is_whole = leader.state().node("/doomed").is_some();
     match (first, leader.bugs.len() - first) {
         (2, 0) if is_whole => Ok(()),
         panics => Err(format!("two leaders have panicked {panics:?} times")),

@@ -30,7 +30,7 @@ pub(super) fn an_invalid_component_is_refused() -> Result<(), String> {
         Some(Err(Refusal::ComponentRefused { .. })) => {}
         other => return Err(format!("the installation ends with {other:?}")),
     }
-    let state = leader.execution.state();
+    let state = leader.state();
     match state.component(digest).is_none() && state.upload(digest).is_none() {
         true => Ok(()),
         false => Err("the upload or the component is kept".to_owned()),
@@ -54,13 +54,13 @@ pub(super) fn a_stalled_upload_is_dropped() -> Result<(), String> {
     }
     let deadline = UPLOAD_IDLE_MS_MAX / HEARTBEAT_MS;
     for heartbeat in 0..deadline + 2 {
-        if heartbeat == deadline - 1 && leader.execution.state().upload(digest).is_none() {
+        if heartbeat == deadline - 1 && leader.state().upload(digest).is_none() {
             return Err("the upload is dropped before its deadline".to_owned());
         }
         leader.heartbeat(&client, heartbeat);
         leader.pass(HEARTBEAT_MS)?;
     }
-    let state = leader.execution.state();
+    let state = leader.state();
     match state.upload(digest).is_none() && state.session(client.session).is_some() {
         true => Ok(()),
         false => Err("the upload is kept, or its session has ended".to_owned()),
@@ -79,7 +79,7 @@ pub(super) fn a_call_waits_for_the_compiler() -> Result<(), String> {
         let mut leader = Leader::new()?;
         let mut client = leader.open(1)?;
         leader.mount(&mut client, Known::Lock)?;
-        leader.runtime = NativeRuntime::reliable();
+        *leader.runtime() = NativeRuntime::reliable();
         let requests = [first, create("/behind", false)];
         let ids = requests
             .clone()
@@ -90,7 +90,7 @@ pub(super) fn a_call_waits_for_the_compiler() -> Result<(), String> {
         if frames != [ServerFrame::NotAdmitted { id, reason }] {
             return Err(format!("the client receives {frames:?}"));
         }
-        leader.runtime.compiled(Known::Lock.digest());
+        leader.runtime().compiled(Known::Lock.digest());
         for (id, request) in ids.into_iter().zip(requests) {
             leader.send(&client, id, request);
             leader.run()?;

@@ -95,7 +95,7 @@ fn pass(leader: &mut Leader, millis: u64) -> Result<(), String> {
 
 fn suspected(leader: &Leader) -> Result<bool, String> {
     let path = format!("{}/a", members_path(GROUP));
-    let node = leader.execution.state().node(&path);
+    let node = leader.state().node(&path);
     let data = node
         .map(|node| node.data)
         .ok_or("the member has no record")?;
@@ -117,11 +117,11 @@ fn not_suspected(leader: &mut Leader) -> Result<(), String> {
 pub(super) fn no_hold_goes_past_the_ceiling() -> Result<(), String> {
     let (mut leader, client) = watched()?;
     pass(&mut leader, 25_000)?;
-    if leader.execution.state().session(client.session).is_none() {
+    if leader.state().session(client.session).is_none() {
         return Err("the session is not held".to_owned());
     }
     pass(&mut leader, 7_000)?;
-    match leader.execution.state().session(client.session) {
+    match leader.state().session(client.session) {
         None => Ok(()),
         Some(_) => Err("the session is held past the ceiling".to_owned()),
     }
@@ -132,7 +132,7 @@ pub(super) fn an_old_verdict_holds_nobody() -> Result<(), String> {
     let (mut leader, client) = watched()?;
     pass(&mut leader, 9_500)?;
     leader.pass(3_000)?;
-    match leader.execution.state().session(client.session) {
+    match leader.state().session(client.session) {
         None => Ok(()),
         Some(_) => Err("the session is held by an old verdict".to_owned()),
     }
@@ -186,7 +186,7 @@ pub(super) fn a_detector_does_not_hold_the_dead() -> Result<(), String> {
         for passed_ms in (500..=held_ms + 500).step_by(500) {
             leader.heartbeat(&live, passed_ms);
             pass(&mut leader, 500)?;
-            let is_open = leader.execution.state().session(client.session).is_some();
+            let is_open = leader.state().session(client.session).is_some();
             if passed_ms != held_ms && is_open != (passed_ms < held_ms) {
                 return Err(format!("open after {passed_ms} of {held_ms} ms: {is_open}"));
             }

@@ -1,29 +1,29 @@
 //! Scenarios of the leader's overlay, and of the state below it.
 
-use folkmoot_core::consensus::ConsensusEvent;
-use folkmoot_core::execution::{Execution, ExecutionAction, ExecutionConfig};
+use folkmoot_core::execution::testbed::{self, Testbed};
+use folkmoot_core::execution::{ExecutionAction, ExecutionConfig};
 use folkmoot_core::state::{Speculative, Stamp, State, View as _};
 use folkmoot_proto::batch::Txn;
 use folkmoot_proto::client::TreeOperation;
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::peer::ExecutionMessage;
 use folkmoot_proto::servers::ServerChange;
-use folkmoot_proto::{LogIndex, LogTime, Now, ServerId, Term, Tick, WallTime, Zxid};
+use folkmoot_proto::{LogTime, WallTime, Zxid};
 
-use super::leader::{Leader, create};
+use super::leader::{Leader, SERVER, create};
+use crate::runtime::NativeRuntime;
 use crate::world::bootstrap;
 
 /// After a refused batch, the next one is based on the applied state (rule R3).
 pub(super) fn a_refused_batch_discards_the_overlay() -> Result<(), String> {
     let mut leader = Leader::new()?;
-    leader.holds_proposals = true;
+    leader.hold_proposals();
     leader.ask_session(1);
     leader.run()?;
     leader.refuse()?;
     leader.ask_session(2);
     leader.run()?;
-    match leader.proposed.front() {
+    match leader.testbed.proposed.front() {
         Some(next) if next.base_zxid == Zxid::ZERO => Ok(()),
         next => Err(format!("after the refusal the next batch is {next:?}")),
     }
@@ -36,7 +36,7 @@ pub(super) fn an_applied_transaction_leaves_the_overlay() -> Result<(), String> 
     let mut client = leader.open(1)?;
     let reply = leader.call(&mut client, create("/a", false))?;
     reply.map_err(|refusal| refusal.to_string())?;
-    match leader.execution.status().overlay_txns {
+    match leader.execution().status().overlay_txns {
         0 => Ok(()),
         more => Err(format!("{more} transactions remain in the overlay")),
     }
@@ -53,7 +53,7 @@ pub(super) fn a_deletion_shows_in_the_parent() -> Result<(), String> {
     ] {
         let reply = leader.call(&mut client, operation)?;
         reply.map_err(|refusal| refusal.to_string())?;
-        let state = leader.execution.state();
+        let state = leader.state();
         let parents = ["/", "/a"].map(|path| state.node(path).map(|node| node.stat.pzxid));
         if !parents.contains(&Some(state.zxid())) {
             return Err(format!(
@@ -90,37 +90,22 @@ pub(super) fn effects_are_strict() -> Result<(), String> {
 
 /// An observer serves its state too, so it needs the hashes of the voters (rule R27).
 pub(super) fn an_observer_receives_the_hashes() -> Result<(), String> {
-    let state = State::new(bootstrap(3)).map_err(|error| error.to_string())?;
+    let config = ExecutionConfig {
+        hash_interval: 2,
+        ..testbed::config(SERVER)
+    };
+    let servers = [(config, NativeRuntime::reliable())];
+    let mut testbed = Testbed::start(bootstrap(3), testbed::START, servers);
     let observer = ServerChange::Add {
         peer_address: "observer:1".to_owned(),
         client_address: "observer:2".to_owned(),
         votes: false,
         replaces: None,
     };
-    let listed = state.servers().changed(&observer, |_| true);
+    let listed = testbed.state(SERVER).servers().changed(&observer, |_| true);
     let listed = listed.map_err(|refused| refused.to_string())?;
-    let entry = |index, kind, payload| Entry {
-        index: LogIndex(index),
-        term: Term(1),
-        last_zxid: Zxid::ZERO,
-        kind,
-        payload,
-    };
-    let entries = vec![
-        entry(1, EntryKind::Bootstrap, bootstrap(3)),
-        entry(2, EntryKind::Servers, listed.to_bytes().into()),
-    ];
-    let config = ExecutionConfig {
-        hash_interval: 2,
-        ..ExecutionConfig::new(ServerId(1), 1)
-    };
-    let now = Now {
-        tick: Tick(1),
-        wall: WallTime(1),
-    };
-    let mut execution = Execution::new(config, state, now);
-    execution.handle_consensus(now, ConsensusEvent::Committed { entries });
-    let is_sent = std::iter::from_fn(|| execution.poll_action()).any(|action| {
+    testbed.change_servers(&listed);
+    let is_sent = testbed.others.into_iter().any(|(_, action)| {
         let ExecutionAction::ToPeer { to, message } = action else {
             return false;
         };

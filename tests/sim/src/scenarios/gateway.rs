@@ -158,7 +158,7 @@ fn exchange(gateway: &mut Gateway, leader: &mut Leader) -> Result<Vec<Action>, S
     let mut actions = Vec::new();
     loop {
         leader.run()?;
-        for action in leader.for_gateway.drain(..) {
+        for action in leader.testbed.for_listener.drain(..) {
             gateway.handle_execution(at(0), action);
         }
         match gateway.poll_action() {
@@ -176,7 +176,7 @@ pub(super) fn a_client_that_may_have_missed_an_event_is_disconnected() -> Result
     let may = |right: &str| json!({"role": {"all": {"members": ["zookeeper"], right: [ROOT]}}});
     for is_deleted in [true, false] {
         let (mut leader, mut root) = with_document(&may("write"))?;
-        leader.execution.subscribe(GATEWAY, ROOT);
+        leader.execution().subscribe(GATEWAY, ROOT);
         let client = StreamId(GATEWAY.first_id() + 1);
         let config = GatewayConfig::new(ConnectionId(GATEWAY.first_id()));
         let mut gateway = Gateway::new(config, at(0));

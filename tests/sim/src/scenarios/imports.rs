@@ -21,12 +21,12 @@ pub(super) fn the_zxid_jumps_between_two_batches() -> Result<(), String> {
     let mut leader = Leader::new()?;
     leader.raise_feature_level()?;
     let mut client = leader.open(1)?;
-    let (last, floor) = (leader.execution.state().zxid(), Zxid(1 << 36));
+    let (last, floor) = (leader.state().zxid(), Zxid(1 << 36));
     leader.ask(&mut client, create("/before", false));
     leader.ask(&mut client, call("import-advance", &floor));
     leader.ask(&mut client, create("/after", false));
     leader.run()?;
-    let czxid = |path| Some(leader.execution.state().node(path)?.stat.czxid);
+    let czxid = |path| Some(leader.state().node(path)?.stat.czxid);
     match (czxid("/before"), czxid("/after")) {
         found if found == (Some(last.next()), Some(floor.next().next())) => Ok(()),
         found => Err(format!("the nodes have the zxids {found:?}")),

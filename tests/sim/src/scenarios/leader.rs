@@ -1,59 +1,40 @@
-//! The execution of a leader, server 1 of three, and its clients. Its log commits every proposal,
-//! or holds it back if the scenario asks for that.
+//! A leader, server 1 of three, and its clients. Its log commits every proposal, or holds it back if
+//! the scenario asks for that. Unlike the testbed below it, it returns failures as errors.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use folkmoot_core::consensus::{ConsensusEvent, ProposeRefused, ProposedBatch, bootstrap_entry};
+use folkmoot_core::consensus::{ProposeRefused, ProposedBatch};
+pub(super) use folkmoot_core::execution::testbed::Client;
+use folkmoot_core::execution::testbed::{self, Plugins, Proposals, Testbed};
 use folkmoot_core::execution::{
-    Bug, ClientEvent, ConnectionId, Execution, ExecutionAction, ExecutionConfig, Progress,
-    Recipient, StreamId,
+    Bug, ClientEvent, Execution, ExecutionAction, ExecutionConfig, StreamId,
 };
 use folkmoot_core::policy::{PolicyAnswer, PolicyCall, PolicyCallId};
-use folkmoot_core::state::{FEATURE_LEVEL, State};
+use folkmoot_core::state::State;
 use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{
     ClientFrame, ControlReply, NodeKind, Operation, Request, ServerFrame, TreeOperation,
 };
-use folkmoot_proto::entry::{Entry, EntryKind};
 use folkmoot_proto::frame::to_bytes;
 use folkmoot_proto::limits::Limits;
-use folkmoot_proto::peer::{ExecutionMessage, ReadContext};
+use folkmoot_proto::peer::ExecutionMessage;
 use folkmoot_proto::reply::{Outcome, Reply};
-use folkmoot_proto::{
-    ConnEpoch, LogIndex, Now, RequestId, ServerId, SessionId, SessionSecret, Term, Tick, WallTime,
-    Zxid,
-};
+use folkmoot_proto::{Digest, Now, RequestId, ServerId, SessionSecret, Tick, WallTime, Zxid};
 
 use crate::runtime::{Known, NativeRuntime, examine, installation};
 use crate::server::gateway_thread::GATEWAY;
 use crate::world::bootstrap_with;
 
+pub(super) const SERVER: ServerId = ServerId(1);
 pub(super) const TIMEOUT_MS: u32 = 10_000;
 
 /// A leader that has applied its own first entry.
 pub(super) struct Leader {
-    pub(super) execution: Execution,
-    pub(super) runtime: NativeRuntime,
+    /// Its listener is the gateway of ZooKeeper's clients.
+    pub(super) testbed: Testbed<NativeRuntime>,
     /// The credential of the streams that begin from now on.
     pub(super) credential: Arc<Credential>,
-    now: Now,
-    term: Term,
-    /// The last entry of the log, and its zxid.
-    last: (LogIndex, Zxid),
-    /// Proposals wait in `proposed` instead of being committed immediately.
-    pub(super) holds_proposals: bool,
-    pub(super) proposed: VecDeque<ProposedBatch>,
-    /// Entries that were appended and are not committed yet.
-    uncommitted: Vec<Entry>,
-    pub(super) committed: Vec<Entry>,
-    /// The actions for the gateway of ZooKeeper's clients.
-    pub(super) for_gateway: VecDeque<ExecutionAction>,
-    /// Read barriers wait instead of being confirmed immediately.
-    pub(super) holds_barriers: bool,
-    barriers: Vec<ReadContext>,
-    frames: BTreeMap<StreamId, VecDeque<ServerFrame>>,
     /// Heartbeats that were acknowledged for a session.
     pub(super) acknowledged: Vec<u64>,
     /// The zxid up to which a client must have processed the maps, according to the last
@@ -63,16 +44,16 @@ pub(super) struct Leader {
     pub(super) questions: VecDeque<(PolicyCallId, PolicyCall)>,
     /// The bugs that it has survived.
     pub(super) bugs: Vec<Bug>,
-    streams: u64,
 }
 
-/// A client with one session.
-pub(super) struct Client {
-    pub(super) stream: StreamId,
-    pub(super) secret: SessionSecret,
-    pub(super) session: SessionId,
-    pub(super) epoch: ConnEpoch,
-    next: RequestId,
+impl Plugins for NativeRuntime {
+    fn examine(&mut self, digest: Digest, _: &[u8]) -> Result<String, String> {
+        examine(digest)
+    }
+
+    fn compile(&mut self, digest: Digest, _: &[u8]) {
+        self.compiled(digest);
+    }
 }
 
 impl Leader {
@@ -94,42 +75,37 @@ impl Leader {
             tick: Tick(1_000_000),
             wall: WallTime(1_767_225_600_000),
         };
-        let bootstrap = bootstrap_with(3, limits);
-        let state = State::new(bootstrap.clone()).map_err(|error| error.to_string())?;
         let config = ExecutionConfig {
-            // Time passes only when a test advances it.
-            batch_linger_ms: 0,
             contains_panics,
-            ..ExecutionConfig::new(ServerId(1), 1)
+            ..testbed::config(SERVER)
         };
+        let servers = [(config, NativeRuntime::reliable())];
         let mut leader = Self {
-            execution: Execution::new(config, state, now),
-            runtime: NativeRuntime::reliable(),
+            testbed: Testbed::start(bootstrap_with(3, limits), now, servers),
             credential: Credential::client(),
-            now,
-            term: Term::ZERO,
-            last: (LogIndex(1), Zxid::ZERO),
-            holds_proposals: false,
-            proposed: VecDeque::new(),
-            uncommitted: Vec::new(),
-            committed: Vec::new(),
-            for_gateway: VecDeque::new(),
-            holds_barriers: false,
-            barriers: Vec::new(),
-            frames: BTreeMap::new(),
             acknowledged: Vec::new(),
             position: None,
             questions: VecDeque::new(),
             bugs: Vec::new(),
-            streams: 0,
         };
-        let entries = vec![bootstrap_entry(bootstrap)];
-        leader.consensus(ConsensusEvent::Committed { entries });
         leader.elect()?;
+        leader.testbed.listener = Some(GATEWAY);
         Ok(leader)
     }
 
-    // Consensus.
+    pub(super) fn state(&self) -> &State {
+        self.testbed.state(SERVER)
+    }
+
+    pub(super) fn execution(&mut self) -> &mut Execution {
+        &mut self.testbed.server(SERVER).execution
+    }
+
+    pub(super) fn runtime(&mut self) -> &mut NativeRuntime {
+        &mut self.testbed.server(SERVER).plugins
+    }
+
+    // Consensus. Entries count as not committed while the server lags.
 
     /// Elects this leader, in a later term if it already leads.
     pub(super) fn elect(&mut self) -> Result<(), String> {
@@ -139,106 +115,65 @@ impl Leader {
 
     /// Elects this leader, whose first entry is not committed yet.
     pub(super) fn begin_term(&mut self) {
-        if self.term != Term::ZERO {
-            self.consensus(ConsensusEvent::Deposed { term: self.term });
-        }
-        self.term = self.term.next();
-        self.consensus(ConsensusEvent::LeaderChanged {
-            term: self.term,
-            leader: Some(ServerId(1)),
-        });
-        self.consensus(ConsensusEvent::Elected {
-            term: self.term,
-            first_index: self.last.0.next(),
-        });
+        self.testbed.server(SERVER).lags = true;
+        self.testbed.elect(SERVER);
     }
 
     pub(super) fn commit_first_entry(&mut self) -> Result<(), String> {
-        self.commit_entry(EntryKind::NoOp, self.last.1, Bytes::new());
+        self.testbed.server(SERVER).lags = false;
         self.run()
     }
 
     /// Commits the entry with which all servers begin to use the features of this version.
     pub(super) fn raise_feature_level(&mut self) -> Result<(), String> {
-        let mut listed = self.execution.state().servers().clone();
-        listed.feature_level = Some(FEATURE_LEVEL);
-        self.commit_entry(EntryKind::Servers, self.last.1, listed.to_bytes().into());
-        self.run()
+        self.testbed.raise_feature_level();
+        self.take_actions()
     }
 
-    fn consensus(&mut self, event: ConsensusEvent) {
-        if let ConsensusEvent::Committed { entries } = &event {
-            self.committed.extend(entries.iter().cloned());
-        }
-        self.execution.handle_consensus(self.now, event);
+    /// Lets proposals wait until [`Leader::commit`].
+    pub(super) fn hold_proposals(&mut self) {
+        self.testbed.proposals = Proposals::Hold;
     }
 
-    fn commit_entry(&mut self, kind: EntryKind, last_zxid: Zxid, payload: Bytes) {
-        self.append_entry(kind, last_zxid, payload);
-        let entries = std::mem::take(&mut self.uncommitted);
-        self.consensus(ConsensusEvent::Committed { entries });
-    }
-
-    fn append_entry(&mut self, kind: EntryKind, last_zxid: Zxid, payload: Bytes) {
-        let index = self.last.0.next();
-        self.last = (index, last_zxid);
-        self.uncommitted.push(Entry {
-            index,
-            term: self.term,
-            last_zxid,
-            kind,
-            payload,
-        });
+    fn oldest_proposal(&mut self) -> Result<ProposedBatch, &'static str> {
+        self.testbed
+            .proposed
+            .pop_front()
+            .ok_or("nothing is proposed")
     }
 
     /// Appends the oldest proposal that was held back. It is committed with the next entry.
     pub(super) fn append(&mut self) -> Result<(), String> {
-        let batch = self.proposed.pop_front().ok_or("nothing is proposed")?;
-        self.append_entry(EntryKind::Batch, batch.last_zxid, batch.payload);
+        let batch = self.oldest_proposal()?;
+        self.testbed.server(SERVER).lags = true;
+        self.testbed.take_batch(batch);
         Ok(())
     }
 
     /// Commits everything that was held back, and later proposals immediately.
     pub(super) fn commit(&mut self) -> Result<(), String> {
-        self.holds_proposals = false;
-        let entries = std::mem::take(&mut self.uncommitted);
-        self.consensus(ConsensusEvent::Committed { entries });
-        while let Some(batch) = self.proposed.pop_front() {
-            self.take(batch);
-        }
+        self.testbed.proposals = Proposals::Commit;
+        self.testbed.server(SERVER).lags = false;
+        self.testbed.take_all();
         self.run()
     }
 
-    fn take(&mut self, batch: ProposedBatch) {
-        let (base, last) = (batch.base_zxid, self.last.1);
-        match base == last {
-            true => self.commit_entry(EntryKind::Batch, batch.last_zxid, batch.payload),
-            false => self.refused(ProposeRefused::Chain { base, last }),
-        }
+    /// Refuses the oldest proposal that was held back.
+    pub(super) fn refuse(&mut self) -> Result<(), String> {
+        self.oldest_proposal()?;
+        self.testbed.refuse(ProposeRefused::Full);
+        Ok(())
     }
 
-    /// Refuses the oldest proposal that was held back, and returns it.
-    pub(super) fn refuse(&mut self) -> Result<ProposedBatch, String> {
-        let batch = self.proposed.pop_front().ok_or("nothing is proposed")?;
-        self.refused(ProposeRefused::Full);
-        Ok(batch)
-    }
-
-    fn refused(&mut self, reason: ProposeRefused) {
-        self.consensus(ConsensusEvent::ProposeRefused {
-            reason,
-            term: self.term,
-            last_appended: self.last.0,
-        });
+    /// Lets read barriers wait until [`Leader::answer_barriers`].
+    pub(super) fn hold_barriers(&mut self) {
+        self.testbed.hold_barriers = true;
     }
 
     /// Confirms the read barriers that were held back, and later ones immediately.
     pub(super) fn answer_barriers(&mut self) -> Result<(), String> {
-        self.holds_barriers = false;
-        let index = self.last.0;
-        for context in std::mem::take(&mut self.barriers) {
-            self.consensus(ConsensusEvent::ReadReady { context, index });
-        }
+        self.testbed.hold_barriers = false;
+        self.testbed.answer_barriers();
         self.run()
     }
 
@@ -246,25 +181,14 @@ impl Leader {
 
     /// Runs until nothing more happens without time passing.
     pub(super) fn run(&mut self) -> Result<(), String> {
-        for _ in 0..10_000 {
-            let progress = self.execution.step(self.now, &mut self.runtime);
-            let mut busy = progress == Progress::More;
-            while let Some(action) = self.execution.poll_action() {
-                busy = true;
-                self.carry_out(action)?;
-            }
-            if !busy {
-                return Ok(());
-            }
-        }
-        Err("the leader does not become idle".to_owned())
+        self.testbed.run();
+        self.take_actions()
     }
 
     /// Lets time pass, in steps that are too short to look like a stall.
     pub(super) fn pass(&mut self, millis: u64) -> Result<(), String> {
         for _ in 0..millis.div_ceil(10) {
-            self.now.tick = self.now.tick.plus_millis(10);
-            self.now.wall.0 += 10;
+            self.testbed.advance_clock(10);
             self.run()?;
         }
         Ok(())
@@ -272,49 +196,27 @@ impl Leader {
 
     /// Stops the leader's process for a time.
     pub(super) fn pause(&mut self, millis: u64) {
-        self.now.tick = self.now.tick.plus_millis(millis);
-        self.now.wall.0 += millis;
+        self.testbed.advance_clock(millis);
     }
 
-    fn carry_out(&mut self, action: ExecutionAction) -> Result<(), String> {
-        match action {
-            _ if action.recipient() == Recipient::Listener(GATEWAY) => {
-                self.for_gateway.push_back(action)
-            }
-            ExecutionAction::Propose { batch } if self.holds_proposals => {
-                self.proposed.push_back(batch);
-            }
-            ExecutionAction::Propose { batch } => self.take(batch),
-            ExecutionAction::ReadBarrier { context }
-            | ExecutionAction::ConfirmLeadership { context } => {
-                self.barriers.push(context);
-                if !self.holds_barriers {
-                    self.answer_barriers()?;
-                }
-            }
-            ExecutionAction::ToStream { stream, frame } => {
-                self.frames.entry(stream).or_default().push_back(frame);
-            }
-            ExecutionAction::ToControl {
-                reply: ControlReply::HeartbeatAck { sequence, sessions },
-                ..
-            } if !sessions.is_empty() => {
+    fn take_actions(&mut self) -> Result<(), String> {
+        for (_, _, reply) in self.testbed.controls.drain(..) {
+            if let ControlReply::HeartbeatAck { sequence, sessions } = reply
+                && !sessions.is_empty()
+            {
                 self.acknowledged.push(sequence);
                 self.position = sessions.iter().find_map(|(_, position)| *position);
             }
-            ExecutionAction::ExamineComponent { digest, ticket, .. } => {
-                let result = examine(digest);
-                self.execution
-                    .handle_examined(self.now, (digest, ticket), result);
+        }
+        for (_, action) in self.testbed.others.drain(..) {
+            match action {
+                ExecutionAction::AskPolicy { id, call } => self.questions.push_back((id, *call)),
+                ExecutionAction::ReportBug(bug) => self.bugs.push(*bug),
+                ExecutionAction::Stop { reason } => {
+                    return Err(format!("the leader stops: {reason}"));
+                }
+                _ => {}
             }
-            ExecutionAction::CompileComponent { digest, .. } => {
-                self.runtime.compiled(digest);
-                self.execution.component_ready(self.now, digest);
-            }
-            ExecutionAction::AskPolicy { id, call } => self.questions.push_back((id, *call)),
-            ExecutionAction::ReportBug(bug) => self.bugs.push(*bug),
-            ExecutionAction::Stop { reason } => return Err(format!("the leader stops: {reason}")),
-            _ => {}
         }
         Ok(())
     }
@@ -322,28 +224,23 @@ impl Leader {
     // Clients and peers.
 
     pub(super) fn frame(&mut self, stream: StreamId, frame: ClientFrame) {
-        let event = ClientEvent::Frame {
-            connection: ConnectionId(stream.0),
-            credential: self.credential.clone(),
-            stream,
-            frame,
-        };
-        self.execution.handle_client(self.now, event);
+        self.testbed
+            .credentials
+            .insert(stream, self.credential.clone());
+        self.testbed.frame(SERVER, stream, frame);
     }
 
     pub(super) fn client_event(&mut self, event: ClientEvent) {
-        self.execution.handle_client(self.now, event);
+        self.testbed.client_event(SERVER, event);
     }
 
     pub(super) fn peer(&mut self, from: u64, message: ExecutionMessage) {
-        self.execution
-            .handle_peer(self.now, ServerId(from), message);
+        self.testbed.peer(SERVER, ServerId(from), message);
     }
 
     /// Requests a session. Its secret is derived from `name`.
     pub(super) fn ask_session(&mut self, name: u32) -> StreamId {
-        self.streams += 1;
-        let stream = StreamId(self.streams);
+        let stream = self.testbed.new_stream();
         let frame = ClientFrame::Open {
             secret: secret_of(name),
             timeout_ms: TIMEOUT_MS,
@@ -364,8 +261,7 @@ impl Leader {
     }
 
     pub(super) fn ask_again_after(&mut self, client: &Client, last_seen: Zxid) -> StreamId {
-        self.streams += 1;
-        let stream = StreamId(self.streams);
+        let stream = self.testbed.new_stream();
         let frame = ClientFrame::Resume {
             session: client.session,
             secret: client.secret,
@@ -386,33 +282,18 @@ impl Leader {
     }
 
     fn attached(&mut self, stream: StreamId, secret: SessionSecret) -> Result<Client, String> {
-        match self.frames(stream).into_iter().next() {
-            Some(ServerFrame::Attached {
-                session,
-                epoch,
-                last_id,
-                ..
-            }) => Ok(Client {
-                stream,
-                secret,
-                session,
-                epoch,
-                next: last_id.next(),
-            }),
-            other => Err(format!("expected an attachment, but received {other:?}")),
-        }
+        let frames = self.frames(stream);
+        let client = Client::attached((SERVER, stream), secret, frames.first());
+        client.ok_or_else(|| format!("expected an attachment, but received {:?}", frames.first()))
     }
 
     pub(super) fn send(&mut self, client: &Client, id: RequestId, operation: Operation) {
-        self.frame(client.stream, ClientFrame::Request(request(id, operation)));
+        self.testbed.send_as(client, id, operation);
     }
 
     /// Sends the session's next request.
     pub(super) fn ask(&mut self, client: &mut Client, operation: Operation) -> RequestId {
-        let id = client.next;
-        client.next = id.next();
-        self.send(client, id, operation);
-        id
+        self.testbed.send(client, operation)
     }
 
     /// Sends the session's next request, and returns its reply.
@@ -438,8 +319,7 @@ impl Leader {
 
     /// Returns the reply to a request, and drops the frames before it.
     pub(super) fn reply(&mut self, client: &Client, id: RequestId) -> Result<Reply, String> {
-        let frames = self.frames.entry(client.stream).or_default();
-        while let Some(frame) = frames.pop_front() {
+        while let Some(frame) = self.testbed.next_frame(client) {
             match frame {
                 ServerFrame::Reply {
                     id: answered,
@@ -454,7 +334,7 @@ impl Leader {
 
     /// Returns the frames that were sent on a stream since the last call.
     pub(super) fn frames(&mut self, stream: StreamId) -> Vec<ServerFrame> {
-        self.frames.remove(&stream).unwrap_or_default().into()
+        self.testbed.frames_of(stream)
     }
 
     /// Returns the outcome of a client's wait, if one has ended.
@@ -472,24 +352,19 @@ impl Leader {
             stream: client.stream,
             bytes: to_bytes(frame).map_or(0, |bytes| bytes.len()),
         };
-        self.execution.handle_client(self.now, event);
+        self.client_event(event);
     }
 
     /// Answers a policy call.
     pub(super) fn answer(&mut self, id: PolicyCallId, answer: PolicyAnswer) -> Result<(), String> {
-        self.execution.handle_policy(self.now, id, answer);
+        let now = self.testbed.now();
+        self.execution().handle_policy(now, id, answer);
         self.run()
     }
 
     pub(super) fn heartbeat(&mut self, client: &Client, sequence: u64) {
-        let event = ClientEvent::Heartbeat {
-            connection: ConnectionId(client.stream.0),
-            sequence,
-            arrived: self.now.tick,
-            rtt_micros: 0,
-            sessions: vec![(client.session, client.epoch)],
-        };
-        self.execution.handle_client(self.now, event);
+        self.testbed
+            .send_heartbeat(client, sequence, self.testbed.now, 0);
     }
 
     /// Installs a recipe, and mounts it at its usual path.

@@ -55,7 +55,7 @@ pub(super) fn a_release_of_an_older_move_is_ignored() -> Result<(), String> {
     let moving = MapOperation::Move { partition, members };
     map(&mut leader, &mut client, moving)?;
     let assignment = |leader: &Leader| {
-        let state = leader.execution.state();
+        let state = leader.state();
         let record = state.partition(state.map_of(GROUP)?.0, partition)?;
         Some(record.assignment.clone())
     };
@@ -108,19 +108,19 @@ pub(super) fn a_plan_for_a_former_incarnation_moves_nothing() -> Result<(), Stri
     call(
         &mut leader,
         &mut client,
-        of_member("a", GroupOperation::Leave),
+        member_operation("a", GroupOperation::Leave),
     )?;
     let rejoin = GroupOperation::Join {
         spec: MemberSpec::at("a"),
         predecessor: None,
     };
-    call(&mut leader, &mut client, of_member("a", rejoin))?;
+    call(&mut leader, &mut client, member_operation("a", rejoin))?;
     let plan = Table::new("assign", 1)
         .with("partition", Cells::U32s(vec![0]))
         .with("members", Cells::U32s(vec![0]))
         .with("members.offsets", Cells::U32s(vec![0, 1]));
     leader.answer(question, Ok(vec![plan]))?;
-    let state = leader.execution.state();
+    let state = leader.state();
     let (map, _) = state.map_of(GROUP).ok_or("there is no map")?;
     match state
         .partition(map, PartitionId(0))
@@ -173,7 +173,7 @@ pub(super) fn a_dropped_name_is_taken_while_its_owner_has_a_lease() -> Result<()
                 spec: MemberSpec::at("a"),
                 predecessor: Some(owner.secret),
             };
-            call(&mut leader, &mut operator, of_member("a", join))?;
+            call(&mut leader, &mut operator, member_operation("a", join))?;
         }
         let (group, names) = (GROUP.to_owned(), vec!["x".to_owned()]);
         let drop = KernelOperation::DropPartitions(DropPartitions { group, names });
@@ -200,17 +200,21 @@ pub(super) fn a_member_stays_while_something_refers_to_it() -> Result<(), String
         call(
             &mut leader,
             &mut worker,
-            of_member(member, GroupOperation::Leave),
+            member_operation(member, GroupOperation::Leave),
         )?;
     }
     call(&mut leader, &mut worker, Operation::CloseSession)?;
     call(
         &mut leader,
         &mut owner,
-        of_member("a", GroupOperation::Leave),
+        member_operation("a", GroupOperation::Leave),
     )?;
     let drain = GroupOperation::Drain { drain: true };
-    call(&mut leader, &mut operator, of_member("drained", drain))?;
+    call(
+        &mut leader,
+        &mut operator,
+        member_operation("drained", drain),
+    )?;
     let change = PartitionChange {
         pin: Some(Some("pinned".to_owned())),
         ..PartitionChange::default()
@@ -226,7 +230,7 @@ pub(super) fn a_member_stays_while_something_refers_to_it() -> Result<(), String
     let configure = KernelOperation::ConfigureGroup(ConfigureGroup { group, config });
     call(&mut leader, &mut operator, configure.into())?;
     leader.pass(2_000)?;
-    let state = leader.execution.state();
+    let state = leader.state();
     let members = state.children(&members_path(GROUP), None, usize::MAX);
     match members == ["a", "absent", "drained", "pinned"] {
         true => Ok(()),
@@ -251,7 +255,7 @@ fn owned_name() -> Result<(Leader, Client, Client), String> {
     Ok((leader, operator, owner))
 }
 
-fn of_member(member: &str, operation: GroupOperation) -> Operation {
+fn member_operation(member: &str, operation: GroupOperation) -> Operation {
     Operation::Group {
         group: GROUP.to_owned(),
         member: member.to_owned(),
@@ -274,7 +278,7 @@ fn join(leader: &mut Leader, client: &mut Client, member: &str) -> Result<(), St
         spec: MemberSpec::at(member),
         predecessor: None,
     };
-    leader.ask(client, of_member(member, join));
+    leader.ask(client, member_operation(member, join));
     leader.pass(1_000)
 }
 

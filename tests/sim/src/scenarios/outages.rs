@@ -6,7 +6,7 @@ use folkmoot_core::state::View as _;
 use folkmoot_proto::peer::{AttachAttempt, ExecutionMessage, LeaderMessage};
 use folkmoot_proto::{ConnEpoch, SessionId, Tick};
 
-use super::leader::{Leader, TIMEOUT_MS, secret_of};
+use super::leader::{Leader, SERVER, TIMEOUT_MS, secret_of};
 
 const TIMEOUT: u64 = TIMEOUT_MS as u64;
 /// The interval between two reports of a server, and between two heartbeats, in milliseconds.
@@ -59,7 +59,7 @@ impl Cluster {
             self.send(server, open);
         }
         self.leader.run()?;
-        let state = self.leader.execution.state();
+        let state = self.leader.state();
         let opened = |name| {
             let session = state.session(state.session_by_secret(secret_of(name).hash())?)?;
             Some((server, session.id, session.epoch))
@@ -104,7 +104,7 @@ impl Cluster {
     }
 
     fn expect_open(&self, sessions: &[Remote], expected: usize) -> Result<(), String> {
-        let state = self.leader.execution.state();
+        let state = self.leader.state();
         let is_open = |(_, session, _): &&Remote| state.session(*session).is_some();
         match sessions.iter().filter(is_open).count() {
             open if open == expected => Ok(()),
@@ -162,11 +162,7 @@ pub(super) fn lost_connections_expire_on_time() -> Result<(), String> {
         let connection = ConnectionId(client.stream.0);
         let lost = ClientEvent::ConnectionClosed { connection };
         cluster.leader.client_event(lost);
-        dead.push((
-            cluster.leader.execution.server().0,
-            client.session,
-            client.epoch,
-        ));
+        dead.push((SERVER.0, client.session, client.epoch));
     }
     cluster.expire_on_time(&dead)
 }

@@ -24,7 +24,7 @@ pub(super) fn a_mount_that_keeps_faulting_is_throttled() -> Result<(), String> {
     let mut leader = Leader::new()?;
     let mut client = leader.open(1)?;
     leader.mount(&mut client, Known::Counter)?;
-    leader.runtime.failing = Failing::Calls;
+    leader.runtime().failing = Failing::Calls;
     let add = || invoke(Known::Counter, "add", "{\"amount\":1}");
     for _ in 0..3 {
         match leader.call(&mut client, add())? {
@@ -36,7 +36,7 @@ pub(super) fn a_mount_that_keeps_faulting_is_throttled() -> Result<(), String> {
         Err(Refusal::MountThrottled { .. }) => {}
         other => return Err(format!("after three faults, a call returns {other:?}")),
     }
-    leader.runtime.failing = Failing::No;
+    leader.runtime().failing = Failing::No;
     leader.pass(1_000)?;
     match leader.call(&mut client, add())? {
         Ok(Outcome::Invoked(_)) => Ok(()),
@@ -56,7 +56,7 @@ pub(super) fn an_expired_wait_cannot_be_completed() -> Result<(), String> {
     };
     leader.wait(&mut impatient, acquire("500"))?;
     leader.wait(&mut patient, acquire("null"))?;
-    leader.runtime.failing = Failing::Events;
+    leader.runtime().failing = Failing::Events;
     leader.pass(1_000)?;
     match leader.completion(&impatient) {
         Some(Err(Refusal::DeadlineExceeded)) => {}
@@ -84,13 +84,13 @@ pub(super) fn session_end_events_survive_handler_faults() -> Result<(), String> 
         .call(&mut holder, acquire("0"))?
         .map_err(|refusal| refusal.to_string())?;
     leader.wait(&mut waiting, acquire("null"))?;
-    leader.runtime.failing = Failing::Events;
+    leader.runtime().failing = Failing::Events;
     leader.ask(&mut holder, Operation::CloseSession);
     leader.pass(300)?;
-    if leader.runtime.faulted == 0 {
+    if leader.runtime().faulted == 0 {
         return Err("the plugin did not receive the session's end".to_owned());
     }
-    leader.runtime.failing = Failing::No;
+    leader.runtime().failing = Failing::No;
     leader.pass(2_000)?;
     match leader.completion(&waiting) {
         reply if is_grant(reply.as_ref()) => Ok(()),
@@ -111,7 +111,7 @@ pub(super) fn a_plugin_is_notified_of_events_that_it_missed() -> Result<(), Stri
         .call(&mut holder, acquire("0"))?
         .map_err(|refusal| refusal.to_string())?;
     leader.wait(&mut waiting, acquire("null"))?;
-    leader.runtime.failing = Failing::Events;
+    leader.runtime().failing = Failing::Events;
     let mut other = leader.open(3)?;
     leader.wait(&mut other, acquire("null"))?;
     let request = RequestId(1);
@@ -123,7 +123,7 @@ pub(super) fn a_plugin_is_notified_of_events_that_it_missed() -> Result<(), Stri
     }
     leader.ask(&mut holder, Operation::CloseSession);
     leader.run()?;
-    leader.runtime.failing = Failing::No;
+    leader.runtime().failing = Failing::No;
     leader.pass(2_000)?;
     match leader.completion(&waiting) {
         reply if is_grant(reply.as_ref()) => Ok(()),
@@ -133,7 +133,7 @@ pub(super) fn a_plugin_is_notified_of_events_that_it_missed() -> Result<(), Stri
 
 /// Returns the number of events that the lock plugin has not processed.
 fn queued(leader: &Leader) -> u64 {
-    let state = leader.execution.state();
+    let state = leader.state();
     let mount = state.mount_at(Known::Lock.mount());
     mount.map_or(0, |mount| state.event_queue(mount.id).count())
 }
@@ -146,7 +146,7 @@ pub(super) fn instances_are_discarded_with_the_overlay() -> Result<(), String> {
     leader.mount(&mut client, Known::Ledger)?;
     let add = || invoke(Known::Ledger, "add", "{\"amount\":1}");
     let first = leader.call(&mut client, add())?;
-    leader.holds_proposals = true;
+    leader.hold_proposals();
     let id = leader.ask(&mut client, add());
     leader.run()?;
     leader.refuse()?;

@@ -39,7 +39,8 @@ fn relay_with(
 pub(super) fn a_relay_does_not_get_an_earlier_attachment() -> Result<(), String> {
     let mut leader = Leader::new()?;
     let client = leader.open(1)?;
-    (leader.holds_proposals, leader.holds_barriers) = (true, true);
+    leader.hold_proposals();
+    leader.hold_barriers();
     let stream = leader.ask_again(&client);
     leader.run()?;
     let write = LeaderMessage::Requests {

@@ -32,7 +32,7 @@ impl Contest {
             .map_err(|refusal| refusal.to_string())?;
         leader.wait(&mut waiter, acquire())?;
         let path = format!("{}/holders/l", Known::Lock.mount());
-        let node = leader.execution.state().node(&path);
+        let node = leader.state().node(&path);
         let token = node.ok_or("the lock has no holder")?.stat.czxid.0;
         Ok(Self {
             leader,
@@ -101,7 +101,7 @@ pub(super) fn a_flood_of_heartbeats_delays_no_expiry() -> Result<(), String> {
     expired.map_err(|refusal| refusal.to_string())?;
     for sequence in 0..1_200 {
         let leader = &mut contest.leader;
-        leader.holds_barriers = true;
+        leader.hold_barriers();
         leader.pass(10)?;
         leader.heartbeat(&contest.holder, sequence);
         leader.heartbeat(&contest.waiter, sequence);

@@ -25,7 +25,7 @@ pub(super) fn requests_of_an_older_attachment_are_dropped() -> Result<(), String
     leader.peer(2, stale);
     leader.heartbeat(&before, 1);
     leader.pass(200)?;
-    if leader.execution.state().node("/stale").is_some() {
+    if leader.state().node("/stale").is_some() {
         return Err("a request of the older attachment was executed".to_owned());
     }
     if !leader.acknowledged.is_empty() {
@@ -44,7 +44,7 @@ pub(super) fn requests_of_an_older_attachment_are_dropped() -> Result<(), String
 pub(super) fn only_a_committed_entry_ends_a_session() -> Result<(), String> {
     let mut leader = Leader::new()?;
     let mut client = leader.open(1)?;
-    leader.holds_proposals = true;
+    leader.hold_proposals();
     leader.ask(&mut client, Operation::CloseSession);
     leader.run()?;
     let stream = leader.ask_again(&client);
@@ -71,7 +71,10 @@ pub(super) fn a_client_without_zxids_is_attached_after_a_quorum_round() -> Resul
     for holds_barriers in [true, false] {
         let mut leader = Leader::new()?;
         let client = leader.open(1)?;
-        (leader.holds_barriers, leader.holds_proposals) = (holds_barriers, !holds_barriers);
+        match holds_barriers {
+            true => leader.hold_barriers(),
+            false => leader.hold_proposals(),
+        }
         let stream = leader.ask_again_after(&client, SEEN_ALL);
         leader.run()?;
         let early = leader.frames(stream);
@@ -90,7 +93,7 @@ pub(super) fn a_client_without_zxids_is_attached_after_a_quorum_round() -> Resul
 pub(super) fn a_heartbeat_waits_for_a_quorum() -> Result<(), String> {
     let mut leader = Leader::new()?;
     let client = leader.open(1)?;
-    leader.holds_barriers = true;
+    leader.hold_barriers();
     leader.heartbeat(&client, 1);
     leader.pass(500)?;
     if !leader.acknowledged.is_empty() {
@@ -110,7 +113,7 @@ pub(super) fn a_heartbeat_waits_for_a_quorum() -> Result<(), String> {
 pub(super) fn a_session_that_the_log_ends_has_no_lease() -> Result<(), String> {
     let mut leader = Leader::new()?;
     let client = leader.open(1)?;
-    leader.holds_proposals = true;
+    leader.hold_proposals();
     leader.pass(11_000)?;
     leader.ask_session(2);
     leader.run()?;
@@ -120,7 +123,7 @@ pub(super) fn a_session_that_the_log_ends_has_no_lease() -> Result<(), String> {
     leader.pass(200)?;
     leader.commit()?;
     leader.pass(200)?;
-    if leader.execution.state().session(client.session).is_some() {
+    if leader.state().session(client.session).is_some() {
         return Err("the session does not expire".to_owned());
     }
     match leader.acknowledged.as_slice() {
@@ -136,14 +139,14 @@ pub(super) fn a_session_that_the_log_ends_has_no_lease() -> Result<(), String> {
 pub(super) fn a_session_expires_after_a_quorum_round() -> Result<(), String> {
     let mut leader = Leader::new()?;
     let client = leader.open(1)?;
-    leader.holds_barriers = true;
+    leader.hold_barriers();
     leader.pass(15_000)?;
-    if leader.execution.state().session(client.session).is_none() {
+    if leader.state().session(client.session).is_none() {
         return Err("the session expires while no quorum answers".to_owned());
     }
     leader.answer_barriers()?;
     leader.pass(1_000)?;
-    match leader.execution.state().session(client.session) {
+    match leader.state().session(client.session) {
         None => Ok(()),
         Some(_) => Err("the session does not expire once a quorum has answered".to_owned()),
     }
@@ -154,12 +157,12 @@ pub(super) fn a_session_expires_after_a_quorum_round() -> Result<(), String> {
 pub(super) fn a_session_that_attaches_does_not_expire() -> Result<(), String> {
     let mut leader = Leader::new()?;
     let client = leader.open(1)?;
-    leader.holds_barriers = true;
+    leader.hold_barriers();
     leader.pass(11_000)?;
     leader.ask_again(&client);
     leader.answer_barriers()?;
     leader.pass(1_000)?;
-    match leader.execution.state().session(client.session) {
+    match leader.state().session(client.session) {
         Some(_) => Ok(()),
         None => Err("the session expires while its client attaches".to_owned()),
     }
@@ -170,7 +173,7 @@ pub(super) fn a_session_that_attaches_does_not_expire() -> Result<(), String> {
 pub(super) fn requests_are_resent_after_a_leader_change() -> Result<(), String> {
     let mut leader = Leader::new()?;
     let mut client = leader.open(1)?;
-    leader.holds_proposals = true;
+    leader.hold_proposals();
     let id = leader.ask(&mut client, create("/a", false));
     leader.run()?;
     leader.elect()?;
@@ -201,7 +204,7 @@ pub(super) fn a_sessions_end_fits_one_entry() -> Result<(), String> {
         refused |= leader.call(&mut client, node)?.is_err();
     }
     let reply = leader.call(&mut client, Operation::CloseSession)?;
-    if leader.execution.state().session(client.session).is_some() {
+    if leader.state().session(client.session).is_some() {
         return Err(format!(
             "closing the session returns {reply:?}, but the session still exists"
         ));
@@ -237,7 +240,7 @@ pub(super) fn a_large_session_ends_in_steps() -> Result<(), String> {
         let created = leader.call(&mut client, write)?;
         created.map_err(|refusal| refusal.to_string())?;
     }
-    leader.holds_proposals = true;
+    leader.hold_proposals();
     leader.ask(&mut client, Operation::CloseSession);
     leader.run()?;
     leader.append()?;
@@ -245,7 +248,7 @@ pub(super) fn a_large_session_ends_in_steps() -> Result<(), String> {
     let returned = leader.ask_again(&client);
     leader.run()?;
     leader.commit()?;
-    if leader.execution.state().session(client.session).is_some() {
+    if leader.state().session(client.session).is_some() {
         return Err("the closed session still exists".to_owned());
     }
     match leader.frames(returned).as_slice() {
@@ -259,7 +262,7 @@ pub(super) fn a_large_session_ends_in_steps() -> Result<(), String> {
 pub(super) fn a_restored_cluster_has_other_secrets() -> Result<(), String> {
     let mut leader = Leader::new()?;
     let client = leader.open(1)?;
-    let state = leader.execution.state_mut();
+    let state = leader.execution().state_mut();
     let secret = state.session(client.session).map(|session| session.secret);
     let (meta, records) = all_records(state).ok_or("the state has too many views")?;
     let records = records.into_iter();
@@ -281,14 +284,14 @@ pub(super) fn a_restored_cluster_has_other_secrets() -> Result<(), String> {
 pub(super) fn a_new_leader_waits_for_its_first_entry() -> Result<(), String> {
     let mut leader = Leader::new()?;
     let (mut first, mut second) = (leader.open(1)?, leader.open(2)?);
-    leader.holds_proposals = true;
+    leader.hold_proposals();
     leader.ask(&mut first, create("/a", false));
     leader.run()?;
     leader.append()?;
     leader.begin_term();
     let id = leader.ask(&mut second, create("/a", false));
     leader.pass(100)?;
-    if !leader.proposed.is_empty() {
+    if !leader.testbed.proposed.is_empty() {
         return Err("the leader executes a request before its first entry".to_owned());
     }
     leader.commit_first_entry()?;

@@ -14,8 +14,8 @@ pub(super) fn the_state_stays_within_its_room() -> Result<(), String> {
     let mut client = leader.open(1)?;
     let large = |path| TreeOperation::create(path, vec![0; 100_000], NodeKind::PERSISTENT).into();
     leader.call_ok(&mut client, large("/a"))?;
-    let size = leader.execution.state().counters().bytes;
-    leader.execution.set_state_limit(size - 10_000);
+    let size = leader.state().counters().bytes;
+    leader.execution().set_state_limit(size - 10_000);
     match leader.call(&mut client, large("/b"))? {
         Err(refusal) if refusal.code() == "memory-full" => {}
         other => return Err(format!("a node beyond the room returns {other:?}")),
@@ -49,7 +49,7 @@ pub(super) fn writes_wait_for_the_rate_of_their_role() -> Result<(), String> {
     }
     for (millis, exists) in [(1_500, false), (1_000, true)] {
         leader.pass(millis)?;
-        if leader.execution.state().node("/5").is_some() != exists {
+        if leader.state().node("/5").is_some() != exists {
             return Err(format!(
                 "the node must exist: {exists}, after {millis} ms more"
             ));
@@ -70,7 +70,7 @@ pub(super) fn a_team_removes_only_its_own_name() -> Result<(), String> {
         }
     }
     leader.call_ok(&mut teams[1], Operation::RemoveComponent { digest })?;
-    let component = leader.execution.state().component(digest);
+    let component = leader.state().component(digest);
     let names = Vec::from_iter(component.into_iter().flat_map(|of| of.names()));
     match names == ["a"] {
         true => Ok(()),

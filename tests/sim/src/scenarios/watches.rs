@@ -19,7 +19,7 @@ pub(super) fn a_watch_resumes_where_history_begins() -> Result<(), String> {
     for number in 0..40 {
         let reply = leader.call(&mut client, create(&format!("/n{number}"), false))?;
         reply.map_err(|refusal| refusal.to_string())?;
-        changed.push(leader.execution.state().zxid());
+        changed.push(leader.state().zxid());
     }
     let (mut compacted, mut resumed) = (0, 0);
     for (number, pair) in (1..).zip(changed.windows(2)) {
@@ -65,12 +65,12 @@ pub(super) fn progress_does_not_overtake_history() -> Result<(), String> {
         ..Limits::default()
     })?;
     let mut client = leader.open(1)?;
-    let start = leader.execution.state().zxid();
+    let start = leader.state().zxid();
     let mut expected = Vec::new();
     for number in 0..40 {
         let reply = leader.call(&mut client, create(&format!("/n{number}"), false))?;
         reply.map_err(|refusal| refusal.to_string())?;
-        expected.push(leader.execution.state().zxid());
+        expected.push(leader.state().zxid());
     }
     let watch = Watch {
         id: WatchId(1),

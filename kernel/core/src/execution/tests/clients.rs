@@ -1,34 +1,20 @@
 //! The clients of a test cluster: the frames that they send and receive.
 
-use folkmoot_proto::access::Credential;
 use folkmoot_proto::client::{
-    ClientFrame, ControlReply, Guard, NodeKind, Operation, Query, Read, RecordingPart, Request,
-    ServerFrame, TreeOperation, Watch,
+    ClientFrame, ControlReply, Guard, NodeKind, Operation, Query, Read, RecordingPart, ServerFrame,
+    TreeOperation, Watch,
 };
 use folkmoot_proto::group::{GroupOperation, MemberSpec};
 use folkmoot_proto::partition::MapOperation;
 use folkmoot_proto::reply::{Outcome, Reply, TreeOutcome};
-use folkmoot_proto::{
-    ConnEpoch, Digest, ReadId, RequestId, ServerId, SessionId, SessionSecret, Tick, Zxid,
-};
+use folkmoot_proto::{Digest, ReadId, RequestId, ServerId, SessionSecret, Tick, Zxid};
 
 use super::cluster::Cluster;
+pub(super) use crate::execution::testbed::Client;
 use crate::execution::{ClientEvent, ConnectionId, StreamId};
 
 /// The round-trip time of all connections.
 pub(super) const RTT_MICROS: u32 = 1_500;
-
-/// A client with one session at one server.
-#[derive(Clone, Debug)]
-pub(super) struct Client {
-    pub(super) server: ServerId,
-    pub(super) stream: StreamId,
-    pub(super) secret: SessionSecret,
-    pub(super) session: SessionId,
-    pub(super) epoch: ConnEpoch,
-    pub(super) next: RequestId,
-    pub(super) acked: RequestId,
-}
 
 impl Cluster {
     /// Creates a cluster, and opens a session at one of its servers.
@@ -51,39 +37,13 @@ impl Cluster {
         self.run();
     }
 
-    pub(super) fn frame(&mut self, at: ServerId, stream: StreamId, frame: ClientFrame) {
-        let now = self.now();
-        let event = ClientEvent::Frame {
-            connection: ConnectionId(stream.0),
-            credential: self
-                .credentials
-                .get(&stream)
-                .cloned()
-                .unwrap_or_else(Credential::client),
-            stream,
-            frame,
-        };
-        self.server(at).execution.handle_client(now, event);
-    }
-
     /// Closes a stream on the client's side.
     pub(super) fn close_by_client(&mut self, at: ServerId, stream: StreamId) {
-        let now = self.now();
         let event = ClientEvent::StreamClosed {
             stream,
             by_client: true,
         };
-        self.server(at).execution.handle_client(now, event);
-    }
-
-    pub(super) fn new_stream(&mut self) -> StreamId {
-        self.streams += 1;
-        StreamId(self.streams)
-    }
-
-    pub(super) fn new_secret(&mut self) -> SessionSecret {
-        self.secrets += 1;
-        SessionSecret([self.secrets; 32])
+        self.client_event(at, event);
     }
 
     /// Opens a session with a timeout of 10 s.
@@ -163,53 +123,8 @@ impl Cluster {
         secret: SessionSecret,
     ) -> Client {
         let first = self.frames.entry(stream).or_default().pop_front();
-        let Some(ServerFrame::Attached {
-            session,
-            epoch,
-            last_id,
-            ..
-        }) = first
-        else {
-            panic!("not attached: {first:?}");
-        };
-        Client {
-            server: at,
-            stream,
-            secret,
-            session,
-            epoch,
-            next: last_id.next(),
-            acked: RequestId::ZERO,
-        }
-    }
-
-    /// Sends a request with the given id.
-    pub(super) fn send_as(&mut self, client: &Client, id: RequestId, operation: Operation) {
-        self.send_guarded(client, id, Vec::new(), operation);
-    }
-
-    fn send_guarded(
-        &mut self,
-        client: &Client,
-        id: RequestId,
-        guards: Vec<Guard>,
-        operation: Operation,
-    ) {
-        let request = Request {
-            id,
-            acked_up_to: client.acked,
-            guards,
-            operation,
-        };
-        self.frame(client.server, client.stream, ClientFrame::Request(request));
-    }
-
-    /// Sends the session's next request.
-    pub(super) fn send(&mut self, client: &mut Client, operation: Operation) -> RequestId {
-        let id = client.next;
-        client.next = id.next();
-        self.send_as(client, id, operation);
-        id
+        let client = Client::attached((at, stream), secret, first.as_ref());
+        client.unwrap_or_else(|| panic!("not attached: {first:?}"))
     }
 
     /// Same as [`Cluster::send`], and runs the cluster.
@@ -264,35 +179,13 @@ impl Cluster {
         }
     }
 
-    pub(super) fn next_frame(&mut self, client: &Client) -> Option<ServerFrame> {
-        self.frames.entry(client.stream).or_default().pop_front()
-    }
-
-    pub(super) fn frames(&mut self, client: &Client) -> Vec<ServerFrame> {
-        self.frames_of(client.stream)
-    }
-
-    pub(super) fn frames_of(&mut self, stream: StreamId) -> Vec<ServerFrame> {
-        core::mem::take(self.frames.entry(stream).or_default()).into()
-    }
-
     pub(super) fn heartbeat(&mut self, client: &Client, sequence: u64) {
         self.late_heartbeat(client, sequence, self.now);
     }
 
     /// Sends a heartbeat that arrived at the server at `arrived`, and that it handles now.
     pub(super) fn late_heartbeat(&mut self, client: &Client, sequence: u64, arrived: Tick) {
-        let now = self.now();
-        let event = ClientEvent::Heartbeat {
-            connection: ConnectionId(client.stream.0),
-            sequence,
-            arrived,
-            rtt_micros: RTT_MICROS,
-            sessions: vec![(client.session, client.epoch)],
-        };
-        self.server(client.server)
-            .execution
-            .handle_client(now, event);
+        self.send_heartbeat(client, sequence, arrived, RTT_MICROS);
     }
 
     /// Returns the sequence numbers of the client's acknowledged heartbeats.
