@@ -3,7 +3,7 @@
 use folkmoot_proto::access::{AccessQuery, Applied, SetAccess};
 pub use folkmoot_proto::access::{
     Credential, CutSession, Decision, Document, Gauge, Preview, Proof, Quota, QuotaUsage, Right,
-    Role, RoleUsage, Token, Usages, Versioned, Whoami,
+    Role, RoleUsage, Token, UnknownRight, Usages, Versioned, Whoami,
 };
 use folkmoot_proto::client::{KernelOperation, Query, ReadOutcome};
 use serde::de::DeserializeOwned;

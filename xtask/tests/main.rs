@@ -6,6 +6,7 @@ mod conventions;
 mod documents;
 mod monitoring;
 mod packages;
+mod signatures;
 mod targets;
 
 use std::fs;

@@ -28,16 +28,74 @@ pub struct Addresses {
     client_port: u16,
 }
 
+/// The reason why the addresses of a server, or its id, are refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum AddressError {
+    #[error("{text:?} is not of the form HOST:PEERPORT/CLIENTPORT, such as 10.0.0.1:7101/7201")]
+    MalformedAddresses { text: String },
+    #[error("{text:?} is not of the form ID=HOST:PEERPORT/CLIENTPORT")]
+    MalformedServer { text: String },
+    #[error("server ids start at 1")]
+    ZeroId,
+    #[error("the host {host:?} {problem}")]
+    Host { host: String, problem: BadHost },
+    #[error("nobody can connect to port 0: choose a port from 1 to 65535")]
+    ZeroPort,
+    #[error("port {port} is given twice: other servers and clients need a port each")]
+    DuplicatePort { port: u16 },
+}
+
+/// The problem of a host. Its message continues a sentence that names the host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum BadHost {
+    #[error("is not the address of one machine: give the address that others connect to")]
+    NotUnicast,
+    #[error("is link-local, and needs an interface: use another address of the machine")]
+    LinkLocal,
+    #[error("is a URL: give only the host")]
+    Url,
+    #[error("contains a space: remove it")]
+    Space,
+    #[error("contains a port: a server has two, as in HOST:7101/7201, and none for elections")]
+    Port,
+    #[error("is neither an IP address nor a host name")]
+    Malformed,
+}
+
+impl ServerSpec {
+    /// Parses `ID=HOST:PEERPORT/CLIENTPORT`.
+    pub fn parse(text: &str) -> Result<Self, AddressError> {
+        let bad = || AddressError::MalformedServer { text: text.into() };
+        let (id, addresses) = text.trim().split_once('=').ok_or_else(bad)?;
+        match id.parse().map_err(|_| bad())? {
+            0 => Err(AddressError::ZeroId),
+            id => Ok(Self {
+                id: ServerId(id),
+                addresses: Addresses::parse(addresses)?,
+            }),
+        }
+    }
+}
+
 impl Addresses {
-    pub fn new(host: &str, peer_port: u16, client_port: u16) -> Result<Self, String> {
+    /// Parses `HOST:PEERPORT/CLIENTPORT`.
+    pub fn parse(text: &str) -> Result<Self, AddressError> {
+        let bad = || AddressError::MalformedAddresses { text: text.into() };
+        let (host, ports) = text.rsplit_once(':').ok_or_else(bad)?;
+        let (peer, client) = ports.split_once('/').ok_or_else(bad)?;
+        let port = |text: &str| text.parse().map_err(|_| bad());
+        Self::try_new(host, port(peer)?, port(client)?)
+    }
+
+    pub fn try_new(host: &str, peer_port: u16, client_port: u16) -> Result<Self, AddressError> {
         let host = checked_host(host)?;
         if peer_port == 0 || client_port == 0 {
-            return Err("nobody can connect to port 0: choose a port from 1 to 65535".to_owned());
+            return Err(AddressError::ZeroPort);
         }
         if peer_port == client_port {
-            return Err(format!(
-                "port {peer_port} is given twice: other servers and clients need a port each"
-            ));
+            return Err(AddressError::DuplicatePort { port: peer_port });
         }
         Ok(Self {
             host,
@@ -109,25 +167,22 @@ fn literal(host: &str) -> Option<IpAddr> {
     Some(ip.to_canonical())
 }
 
-fn checked_host(host: &str) -> Result<String, String> {
-    let reason = match literal(host) {
+fn checked_host(host: &str) -> Result<String, AddressError> {
+    let problem = match literal(host) {
         Some(ip) if ip.is_unspecified() || ip.is_multicast() || ip == Ipv4Addr::BROADCAST => {
-            "is not the address of one machine: give the address that others connect to"
+            BadHost::NotUnicast
         }
-        Some(IpAddr::V6(ip)) if ip.is_unicast_link_local() => {
-            "is link-local, and needs an interface: use another address of the machine"
-        }
+        Some(IpAddr::V6(ip)) if ip.is_unicast_link_local() => BadHost::LinkLocal,
         Some(IpAddr::V6(ip)) => return Ok(format!("[{ip}]")),
         Some(IpAddr::V4(ip)) => return Ok(ip.to_string()),
         None if is_name(host) => return Ok(host.to_ascii_lowercase()),
-        None if host.contains("://") => "is a URL: give only the host",
-        None if host.contains(char::is_whitespace) => "contains a space: remove it",
-        None if host.matches(':').count() == 1 => {
-            "contains a port: a server has two, as in HOST:7101/7201, and none for elections"
-        }
-        None => "is neither an IP address nor a host name",
+        None if host.contains("://") => BadHost::Url,
+        None if host.contains(char::is_whitespace) => BadHost::Space,
+        None if host.matches(':').count() == 1 => BadHost::Port,
+        None => BadHost::Malformed,
     };
-    Err(format!("the host {host:?} {reason}"))
+    let host = host.to_owned();
+    Err(AddressError::Host { host, problem })
 }
 
 fn is_name(host: &str) -> bool {
@@ -144,19 +199,12 @@ fn is_name(host: &str) -> bool {
     name.len() <= NAME_BYTES_MAX && name.split('.').all(is_label) && has_letter
 }
 
+/// [`Addresses::parse`] has a typed error.
 impl FromStr for Addresses {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bad = || {
-            format!(
-                "{text:?} is not of the form HOST:PEERPORT/CLIENTPORT, such as 10.0.0.1:7101/7201"
-            )
-        };
-        let (host, ports) = text.rsplit_once(':').ok_or_else(bad)?;
-        let (peer, client) = ports.split_once('/').ok_or_else(bad)?;
-        let port = |text: &str| text.parse().map_err(|_| bad());
-        Self::new(host, port(peer)?, port(client)?)
+        Self::parse(text).map_err(|error| error.to_string())
     }
 }
 
@@ -169,23 +217,16 @@ impl Serialize for Addresses {
 impl<'de> Deserialize<'de> for Addresses {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        text.parse().map_err(serde::de::Error::custom)
+        Self::parse(&text).map_err(serde::de::Error::custom)
     }
 }
 
+/// [`ServerSpec::parse`] has a typed error.
 impl FromStr for ServerSpec {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bad = || format!("{text:?} is not of the form ID=HOST:PEERPORT/CLIENTPORT");
-        let (id, addresses) = text.trim().split_once('=').ok_or_else(bad)?;
-        match id.parse().map_err(|_| bad())? {
-            0 => Err("server ids start at 1".to_owned()),
-            id => Ok(Self {
-                id: ServerId(id),
-                addresses: addresses.parse()?,
-            }),
-        }
+        Self::parse(text).map_err(|error| error.to_string())
     }
 }
 

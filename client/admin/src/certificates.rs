@@ -26,15 +26,31 @@ pub enum Owner {
     Server(ServerId),
 }
 
+/// The error for a text that names no [`Owner`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("it must be `client` or the id of a server")]
+#[non_exhaustive]
+pub struct UnknownOwner {
+    pub text: String,
+}
+
+impl Owner {
+    /// Parses `client`, or the id of a server.
+    pub fn parse(text: &str) -> Result<Self, UnknownOwner> {
+        match text.parse() {
+            Ok(server) if server > 0 => Ok(Self::Server(ServerId(server))),
+            _ if text == "client" => Ok(Self::Client),
+            _ => Err(UnknownOwner { text: text.into() }),
+        }
+    }
+}
+
+/// [`Owner::parse`] has a typed error.
 impl FromStr for Owner {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match text.parse() {
-            Ok(server) if server > 0 => Ok(Self::Server(ServerId(server))),
-            _ if text == "client" => Ok(Self::Client),
-            _ => Err("it must be `client` or the id of a server".to_owned()),
-        }
+        Self::parse(text).map_err(|error| error.to_string())
     }
 }
 

@@ -18,6 +18,7 @@ pub mod join;
 pub mod multi;
 pub mod nodes;
 mod pki;
+mod renamed;
 pub mod retry;
 pub mod servers;
 pub mod status;

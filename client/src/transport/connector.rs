@@ -360,9 +360,10 @@ impl Dialler {
             return Err(failed(CLOSED.to_owned()));
         }
         let found = timeout(self.resolve_timeout, self.names.addresses(endpoint));
-        let found = found
-            .await
-            .unwrap_or_else(|_| Err("no name server answers".to_owned()));
+        let found = match found.await {
+            Ok(found) => found.map_err(|error| error.to_string()),
+            Err(_) => Err("no name server answers".to_owned()),
+        };
         let mut addresses = found.map_err(|reason| AttemptError::Unresolved { reason })?;
         // Try one address of each family first, because often one family has no route.
         if let Some(first) = addresses.first().map(SocketAddr::is_ipv4)

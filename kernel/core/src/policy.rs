@@ -8,7 +8,7 @@ mod schema;
 
 use folkmoot_proto::Digest;
 
-pub use schema::{Kind, ROWS_MAX, Schema};
+pub use schema::{BadColumn, BadOutput, Kind, ROWS_MAX, Schema};
 
 /// The id of a call, never reused by the same execution machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -15,7 +15,20 @@ use tokio::sync::watch;
 const PROMPT: Duration = Duration::from_millis(30);
 
 /// The addresses of a name, at least one, or the reason why there are none.
-pub type Found = Result<Vec<SocketAddr>, String>;
+pub type Found = Result<Vec<SocketAddr>, LookUpError>;
+
+/// The reason why a name has no addresses. All callers that wait for one look-up get a copy.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum LookUpError {
+    /// The error of the system's resolver.
+    #[error(transparent)]
+    Failed(Arc<io::Error>),
+    #[error("the name has no address")]
+    NoAddress,
+    /// The runtime has stopped.
+    #[error("the look-up was cancelled")]
+    Cancelled,
+}
 
 /// The names that were looked up, each as `HOST:PORT`. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -84,7 +97,7 @@ impl Names {
         };
         let found = pending.wait_for(Option::is_some).await;
         let found = found.ok().and_then(|found| found.clone());
-        found.unwrap_or_else(|| Err("the look-up was cancelled".to_owned()))
+        found.unwrap_or(Err(LookUpError::Cancelled))
     }
 
     async fn finish(
@@ -94,8 +107,8 @@ impl Names {
         done: watch::Sender<Option<Found>>,
     ) {
         let found = match ask.await {
-            Ok(addresses) if addresses.is_empty() => Err("the name has no address".to_owned()),
-            found => found.map_err(|error| error.to_string()),
+            Ok(addresses) if addresses.is_empty() => Err(LookUpError::NoAddress),
+            found => found.map_err(|error| LookUpError::Failed(Arc::new(error))),
         };
         if let Ok(addresses) = &found {
             let mut names = self.lock();
@@ -140,13 +153,16 @@ mod tests {
         assert!(tokio::time::timeout(Duration::ZERO, late).await.is_err());
         answer.send(addresses(1)).unwrap();
         // It joins the look-up in progress.
-        assert_eq!(names.look_up_by(NAME, pending()).await, Ok(addresses(1)));
+        assert_eq!(
+            names.look_up_by(NAME, pending()).await.unwrap(),
+            addresses(1)
+        );
 
         let fails = names.look_up_by(NAME, ready(Err(io::Error::other("no answer"))));
-        assert_eq!(names.or_known(NAME, fails).await, Ok(addresses(1)));
+        assert_eq!(names.or_known(NAME, fails).await.unwrap(), addresses(1));
         let moved = ready(Ok(addresses(2)));
-        assert_eq!(names.look_up_by(NAME, moved).await, Ok(addresses(2)));
+        assert_eq!(names.look_up_by(NAME, moved).await.unwrap(), addresses(2));
         let silent = names.look_up_by(NAME, pending());
-        assert_eq!(names.or_known(NAME, silent).await, Ok(addresses(2)));
+        assert_eq!(names.or_known(NAME, silent).await.unwrap(), addresses(2));
     }
 }

@@ -15,7 +15,7 @@ use crate::limits::{
     GROUP_NAME_BYTES_MAX, MEMBER_CAPACITIES_MAX, MEMBER_META_BYTES_MAX, MEMBER_META_MAX,
     MEMBER_TEXT_BYTES_MAX, RETENTION_MS_MAX,
 };
-use crate::{LogTime, SessionId, SessionSecret, WallTime, Zxid};
+use crate::{InvalidValue, LogTime, SessionId, SessionSecret, WallTime, Zxid};
 
 /// The parent of all groups.
 pub const GROUPS: &str = "/folkmoot/groups";
@@ -97,13 +97,12 @@ impl GroupConfig {
     ///
     /// # Errors
     ///
-    /// A value is out of bounds. The error is a message for the user.
-    pub fn check(&self) -> Result<(), String> {
+    /// A value is out of bounds.
+    pub fn validate(&self) -> Result<(), InvalidValue> {
         match self.retention_ms {
-            Some(millis) if millis > RETENTION_MS_MAX => Err(format!(
-                "retention_ms can be at most {RETENTION_MS_MAX}, not {millis}: choose a shorter \
-                 time, or keep members forever"
-            )),
+            Some(millis) if millis > RETENTION_MS_MAX => {
+                Err(InvalidValue::RetentionTooLong { millis })
+            }
             _ => Ok(()),
         }
     }
@@ -153,28 +152,24 @@ impl MemberSpec {
     ///
     /// # Errors
     ///
-    /// A value exceeds its limit or is malformed. The error is a message for the user.
-    pub fn check(&self) -> Result<(), String> {
+    /// A value exceeds its limit or is malformed.
+    pub fn validate(&self) -> Result<(), InvalidValue> {
         check_text("an address", &self.address)?;
         check_text("a zone", &self.zone)?;
         if !self.zone.is_empty() && self.zone.split('/').any(str::is_empty) {
-            return Err(format!(
-                "invalid zone {:?}: use a name, or names separated by '/', such as zone/rack",
-                self.zone
-            ));
+            let zone = self.zone.clone();
+            return Err(InvalidValue::Zone { zone });
         }
         if self.capacity.len() > MEMBER_CAPACITIES_MAX {
-            return Err(format!(
-                "a member can have at most {MEMBER_CAPACITIES_MAX} capacities"
-            ));
+            let count = self.capacity.len();
+            return Err(InvalidValue::TooManyCapacities { count });
         }
         if self.capacity.contains(&0) {
-            return Err("a capacity must be at least 1".to_owned());
+            return Err(InvalidValue::ZeroCapacity);
         }
         if self.meta.len() > MEMBER_META_MAX {
-            return Err(format!(
-                "a member can have at most {MEMBER_META_MAX} entries of metadata"
-            ));
+            let count = self.meta.len();
+            return Err(InvalidValue::TooManyMetadataEntries { count });
         }
         let bytes: usize = self
             .meta
@@ -182,9 +177,7 @@ impl MemberSpec {
             .map(|(key, value)| key.len() + value.len())
             .sum();
         if bytes > MEMBER_META_BYTES_MAX {
-            return Err(format!(
-                "the metadata of a member can have at most {MEMBER_META_BYTES_MAX} bytes, not {bytes}"
-            ));
+            return Err(InvalidValue::MetadataTooLarge { bytes });
         }
         Ok(())
     }
@@ -195,18 +188,15 @@ impl MemberSpec {
 ///
 /// # Errors
 ///
-/// The name is invalid. The error is a message for the user.
-pub fn check_name(what: &str, name: &str) -> Result<(), String> {
+/// The name is invalid.
+pub fn check_name(what: &'static str, name: &str) -> Result<(), InvalidValue> {
     let allowed = |char: char| char.is_ascii_alphanumeric() || "-_.:".contains(char);
     let fits = (1..=GROUP_NAME_BYTES_MAX).contains(&name.len());
     if fits && name.chars().all(allowed) && name != "." && name != ".." {
         return Ok(());
     }
-    let shown: String = name.chars().take(GROUP_NAME_BYTES_MAX).collect();
-    Err(format!(
-        "invalid {what} name {shown:?}: use 1 to {GROUP_NAME_BYTES_MAX} letters, digits, '-', '_', \
-         '.' and ':'"
-    ))
+    let name = name.chars().take(GROUP_NAME_BYTES_MAX).collect();
+    Err(InvalidValue::Name { what, name })
 }
 
 /// Checks an address, a zone, or the label of a partition: the size, and that there are no control
@@ -214,15 +204,14 @@ pub fn check_name(what: &str, name: &str) -> Result<(), String> {
 ///
 /// # Errors
 ///
-/// The text is invalid. The error is a message for the user.
-pub fn check_text(what: &str, text: &str) -> Result<(), String> {
+/// The text is invalid.
+pub fn check_text(what: &'static str, text: &str) -> Result<(), InvalidValue> {
     if text.len() > MEMBER_TEXT_BYTES_MAX {
-        return Err(format!(
-            "{what} can have at most {MEMBER_TEXT_BYTES_MAX} bytes"
-        ));
+        let bytes = text.len();
+        return Err(InvalidValue::TextTooLong { what, bytes });
     }
     if text.chars().any(char::is_control) {
-        return Err(format!("{what} must not contain control characters"));
+        return Err(InvalidValue::ControlCharacter { what });
     }
     Ok(())
 }
@@ -418,7 +407,7 @@ mod tests {
     #[test]
     fn the_description_of_a_member_is_checked() {
         let spec = MemberSpec::at("10.0.0.1:80");
-        assert_eq!(spec.check(), Ok(()));
+        assert_eq!(spec.validate(), Ok(()));
         let bad = [
             MemberSpec {
                 capacity: vec![0],
@@ -442,7 +431,7 @@ mod tests {
             },
         ];
         for spec in bad {
-            assert!(spec.check().is_err());
+            assert!(spec.validate().is_err());
         }
         for name in ["", ".", "..", "a/b", "a b", &"n".repeat(200)] {
             assert!(check_name("group", name).is_err(), "{name:?}");

@@ -40,6 +40,7 @@ pub mod ids;
 pub mod import;
 pub mod intent;
 mod kind;
+mod invalid;
 pub mod limits;
 pub mod partition;
 pub mod path;
@@ -54,5 +55,6 @@ pub mod zookeeper;
 
 pub use ids::*;
 pub use kind::ErrorKind;
+pub use invalid::InvalidValue;
 pub use path::{NodePath, PathError, split_last};
 pub use renamed::MemberId;

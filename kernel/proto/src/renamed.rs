@@ -1,9 +1,9 @@
-//! The names that the first release used.
+//! The names that earlier releases used.
 #![allow(non_upper_case_globals, reason = "the constants stand for variants")]
 
 use crate::WallTime;
-use crate::group::MemberRecord;
-use crate::partition::MoveReason;
+use crate::group::{GroupConfig, MemberRecord, MemberSpec};
+use crate::partition::{Layout, MapConfig, MoveReason, PartitionChange};
 use crate::released::{Refusal, WatchEnd};
 
 /// Deprecated: use [`ServerId`](crate::ServerId). It is not a type alias, because `MemberId(1)`
@@ -49,5 +49,45 @@ impl MemberRecord {
     #[deprecated(note = "use `MemberRecord::update_state`")]
     pub fn tell(&mut self, why: &str, now: WallTime) {
         self.update_state(why, now);
+    }
+}
+
+#[doc(hidden)]
+impl GroupConfig {
+    #[deprecated(note = "use `GroupConfig::validate`")]
+    pub fn check(&self) -> Result<(), String> {
+        self.validate().map_err(|error| error.to_string())
+    }
+}
+
+#[doc(hidden)]
+impl MemberSpec {
+    #[deprecated(note = "use `MemberSpec::validate`")]
+    pub fn check(&self) -> Result<(), String> {
+        self.validate().map_err(|error| error.to_string())
+    }
+}
+
+#[doc(hidden)]
+impl MapConfig {
+    #[deprecated(note = "use `MapConfig::validate`")]
+    pub fn check(&self) -> Result<(), String> {
+        self.validate().map_err(|error| error.to_string())
+    }
+}
+
+#[doc(hidden)]
+impl Layout {
+    #[deprecated(note = "use `Layout::validate`")]
+    pub fn check(&self) -> Result<(), String> {
+        self.validate().map_err(|error| error.to_string())
+    }
+}
+
+#[doc(hidden)]
+impl PartitionChange {
+    #[deprecated(note = "use `PartitionChange::validate`")]
+    pub fn check(&self) -> Result<(), String> {
+        self.validate().map_err(|error| error.to_string())
     }
 }

@@ -88,12 +88,14 @@ pub fn check_invariants(input: &Input, plan: &Plan) -> Result<(), String> {
             members: &holders,
             owner: owner.map(index),
         };
-        invariants.check(&mut placement, facts, &members)?;
+        let checked = invariants.check(&mut placement, facts, &members);
+        checked.map_err(|broken| broken.to_string())?;
         for member in members.iter().filter(|member| !holders.contains(member)) {
             invariants.gets_partitions(*member);
         }
     }
-    invariants.check_capacities(&mut placement)
+    let checked = invariants.check_capacities(&mut placement);
+    checked.map_err(|broken| broken.to_string())
 }
 
 /// The placement that the input of a policy describes.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use folkmoot_proto::access::{Right, Target, check_identity};
+use folkmoot_proto::access::{BadIdentity, BadTarget, Right, Target, check_identity};
 
 use crate::args::whole_seconds;
 
@@ -80,10 +80,10 @@ pub(super) struct CanI {
     pub(super) file: Vec<PathBuf>,
 }
 
-fn target(text: &str) -> Result<String, String> {
+fn target(text: &str) -> Result<String, BadTarget> {
     Target::parse(text).map(|_| text.to_owned())
 }
 
-fn identity(text: &str) -> Result<String, String> {
+fn identity(text: &str) -> Result<String, BadIdentity> {
     check_identity(text).map(|()| text.to_owned())
 }

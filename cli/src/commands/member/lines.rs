@@ -117,7 +117,7 @@ mod tests {
     /// The format has no escapes, because no name needs them.
     #[test]
     fn every_name_of_a_partition_is_one_word_for_a_shell() {
-        let is_valid = |name: String| Layout::Names(vec![name]).check().is_ok();
+        let is_valid = |name: String| Layout::Names(vec![name]).validate().is_ok();
         assert!(is_valid("a-_.:0".to_owned()) && !is_valid(String::new()));
         for char in " \t\r\n\0\\'\"$*?[=\u{a0}\u{2028}".chars() {
             assert!(!is_valid(format!("a{char}b")), "{char:?}");

@@ -38,7 +38,7 @@ pub(super) fn several(text: &str) -> Result<Choice, String> {
 fn choice(text: &str, ids: Option<RangeInclusive<u32>>) -> Result<Choice, String> {
     let name = text.strip_prefix(NAME).unwrap_or(text).to_owned();
     if ids.is_none() {
-        check_name("partition", &name)?;
+        check_name("partition", &name).map_err(|error| error.to_string())?;
     }
     Ok(Choice { ids, name })
 }

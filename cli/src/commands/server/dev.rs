@@ -209,7 +209,7 @@ fn prepare(arguments: &Dev) -> Result<PathBuf, Failure> {
     let directory = std::path::absolute(&arguments.data)
         .map_err(|error| Failure::file(&arguments.data, &error))?;
     if !dev_config(&directory).exists() {
-        let addresses = Addresses::new("127.0.0.1", arguments.peer_port, arguments.client_port);
+        let addresses = Addresses::try_new("127.0.0.1", arguments.peer_port, arguments.client_port);
         let server = ServerSpec {
             id: ServerId(1),
             addresses: addresses.map_err(Failure::configuration)?,

@@ -76,7 +76,7 @@ pub(in crate::execution) fn least_growth(operation: &Operation) -> u64 {
         Operation::Map {
             operation: MapOperation::Create { layout, .. },
             ..
-        } if layout.check().is_ok() => layout.count() as u64 * PARTITION_BYTES,
+        } if layout.validate().is_ok() => layout.count() as u64 * PARTITION_BYTES,
         _ => 0,
     }
 }

@@ -40,7 +40,39 @@ pub struct PartitionFacts<'a> {
     pub owner: Option<MemberIndex>,
 }
 
-/// The check of one plan. An error names the broken invariant.
+/// The invariant that a plan breaks. The message becomes part of the map's record.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BrokenInvariant {
+    #[error("partition {0}: it is assigned to no member")]
+    Unassigned(PartitionId),
+    #[error("partition {0}: two replicas are on one member")]
+    DuplicateMember(PartitionId),
+    #[error("partition {0}: it has more replicas than it should")]
+    TooManyReplicas(PartitionId),
+    #[error("partition {partition}: {member} is not allowed to have it")]
+    NotAllowed {
+        partition: PartitionId,
+        member: String,
+    },
+    #[error("partition {partition}: {member} does not accept partitions at the moment")]
+    NotAccepting {
+        partition: PartitionId,
+        member: String,
+    },
+    #[error("partition {0}: it is pinned to another member")]
+    Pinned(PartitionId),
+    #[error("partition {0}: it is frozen")]
+    Frozen(PartitionId),
+    #[error("partition {partition}: {replicas} replicas are in one zone")]
+    SameZone {
+        partition: PartitionId,
+        replicas: usize,
+    },
+    #[error("{member} would exceed its capacity")]
+    OverCapacity { member: String },
+}
+
+/// The check of one plan.
 #[derive(Debug)]
 pub struct Invariants {
     /// Number of zones whose members can get partitions.
@@ -73,17 +105,17 @@ impl Invariants {
         placement: &mut impl Placement,
         before: PartitionFacts<'_>,
         members: &[MemberIndex],
-    ) -> Result<(), String> {
-        let refuse = |what: &str| Err(format!("partition {}: {what}", before.partition));
+    ) -> Result<(), BrokenInvariant> {
+        let partition = before.partition;
         let distinct: BTreeSet<&MemberIndex> = members.iter().collect();
         if members.is_empty() {
-            return refuse("it is assigned to no member");
+            return Err(BrokenInvariant::Unassigned(partition));
         }
         if distinct.len() != members.len() {
-            return refuse("two replicas are on one member");
+            return Err(BrokenInvariant::DuplicateMember(partition));
         }
         if members.len() > placement.replicas() {
-            return refuse("it has more replicas than it should");
+            return Err(BrokenInvariant::TooManyReplicas(partition));
         }
         let spec = before.spec;
         for member in members {
@@ -93,23 +125,24 @@ impl Invariants {
             let allowed = spec.allowed.is_empty() || spec.allowed.binary_search(member).is_ok();
             let facts = placement.member(*member);
             if !allowed {
-                return refuse(&format!("{} is not allowed to have it", facts.name));
+                let member = facts.name.to_owned();
+                return Err(BrokenInvariant::NotAllowed { partition, member });
             }
             if !facts.accepts_partitions {
-                let name = facts.name;
-                return refuse(&format!("{name} does not accept partitions at the moment"));
+                let member = facts.name.to_owned();
+                return Err(BrokenInvariant::NotAccepting { partition, member });
             }
         }
         let owner = members.first().copied();
         let pinned = spec.pin.filter(|pin| placement.member(*pin).lives);
         if pinned.is_some() && owner != pinned {
-            return refuse("it is pinned to another member");
+            return Err(BrokenInvariant::Pinned(partition));
         }
         if spec.frozen && before.owner.is_some() && before.owner != owner {
-            return refuse("it is frozen");
+            return Err(BrokenInvariant::Frozen(partition));
         }
         self.check_zones(placement, before, members)?;
-        self.planned.insert(before.partition, members.to_vec());
+        self.planned.insert(partition, members.to_vec());
         Ok(())
     }
 
@@ -120,7 +153,7 @@ impl Invariants {
         placement: &mut impl Placement,
         before: PartitionFacts<'_>,
         members: &[MemberIndex],
-    ) -> Result<(), String> {
+    ) -> Result<(), BrokenInvariant> {
         let is_bound = before.spec.frozen || !before.spec.allowed.is_empty();
         if members.len() < 2 || self.zones == 0 || is_bound {
             return Ok(());
@@ -132,10 +165,10 @@ impl Invariants {
             let count = of_zone.entry(zone).or_default();
             *count += 1;
             if *count > most {
-                return Err(format!(
-                    "partition {}: {count} replicas are in one zone",
-                    before.partition
-                ));
+                return Err(BrokenInvariant::SameZone {
+                    partition: before.partition,
+                    replicas: *count,
+                });
             }
         }
         Ok(())
@@ -151,7 +184,7 @@ impl Invariants {
     /// # Errors
     ///
     /// Names such a member.
-    pub fn check_capacities(&self, placement: &mut impl Placement) -> Result<(), String> {
+    pub fn check_capacities(&self, placement: &mut impl Placement) -> Result<(), BrokenInvariant> {
         for &member in &self.gains {
             if placement.member(member).capacity.is_empty() {
                 continue;
@@ -174,7 +207,8 @@ impl Invariants {
             let facts = placement.member(member);
             let mut both = carried.iter().zip(facts.capacity);
             if both.any(|(carried, capacity)| carried > capacity) {
-                return Err(format!("{} would exceed its capacity", facts.name));
+                let member = facts.name.to_owned();
+                return Err(BrokenInvariant::OverCapacity { member });
             }
         }
         Ok(())

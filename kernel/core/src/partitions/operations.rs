@@ -105,7 +105,7 @@ fn create(
     layout: Layout,
 ) -> Result<Outcome, Refusal> {
     check_config(draft, &config)?;
-    layout.check().map_err(bad)?;
+    layout.validate().map_err(bad)?;
     if draft.view().map_of(group).is_some() {
         return Err(Refusal::MapExists {
             group: group.to_owned(),
@@ -152,7 +152,7 @@ pub(super) fn check_partitions(draft: &TransactionBuilder, more: usize) -> Resul
 }
 
 fn check_config(draft: &TransactionBuilder, config: &MapConfig) -> Result<(), Refusal> {
-    config.check().map_err(bad)?;
+    config.validate().map_err(bad)?;
     match &config.policy {
         Some(choice) => check_policy(draft, choice),
         None => Ok(()),
@@ -543,6 +543,7 @@ fn is_of(assignment: &Assignment, movement: Zxid) -> bool {
     id == Some(movement) || (id.is_some() && mutation::is_on(Mutation::LateReportTaken))
 }
 
-pub(super) fn bad(reason: String) -> Refusal {
+pub(super) fn bad(reason: impl ToString) -> Refusal {
+    let reason = reason.to_string();
     Refusal::BadMap { reason }
 }

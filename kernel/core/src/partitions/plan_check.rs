@@ -74,7 +74,8 @@ pub(super) fn read(
             });
         }
     }
-    checks.invariants.check_capacities(&mut checks.state)?;
+    let checked = checks.invariants.check_capacities(&mut checks.state);
+    checked.map_err(|broken| broken.to_string())?;
     Ok(CheckedPlan {
         plan,
         left_out: checks.left_out,
@@ -260,7 +261,8 @@ impl<'a, V: View> Checks<'a, V> {
             members: &kept,
             owner: owner.filter(|_| owns),
         };
-        self.invariants.check(state, facts, &members)?;
+        let checked = self.invariants.check(state, facts, &members);
+        checked.map_err(|broken| broken.to_string())?;
         // Offline members that may return get nothing new.
         let mut lives = Vec::with_capacity(members.len());
         let mut incarnations = Vec::with_capacity(members.len());

@@ -21,7 +21,7 @@ pub(super) fn change(
     change: &PartitionChange,
 ) -> Result<(), Refusal> {
     check_count("partitions of a request", partitions.len(), MAP_NAMED_MAX)?;
-    change.check().map_err(bad)?;
+    change.validate().map_err(bad)?;
     let allowed = change.allowed.as_deref().unwrap_or_default();
     check_count(
         "allowed members of a partition",

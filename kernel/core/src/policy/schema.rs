@@ -18,6 +18,42 @@ pub enum Kind {
     Text,
 }
 
+/// The first problem in the tables that a policy has returned.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadOutput {
+    #[error("{count} tables, at most {TABLES_MAX} are allowed")]
+    TooManyTables { count: usize },
+    #[error("the table {table} occurs twice")]
+    DuplicateTable { table: String },
+    #[error("the table {table} has {rows} rows, at most {ROWS_MAX} are allowed")]
+    TooManyRows { table: String, rows: u32 },
+    #[error("the table {table} has {count} columns, at most {COLUMNS_MAX} are allowed")]
+    TooManyColumns { table: String, count: usize },
+    #[error("the column {table}.{column} {problem}")]
+    Column {
+        table: String,
+        column: String,
+        problem: BadColumn,
+    },
+}
+
+/// The problem of a column. Its message continues a sentence that names the column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadColumn {
+    #[error("occurs twice")]
+    Duplicate,
+    #[error("has {found:?} cells, not {expected:?}")]
+    WrongKind { found: Kind, expected: Kind },
+    #[error("has a number that is not finite")]
+    NotFinite,
+    #[error("has {found} cells, not {expected}")]
+    WrongLength { found: usize, expected: usize },
+    #[error("does not have U32 cells")]
+    OffsetsNotU32,
+    #[error("does not divide {listed} cells into lists")]
+    BadOffsets { listed: usize },
+}
+
 /// A table with all of its possible columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Schema {
@@ -228,16 +264,17 @@ impl PolicyWorld {
     ///
     /// # Errors
     ///
-    /// The first problem, as text.
-    pub fn check_output(self, tables: &[Table]) -> Result<(), String> {
+    /// The first problem.
+    pub fn check_output(self, tables: &[Table]) -> Result<(), BadOutput> {
         if tables.len() > TABLES_MAX {
             let count = tables.len();
-            return Err(format!("{count} tables, at most {TABLES_MAX} are allowed"));
+            return Err(BadOutput::TooManyTables { count });
         }
         for (place, table) in tables.iter().enumerate() {
             let before = tables.iter().take(place);
             if before.clone().any(|other| other.name == table.name) {
-                return Err(format!("the table {} occurs twice", table.name));
+                let table = table.name.clone();
+                return Err(BadOutput::DuplicateTable { table });
             }
             check_table(self.output(), table)?;
         }
@@ -245,27 +282,26 @@ impl PolicyWorld {
     }
 }
 
-fn check_table(schemas: &[Schema], table: &Table) -> Result<(), String> {
-    let name = &table.name;
+fn check_table(schemas: &[Schema], table: &Table) -> Result<(), BadOutput> {
     if table.rows > ROWS_MAX {
-        let rows = table.rows;
-        return Err(format!(
-            "the table {name} has {rows} rows, at most {ROWS_MAX} are allowed"
-        ));
+        let (table, rows) = (table.name.clone(), table.rows);
+        return Err(BadOutput::TooManyRows { table, rows });
     }
     if table.columns.len() > COLUMNS_MAX {
-        let count = table.columns.len();
-        return Err(format!(
-            "the table {name} has {count} columns, at most {COLUMNS_MAX} are allowed"
-        ));
+        let (table, count) = (table.name.clone(), table.columns.len());
+        return Err(BadOutput::TooManyColumns { table, count });
     }
     for (place, column) in table.columns.iter().enumerate() {
+        let bad = |problem| BadOutput::Column {
+            table: table.name.clone(),
+            column: column.name.clone(),
+            problem,
+        };
         let before = &mut table.columns.iter().take(place);
         if before.any(|other| other.name == column.name) {
-            return Err(format!("the column {name}.{} occurs twice", column.name));
+            return Err(bad(BadColumn::Duplicate));
         }
-        check_column(schemas, table, &column.name, &column.data)
-            .map_err(|reason| format!("the column {name}.{} {reason}", column.name))?;
+        check_column(schemas, table, &column.name, &column.data).map_err(bad)?;
     }
     Ok(())
 }
@@ -275,7 +311,7 @@ fn check_column(
     table: &Table,
     name: &str,
     cells: &Cells,
-) -> Result<(), String> {
+) -> Result<(), BadColumn> {
     let Some(kind) = cells.kind() else {
         // A type that this version does not support is ignored.
         return Ok(());
@@ -283,12 +319,15 @@ fn check_column(
     if let Some(known) = kind_of(schemas, &table.name, name)
         && known != kind
     {
-        return Err(format!("has {kind:?} cells, not {known:?}"));
+        return Err(BadColumn::WrongKind {
+            found: kind,
+            expected: known,
+        });
     }
     if let Cells::F64s(numbers) = cells
         && !numbers.iter().all(|number| number.is_finite())
     {
-        return Err("has a number that is not finite".to_owned());
+        return Err(BadColumn::NotFinite);
     }
     let rows = table.rows as usize;
     let expected = if let Some(list) = name.strip_suffix(".offsets") {
@@ -304,13 +343,14 @@ fn check_column(
     if cells.len() == expected {
         return Ok(());
     }
-    Err(format!("has {} cells, not {expected}", cells.len()))
+    let found = cells.len();
+    Err(BadColumn::WrongLength { found, expected })
 }
 
 /// Offsets must begin at 0, never decrease, and end with the number of listed cells.
-fn check_offsets(cells: &Cells, listed: usize) -> Result<(), String> {
+fn check_offsets(cells: &Cells, listed: usize) -> Result<(), BadColumn> {
     let Cells::U32s(offsets) = cells else {
-        return Err("does not have U32 cells".to_owned());
+        return Err(BadColumn::OffsetsNotU32);
     };
     let ends = |offset: Option<&u32>| offset.map(|offset| *offset as usize);
     if ends(offsets.first()) == Some(0)
@@ -319,7 +359,7 @@ fn check_offsets(cells: &Cells, listed: usize) -> Result<(), String> {
     {
         return Ok(());
     }
-    Err(format!("does not divide {listed} cells into lists"))
+    Err(BadColumn::BadOffsets { listed })
 }
 
 fn kind_of(schemas: &[Schema], table: &str, column: &str) -> Option<Kind> {
@@ -358,7 +398,7 @@ mod tests {
     #[track_caller]
     fn expect_refused(table: Table, words: &str) {
         let refused = WORLD.check_output(&[table]).expect_err(words);
-        assert!(refused.contains(words), "{refused}");
+        assert!(refused.to_string().contains(words), "{refused}");
     }
 
     #[test]
@@ -410,8 +450,8 @@ mod tests {
         let table = || Table::new("later", 0);
         let refused_tables = WORLD.check_output(&[table(), table()]);
         assert_eq!(
-            refused_tables,
-            Err("the table later occurs twice".to_owned())
+            refused_tables.unwrap_err().to_string(),
+            "the table later occurs twice"
         );
         let column = || Cells::U32s(vec![]);
         expect_refused(

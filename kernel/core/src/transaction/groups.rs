@@ -58,7 +58,7 @@ pub(crate) fn configure(
     group: &str,
     config: GroupConfig,
 ) -> Result<(), Refusal> {
-    config.check().map_err(bad_member)?;
+    config.validate().map_err(bad_member)?;
     make_group(draft, group)?;
     put(draft, &group_path(group), json(&config), None)
 }
@@ -191,7 +191,7 @@ impl<'a> Member<'a> {
         spec: &MemberSpec,
         predecessor: Option<SessionSecret>,
     ) -> Result<(), Refusal> {
-        spec.check().map_err(bad_member)?;
+        spec.validate().map_err(bad_member)?;
         if self.lives_with(draft) == Some(session) {
             return self.change(draft, spec);
         }
@@ -418,7 +418,8 @@ pub(crate) fn is_fenced(record: &MemberRecord, draft: &TransactionBuilder) -> bo
     record.fenced_until.is_some_and(|until| until > now)
 }
 
-pub(crate) fn bad_member(reason: String) -> Refusal {
+pub(crate) fn bad_member(reason: impl ToString) -> Refusal {
+    let reason = reason.to_string();
     Refusal::BadMember { reason }
 }
 

@@ -61,8 +61,8 @@ impl Beat {
             )));
         }
         for member in members {
-            check_name("group", &member.group).map_err(Failure::Invalid)?;
-            check_name("member", &member.id).map_err(Failure::Invalid)?;
+            check_name("group", &member.group)?;
+            check_name("member", &member.id)?;
         }
         if grants.iter().any(|of| of.path.len() > PATH_BYTES_MAX) {
             return Err(Failure::Invalid(format!(

@@ -4,7 +4,7 @@ use folkmoot_proto::client::{AttachRefused, Guard, NotAdmitted, Operation, Watch
 use folkmoot_proto::partition::{PartitionId, PartitionKey, PartitionLoad};
 use folkmoot_proto::reply::Reply;
 use folkmoot_proto::session::{ClientProcess, Revocations};
-use folkmoot_proto::{RequestId, SessionId, SessionSecret, Zxid};
+use folkmoot_proto::{InvalidValue, RequestId, SessionId, SessionSecret, Zxid};
 
 use crate::lease::Terms;
 
@@ -178,6 +178,12 @@ pub enum Failure {
     UnknownWait,
     /// The request is malformed or exceeds a limit, as the text explains.
     Invalid(String),
+}
+
+impl From<InvalidValue> for Failure {
+    fn from(error: InvalidValue) -> Self {
+        Self::Invalid(error.to_string())
+    }
 }
 
 /// The reason why this server cannot serve a request now.

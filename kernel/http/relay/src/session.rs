@@ -60,7 +60,7 @@ impl Task {
                 )));
             }
             Ask::Loads { group, loads } => {
-                check_name("group", &group).map_err(Failure::Invalid)?;
+                check_name("group", &group)?;
                 Self::Loads(group, loads)
             }
             Ask::Watch(watch) => Self::Watch {

@@ -69,13 +69,14 @@ impl Role {
         for member in &self.members {
             match member.strip_suffix('*') {
                 Some(stem) if check_identity(&format!("{stem}x")).is_ok() => {}
-                _ => check_identity(member)?,
+                _ => check_identity(member).map_err(|error| error.to_string())?,
             }
         }
         if self.writes_per_second == Some(0) {
             return Err("writes_per_second is 0: remove the rights to write instead".to_owned());
         }
-        self.grants().try_for_each(|(_, on)| check_pattern(on))
+        let checked = self.grants().try_for_each(|(_, on)| check_pattern(on));
+        checked.map_err(|error| error.to_string())
     }
 }
 
@@ -112,7 +113,8 @@ impl Quota {
                 "{path:?} belongs to the kernel: use group:NAME or plugin:NAME"
             ));
         }
-        self.on.iter().try_for_each(|on| check_pattern(on))
+        let checked = self.on.iter().try_for_each(|on| check_pattern(on));
+        checked.map_err(|error| error.to_string())
     }
 }
 
@@ -127,7 +129,7 @@ pub struct Token {
 
 impl Token {
     fn check(&self) -> Result<(), String> {
-        check_identity(&self.identity)?;
+        check_identity(&self.identity).map_err(|error| error.to_string())?;
         match is_built_in(&self.identity) {
             true => Err(format!(
                 "{} is built in: choose another identity",
@@ -160,8 +162,8 @@ impl Document {
     /// Checks all names and targets.
     fn check(&self) -> Result<(), BadDocument> {
         let entry = |table, name: &str, checked: Result<(), String>| {
-            let checked = check_name(table, name).and(checked);
-            checked.map_err(|reason| BadDocument::Entry {
+            let named = check_name(table, name).map_err(|error| error.to_string());
+            named.and(checked).map_err(|reason| BadDocument::Entry {
                 table,
                 name: super::shortened(name),
                 reason,

@@ -20,7 +20,7 @@ pub use self::bearer::BearerToken;
 pub use self::document::{Access, BadDocument, DOCUMENT_BYTES_MAX, Document, Quota, Role, Token};
 pub use self::patterns::Patterns;
 pub use self::rights::{Decision, Denial, Rights};
-pub use self::target::{ClusterPart, Right, Target};
+pub use self::target::{BadTarget, ClusterPart, Right, Target, UnknownRight};
 pub use self::usage::{Gauge, QuotaUsage, RoleUsage, Usages};
 use crate::{Digest, SessionId};
 
@@ -38,22 +38,30 @@ pub const ZOOKEEPER: &str = "zookeeper";
 /// The size of an identity.
 pub const IDENTITY_BYTES_MAX: usize = 1024;
 
+/// The error for an invalid name of an identity.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "invalid identity {name:?}: use a name such as pay/api, with at most {IDENTITY_BYTES_MAX} \
+     bytes, without '*' and without a leading '/'"
+)]
+pub struct BadIdentity {
+    /// The beginning of the name, without control characters.
+    pub name: String,
+}
+
 /// Checks the name of an identity.
 ///
 /// # Errors
 ///
-/// The name is invalid. The error is a message for the user.
-pub fn check_identity(name: &str) -> Result<(), String> {
+/// The name is invalid.
+pub fn check_identity(name: &str) -> Result<(), BadIdentity> {
     let is_allowed = |char: char| !char.is_control() && char != '*';
     let fits = (1..=IDENTITY_BYTES_MAX).contains(&name.len());
     if fits && name.chars().all(is_allowed) && !name.starts_with('/') && name.trim() == name {
         return Ok(());
     }
-    Err(format!(
-        "invalid identity {:?}: use a name such as pay/api, with at most {IDENTITY_BYTES_MAX} \
-         bytes, without '*' and without a leading '/'",
-        shortened(name)
-    ))
+    let name = shortened(name);
+    Err(BadIdentity { name })
 }
 
 /// Returns whether only the kernel gives out this identity: no token or named certificate has it.

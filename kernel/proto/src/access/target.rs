@@ -7,8 +7,8 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use super::shortened;
-use crate::NodePath;
 use crate::group::check_name;
+use crate::{InvalidValue, NodePath, PathError};
 
 /// A right. `read` and `call` are independent. `write` includes both, because its refusals reveal
 /// versions anyway, and `manage` includes `write`.
@@ -51,6 +51,26 @@ impl Right {
             Self::Manage => "manage",
         }
     }
+
+    /// Returns the right with this name.
+    ///
+    /// # Errors
+    ///
+    /// No right has the name.
+    pub fn parse(name: &str) -> Result<Self, UnknownRight> {
+        let right = Self::ALL.into_iter().find(|right| right.name() == name);
+        right.ok_or_else(|| UnknownRight {
+            name: name.to_owned(),
+        })
+    }
+}
+
+/// The error for a text that names no [`Right`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown right {name:?}: use read, call, write or manage")]
+#[non_exhaustive]
+pub struct UnknownRight {
+    pub name: String,
 }
 
 impl fmt::Display for Right {
@@ -59,12 +79,12 @@ impl fmt::Display for Right {
     }
 }
 
+/// [`Right::parse`] has a typed error.
 impl FromStr for Right {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let right = Self::ALL.into_iter().find(|right| right.name() == text);
-        right.ok_or_else(|| format!("unknown right {text:?}: use read, call, write or manage"))
+        Self::parse(text).map_err(|error| error.to_string())
     }
 }
 
@@ -103,6 +123,27 @@ pub enum Target<'a> {
     Cluster(ClusterPart),
 }
 
+/// The reason why a text is not a [`Target`], or not a pattern for targets. The variants have the
+/// beginning of the text, without control characters.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadTarget {
+    #[error("invalid path {path:?}: {error}")]
+    Path { path: String, error: PathError },
+    #[error(transparent)]
+    Group(InvalidValue),
+    #[error(
+        "unknown target {text:?}: use a path, group:NAME, plugin:NAME, cluster:servers, \
+         cluster:backups, cluster:access or cluster:detector"
+    )]
+    Unknown { text: String },
+    #[error(
+        "the path {path:?} ends in '*': write it without, because a path covers its whole subtree"
+    )]
+    WildcardInPath { path: String },
+    #[error("invalid target {text:?}: '*' can only end a name")]
+    MisplacedWildcard { text: String },
+}
+
 impl<'a> Target<'a> {
     pub(super) const GROUP: &'static str = "group:";
     pub(super) const PLUGIN: &'static str = "plugin:";
@@ -111,15 +152,18 @@ impl<'a> Target<'a> {
     ///
     /// # Errors
     ///
-    /// The text is none of these. The error is a message for the user.
-    pub fn parse(text: &'a str) -> Result<Self, String> {
-        let shown = shortened(text);
+    /// The text is none of these.
+    pub fn parse(text: &'a str) -> Result<Self, BadTarget> {
         let mut parts = ClusterPart::ALL.into_iter();
         if text.starts_with('/') {
-            NodePath::check(text).map_err(|error| format!("invalid path {shown:?}: {error}"))?;
+            NodePath::check(text).map_err(|error| BadTarget::Path {
+                path: shortened(text),
+                error,
+            })?;
             Ok(Self::Path(text))
         } else if let Some(name) = text.strip_prefix(Self::GROUP) {
-            check_name("group", name).map(|()| Self::Group(name))
+            check_name("group", name).map_err(BadTarget::Group)?;
+            Ok(Self::Group(name))
         } else if let Some(name) = text
             .strip_prefix(Self::PLUGIN)
             .filter(|name| !name.is_empty())
@@ -128,10 +172,8 @@ impl<'a> Target<'a> {
         } else if let Some(part) = parts.find(|part| part.text() == text) {
             Ok(Self::Cluster(part))
         } else {
-            Err(format!(
-                "unknown target {shown:?}: use a path, group:NAME, plugin:NAME, cluster:servers, \
-                 cluster:backups, cluster:access or cluster:detector"
-            ))
+            let text = shortened(text);
+            Err(BadTarget::Unknown { text })
         }
     }
 
@@ -161,18 +203,16 @@ impl fmt::Display for Target<'_> {
 }
 
 /// Checks a target of a role or a quota, in which names can end in `*`.
-pub(super) fn check_pattern(pattern: &str) -> Result<(), String> {
+pub(super) fn check_pattern(pattern: &str) -> Result<(), BadTarget> {
     let stem = pattern.strip_suffix('*');
     if pattern.starts_with('/') && stem.is_some() {
-        return Err(format!(
-            "the path {:?} ends in '*': write it without, because a path covers its whole subtree",
-            shortened(pattern)
-        ));
+        let path = shortened(pattern);
+        return Err(BadTarget::WildcardInPath { path });
     }
     let name = stem.unwrap_or(pattern);
     if !pattern.starts_with('/') && (name.contains('*') || name.contains(char::is_control)) {
-        let shown = shortened(pattern);
-        return Err(format!("invalid target {shown:?}: '*' can only end a name"));
+        let text = shortened(pattern);
+        return Err(BadTarget::MisplacedWildcard { text });
     }
     match stem {
         Some("" | "cluster:") => Ok(()),

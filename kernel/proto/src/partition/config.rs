@@ -1,13 +1,13 @@
 //! The configuration of maps and of their partitions.
 
 use super::MemberIndex;
-use crate::Digest;
 use crate::codec::{Compact, DecodeError, Input};
 use crate::group::check_name;
 use crate::limits::{
     MAP_PARTITIONS_MAX, MAP_REPLICAS_MAX, MOVES_IN_FLIGHT_MAX, POLICY_CONFIG_BYTES_MAX,
     RESTART_DELAY_MS_MAX,
 };
+use crate::{Digest, InvalidValue};
 
 /// A policy and its configuration.
 #[derive(
@@ -100,13 +100,16 @@ impl MapConfig {
     ///
     /// # Errors
     ///
-    /// A value is out of bounds. The error is a message for the user.
-    pub fn check(&self) -> Result<(), String> {
-        let within = |what: &str, value: u64, min: u64, max: u64| match value {
+    /// A value is out of bounds.
+    pub fn validate(&self) -> Result<(), InvalidValue> {
+        let within = |what: &'static str, value: u64, min: u64, max: u64| match value {
             _ if (min..=max).contains(&value) => Ok(()),
-            _ => Err(format!(
-                "{what} must be between {min} and {max}, not {value}"
-            )),
+            _ => Err(InvalidValue::OutOfRange {
+                what,
+                value,
+                min,
+                max,
+            }),
         };
         let day = RESTART_DELAY_MS_MAX;
         let moves = u64::from(MOVES_IN_FLIGHT_MAX);
@@ -159,13 +162,11 @@ impl Layout {
     ///
     /// # Errors
     ///
-    /// The layout is invalid. The error is a message for the user.
-    pub fn check(&self) -> Result<(), String> {
+    /// The layout is invalid.
+    pub fn validate(&self) -> Result<(), InvalidValue> {
         let count = self.count();
         if !(1..=MAP_PARTITIONS_MAX).contains(&count) {
-            return Err(format!(
-                "a map can have 1 to {MAP_PARTITIONS_MAX} partitions, not {count}"
-            ));
+            return Err(InvalidValue::PartitionCount { count });
         }
         let Self::Names(names) = self else {
             return Ok(());
@@ -174,7 +175,8 @@ impl Layout {
         for name in names {
             check_name("partition", name)?;
             if !known.insert(name) {
-                return Err(format!("the partition {name} is named twice"));
+                let name = name.clone();
+                return Err(InvalidValue::DuplicatePartition { name });
             }
         }
         Ok(())

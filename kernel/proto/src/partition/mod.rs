@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn configurations_and_layouts_are_checked() {
-        assert_eq!(MapConfig::default().check(), Ok(()));
+        assert_eq!(MapConfig::default().validate(), Ok(()));
         let config = MapConfig::default();
         let bad = [
             MapConfig {
@@ -198,23 +198,23 @@ mod tests {
             },
         ];
         for config in bad {
-            assert!(config.check().is_err(), "{config:?}");
+            assert!(config.validate().is_err(), "{config:?}");
         }
         let twice = Layout::Names(vec!["a".to_owned(), "a".to_owned()]);
         for layout in [Layout::Ranges(0), Layout::Ranges(u32::MAX), twice] {
-            assert!(layout.check().is_err());
+            assert!(layout.validate().is_err());
         }
         let change = PartitionChange {
             pin: Some(Some("a".to_owned())),
             allowed: Some(vec!["b".to_owned()]),
             ..PartitionChange::default()
         };
-        assert!(change.check().is_err());
+        assert!(change.validate().is_err());
         let heavy = PartitionChange {
             weights: Some(vec![u64::MAX]),
             ..PartitionChange::default()
         };
-        assert!(heavy.check().is_err());
+        assert!(heavy.validate().is_err());
     }
 
     #[test]

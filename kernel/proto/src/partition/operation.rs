@@ -1,9 +1,9 @@
 //! Operations on partition maps, and the reports of members.
 
 use super::{Layout, MapConfig, PartitionId, PolicyConfig, WEIGHT_MAX};
-use crate::Zxid;
 use crate::group::check_name;
 use crate::limits::MEMBER_CAPACITIES_MAX;
+use crate::{InvalidValue, Zxid};
 
 /// A change of the operator's settings for partitions. `None` keeps a setting.
 #[derive(
@@ -27,20 +27,19 @@ impl PartitionChange {
     ///
     /// # Errors
     ///
-    /// A setting is invalid. The error is a message for the user.
-    pub fn check(&self) -> Result<(), String> {
+    /// A setting is invalid.
+    pub fn validate(&self) -> Result<(), InvalidValue> {
         if let Some(weights) = &self.weights {
-            if !(1..=MEMBER_CAPACITIES_MAX).contains(&weights.len()) {
-                return Err(format!(
-                    "a partition must have 1 to {MEMBER_CAPACITIES_MAX} weights"
-                ));
+            let count = weights.len();
+            if !(1..=MEMBER_CAPACITIES_MAX).contains(&count) {
+                return Err(InvalidValue::WeightCount { count });
             }
-            if weights.iter().any(|weight| *weight > WEIGHT_MAX) {
-                return Err(format!("a weight can be at most {WEIGHT_MAX}"));
+            if let Some(&weight) = weights.iter().find(|weight| **weight > WEIGHT_MAX) {
+                return Err(InvalidValue::WeightTooLarge { weight });
             }
         }
-        if self.move_cost.is_some_and(|cost| cost > WEIGHT_MAX) {
-            return Err(format!("the cost of a move can be at most {WEIGHT_MAX}"));
+        if let Some(cost) = self.move_cost.filter(|cost| *cost > WEIGHT_MAX) {
+            return Err(InvalidValue::MoveCostTooLarge { cost });
         }
         let pin = self.pin.iter().flatten();
         for member in pin.chain(self.allowed.iter().flatten()) {
@@ -50,9 +49,7 @@ impl PartitionChange {
             && !allowed.is_empty()
             && !allowed.contains(pin)
         {
-            return Err(format!(
-                "a partition cannot be pinned to {pin}, which is not among its allowed members"
-            ));
+            return Err(InvalidValue::PinNotAllowed { pin: pin.clone() });
         }
         Ok(())
     }

@@ -326,6 +326,7 @@ impl Dialler {
                     LOOK_UP_TIMEOUT.as_millis()
                 ))
             };
+            let found = found.map(|found| found.map_err(|error| error.to_string()));
             if let Err(reason) = found.unwrap_or_else(|_| slow()) {
                 let message = format!(
                     "cannot resolve {name} ({reason}), so the last known address of server \
@@ -351,7 +352,9 @@ impl Dialler {
         let found = tokio::time::timeout(DIAL_TIMEOUT, self.names.addresses(address)).await;
         let found = found.map_err(|_| DialError::ResolveTimeout)?;
         let has_ipv6 = self.endpoint.local_addr().is_ok_and(|own| own.is_ipv6());
-        let addresses = found.map_err(DialError::Resolve)?.into_iter();
+        let addresses = found
+            .map_err(|error| DialError::Resolve(error.to_string()))?
+            .into_iter();
         let addresses = addresses.filter(|address| has_ipv6 || address.is_ipv4());
         let dial = |address| dial(&self.endpoint, self.peer, address, &self.context);
         first_that_answers(addresses, dial).await

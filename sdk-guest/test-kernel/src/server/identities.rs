@@ -18,7 +18,9 @@ impl Server {
     ///
     /// The name of the identity or of a role is invalid.
     pub fn open_as(&mut self, identity: &str, roles: &[&str]) -> Result<Client, Refusal> {
-        check_identity(identity).map_err(|reason| Refusal::BadArguments { reason })?;
+        check_identity(identity).map_err(|error| Refusal::BadArguments {
+            reason: error.to_string(),
+        })?;
         let access = self.state().access();
         let expected = access.map_or(0, |access| access.version());
         let document = access.map(|access| access.document().clone());

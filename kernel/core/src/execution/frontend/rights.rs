@@ -60,9 +60,9 @@ pub(super) fn answer(
             let identity = identity.as_deref().unwrap_or(identity_of(state, session));
             json(&match Target::parse(&target) {
                 Ok(target) => Rights::of(access, identity).explain(right, target),
-                Err(reason) => Decision {
+                Err(error) => Decision {
                     permitted: false,
-                    reason,
+                    reason: error.to_string(),
                 },
             })
         }
