@@ -175,7 +175,7 @@ func TestBadInputHasAnErrorAndNoEffect(t *testing.T) {
 	}
 	Is(t, s.Call(ctx, "/nowhere", "add", nil, nil), ErrUnknownMount)
 	Is(t, s.Call(ctx, "/nowhere", "add", func() {}, nil), ErrBadArguments)
-	Is(t, errorOf(NewGroup(s, "a/b").Join(ctx, "w", MemberSpec{})), Code("bad-member"))
+	Is(t, errorOf(NewGroup(s, "a/b").Join(ctx, "w", MemberSpec{})), ErrBadMember)
 	Equal(t, Must(s.Exists(ctx, "/a")), nil)
 	Must(s.Create(ctx, "/after-bad-input", nil))
 

@@ -6,74 +6,21 @@ import (
 	"fmt"
 )
 
-// Code is the kind of an error, and a target for [errors.Is]. The manual's page on errors lists all
-// codes. For one without a constant, such as that of your plugin, write Code("sold-out").
+// Code is the kind of an error, and a target for [errors.Is]. Each code on the manual's page on errors has
+// a constant. For a code of your plugin, write Code("sold-out").
+//
+// [ErrOutcomeUnknown] matches each error whose request may have taken effect, or may still do so.
+// [ErrNoAnswer] means that the call has given up, and has no effect.
+//
+// A [Grant] or a [Partition] ends with one of these causes, which [context.Cause] returns:
+//
+//   - [ErrJeopardy]: the lease ends soon.
+//   - [ErrRevoked]: an operator demands the grant back, or the partition moves.
+//   - [ErrGrantLost]: another session can be the holder.
+//   - [ErrReleased]: this program has released it.
+//   - [ErrMemberLeft]: the partition's owner leaves its group.
+//   - [ErrSessionEnded]: the session was closed or has expired.
 type Code string
-
-// Refusals of the cluster.
-const (
-	ErrBadPath       Code = "bad-path"
-	ErrNoNode        Code = "no-node"
-	ErrNodeExists    Code = "node-exists"
-	ErrNoParent      Code = "no-parent"
-	ErrNotEmpty      Code = "not-empty"
-	ErrBadVersion    Code = "bad-version"
-	ErrGuardFailed   Code = "guard-failed"
-	ErrMultiRefused  Code = "multi-refused"
-	ErrTooLarge      Code = "too-large"
-	ErrBadArguments  Code = "bad-arguments"
-	ErrUnknownMount  Code = "unknown-mount"
-	ErrPluginFault   Code = "plugin-fault"
-	ErrMemberInUse   Code = "member-in-use"
-	ErrUnknownMember Code = "unknown-member"
-	ErrUnknownMap    Code = "unknown-map"
-	ErrMapRefused    Code = "map-refused"
-	ErrCompacted     Code = "compacted"
-	ErrQuotaExceeded Code = "quota-exceeded"
-	ErrAccessDenied  Code = "access-denied"
-	// ErrInternal means that the leader met a bug, and the request had no effect.
-	ErrInternal Code = "internal-error"
-	// ErrUnauthenticated means that the credential is missing, invalid or revoked.
-	ErrUnauthenticated Code = "unauthenticated"
-)
-
-// Rejections of the standard recipes.
-const (
-	ErrHeld      Code = "held"
-	ErrNotHolder Code = "not-holder"
-	ErrBadName   Code = "bad-name"
-	ErrLimited   Code = "limited"
-	ErrFull      Code = "full"
-)
-
-// Failures of the client and its connections.
-const (
-	ErrConfiguration     Code = "configuration"
-	ErrNoServerReachable Code = "no-server-reachable"
-	ErrNoLeader          Code = "no-leader"
-	// ErrNoAnswer means that the call has given up, and has no effect.
-	ErrNoAnswer Code = "no-answer"
-	// ErrOutcomeUnknown matches each error whose request may have taken effect, or may still do so.
-	ErrOutcomeUnknown Code = "outcome-unknown"
-	ErrBadReply       Code = "bad-reply"
-	// ErrSessionEnded means that the session was closed or has expired.
-	ErrSessionEnded Code = "session-ended"
-)
-
-// Causes with which a [Grant] or a [Partition] ends, in addition to [ErrSessionEnded]. Read them with
-// [context.Cause].
-const (
-	// ErrJeopardy means that the lease ends soon.
-	ErrJeopardy Code = "jeopardy"
-	// ErrRevoked means that an operator demands the grant back, or that the partition moves.
-	ErrRevoked Code = "revoked"
-	// ErrGrantLost means that another session can be the holder.
-	ErrGrantLost Code = "grant-lost"
-	// ErrReleased means that this program has released it.
-	ErrReleased Code = "released"
-	// ErrMemberLeft means that the partition's owner leaves its group.
-	ErrMemberLeft Code = "member-left"
-)
 
 // Error returns the code.
 func (c Code) Error() string { return string(c) }

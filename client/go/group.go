@@ -64,7 +64,7 @@ func checkName(names ...string) *Error {
 	}
 	for _, name := range names {
 		if name == "" || name == "." || name == ".." || strings.ContainsFunc(name, isForbidden) {
-			return Code("bad-member").because("invalid name %q: use letters, digits, '-', '_', '.' and ':'", name)
+			return ErrBadMember.because("invalid name %q: use letters, digits, '-', '_', '.' and ':'", name)
 		}
 	}
 	return nil

@@ -38,9 +38,6 @@ func (r recipe) claim(argument object) claim {
 	return claim{mount: r.mount, acquire: "acquire", release: "release", argument: argument}
 }
 
-// errTimeUp is the result of a wait whose wait_ms has passed.
-const errTimeUp Code = "deadline-exceeded"
-
 // Lock is a named lock, which is granted in the order of the requests.
 //
 // The cluster grants an exclusive lock to a session, so goroutines that share a session take turns. Like
@@ -98,7 +95,7 @@ func (l *Lock) acquire(caller context.Context, mayWait bool) (*Grant, error) {
 		}
 	}
 	grant, err := s.hold(caller, c)
-	if !mayWait && errors.Is(err, errTimeUp) {
+	if !mayWait && errors.Is(err, ErrDeadlineExceeded) {
 		return nil, ErrHeld.because("the lock %s is in the delay after its loss", l.name)
 	}
 	return grant, err

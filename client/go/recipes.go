@@ -95,7 +95,7 @@ func (p *Participant) Leave(ctx context.Context) error {
 	}
 	p.release.start(p.session, p.giveUp(ctx, nil))
 	err := p.release.wait(ctx)
-	if err != nil && err.Code == "wait-cancelled" && ctx.Err() != nil {
+	if err != nil && err.Code == ErrWaitCancelled && ctx.Err() != nil {
 		err = gaveUp(reasonOf(ctx), true, nil)
 	}
 	return err.plain()

@@ -145,12 +145,12 @@ func (s *Session) exchange(w *write) response {
 			result.err = ErrBadReply.because("the response lacks Folkmoot-Next-Request: check the proxy").unknown()
 		}
 		switch err := result.err; {
-		case err.Code == "wrong-number" || err.Code == "number-reused":
+		case err.Code == ErrWrongNumber || err.Code == ErrNumberReused:
 			s.end(ErrSessionEnded.because("the session's writes are out of order: %s", err.Message))
 		case err.OutcomeUnknown || result.status == 0 && result.isSent:
 			isUncertain = true
 		case err.Retryable || result.status == 0 || err.Code == ErrSessionEnded:
-		case !isUncertain || err.Code == "bad-request" || err.Code == ErrTooLarge:
+		case !isUncertain || err.Code == ErrBadRequest || err.Code == ErrTooLarge:
 			// No attempt has consumed the number: every server refuses a malformed request.
 			return result
 		}
@@ -176,7 +176,7 @@ func (s *Session) poll(ctx context.Context, path string) (response, bool) {
 			return result, true
 		case result.status == http.StatusAccepted:
 			pause = backoff{}
-		case result.err != nil && result.err.Code == "unknown-wait":
+		case result.err != nil && result.err.Code == ErrUnknownWait:
 			return response{err: result.err.unknown()}, true
 		default:
 			pause.wait(ctx, retryPause)

@@ -132,7 +132,7 @@ func TestAReleaseIsRepeatedAfterABugOfTheLeader(t *testing.T) {
 	grant := m.grant(granted)
 	released := make(chan error)
 	go func() { released <- grant.Release(background) }()
-	m.expect(2, "release").reply(500, refusal(ErrInternal, false, false))
+	m.expect(2, "release").reply(500, refusal(ErrInternalError, false, false))
 	m.expect(3, "release").reply(200, `{"reply":{}}`)
 	Is(t, <-released, nil)
 }

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod codes;
 mod conventions;
 mod documents;
 mod monitoring;

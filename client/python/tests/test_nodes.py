@@ -53,9 +53,9 @@ def test_errors_have_classes_and_codes(session: Session, name: str) -> None:
         assert (type(error), error.code, error.outcome_unknown) == (kind, code, False)
 
 
-def test_the_codes_are_those_of_the_manual() -> None:
-    page = (Path(__file__).parents[3] / "docs/reference/errors.md").read_text()
-    assert [code for code in folkmoot.errors._BY_CODE if f"`{code}`" not in page] == []
+def test_the_codes_of_classes_have_constants() -> None:
+    constants = {code for name, code in vars(folkmoot.codes).items() if name.isupper()}
+    assert set(folkmoot.errors._BY_CODE) <= constants
 
 
 def test_bad_arguments_raise_the_usual_exceptions(session: Session, name: str) -> None:

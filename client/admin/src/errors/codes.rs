@@ -1,4 +1,5 @@
-//! All error codes. This table is also the source of `docs/reference/errors.md`.
+//! All error codes. These tables are also the source of `docs/reference/errors.md`, and of the
+//! constants for Go and Python.
 
 use folkmoot_client::Refusal;
 use serde::{Deserialize, Serialize};
@@ -170,7 +171,7 @@ codes! {
         ScenarioFailed "scenario-failed" [REFUSED] "A scenario failed: correct it or the plugin."
         RecordingInProgress "recording-in-progress" [REFUSED] "Another recording is running: wait."
         LeaderChanged "leader-changed" [REFUSED] "The recording or comparison ended with its leader: begin another."
-        TooSlow "too-slow" [REFUSED] "The recording was read too slowly: use a faster connection."
+        TooSlow "too-slow" [REFUSED] "A recording was read, or the body of an HTTP request was sent, too slowly: use a faster connection."
         BadRecording "bad-recording" [REFUSED] "The recording is unreadable: record again."
         NothingCompared "nothing-compared" [REFUSED] "The recording has no calls: record while clients call."
         MigrationFailed "migration-failed" [REFUSED] "The nodes cannot be migrated for the candidate: see the message."
@@ -206,3 +207,32 @@ codes! {
         ServerEnded "server-ended" [REFUSED, CONFIGURATION] "The server stopped by itself: see the message."
     }
 }
+
+/// The sections of codes that have no variant, with the name and meaning of each. Only the HTTP API,
+/// a recipe or the Go client creates them, so Rust programs see them as [`Code::Plugin`] or never.
+#[cfg(test)]
+#[rustfmt::skip]
+pub(super) const FURTHER_SECTIONS: &[(&str, &[(&str, &str)])] = &[
+    ("Requests over HTTP", &[
+        ("bad-request", "The request is malformed: correct it."),
+        ("unauthenticated", "The credential is missing, invalid or revoked: send a valid one."),
+        ("other-site", "A page of another web site has caused the request: use the dashboard."),
+        ("no-route", "The path or its method does not exist: see `/v1/openapi.json`."),
+        ("too-many-requests", "Too many requests are open: wait for their responses."),
+    ]),
+    ("Rejections of the standard recipes", &[
+        ("not-holder", "The session does not have this grant: stop its work."),
+        ("too-many-permits", "The semaphore has fewer permits in total: ask for fewer."),
+        ("full", "The queue is full: try later."),
+        ("incomplete", "Other participants of the barrier are missing: wait."),
+        ("closed", "The latch is closed: wait."),
+        ("overflow", "The counter's total would exceed 64 bits: add less."),
+        ("limited", "The rate limit has too few permits now: try later."),
+        ("too-many", "The rate limit's bucket never has that many permits: ask for fewer."),
+    ]),
+    ("Ends of grants and partitions in Go", &[
+        ("jeopardy", "The lease ends soon: stop the work."),
+        ("revoked", "An operator demands the grant back, or the partition moves: stop the work."),
+        ("released", "The program has released it."),
+    ]),
+];

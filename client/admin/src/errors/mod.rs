@@ -4,7 +4,7 @@ mod client;
 mod codes;
 pub mod exit;
 #[cfg(test)]
-mod page;
+mod generated;
 
 use std::fmt::{self, Display};
 use std::path::Path;

@@ -6,7 +6,7 @@
 Times are in seconds.
 """
 
-from folkmoot import _native
+from folkmoot import _native, codes
 from folkmoot._blocking._base import Stream
 from folkmoot._blocking._grants import Election, Grant, GrantRequest, Lock, Semaphore
 from folkmoot._blocking._groups import Discovery, Group, Member, Router
@@ -124,6 +124,7 @@ __all__ = [
     "Watch",
     "WatchEnded",
     "Written",
+    "codes",
     "connect",
 ]
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from folkmoot import codes
+
 __all__ = [
     "AccessDenied",
     "BadVersion",
@@ -36,7 +38,7 @@ class FolkmootError(Exception):
     """The base of all errors. Programs can rely on `code`, but not on the message."""
 
     code: str = ""
-    """A code of the manual's page on errors, such as `no-node`, or one of a plugin."""
+    """A constant of `folkmoot.codes`, such as `no-node`, or the code of a plugin."""
     outcome_unknown: bool = False
     """Whether the request may have taken effect. If so, read the state before you repeat it."""
     retryable: bool = False
@@ -52,27 +54,27 @@ class FolkmootError(Exception):
 class ConfigurationError(FolkmootError):
     """An argument of `connect`, a variable or a file is invalid or missing."""
 
-    code = "configuration"
+    code = codes.CONFIGURATION
 
 
 class Unavailable(FolkmootError):
     """No server or no leader has answered. The request had no effect."""
 
-    code = "no-answer"
+    code = codes.NO_ANSWER
     retryable = True
 
 
 class OutcomeUnknown(FolkmootError):
     """The request may have taken effect, but no usable reply has arrived."""
 
-    code = "outcome-unknown"
+    code = codes.OUTCOME_UNKNOWN
     outcome_unknown = True
 
 
 class SessionEnded(FolkmootError):
     """The session was closed or has expired: connect again."""
 
-    code = "session-ended"
+    code = codes.SESSION_ENDED
 
 
 class Forked(SessionEnded):
@@ -82,37 +84,37 @@ class Forked(SessionEnded):
 class GrantLost(FolkmootError):
     """A grant ended before its release. Its work may have overlapped with the next holder's."""
 
-    code = "grant-lost"
+    code = codes.GRANT_LOST
 
 
 class WatchEnded(FolkmootError):
     """The watch was too slow, or one too many."""
 
-    code = "watch-ended"
+    code = codes.WATCH_ENDED
 
 
 class Compacted(WatchEnded):
     """The events are no longer available: watch again, with a snapshot."""
 
-    code = "compacted"
+    code = codes.COMPACTED
 
 
 class MemberLeft(FolkmootError):
     """The member has left its group."""
 
-    code = "member-left"
+    code = codes.MEMBER_LEFT
 
 
 class WaitEnded(FolkmootError, TimeoutError):
     """The call still waited at the end of its `timeout`, and was cancelled."""
 
-    code = "wait-ended"
+    code = codes.WAIT_ENDED
 
 
 class Held(WaitEnded):
     """Nothing was granted within the `timeout`."""
 
-    code = "held"
+    code = codes.HELD
 
 
 class Refused(FolkmootError):
@@ -126,61 +128,61 @@ class Rejected(Refused):
 class AccessDenied(Refused):
     """The identity lacks the right that the message names."""
 
-    code = "access-denied"
+    code = codes.ACCESS_DENIED
 
 
 class NoNode(Refused):
     """The node does not exist."""
 
-    code = "no-node"
+    code = codes.NO_NODE
 
 
 class NodeExists(Refused):
     """The node already exists."""
 
-    code = "node-exists"
+    code = codes.NODE_EXISTS
 
 
 class NoParent(Refused):
     """The parent of the new node does not exist."""
 
-    code = "no-parent"
+    code = codes.NO_PARENT
 
 
 class NotEmpty(Refused):
     """The node has children."""
 
-    code = "not-empty"
+    code = codes.NOT_EMPTY
 
 
 class BadVersion(Refused):
     """The node has another version than the expected one."""
 
-    code = "bad-version"
+    code = codes.BAD_VERSION
 
 
 class GuardFailed(Refused):
     """The grant of a guard has ended: stop its work."""
 
-    code = "guard-failed"
+    code = codes.GUARD_FAILED
 
 
 class NotHeld(Refused):
     """The program has already released or closed this object."""
 
-    code = "not-held"
+    code = codes.NOT_HELD
 
 
 class MemberInUse(Refused):
     """Another session is the member with this id."""
 
-    code = "member-in-use"
+    code = codes.MEMBER_IN_USE
 
 
 class TransactionRefused(Refused):
     """One operation of a transaction was refused, so none took effect."""
 
-    code = "multi-refused"
+    code = codes.MULTI_REFUSED
 
     @property
     def index(self) -> int:
@@ -195,9 +197,9 @@ class TransactionRefused(Refused):
 
 _BY_NAME: dict[str, type[FolkmootError]] = {name: globals()[name] for name in __all__}
 _BY_CODE = {kind.code: kind for kind in _BY_NAME.values() if vars(kind).get("code")} | {
-    "no-server-reachable": Unavailable,
-    "no-leader": Unavailable,
-    "bad-reply": OutcomeUnknown,
+    codes.NO_SERVER_REACHABLE: Unavailable,
+    codes.NO_LEADER: Unavailable,
+    codes.BAD_REPLY: OutcomeUnknown,
 }
 
 

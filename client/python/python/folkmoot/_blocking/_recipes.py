@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from folkmoot import _native
+from folkmoot import _native, codes
 from folkmoot._values import Guard, millis
 from folkmoot.errors import FolkmootError, NotHeld, WaitEnded
 
@@ -41,7 +41,7 @@ class _Named:
         try:
             self._session.call(self._mount, operation, argument, timeout=limit)
         except FolkmootError as error:
-            if error.code not in (rejection, "deadline-exceeded", WaitEnded.code):
+            if error.code not in (rejection, codes.DEADLINE_EXCEEDED, WaitEnded.code):
                 raise
             return False
         return True
@@ -223,7 +223,7 @@ class Latch(_Named, Scoped):
 
     def wait(self, timeout: float | None = None) -> bool:
         """Waits until the latch is open, as a new one is. Returns false after `timeout`."""
-        return self._call_within(timeout, "closed", "wait")
+        return self._call_within(timeout, codes.CLOSED, "wait")
 
     def _end(self, failed: bool) -> None:
         if not failed:
@@ -272,7 +272,7 @@ class RateLimit(_Named):
 
     def try_take(self, permits: int = 1, timeout: float = 0) -> bool:
         """Takes the permits if they are available within `timeout`, and returns whether it did."""
-        return self._call_within(timeout, "limited", "take", permits=permits)
+        return self._call_within(timeout, codes.LIMITED, "take", permits=permits)
 
     def __enter__(self) -> None:
         self.take()

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from folkmoot import _native
+from folkmoot import _native, codes
 from folkmoot._values import Guard, millis
 from folkmoot.errors import FolkmootError, NotHeld, WaitEnded
 
@@ -40,7 +40,7 @@ class _Named:
         try:
             await self._session.call(self._mount, operation, argument, timeout=limit)
         except FolkmootError as error:
-            if error.code not in (rejection, "deadline-exceeded", WaitEnded.code):
+            if error.code not in (rejection, codes.DEADLINE_EXCEEDED, WaitEnded.code):
                 raise
             return False
         return True
@@ -222,7 +222,7 @@ class Latch(_Named, Scoped):
 
     async def wait(self, timeout: float | None = None) -> bool:
         """Waits until the latch is open, as a new one is. Returns false after `timeout`."""
-        return await self._call_within(timeout, "closed", "wait")
+        return await self._call_within(timeout, codes.CLOSED, "wait")
 
     async def _end(self, failed: bool) -> None:
         if not failed:
@@ -271,7 +271,7 @@ class RateLimit(_Named):
 
     async def try_take(self, permits: int = 1, timeout: float = 0) -> bool:
         """Takes the permits if they are available within `timeout`, and returns whether it did."""
-        return await self._call_within(timeout, "limited", "take", permits=permits)
+        return await self._call_within(timeout, codes.LIMITED, "take", permits=permits)
 
     async def __aenter__(self) -> None:
         await self.take()

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Literal, TypeVar
 
-from folkmoot import _connections, _native
+from folkmoot import _connections, _native, codes
 from folkmoot._values import Guard, Node, SessionState, Stat, Written, to_bytes, to_json
 from folkmoot.errors import NodeExists, NoNode, NoParent, OutcomeUnknown
 
@@ -244,7 +244,7 @@ class Session(Scoped):
             return json.loads(reply) if reply else None
         except ValueError as cause:
             error = OutcomeUnknown(f"the reply of {mount} is not JSON: use `call_bytes`")
-            error.code = "bad-reply"
+            error.code = codes.BAD_REPLY
             raise error from cause
 
     async def call_bytes(

@@ -1,0 +1,309 @@
+// Code generated from client/admin/src/errors/codes.rs. DO NOT EDIT.
+
+package folkmoot
+
+// The codes of the manual's page on errors. Some occur only on the command line.
+const (
+	// The path is invalid: correct it.
+	ErrBadPath Code = "bad-path"
+	// Only the kernel writes below `/folkmoot`: choose another path.
+	ErrReserved Code = "reserved"
+	// The node does not exist: create it.
+	ErrNoNode Code = "no-node"
+	// The node exists: set it, or choose another path.
+	ErrNodeExists Code = "node-exists"
+	// The parent is missing: create it first.
+	ErrNoParent Code = "no-parent"
+	// The node has children: delete them first.
+	ErrNotEmpty Code = "not-empty"
+	// The kernel needs this node: keep it.
+	ErrUndeletable Code = "undeletable"
+	// The node has changed: read it again.
+	ErrBadVersion Code = "bad-version"
+	// The guard's grant has ended: stop its work.
+	ErrGuardFailed Code = "guard-failed"
+	// Ephemeral nodes have no children: choose another parent.
+	ErrEphemeralParent Code = "ephemeral-parent"
+	// The node's owner is closed: choose an open session.
+	ErrOwnerSessionClosed Code = "owner-session-closed"
+	// The request exceeds a limit: make it smaller.
+	ErrTooLarge Code = "too-large"
+	// One operation was refused, so none took effect: correct it.
+	ErrMultiRefused Code = "multi-refused"
+	// Nothing is mounted there: see `mount list`.
+	ErrUnknownMount Code = "unknown-mount"
+	// Mounts cannot be nested: choose another path.
+	ErrMountExists Code = "mount-exists"
+	// The component is not installed: install it.
+	ErrUnknownComponent Code = "unknown-component"
+	// A mount, map or detector uses it: change that first.
+	ErrComponentInUse Code = "component-in-use"
+	// The component is unusable: correct and rebuild it.
+	ErrComponentRefused Code = "component-refused"
+	// The component is of another kind: choose another.
+	ErrWrongWorld Code = "wrong-world"
+	// A group's or member's name or description is invalid: correct it.
+	ErrBadMember Code = "bad-member"
+	// Another session has this member: wait, or use its secret.
+	ErrMemberInUse Code = "member-in-use"
+	// The member does not exist in the group or session: join.
+	ErrUnknownMember Code = "unknown-member"
+	// The map's configuration or change is invalid: correct it.
+	ErrBadMap Code = "bad-map"
+	// The group has no partition map: create one.
+	ErrUnknownMap Code = "unknown-map"
+	// The group has a map: change that one.
+	ErrMapExists Code = "map-exists"
+	// The partition never existed, or was split: read the map.
+	ErrUnknownPartition Code = "unknown-partition"
+	// The partition's state prevents this: try later.
+	ErrPartitionBusy Code = "partition-busy"
+	// All maps together exceed their limit: use fewer partitions.
+	ErrTooManyPartitions Code = "too-many-partitions"
+	// These members cannot stop together: stop fewer, or wait.
+	ErrNotSafe Code = "not-safe"
+	// A plugin rejected the call: see the plugin's own code.
+	ErrRejected Code = "rejected"
+	// The plugin failed without any effect: correct the plugin.
+	ErrPluginFault Code = "plugin-fault"
+	// The leader has failed to compile the plugin, and tries again or gives up its leadership: try again.
+	ErrPluginLoading Code = "plugin-loading"
+	// The plugin is slow or faulty: try later.
+	ErrMountThrottled Code = "mount-throttled"
+	// The wait's deadline has passed: call again.
+	ErrDeadlineExceeded Code = "deadline-exceeded"
+	// The wait was cancelled: call again.
+	ErrWaitCancelled Code = "wait-cancelled"
+	// The mount was removed during the wait: mount it again.
+	ErrMountRemoved Code = "mount-removed"
+	// The session was closed or expired: open another.
+	ErrSessionEnded Code = "session-ended"
+	// The session timeout is out of range: change it.
+	ErrBadTimeout Code = "bad-timeout"
+	// Disks are full: free space.
+	ErrDiskFull Code = "disk-full"
+	// The access control list forbids this: use another identity.
+	ErrForbidden Code = "forbidden"
+	// The access control list is invalid: correct it.
+	ErrBadACL Code = "bad-acl"
+	// An argument is invalid: correct it.
+	ErrBadArguments Code = "bad-arguments"
+	// The state has no room: delete nodes, or add memory.
+	ErrMemoryFull Code = "memory-full"
+	// A quota is used up: delete something, or raise it.
+	ErrQuotaExceeded Code = "quota-exceeded"
+	// The leader met a bug, and the request had no effect: report it.
+	ErrInternalError Code = "internal-error"
+	// Too many listings and snapshots are open: try later.
+	ErrTooManyViews Code = "too-many-views"
+	// Too many reads are waiting: try later.
+	ErrTooManyReads Code = "too-many-reads"
+	// The events are no longer available: watch from the current state.
+	ErrCompacted Code = "compacted"
+	// The watch was too slow, or one too many: watch less.
+	ErrWatchEnded Code = "watch-ended"
+	// The group's name is invalid, or the session watches too many maps.
+	ErrMapRefused Code = "map-refused"
+	// The member has left: join again.
+	ErrMemberLeft Code = "member-left"
+	// The identity lacks the right that the message names: see `auth whoami`.
+	ErrAccessDenied Code = "access-denied"
+	// The access document has a mistake, or is too large: correct it.
+	ErrInvalidDocument Code = "invalid-document"
+	// Others keep changing the access document: try again.
+	ErrDocumentChanged Code = "document-changed"
+	// The document takes `cluster:access` from you: keep it, or use `--authority`.
+	ErrLockOut Code = "lock-out"
+	// Tokens and revocations need an access document: apply one.
+	ErrNoDocument Code = "no-document"
+	// The session has another secret or identity: check both.
+	ErrWrongSecret Code = "wrong-secret"
+	// The write is neither the last nor the next one: use `next_request`.
+	ErrWrongNumber Code = "wrong-number"
+	// Another write has this number: repeat that one, then use the next.
+	ErrNumberReused Code = "number-reused"
+	// The request began no wait, or its result was acknowledged.
+	ErrUnknownWait Code = "unknown-wait"
+	// The heartbeat extended no lease: release revoked grants, and repeat it.
+	ErrNotRenewed Code = "not-renewed"
+	// An option or file is invalid or unusable: correct it.
+	ErrConfiguration Code = "configuration"
+	// No server answers: check addresses and certificates.
+	ErrNoServerReachable Code = "no-server-reachable"
+	// The cluster has no leader: start the missing servers.
+	ErrNoLeader Code = "no-leader"
+	// The cluster refused the session: see the message.
+	ErrSessionRefused Code = "session-refused"
+	// No answer arrived in time: try again.
+	ErrNoAnswer Code = "no-answer"
+	// The request may have taken effect: check before repeating it.
+	ErrOutcomeUnknown Code = "outcome-unknown"
+	// The plugin's reply is unreadable: check the mount and the effect.
+	ErrBadReply Code = "bad-reply"
+	// A server's release lacks this: upgrade all servers.
+	ErrUpgradeNeeded Code = "upgrade-needed"
+	// The leader's release reports no use of plugins: upgrade it.
+	ErrOldRelease Code = "old-release"
+	// Nothing was granted in time: try later.
+	ErrHeld Code = "held"
+	// The call still waited after `--wait`: wait longer.
+	ErrWaitEnded Code = "wait-ended"
+	// The grant was lost: check the job's work.
+	ErrGrantLost Code = "grant-lost"
+	// The lease expired, and the job was stopped: join again.
+	ErrSessionLost Code = "session-lost"
+	// The revocation has not ended yet: wait.
+	ErrPending Code = "pending"
+	// Nobody holds the grant: see `mount show`.
+	ErrNotHeld Code = "not-held"
+	// The node has no session: delete it instead.
+	ErrNotAGrant Code = "not-a-grant"
+	// The component does not have this name: see `folkmoot plugin list`.
+	ErrUnknownName Code = "unknown-name"
+	// The session is not open: see `session list`.
+	ErrUnknownSession Code = "unknown-session"
+	// Grants and ephemeral nodes need a session: open one for the HTTP request.
+	ErrSessionNeeded Code = "session-needed"
+	// A session cannot expire itself: close it.
+	ErrOwnSession Code = "own-session"
+	// The mount lacks this operation: correct its name.
+	ErrUnknownOperation Code = "unknown-operation"
+	// The recipe refuses this name: choose another.
+	ErrBadName Code = "bad-name"
+	// The job cannot be started or supervised: see the message.
+	ErrCommand Code = "command"
+	// The job did not release a partition in time, and was stopped: release sooner.
+	ErrNotReleased Code = "not-released"
+	// The job did not read its events, and was stopped: keep reading them.
+	ErrNotReading Code = "not-reading"
+	// The job wrote an invalid reply, and was stopped: correct it.
+	ErrBadLine Code = "bad-line"
+	// A supervising process was killed: check that the job has ended.
+	ErrKeeperKilled Code = "keeper-killed"
+	// Signal N ended the command, with exit code 128 + N.
+	ErrInterrupted Code = "interrupted"
+	// The output cannot be written: check its reader or disk.
+	ErrStdout Code = "stdout"
+	// Threads cannot start: check the process's limits.
+	ErrRuntime Code = "runtime"
+	// The import's source failed: see the message.
+	ErrZookeeper Code = "zookeeper"
+	// The connection to ZooKeeper was lost: import again.
+	ErrZookeeperDisconnected Code = "zookeeper-disconnected"
+	// The import cannot keep everything: see the list.
+	ErrImportLoses Code = "import-loses"
+	// The copy differs from ZooKeeper: import again.
+	ErrTreesDiffer Code = "trees-differ"
+	// The mount's upgrade cannot be undone: add `--no-way-back`.
+	ErrNoWayBack Code = "no-way-back"
+	// The policy produced no plan: see the message.
+	ErrNoPlan Code = "no-plan"
+	// The plan is unreadable: report this bug.
+	ErrBadPlan Code = "bad-plan"
+	// The project's directory exists: choose another name.
+	ErrExists Code = "exists"
+	// A build tool is missing: install it.
+	ErrMissingTool Code = "missing-tool"
+	// A build tool failed: read its output.
+	ErrToolFailed Code = "tool-failed"
+	// The plugin host cannot start: see the message.
+	ErrSandbox Code = "sandbox"
+	// A scenario failed: correct it or the plugin.
+	ErrScenarioFailed Code = "scenario-failed"
+	// Another recording is running: wait.
+	ErrRecordingInProgress Code = "recording-in-progress"
+	// The recording or comparison ended with its leader: begin another.
+	ErrLeaderChanged Code = "leader-changed"
+	// A recording was read, or the body of an HTTP request was sent, too slowly: use a faster connection.
+	ErrTooSlow Code = "too-slow"
+	// The recording is unreadable: record again.
+	ErrBadRecording Code = "bad-recording"
+	// The recording has no calls: record while clients call.
+	ErrNothingCompared Code = "nothing-compared"
+	// The nodes cannot be migrated for the candidate: see the message.
+	ErrMigrationFailed Code = "migration-failed"
+	// The replay decided differently: read its report.
+	ErrDecisionsDiffer Code = "decisions-differ"
+	// No server may stop now: wait, or repair the named ones.
+	ErrNotReady Code = "not-ready"
+	// The leader refused the change: see the message.
+	ErrServersNotChanged Code = "servers-not-changed"
+	// The change has not ended: see `cluster status`.
+	ErrInProgress Code = "in-progress"
+	// The leader is unchanged: choose a running voter.
+	ErrNotTransferred Code = "not-transferred"
+	// The cluster needs this server's data: start the others first.
+	ErrDataNeeded Code = "data-needed"
+	// The join token was used: remove the server, and add it again.
+	ErrTokenUsed Code = "token-used"
+	// The join token has expired: do the same.
+	ErrTokenExpired Code = "token-expired"
+	// Some servers keep their certificates: try again.
+	ErrCertificatesNotRenewed Code = "certificates-not-renewed"
+	// A backup cannot be made, verified or restored: see the message.
+	ErrBackupFailed Code = "backup-failed"
+	// Lines or files of the audit log are missing or changed: read the report.
+	ErrAuditFlawed Code = "audit-flawed"
+	// Another process uses the port: stop it.
+	ErrPortTaken Code = "port-taken"
+	// Another process uses the data directory: stop it.
+	ErrDataDirInUse Code = "data-dir-in-use"
+	// The data is not accessible: correct its owner and mode.
+	ErrPermission Code = "permission"
+	// The data belongs to another cluster: correct the configuration.
+	ErrOtherCluster Code = "other-cluster"
+	// The data belongs to another server: correct the configuration.
+	ErrOtherServer Code = "other-server"
+	// A later release wrote the data: start that release.
+	ErrLaterFormat Code = "later-format"
+	// The data is damaged: run `rebuild`.
+	ErrDamaged Code = "damaged"
+	// The data directory records a reason not to start: follow it.
+	ErrRefused Code = "refused"
+	// A thread or the plugin host cannot start: check the limits.
+	ErrNotStarted Code = "not-started"
+	// The start failed: report this bug.
+	ErrPanicked Code = "panicked"
+	// The server was removed: delete its files.
+	ErrRemoved Code = "removed"
+	// Another data directory took this one's place: delete this one.
+	ErrReplaced Code = "replaced"
+	// The server's data was lost: run `cluster replace`.
+	ErrDataLost Code = "data-lost"
+	// The data is an old copy or clone: rebuild or delete it.
+	ErrCopiedData Code = "copied-data"
+	// The server stopped by itself: see the message.
+	ErrServerEnded Code = "server-ended"
+	// The request is malformed: correct it.
+	ErrBadRequest Code = "bad-request"
+	// The credential is missing, invalid or revoked: send a valid one.
+	ErrUnauthenticated Code = "unauthenticated"
+	// A page of another web site has caused the request: use the dashboard.
+	ErrOtherSite Code = "other-site"
+	// The path or its method does not exist: see `/v1/openapi.json`.
+	ErrNoRoute Code = "no-route"
+	// Too many requests are open: wait for their responses.
+	ErrTooManyRequests Code = "too-many-requests"
+	// The session does not have this grant: stop its work.
+	ErrNotHolder Code = "not-holder"
+	// The semaphore has fewer permits in total: ask for fewer.
+	ErrTooManyPermits Code = "too-many-permits"
+	// The queue is full: try later.
+	ErrFull Code = "full"
+	// Other participants of the barrier are missing: wait.
+	ErrIncomplete Code = "incomplete"
+	// The latch is closed: wait.
+	ErrClosed Code = "closed"
+	// The counter's total would exceed 64 bits: add less.
+	ErrOverflow Code = "overflow"
+	// The rate limit has too few permits now: try later.
+	ErrLimited Code = "limited"
+	// The rate limit's bucket never has that many permits: ask for fewer.
+	ErrTooMany Code = "too-many"
+	// The lease ends soon: stop the work.
+	ErrJeopardy Code = "jeopardy"
+	// An operator demands the grant back, or the partition moves: stop the work.
+	ErrRevoked Code = "revoked"
+	// The program has released it.
+	ErrReleased Code = "released"
+)
