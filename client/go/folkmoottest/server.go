@@ -9,6 +9,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -66,7 +67,7 @@ func New(arguments ...string) (*Server, error) {
 		}
 		server.Close()
 		// Another process can take a free port before the server does.
-		if attempt == 3 || !strings.Contains(err.Error(), "in use") {
+		if attempt == 3 || !errors.Is(err, folkmoot.ErrPortTaken) {
 			return nil, err
 		}
 	}
@@ -81,7 +82,7 @@ func (s *Server) start(arguments []string) (err error) {
 		return err
 	}
 	process := s.command(context.Background(), slices.Concat([]string{
-		"dev", "--data", filepath.Join(s.home, "data"), "--http=127.0.0.1:0",
+		"--output=json", "dev", "--data", filepath.Join(s.home, "data"), "--http=127.0.0.1:0",
 		"--client-port", ports[0], "--peer-port", ports[1],
 	}, arguments))
 	notes, err := process.StderrPipe()
@@ -113,7 +114,21 @@ func (s *Server) start(arguments []string) (err error) {
 	case <-time.After(patience):
 		s.Close()
 	}
-	return fmt.Errorf("`folkmoot dev` has not become ready:\n%s", &printed)
+	return notReady(printed.String())
+}
+
+// notReady returns the error of a start that has printed this. It wraps the code of the command's error,
+// which is one line of JSON.
+func notReady(printed string) error {
+	for _, line := range strings.Split(printed, "\n") {
+		var failure struct {
+			Code folkmoot.Code `json:"error"`
+		}
+		if json.Unmarshal([]byte(line), &failure) == nil && failure.Code != "" {
+			return fmt.Errorf("`folkmoot dev` has not become ready (%w):\n%s", failure.Code, printed)
+		}
+	}
+	return fmt.Errorf("`folkmoot dev` has not become ready:\n%s", printed)
 }
 
 func freePorts() (ports [2]string, _ error) {

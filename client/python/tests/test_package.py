@@ -10,7 +10,7 @@ import pytest
 
 import folkmoot
 from folkmoot import _native, aio
-from folkmoot.testing import Server, ServerError
+from folkmoot.testing import Server, ServerError, _error_code
 from support import Child, until
 
 
@@ -55,6 +55,11 @@ def test_a_missing_program_is_explained(monkeypatch: pytest.MonkeyPatch, tmp_pat
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(ServerError, match="not on the PATH: install it with"):
         Server()
+
+
+def test_only_the_code_shows_a_taken_port() -> None:
+    assert _error_code('a note\n7\n{"error":"port-taken","exit":1}\n') == folkmoot.codes.PORT_TAKEN
+    assert _error_code("the port is in use") is None
 
 
 def test_killed_tests_leave_no_server() -> None:

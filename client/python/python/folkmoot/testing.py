@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import socket
@@ -9,7 +10,10 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
+
+from folkmoot import codes
 
 __all__ = ["Server", "ServerError"]
 
@@ -56,6 +60,14 @@ def _free_ports() -> list[int]:
         return [one.getsockname()[1], other.getsockname()[1]]
 
 
+def _error_code(log: str) -> str | None:
+    """Returns the code of a command's error, which is one line of JSON in its output."""
+    for line in log.splitlines():
+        with suppress(ValueError, KeyError, TypeError):
+            return str(json.loads(line)["error"])
+    return None
+
+
 class Server:
     """`folkmoot dev` on free ports and in a temporary directory, until `stop` or a block's end.
 
@@ -81,7 +93,7 @@ class Server:
                 log = self._start(["--standard"] if plugins is None else [])
                 if log is None:
                     break
-                if not attempts_left or "in use" not in log:
+                if not attempts_left or _error_code(log) != codes.PORT_TAKEN:
                     raise ServerError(f"`folkmoot dev` has not started:\n{log}")
                 shutil.rmtree(self.context.parent, ignore_errors=True)
             for plugin in plugins or []:
@@ -111,7 +123,7 @@ class Server:
         log = self._directory / "server.log"
         with log.open("wb") as output:
             self._process = subprocess.Popen(
-                [self._program, "dev", "--data", self.context.parent, *options],
+                [self._program, "--output=json", "dev", "--data", self.context.parent, *options],
                 env=self._environment(),
                 stdin=subprocess.DEVNULL,
                 stdout=output,
