@@ -2,8 +2,8 @@
 
 use folkmoot_proto::access::{AccessQuery, Applied, SetAccess};
 pub use folkmoot_proto::access::{
-    Credential, CutSession, Decision, Document, Gauge, Preview, Proof, Quota, QuotaUsage, Right,
-    Role, RoleUsage, Token, UnknownRight, Usages, Versioned, Whoami,
+    Credential, CutSession, Decision, Document, DryRun, Gauge, Preview, Proof, Quota, QuotaUsage,
+    Right, Role, RoleUsage, Token, UnknownRight, Usages, Versioned, Whoami,
 };
 use folkmoot_proto::client::{KernelOperation, Query, ReadOutcome};
 use serde::de::DeserializeOwned;
@@ -145,6 +145,15 @@ impl AccessControl {
         expected: u64,
         document: &Document,
     ) -> Result<Preview, AccessError> {
+        Ok(self.dry_run(expected, document).await?.preview)
+    }
+
+    /// Does the same as [`AccessControl::preview`], and also returns the code of a refusal.
+    ///
+    /// # Errors
+    ///
+    /// See [`AccessControl::document`].
+    pub async fn dry_run(&self, expected: u64, document: &Document) -> Result<DryRun, AccessError> {
         let payload = payload(expected, document);
         self.read(AccessQuery::Preview(payload)).await
     }

@@ -115,15 +115,15 @@ async fn replace(
     if report.changes.is_empty() {
         return Ok(report);
     }
-    let preview = control.preview(version, next.document()).await?;
-    (report.cut, report.sessions) = (preview.cut, preview.sessions);
+    let run = control.dry_run(version, next.document()).await?;
+    let refused = run
+        .rejection()
+        .map(|(code, message)| Failure::rejected(code, message));
+    (report.cut, report.sessions) = (run.preview.cut, run.preview.sessions);
     if !is_dry_run {
         report.version = control.replace(version, next.document()).await?;
         report.applied = true;
-    } else if let Some(text) = preview.refused {
-        // The text of a rejection begins with its code.
-        let (code, message) = text.split_once(": ").unwrap_or(("rejected", &text));
-        let refused = Failure::rejected(code, message);
+    } else if let Some(refused) = refused {
         if matches!(refused.code, Code::DocumentChanged | Code::UpgradeNeeded) {
             return Err(refused);
         }

@@ -6,6 +6,7 @@
 
 mod bearer;
 mod document;
+mod dry_run;
 mod patterns;
 mod rights;
 mod target;
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::bearer::BearerToken;
 pub use self::document::{Access, BadDocument, DOCUMENT_BYTES_MAX, Document, Quota, Role, Token};
+pub use self::dry_run::DryRun;
 pub use self::patterns::Patterns;
 pub use self::rights::{Decision, Denial, Rights};
 pub use self::target::{BadTarget, ClusterPart, Right, Target, UnknownRight};
@@ -197,7 +199,7 @@ pub enum AccessQuery {
         /// As [`Target::parse`] accepts it.
         target: String,
     },
-    /// Takes a [`SetAccess`] as JSON, changes nothing, and replies with a [`Preview`].
+    /// Takes a [`SetAccess`] as JSON, changes nothing, and replies with a [`DryRun`].
     Preview(Vec<u8>),
     /// Replies with [`Usages`]: all with `read` on `cluster:access`, and otherwise the reader's own.
     Usage,

@@ -2,7 +2,7 @@
 
 use folkmoot_proto::SessionId;
 use folkmoot_proto::access::{
-    AccessQuery, ClusterPart, Credential, CutSession, Decision, Preview, Right, Rights, Role,
+    AccessQuery, ClusterPart, Credential, CutSession, Decision, DryRun, Right, Rights, Role,
     Target, Versioned, Whoami,
 };
 
@@ -67,24 +67,26 @@ pub(super) fn answer(
             })
         }
         AccessQuery::Usage => json(&activity.usages(cx, session)),
-        AccessQuery::Preview(payload) => json(&preview(state, session, &payload)),
+        AccessQuery::Preview(payload) => json(&dry_run(state, session, &payload)),
     }
 }
 
-fn preview(state: &State, session: SessionId, payload: &[u8]) -> Preview {
-    let mut preview = Preview::default();
+fn dry_run(state: &State, session: SessionId, payload: &[u8]) -> DryRun {
+    let mut run = DryRun::default();
     let next = match next(state, payload) {
         Ok(next) => next,
         Err(refusal) => {
-            preview.refused = Some(refusal.to_string());
-            return preview;
+            run.refuse(&refusal);
+            return run;
         }
     };
     // A check in CI can use an identity that only reads.
-    if rights_of(state, session).has(Right::Manage, Target::Cluster(ClusterPart::Access)) {
-        let kept = check_keeps_control(state, session, &next);
-        preview.refused = kept.err().map(|refusal| refusal.to_string());
+    if rights_of(state, session).has(Right::Manage, Target::Cluster(ClusterPart::Access))
+        && let Err(refusal) = check_keeps_control(state, session, &next)
+    {
+        run.refuse(&refusal);
     }
+    let preview = &mut run.preview;
     for session in state.sessions() {
         let Some(denial) = cut_by(state, &next, session, state.credential(session)) else {
             continue;
@@ -98,5 +100,5 @@ fn preview(state: &State, session: SessionId, payload: &[u8]) -> Preview {
             });
         }
     }
-    preview
+    run
 }
