@@ -19,12 +19,12 @@ pub(crate) fn record(file: &Path, content: &[u8]) {
         && !content.is_empty()
     {
         let mut origins = ORIGINS.lock().unwrap_or_else(PoisonError::into_inner);
-        origins.insert(Digest::of(content), file);
+        origins.insert(Digest::sha256(content), file);
     }
 }
 
 /// Returns the file from which this content was read last.
-pub(crate) fn of(content: &[u8]) -> Option<PathBuf> {
+pub(crate) fn file_with(content: &[u8]) -> Option<PathBuf> {
     let origins = ORIGINS.lock().unwrap_or_else(PoisonError::into_inner);
-    origins.get(&Digest::of(content)).cloned()
+    origins.get(&Digest::sha256(content)).cloned()
 }

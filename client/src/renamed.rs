@@ -4,10 +4,13 @@
 
 use std::time::Duration;
 
+use folkmoot_client_core::FullMap;
+use folkmoot_proto::partition::PartitionRecord;
+
 use crate::{
-    CancelOutcome, GrantError, GrantGuard, Group, Lock, MapChanges, MapError, MultiResult,
-    NoResponse, PartitionMap, PolicyConfig, Session, SessionState, SetResult, StateChanges,
-    TreeOutcome, WriteError, Zxid,
+    CancelOutcome, GrantError, GrantGuard, Group, Lock, MapChanges, MapError, MapView, MultiResult,
+    NoResponse, PartitionId, PartitionMap, PolicyConfig, Session, SessionState, SetResult,
+    StateChanges, TreeOutcome, WriteError, Zxid,
 };
 
 #[doc(hidden)]
@@ -15,8 +18,12 @@ pub use folkmoot_proto::MemberId;
 
 // Not type aliases, because `use MemberChange::Add` would not compile with one.
 #[doc(hidden)]
-pub use crate::{
-    ChangeRefused as MembersRefused, ListedServer as MemberStatus, ServerChange as MemberChange,
+pub use folkmoot_client_core::FullMap;
+use folkmoot_proto::partition::PartitionRecord;
+
+use crate::{
+    ChangeRefused as MembersRefused, ListedServer as MemberStatus, MapView, PartitionId,
+    ServerChange as MemberChange,
 };
 
 #[doc(hidden)]
@@ -128,5 +135,16 @@ impl Session {
     #[deprecated(note = "use `Session::state_changes`")]
     pub fn standing_changes(&self) -> StateChanges {
         self.state_changes()
+    }
+}
+
+#[doc(hidden)]
+impl MapView {
+    #[deprecated(note = "use `MapView::with_partitions`")]
+    pub fn of_some<'a>(
+        full: &FullMap,
+        partitions: impl Iterator<Item = (&'a PartitionId, &'a PartitionRecord)>,
+    ) -> Option<Self> {
+        Self::with_partitions(full, partitions)
     }
 }

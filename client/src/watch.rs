@@ -37,7 +37,7 @@ pub struct WatchOptions {
 }
 
 impl WatchOptions {
-    fn of(path: &str, scope: WatchScope) -> Self {
+    fn with_scope(path: &str, scope: WatchScope) -> Self {
         Self {
             path: path.to_owned(),
             scope,
@@ -49,19 +49,19 @@ impl WatchOptions {
     /// Watches the node itself. It need not exist yet.
     #[must_use]
     pub fn node(path: &str) -> Self {
-        Self::of(path, WatchScope::Node)
+        Self::with_scope(path, WatchScope::Node)
     }
 
     /// Watches the node and its children.
     #[must_use]
     pub fn children(path: &str) -> Self {
-        Self::of(path, WatchScope::Children)
+        Self::with_scope(path, WatchScope::Children)
     }
 
     /// Watches the node and everything below it.
     #[must_use]
     pub fn recursive(path: &str) -> Self {
-        Self::of(path, WatchScope::Recursive)
+        Self::with_scope(path, WatchScope::Recursive)
     }
 
     /// Resumes after this zxid, usually the [`Watch::position`] of an earlier watch.

@@ -96,3 +96,21 @@ fn a_string_is_found_only_as_the_error_of_a_public_item() {
         assert_eq!(untyped_errors(text).len(), count, "{text}");
     }
 }
+
+#[test]
+fn no_function_is_called_of() {
+    let directories = ["kernel/", "client/", "cli/src/"].map(|directory| files(directory, ".rs"));
+    let mut problems = Vec::new();
+    for (path, text) in directories.concat() {
+        for declaration in declarations(&text, &["fn"]) {
+            let (_, rest) = declaration.split_once("fn ").unwrap_or_default();
+            let name = rest.split(['(', '<']).next().unwrap_or_default();
+            if name.trim_start_matches("is_").split('_').next() == Some("of") {
+                problems.push(format!(
+                    "{path}: give `{name}` a name that says what it does"
+                ));
+            }
+        }
+    }
+    assert_none(&problems);
+}

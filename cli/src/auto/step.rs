@@ -51,7 +51,7 @@ pub(super) fn next(
                         address,
                         cluster: file.cluster,
                         servers: (description.servers.clone())
-                            .unwrap_or_else(|| Servers::of_bootstrap(&file)),
+                            .unwrap_or_else(|| Servers::from_bootstrap(&file)),
                         description,
                     }),
                     Err(error) => obstacles.push(format!("{address}: {error}")),

@@ -177,12 +177,12 @@ mod tests {
     #[test]
     fn a_plugin_is_found_by_its_name_its_version_or_its_digest() {
         let plugin = |name: &str, version: u32, bytes: &[u8]| PluginInfo {
-            digest: Digest::of(bytes),
+            digest: Digest::sha256(bytes),
             name: name.to_owned(),
             size: 1,
             description: json!({ "version": version.to_string() }).to_string(),
         };
-        let digits = Digest::of(b"3").to_string();
+        let digits = Digest::sha256(b"3").to_string();
         let plugins = [
             plugin("lock", 1, b"1"),
             plugin("lock", 2, b"2"),
@@ -198,7 +198,7 @@ mod tests {
             ("pay.lock", b"3"),
             (&digits[..12], b"3"),
         ] {
-            assert_eq!(find(&plugins, wanted), Ok(Digest::of(found)), "{wanted}");
+            assert_eq!(find(&plugins, wanted), Ok(Digest::sha256(found)), "{wanted}");
         }
         for (wanted, choices) in [("lock", 3), ("lock@2", 2)] {
             let message = find(&plugins, wanted).unwrap_err().to_string();

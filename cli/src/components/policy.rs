@@ -19,7 +19,7 @@ impl Policy {
         let components = Arc::clone(components);
         Self {
             world,
-            digest: Digest::of(component),
+            digest: Digest::sha256(component),
             configuration: Vec::new(),
             policies: Policies::new(components, PolicyLimits::default(), Arc::default()),
         }

@@ -226,7 +226,10 @@ impl Standard {
         let named = installed.iter().filter(|plugin| plugin.name == self.name);
         let mut found: Vec<_> = named.collect();
         if found.is_empty() {
-            found.extend(super::with_digest(installed, Digest::of(self.component)));
+            found.extend(super::with_digest(
+                installed,
+                Digest::sha256(self.component),
+            ));
         }
         found
     }

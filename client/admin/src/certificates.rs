@@ -177,7 +177,7 @@ pub fn key_hash(file: &Path) -> Result<Digest, Failure> {
         Err(failure) => {
             let (key, _) = pki::read(file, pem::key).or(Err(failure))?;
             let key = sign::any_supported_type(&key).ok();
-            key.and_then(|key| Some(Digest::of(&key.public_key()?)))
+            key.and_then(|key| Some(Digest::sha256(&key.public_key()?)))
         }
     };
     hash.ok_or_else(|| refuse("servers accept no such certificate or key: check the file"))

@@ -207,7 +207,7 @@ fn write_all(plan: &Plan, directory: &Path) -> Result<ClusterId, Failure> {
 
 /// A digest of the authority and the time serves as a random id.
 fn unique_id(ca: &str) -> ClusterId {
-    let Digest(unique) = Digest::of(format!("{ca}{}", now().0).as_bytes());
+    let Digest(unique) = Digest::sha256(format!("{ca}{}", now().0).as_bytes());
     ClusterId(unique.first_chunk().copied().unwrap_or_default())
 }
 

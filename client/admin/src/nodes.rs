@@ -29,7 +29,7 @@ pub enum Changed<'a> {
 
 impl<'a> Changed<'a> {
     /// Describes an operation on the node at [`written_path`].
-    pub fn of(path: &'a str, outcome: &TreeOutcome) -> Self {
+    pub fn new(path: &'a str, outcome: &TreeOutcome) -> Self {
         match *outcome {
             TreeOutcome::Set { version } => Self::Value { path, version },
             _ => Self::Node { path },
@@ -126,7 +126,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    pub fn of_snapshot(node: &'a SnapshotNode, with_data: bool) -> Self {
+    pub fn from_snapshot(node: &'a SnapshotNode, with_data: bool) -> Self {
         Self {
             path: &node.path,
             change: "is",

@@ -19,7 +19,7 @@ impl Guards {
 
     /// Returns the guards for a write: these, followed by the write's own.
     #[must_use]
-    pub fn of_write(&self, own: Vec<Guard>) -> Vec<Guard> {
+    pub fn followed_by(&self, own: Vec<Guard>) -> Vec<Guard> {
         if mutation::is_on(Mutation::HandleWithoutGuards) {
             return own;
         }

@@ -34,7 +34,7 @@ impl Error {
         }
     }
 
-    pub(crate) fn of(code: Code, message: impl Display) -> Self {
+    pub(crate) fn with_code(code: Code, message: impl Display) -> Self {
         Self::new(code.because(message), false)
     }
 
@@ -42,12 +42,12 @@ impl Error {
         let message = "this object belongs to the parent process: connect again after fork";
         Self {
             class: "Forked",
-            ..Self::of(Code::SessionEnded, message)
+            ..Self::with_code(Code::SessionEnded, message)
         }
     }
 
     /// Returns the error of a call whose effect ends with its session, such as `acquire`.
-    pub(crate) fn of_grant(error: CallError) -> Self {
+    pub(crate) fn from_grant_call(error: CallError) -> Self {
         match error {
             CallError::NoResponse(NoResponse::SessionEnded { expired, .. }) => {
                 WatchError::SessionEnded { expired }.into()
@@ -58,7 +58,7 @@ impl Error {
 
     /// Returns the error for the use of something that the program has ended.
     pub(crate) fn closed() -> Self {
-        Self::of(Code::NotHeld, "this was already released or closed")
+        Self::with_code(Code::NotHeld, "this was already released or closed")
     }
 }
 
@@ -66,7 +66,7 @@ impl From<ConfigError> for Error {
     fn from(error: ConfigError) -> Self {
         match error {
             // The library's message names options of the command line.
-            ConfigError::NoContext { default } => Self::of(
+            ConfigError::NoContext { default } => Self::with_code(
                 Code::Configuration,
                 format!(
                     "no cluster is configured: pass `context`, or `endpoints`, `ca`, `certificate` \
@@ -89,7 +89,7 @@ impl From<ReadError> for Error {
     fn from(error: ReadError) -> Self {
         // A program must open another session, whereas a command can only be repeated.
         if let ReadError::NoResponse(NoResponse::SessionEnded { .. }) = error {
-            return Self::of(Code::SessionEnded, error);
+            return Self::with_code(Code::SessionEnded, error);
         }
         let retryable = error.is_retryable();
         Self::new(error, retryable)
@@ -131,8 +131,8 @@ impl From<CallError> for Error {
 impl From<GrantError> for Error {
     fn from(error: GrantError) -> Self {
         match error {
-            GrantError::NotHeld { .. } => Self::of(Code::GrantLost, error),
-            GrantError::Call(error) => Self::of_grant(error),
+            GrantError::NotHeld { .. } => Self::with_code(Code::GrantLost, error),
+            GrantError::Call(error) => Self::from_grant_call(error),
         }
     }
 }
@@ -153,7 +153,7 @@ impl From<MapError> for Error {
 
 impl From<serde_json::Error> for Error {
     fn from(error: serde_json::Error) -> Self {
-        Self::of(Code::BadArguments, error)
+        Self::with_code(Code::BadArguments, error)
     }
 }
 

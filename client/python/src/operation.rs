@@ -36,7 +36,7 @@ fn runtime() -> Result<&'static Handle> {
     {
         return Ok(handle);
     }
-    let failed = |error| Error::of(Code::Runtime, format!("cannot start a thread: {error}"));
+    let failed = |error| Error::with_code(Code::Runtime, format!("cannot start a thread: {error}"));
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(failed)?;
     let handle = runtime.handle().clone();
@@ -120,7 +120,10 @@ impl Drop for Ending {
         let mut state = lock(&self.0);
         state.output.get_or_insert_with(|| {
             let message = "the client has panicked: report this bug";
-            output(Err::<bool, _>(Error::of(Code::OutcomeUnknown, message)))
+            output(Err::<bool, _>(Error::with_code(
+                Code::OutcomeUnknown,
+                message,
+            )))
         });
         if let Some((queue, key)) = state.listener.take() {
             queue.push(key);

@@ -114,7 +114,7 @@ impl Recipes {
                 None => queue.take_up_to(max).await,
                 Some(timeout) => queue.try_take_for(timeout).await.map(Vec::from_iter),
             };
-            let taken = taken.map_err(Error::of_grant)?;
+            let taken = taken.map_err(Error::from_grant_call)?;
             let describe = |delivery: client::Delivery| {
                 let item = delivery.item::<Box<RawValue>>()?.get().to_owned();
                 let (attempt, guard) = (delivery.attempt(), pair(delivery.guard()));
@@ -128,7 +128,10 @@ impl Recipes {
         let mount = self.0.get()?;
         let barrier = Barrier::new(&mount.session, &mount.path, name);
         Operation::start(async move {
-            let participant = barrier.enter(participants).await.map_err(Error::of_grant)?;
+            let participant = barrier
+                .enter(participants)
+                .await
+                .map_err(Error::from_grant_call)?;
             let guard = pair(participant.guard());
             Ok((Participant(Local::new(participant)), guard))
         })

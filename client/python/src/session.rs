@@ -401,7 +401,7 @@ impl Session {
             let call = session.begin_call(&mount, &operation, payload).await?;
             reply_until(call, sleep(timeout)).await?.ok_or_else(|| {
                 let text = format!("`{operation}` at {mount} still waited, and was cancelled");
-                Error::of(Code::WaitEnded, text)
+                Error::with_code(Code::WaitEnded, text)
             })
         })?)
     }

@@ -543,12 +543,12 @@ pub enum ReadError {
     #[error(transparent)]
     Refused(#[from] ReadRefusal),
     /// No reply arrived.
-    #[error("{}", of_read(.0))]
+    #[error("{}", without_warning(.0))]
     NoResponse(NoResponse),
 }
 
 /// Removes the warning about an unknown outcome: a read has no effect.
-fn of_read(unanswered: &NoResponse) -> String {
+fn without_warning(unanswered: &NoResponse) -> String {
     let text = unanswered.to_string();
     text.strip_suffix(UNKNOWN).unwrap_or(&text).to_owned()
 }

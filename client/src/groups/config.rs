@@ -20,7 +20,7 @@ impl Group {
     /// See [`Session::get`](crate::Session::get).
     pub async fn config(&self) -> Result<Option<GroupConfig>, ReadError> {
         match self.session().get(&group_path(self.name())).await {
-            Ok(node) => Ok(Some(GroupConfig::of_node(&node.data))),
+            Ok(node) => Ok(Some(GroupConfig::from_node(&node.data))),
             Err(ReadError::Refused(ReadRefusal::NoNode { .. })) => Ok(None),
             Err(error) => Err(error),
         }

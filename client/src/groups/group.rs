@@ -242,7 +242,7 @@ impl Group {
 
 impl Member {
     #[cfg(test)]
-    pub(crate) fn of(group: Group, id: &str, incarnation: Zxid) -> Self {
+    pub(crate) fn new(group: Group, id: &str, incarnation: Zxid) -> Self {
         Self {
             group,
             id: id.into(),

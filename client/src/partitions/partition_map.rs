@@ -368,7 +368,7 @@ impl MapChanges {
     ///
     /// The group has no map.
     pub fn view(&self) -> Result<MapView, MapError> {
-        self.read(MapView::of)
+        self.read(MapView::new)
     }
 
     /// Reads the copy in place, for `folkmoot-admin`. `None` means that the group has no map.

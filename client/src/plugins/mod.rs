@@ -127,7 +127,7 @@ impl Session {
     /// The component is too large, or cannot be a plugin. In the second case,
     /// [`Refusal::ComponentRefused`](crate::Refusal::ComponentRefused) has the reason.
     pub async fn install(&self, component: &[u8], name: &str) -> Result<Digest, InstallError> {
-        let digest = Digest::of(component);
+        let digest = Digest::sha256(component);
         let Ok(size) = u32::try_from(component.len()) else {
             let (bytes, limit) = (component.len(), COMPONENT_BYTES_MAX);
             return Err(InstallError::TooLarge { bytes, limit });

@@ -40,7 +40,7 @@ impl Lock {
     #[must_use]
     pub fn new(session: &Session, mount: &str, name: &str) -> Self {
         // The plugin returns the same grant to a session that already holds the lock.
-        let turns = session.lock_turns().of(mount, name);
+        let turns = session.lock_turns().for_lock(mount, name);
         let request = GrantRequest::new(session, mount).with("name", name);
         Self {
             request: request.in_turns(turns),
@@ -97,7 +97,7 @@ pub(crate) struct LockTurns {
 }
 
 impl LockTurns {
-    fn of(&mut self, mount: &str, name: &str) -> Turns {
+    fn for_lock(&mut self, mount: &str, name: &str) -> Turns {
         let lock = (mount.to_owned(), name.to_owned());
         if let Some(turns) = self.by_lock.get(&lock).and_then(Weak::upgrade) {
             return turns;
@@ -119,11 +119,11 @@ mod tests {
     #[test]
     fn turns_of_unused_locks_are_removed() {
         let mut turns = LockTurns::default();
-        let kept = turns.of("/locks", "kept");
+        let kept = turns.for_lock("/locks", "kept");
         for name in 0..1000 {
-            turns.of("/locks", &name.to_string());
+            turns.for_lock("/locks", &name.to_string());
         }
         assert!(turns.by_lock.len() <= 65, "{}", turns.by_lock.len());
-        assert!(Arc::ptr_eq(&kept, &turns.of("/locks", "kept")));
+        assert!(Arc::ptr_eq(&kept, &turns.for_lock("/locks", "kept")));
     }
 }

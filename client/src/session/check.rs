@@ -119,7 +119,7 @@ mod tests {
     fn operations(bytes: usize) -> Vec<Operation> {
         let (path, data) = (longest_path(), vec![0; bytes]);
         let text = || "n".repeat(bytes);
-        let digest = Digest::of(b"");
+        let digest = Digest::sha256(b"");
         let multi = |each: usize, operation: &dyn Fn(usize) -> TreeOperation| {
             let count = bytes / (each + 128);
             Operation::Multi((0..count).map(|_| operation(each)).collect())

@@ -337,7 +337,7 @@ impl Session {
 
     /// Submits a write, and waits for its reply.
     pub(crate) async fn request(&self, operation: Operation) -> RequestResult {
-        self.request_with(operation, self.guards.of_write(Vec::new()))
+        self.request_with(operation, self.guards.followed_by(Vec::new()))
             .await
     }
 
@@ -412,7 +412,7 @@ impl Session {
         operation: Operation,
         on_abandoned: Option<OnAbandoned>,
     ) -> Result<Call, CallError> {
-        let guards = self.guards.of_write(Vec::new());
+        let guards = self.guards.followed_by(Vec::new());
         check::request(&operation, &guards).map_err(WriteError::from)?;
         let permit = self.permit().await?;
         let key = self.key();

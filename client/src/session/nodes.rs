@@ -296,7 +296,7 @@ impl Session {
         let path = |operation: &TreeOperation| operation.path().to_owned();
         let paths = operations.iter().map(path).collect();
         let operation = Operation::Multi(operations);
-        let guards = self.guards.of_write(guards);
+        let guards = self.guards.followed_by(guards);
         match self.request_with(operation, guards).await? {
             (zxid, Outcome::Multi(outcomes)) => Ok(MultiResult {
                 zxid,

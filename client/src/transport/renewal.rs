@@ -27,7 +27,7 @@ impl Renewal {
         let contents = [&config.ca, &config.certificate, &config.key];
         Ok(Self {
             settings: watch::Sender::new(tls::settings(config)?),
-            files: contents.map(|content| origins::of(content)),
+            files: contents.map(|content| origins::file_with(content)),
             used: Arc::new(Mutex::new(config.clone())),
         })
     }

@@ -26,7 +26,7 @@ pub enum PolicyWorld {
 impl PolicyWorld {
     /// Returns the world with this name in the WIT.
     #[must_use]
-    pub fn of(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         let worlds = [Self::Rebalancer, Self::FailureDetector];
         worlds.into_iter().find(|world| world.name() == name)
     }

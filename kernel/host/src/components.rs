@@ -134,7 +134,7 @@ impl Components {
         }
         // The code is stored under the digest. With other bytes, their code would run in place of
         // this component.
-        let actual = Digest::of(bytes);
+        let actual = Digest::sha256(bytes);
         assert_eq!(actual, digest, "the digest must be that of the bytes");
         let world = world_of(bytes).map_err(refused)?;
         let component = match &self.directory {
@@ -157,7 +157,7 @@ impl Components {
         stop: &dyn Fn() -> bool,
     ) -> Result<Manifest, ExamineError> {
         let world = gate(bytes, bytes_max)?;
-        if Digest::of(bytes) != digest {
+        if Digest::sha256(bytes) != digest {
             return Err(ExamineError::OtherBytes);
         }
         self.prepare(digest, bytes, stop)?;
@@ -289,7 +289,7 @@ impl Files {
         let sum = fs::read_to_string(self.file("sum")).ok()?;
         // A mapping of the file would keep it open, and cannot be executed on a `noexec` disk.
         let code = fs::read(code).ok()?;
-        if sum.trim_end() != Digest::of(&code).to_string() {
+        if sum.trim_end() != Digest::sha256(&code).to_string() {
             tracing::warn!(%digest, "the code of a component is damaged: compiling it again");
             return None;
         }
@@ -332,7 +332,7 @@ impl Files {
         }
         let written = compile::read(&fresh)?;
         fs::rename(&fresh, &code).map_err(|error| file_failed("writing", &code, error))?;
-        compile::write(&sum, Digest::of(&written).to_string().as_bytes())
+        compile::write(&sum, Digest::sha256(&written).to_string().as_bytes())
     }
 
     fn remove(&self) {

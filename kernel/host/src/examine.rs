@@ -228,7 +228,7 @@ pub fn gate(bytes: &[u8], bytes_max: usize) -> Result<World, ExamineError> {
     }
     let world = outside.world()?;
     let unknown = outside.imports.iter().find(|import| {
-        let known = |interface: &&str| is_of(import, interface);
+        let known = |interface: &&str| names_interface(import, interface);
         let is_callers = world == World::Recipe && **import == CALLERS;
         !is_callers && !world.imports().iter().any(known)
     });
@@ -263,7 +263,7 @@ impl Outside<'_> {
     fn world(&self) -> Result<World, ExamineError> {
         let mut worlds = World::ALL.into_iter().filter(|world| {
             let exports = &mut self.exports.iter();
-            exports.any(|export| is_of(export, world.export()))
+            exports.any(|export| names_interface(export, world.export()))
         });
         match (worlds.next(), worlds.next()) {
             (None, _) => Err(ExamineError::MissingExport),
@@ -311,7 +311,7 @@ fn outside<'a>(
 }
 
 /// Returns whether a name is that of an interface of the package, in the supported version.
-fn is_of(name: &str, interface: &str) -> bool {
+fn names_interface(name: &str, interface: &str) -> bool {
     let name = name.strip_prefix(PACKAGE);
     name.and_then(|name| name.strip_prefix('/'))
         .and_then(|name| name.strip_prefix(interface))

@@ -37,7 +37,7 @@ fn in_directory(compiler: Compiler, directory: &Path) -> Components {
 }
 
 fn prepare(components: &Components, bytes: &[u8]) -> Result<(), CompileError> {
-    let prepared = components.prepare(Digest::of(bytes), bytes, &|| false);
+    let prepared = components.prepare(Digest::sha256(bytes), bytes, &|| false);
     prepared.map(|_| ())
 }
 
@@ -77,7 +77,7 @@ fn file(directory: &Path, extension: &str) -> std::path::PathBuf {
 fn a_child_process_compiles_and_the_code_is_stored() {
     let directory = tempfile::tempdir().expect("a directory");
     let bytes = component("counter");
-    let digest = Digest::of(&bytes);
+    let digest = Digest::sha256(&bytes);
     let components = in_directory(child(), directory.path());
     assert!(!components.has(digest));
     prepare(&components, &bytes).expect("it compiles");
@@ -136,8 +136,8 @@ fn a_removed_component_is_deleted_from_memory_and_disk() {
     let bytes = component("counter");
     let components = in_directory(Compiler::Here, directory.path());
     prepare(&components, &bytes).expect("it compiles");
-    components.forget(Digest::of(&bytes));
-    assert!(!components.has(Digest::of(&bytes)));
+    components.forget(Digest::sha256(&bytes));
+    assert!(!components.has(Digest::sha256(&bytes)));
     assert_eq!(file_count(directory.path()), 0);
 }
 
@@ -186,7 +186,7 @@ fn a_compilation_is_stopped() {
     let components = in_directory(compiler, directory.path());
     let bytes = component("counter");
     let error = components
-        .prepare(Digest::of(&bytes), &bytes, &|| true)
+        .prepare(Digest::sha256(&bytes), &bytes, &|| true)
         .expect_err("stopped");
     assert!(matches!(error, CompileError::Stopped { .. }), "{error}");
 }
@@ -197,10 +197,10 @@ fn the_service_completes_jobs_in_order() {
     let (service, done) = serve(Arc::clone(&components));
     let counter = Bytes::from(component("counter"));
     let lock = Bytes::from(component("lock"));
-    let (counter_digest, lock_digest) = (Digest::of(&counter), Digest::of(&lock));
+    let (counter_digest, lock_digest) = (Digest::sha256(&counter), Digest::sha256(&lock));
     service.submit_examine(counter_digest, Ticket(7), counter);
     service.submit_compile(lock_digest, lock);
-    service.submit_examine(Digest::of(b"x"), Ticket(7), Bytes::from_static(b"x"));
+    service.submit_examine(Digest::sha256(b"x"), Ticket(7), Bytes::from_static(b"x"));
     match next(&done) {
         Completion::Examined {
             digest,
@@ -252,7 +252,7 @@ fn jobs_are_retried_if_the_machine_is_at_fault() {
     let count = directory.path().join("starts");
     let counter = Bytes::from(component("counter"));
     let lock = Bytes::from(component("lock"));
-    let (counter_digest, lock_digest) = (Digest::of(&counter), Digest::of(&lock));
+    let (counter_digest, lock_digest) = (Digest::sha256(&counter), Digest::sha256(&lock));
     let compiler = killed_at_first(3, &count);
     let components = Arc::new(in_directory(compiler, &directory.path().join("compiled")));
     let (service, done) = serve(Arc::clone(&components));
@@ -287,7 +287,7 @@ fn an_invalid_component_is_not_retried() {
     let compiler = killed_at_first(0, &count);
     let components = Arc::new(in_directory(compiler, &directory.path().join("compiled")));
     let (service, done) = serve(components);
-    service.submit_compile(Digest::of(&damaged), damaged.clone());
+    service.submit_compile(Digest::sha256(&damaged), damaged.clone());
     match next(&done) {
         Completion::Compiled { result, .. } => {
             let error = result.expect_err("damaged");
@@ -295,7 +295,7 @@ fn an_invalid_component_is_not_retried() {
         }
         other => panic!("expected a compilation, not {other:?}"),
     }
-    service.submit_examine(Digest::of(&damaged), Ticket(7), damaged);
+    service.submit_examine(Digest::sha256(&damaged), Ticket(7), damaged);
     match next(&done) {
         Completion::Examined { result, .. } => {
             let error = result.expect_err("damaged");

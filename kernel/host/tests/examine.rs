@@ -19,7 +19,7 @@ use wasm_encoder::{
 const BYTES_MAX: usize = 1024 * 1024;
 
 fn examine(bytes: &[u8]) -> Result<Manifest, ExamineError> {
-    Components::in_memory(sandbox()).examine(Digest::of(bytes), bytes, BYTES_MAX, &|| false)
+    Components::in_memory(sandbox()).examine(Digest::sha256(bytes), bytes, BYTES_MAX, &|| false)
 }
 
 /// Creates a component that imports an instance with the function `write`, which takes a value of
@@ -426,7 +426,7 @@ fn repeated_instantiations_count() {
         on_disk.expect("a usable directory"),
     ] {
         let error = components
-            .examine(Digest::of(&bytes), &bytes, BYTES_MAX, &|| false)
+            .examine(Digest::sha256(&bytes), &bytes, BYTES_MAX, &|| false)
             .expect_err("four memories");
         assert!(
             matches!(

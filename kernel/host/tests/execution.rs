@@ -28,7 +28,7 @@ fn a_lock_is_granted_fenced_and_freed_with_its_session() {
     let (mut one, mut two) = (server.open(), server.open());
     let lock = component("lock");
     assert_eq!(server.install(&mut one, &lock), Ok(Outcome::Installed));
-    let mounted = server.mount(&mut one, "/locks", Digest::of(&lock), b"");
+    let mounted = server.mount(&mut one, "/locks", Digest::sha256(&lock), b"");
     assert_eq!(mounted, Ok(Outcome::Mounted));
 
     let name = br#"{"name": "deploy"}"#;

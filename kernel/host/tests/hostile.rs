@@ -219,7 +219,7 @@ fn the_limits_apply_to_the_configuration_too() {
         Ok(Outcome::Installed)
     );
     for (configuration, kind) in [("spin", "out-of-fuel: "), ("panic", "trap: ")] {
-        let digest = Digest::of(&hostile);
+        let digest = Digest::sha256(&hostile);
         let mounted = server.mount(&mut client, "/mount", digest, configuration.as_bytes());
         let fault = fault_of(&mounted.expect_err("a fault"));
         assert!(fault.starts_with(kind), "{fault}");

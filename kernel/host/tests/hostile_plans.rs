@@ -106,7 +106,7 @@ impl Shards {
             offline_delay_ms: 0,
             balance_per_minute: BALANCE_PER_MINUTE,
             policy: Some(PolicyConfig {
-                digest: Digest::of(&bytes),
+                digest: Digest::sha256(&bytes),
                 configuration: configuration.to_owned(),
             }),
             ..MapConfig::default()

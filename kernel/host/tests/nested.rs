@@ -109,7 +109,7 @@ fn nested_components_can_exchange_strings() {
     let bytes = component.finish();
 
     let components = Components::in_memory(Sandbox::new().expect("a sandbox"));
-    let examined = components.examine(Digest::of(&bytes), &bytes, bytes.len(), &|| false);
+    let examined = components.examine(Digest::sha256(&bytes), &bytes, bytes.len(), &|| false);
     // It compiles, but exports no functions.
     let error = examined.expect_err("no plugin");
     assert!(matches!(error, ExamineError::WrongWorld(_)), "{error}");

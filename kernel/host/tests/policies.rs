@@ -17,13 +17,13 @@ struct Asked {
 }
 
 impl Asked {
-    fn of(name: &str) -> Self {
+    fn new(name: &str) -> Self {
         Self::with_limits(name, PolicyLimits::default())
     }
 
     fn with_limits(name: &str, limits: PolicyLimits) -> Self {
         let bytes = component(name);
-        let digest = Digest::of(&bytes);
+        let digest = Digest::sha256(&bytes);
         let components = Arc::new(Components::in_memory(sandbox()));
         let prepared = components.prepare(digest, &bytes, &|| false);
         prepared.expect("a component that compiles");
@@ -72,7 +72,7 @@ fn number(answer: &PolicyAnswer) -> u64 {
 /// checks that the next call works.
 #[track_caller]
 fn faults(what: &str, kind: &str, words: &str) {
-    let mut asked = Asked::of("hostile-policy");
+    let mut asked = Asked::new("hostile-policy");
     fails_with(asked.ask(what, Vec::new()), kind, words);
     assert_eq!(asked.calls(), 1);
 }
@@ -134,7 +134,7 @@ fn tables_that_are_not_well_formed_are_faults() {
 
 #[test]
 fn rejections_are_returned() {
-    let mut asked = Asked::of("hostile-policy");
+    let mut asked = Asked::new("hostile-policy");
     let rejected = |code: &str, message: &str| {
         Err(PolicyFailure::Rejected {
             code: code.to_owned(),
@@ -151,7 +151,7 @@ fn rejections_are_returned() {
 
 #[test]
 fn an_instance_is_kept_for_one_configuration_until_it_faults() {
-    let mut asked = Asked::of("hostile-policy");
+    let mut asked = Asked::new("hostile-policy");
     assert_eq!([asked.calls(), asked.calls()], [1, 2]);
     assert!(asked.ask("panic", Vec::new()).is_err());
     assert_eq!(asked.calls(), 3, "the fault was in another instance");
@@ -162,7 +162,7 @@ fn an_instance_is_kept_for_one_configuration_until_it_faults() {
 
 #[test]
 fn a_large_instance_is_not_kept() {
-    let mut asked = Asked::of("hostile-policy");
+    let mut asked = Asked::new("hostile-policy");
     assert_eq!(number(&asked.ask("grow", Vec::new())), 1);
     assert_eq!(number(&asked.ask("grow", Vec::new())), 1);
     assert!(!asked.policies.is_warm());
@@ -170,7 +170,7 @@ fn a_large_instance_is_not_kept() {
 
 #[test]
 fn few_instances_are_kept() {
-    let mut asked = Asked::of("hostile-policy");
+    let mut asked = Asked::new("hostile-policy");
     asked.calls();
     for other in ["a", "b", "c"] {
         asked.ask(other, Vec::new()).expect("an answer");
@@ -188,7 +188,7 @@ fn few_instances_are_kept() {
 
 #[test]
 fn tables_are_transferred_unchanged() {
-    let mut asked = Asked::of("hostile-policy");
+    let mut asked = Asked::new("hostile-policy");
     let table = Table::new("of-all-kinds", 3)
         .with("counts", Cells::U32s(vec![0, 1, u32::MAX]))
         .with("times", Cells::U64s(vec![0, 1, u64::MAX]))
@@ -204,7 +204,7 @@ fn tables_are_transferred_unchanged() {
 
 #[test]
 fn a_component_that_is_not_compiled_is_not_ready() {
-    let mut asked = Asked::of("hostile-policy");
+    let mut asked = Asked::new("hostile-policy");
     assert_eq!(asked.calls(), 1);
     asked.components.forget(asked.digest);
     let answer = asked.ask("calls", Vec::new());
@@ -214,14 +214,14 @@ fn a_component_that_is_not_compiled_is_not_ready() {
 
 #[test]
 fn a_component_of_another_world_is_not_run() {
-    let mut asked = Asked::of("hostile-policy");
+    let mut asked = Asked::new("hostile-policy");
     let answer = asked.ask_as(PolicyWorld::FailureDetector, "", Some(Vec::new()));
     fails_with(
         answer,
         "contract",
         "the component is a rebalancer, not a failure-detector",
     );
-    let mut recipe = Asked::of("lock");
+    let mut recipe = Asked::new("lock");
     fails_with(
         recipe.ask("", Vec::new()),
         "contract",
@@ -243,7 +243,7 @@ fn a_call_ends_when_stop_is_set() {
 
 #[test]
 fn a_policy_can_be_configured_without_a_call() {
-    let mut asked = Asked::of("hostile-policy");
+    let mut asked = Asked::new("hostile-policy");
     let mut configure = |text: &str| asked.ask_as(PolicyWorld::Rebalancer, text, None);
     // The policy would panic if its function `plan` were called.
     assert_eq!(configure("panic"), Ok(Vec::new()));

@@ -15,5 +15,5 @@ pub const JOIN_SUBJECT: &str = "join token";
 #[must_use]
 pub fn key_hash(certificate: &CertificateDer<'_>) -> Option<Digest> {
     let parsed = ParsedCertificate::try_from(certificate).ok()?;
-    Some(Digest::of(&parsed.subject_public_key_info()))
+    Some(Digest::sha256(&parsed.subject_public_key_info()))
 }

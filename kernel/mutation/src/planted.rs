@@ -44,10 +44,10 @@ mod switch {
     const VARIABLE: &str = "FOLKMOOT_PLANTED_BUG";
 
     thread_local! {
-        static BUG: RefCell<Option<Bug>> = RefCell::new(of_process());
+        static BUG: RefCell<Option<Bug>> = RefCell::new(from_environment());
     }
 
-    fn of_process() -> Option<Bug> {
+    fn from_environment() -> Option<Bug> {
         static VALUE: LazyLock<Option<String>> = LazyLock::new(|| std::env::var(VARIABLE).ok());
         let (name, text) = VALUE.as_ref()?.split_once(' ')?;
         let places = [

@@ -77,7 +77,7 @@ impl Bootstrap {
         if ids.len() != bootstrap.servers.len() || ids.first() == Some(&ServerId::ZERO) {
             return Err(BootstrapError::ServerIds);
         }
-        match Self::is_of_first_release(bytes) {
+        match Self::is_from_first_release(bytes) {
             true => within_present_bounds(&bootstrap.limits).check()?,
             false => bootstrap.limits.check()?,
         }
@@ -96,7 +96,7 @@ impl Bootstrap {
     /// Returns whether a bootstrap file is that of a cluster that the first release has created.
     /// Only that release called the servers `members`.
     #[must_use]
-    pub fn is_of_first_release(bytes: &[u8]) -> bool {
+    pub fn is_from_first_release(bytes: &[u8]) -> bool {
         serde_json::from_slice::<serde_json::Value>(bytes)
             .is_ok_and(|file| file.get("members").is_some())
     }
@@ -144,8 +144,8 @@ mod tests {
         let (first, later) = (file("members", &json!({})), file("servers", &json!({})));
         let read = |bytes: &[u8]| Bootstrap::from_bytes(bytes).expect("valid");
         assert_eq!(read(&first), read(&later));
-        assert!(Bootstrap::is_of_first_release(&first));
-        assert!(!Bootstrap::is_of_first_release(&later));
+        assert!(Bootstrap::is_from_first_release(&first));
+        assert!(!Bootstrap::is_from_first_release(&later));
     }
 
     #[test]

@@ -89,7 +89,7 @@ impl Default for GroupConfig {
 impl GroupConfig {
     /// Decodes the value of a group's node.
     #[must_use]
-    pub fn of_node(value: &[u8]) -> Self {
+    pub fn from_node(value: &[u8]) -> Self {
         serde_json::from_slice(value).unwrap_or_default()
     }
 

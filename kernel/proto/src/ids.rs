@@ -242,8 +242,9 @@ impl fmt::Debug for SessionSecret {
 }
 
 impl Digest {
+    /// Returns the hash of these bytes.
     #[must_use]
-    pub fn of(bytes: &[u8]) -> Self {
+    pub fn sha256(bytes: &[u8]) -> Self {
         use sha2::Digest as _;
         Self(sha2::Sha256::digest(bytes).into())
     }

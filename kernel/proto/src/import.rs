@@ -33,7 +33,7 @@ pub struct History {
 impl History {
     /// Returns the fields as ZooKeeper's clients see them.
     #[must_use]
-    pub fn of(stat: &Stat) -> Self {
+    pub fn from_stat(stat: &Stat) -> Self {
         Self {
             czxid: stat.czxid,
             mzxid: stat.mzxid,

@@ -1,12 +1,13 @@
 //! The names that earlier releases used.
 #![allow(non_upper_case_globals, reason = "the constants stand for variants")]
 
-use crate::WallTime;
+use crate::access::Usages;
 use crate::group::{GroupConfig, MemberRecord, MemberSpec};
 use crate::partition::{Layout, MapConfig, MoveReason, PartitionChange};
 use crate::released::{Refusal, WatchEnd};
+use crate::{Digest, ServerId, WallTime};
 
-/// Deprecated: use [`ServerId`](crate::ServerId). It is not a type alias, because `MemberId(1)`
+/// Deprecated: use [`ServerId`]. It is not a type alias, because `MemberId(1)`
 /// would not compile with one.
 #[doc(hidden)]
 pub use crate::ServerId as MemberId;
@@ -54,6 +55,12 @@ impl MemberRecord {
 
 #[doc(hidden)]
 impl GroupConfig {
+    #[deprecated(note = "use `GroupConfig::from_node`")]
+    #[must_use]
+    pub fn of_node(value: &[u8]) -> Self {
+        Self::from_node(value)
+    }
+
     #[deprecated(note = "use `GroupConfig::validate`")]
     pub fn check(&self) -> Result<(), String> {
         self.validate().map_err(|error| error.to_string())
@@ -89,5 +96,21 @@ impl PartitionChange {
     #[deprecated(note = "use `PartitionChange::validate`")]
     pub fn check(&self) -> Result<(), String> {
         self.validate().map_err(|error| error.to_string())
+    }
+}
+
+#[doc(hidden)]
+impl Digest {
+    #[deprecated(note = "use `Digest::sha256`")]
+    pub fn of(bytes: &[u8]) -> Self {
+        Self::sha256(bytes)
+    }
+}
+
+#[doc(hidden)]
+impl Usages {
+    #[deprecated(note = "use `Usages::new`")]
+    pub fn of(server: ServerId) -> Self {
+        Self::new(server)
     }
 }

@@ -221,7 +221,7 @@ pub enum ChangeRefused {
 impl Servers {
     /// Returns the servers of a new cluster.
     #[must_use]
-    pub fn of_bootstrap(bootstrap: &Bootstrap) -> Self {
+    pub fn from_bootstrap(bootstrap: &Bootstrap) -> Self {
         let record = |server: &crate::bootstrap::BootstrapServer| ServerRecord {
             id: server.id,
             peer_address: server.peer_address.clone(),

@@ -100,10 +100,10 @@ async fn work(session: &Session, name: &str, served: &Served) -> Working {
 async fn config(session: &Session, policy: &str, configuration: &str) -> MapConfig {
     let bytes = component(policy);
     let digest = within(session.install(&bytes, policy)).await;
-    assert_eq!(digest, Ok(Digest::of(&bytes)));
+    assert_eq!(digest, Ok(Digest::sha256(&bytes)));
     MapConfig {
         policy: Some(PolicyConfig {
-            digest: Digest::of(&bytes),
+            digest: Digest::sha256(&bytes),
             configuration: configuration.to_owned(),
         }),
         offline_delay_ms: 0,

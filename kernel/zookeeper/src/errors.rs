@@ -21,7 +21,7 @@ pub(crate) const SASL_REQUIRED: i32 = -124;
 pub(crate) const QUOTA_EXCEEDED: i32 = -125;
 
 /// Returns the code for a refused write, and the position of the refused operation.
-pub(crate) fn of_refusal(refusal: &Refusal) -> (i32, usize) {
+pub(crate) fn write_error(refusal: &Refusal) -> (i32, usize) {
     let (code, index) = match refusal {
         Refusal::MultiRefused { code, index, .. } => (code.as_str(), *index),
         refusal if refusal.is_internal_error() => return (SYSTEM_ERROR, 0),
@@ -62,7 +62,7 @@ pub(crate) fn limit_of(refusal: &Refusal) -> Option<(&'static str, String)> {
     Some((limit, reason))
 }
 
-pub(crate) fn of_read_refusal(refusal: &ReadRefusal) -> i32 {
+pub(crate) fn read_error(refusal: &ReadRefusal) -> i32 {
     match refusal {
         ReadRefusal::NoNode { .. } => NO_NODE,
         ReadRefusal::Forbidden { .. } | ReadRefusal::AccessDenied(_) => NO_AUTH,

@@ -49,18 +49,18 @@ impl Lease {
 
     /// Returns the timeout of a session in the kernel. It is a tenth longer than the one that the
     /// client knows, for delays on the way to the client, and for clocks that drift.
-    pub(crate) fn of_kernel(timeout_ms: u32) -> u32 {
+    pub(crate) fn kernel_timeout_ms(timeout_ms: u32) -> u32 {
         timeout_ms + timeout_ms.div_ceil(10)
     }
 
     /// Returns the client's timeout for a session that has this timeout in the kernel.
-    pub(crate) fn of_client(of_kernel_ms: u32) -> u32 {
+    pub(crate) fn client_timeout_ms(of_kernel_ms: u32) -> u32 {
         of_kernel_ms - of_kernel_ms.div_ceil(11)
     }
 
     /// Begins with the timeout of the kernel's session.
     pub(crate) fn begin(&mut self, of_kernel_ms: u32) {
-        self.timeout_ms = Self::of_client(of_kernel_ms);
+        self.timeout_ms = Self::client_timeout_ms(of_kernel_ms);
     }
 
     /// Returns the timeout that the client knows.
@@ -138,7 +138,7 @@ mod tests {
     fn a_client_is_sent_nothing_after_a_third_of_its_timeout() {
         let at = |millis: u64| Tick(1_000_000).plus_millis(millis);
         let mut lease = Lease::new(at(0));
-        lease.begin(Lease::of_kernel(9000));
+        lease.begin(Lease::kernel_timeout_ms(9000));
         assert_eq!(lease.timeout_ms(), 9000);
         assert_eq!(lease.pass(at(0), vec![1]), None);
         assert_eq!(lease.confirm(at(50), at(0)), [1]);

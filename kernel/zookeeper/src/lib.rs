@@ -405,7 +405,7 @@ impl Gateway {
     /// event, and would wait for ever. Whether they have is hidden, so it plays no part (rule R54).
     fn access_changed(&mut self, documents: [Option<&Access>; 2]) {
         let gained = self.clients.iter().filter(|(id, client)| {
-            let rights = documents.map(|access| Rights::of(access, &client.credential.identity));
+            let rights = documents.map(|access| Rights::new(access, &client.credential.identity));
             self.shared.watches.become_readable(**id, &rights)
         });
         for id in gained.map(|(id, _)| *id).collect::<Vec<_>>() {

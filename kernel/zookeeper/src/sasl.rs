@@ -165,10 +165,11 @@ fn verify(users: &Users, nonce: &str, token: &[u8]) -> Result<Step, Failure> {
         hash(&[name.as_bytes(), REALM.as_bytes(), password.as_bytes()]),
     ];
     // The time of the comparison reveals nothing, because the next attempt has another nonce.
-    let is_proven = |secret: &&[u8; 16]| proof.of(secret, "AUTHENTICATE").as_bytes() == response;
+    let is_proven =
+        |secret: &&[u8; 16]| proof.response(secret, "AUTHENTICATE").as_bytes() == response;
     match secrets.iter().find(is_proven) {
         Some(secret) => Ok(Step {
-            token: format!("rspauth={}", proof.of(secret, "")),
+            token: format!("rspauth={}", proof.response(secret, "")),
             // As in ZooKeeper, a user cannot act as another one.
             user: Some(name.clone()),
         }),
@@ -186,7 +187,7 @@ struct Proof<'a> {
 
 impl Proof<'_> {
     /// Returns the `response-value` of section 2.1.2.1. The server's has an empty method.
-    fn of(&self, secret: &[u8; 16], method: &str) -> String {
+    fn response(&self, secret: &[u8; 16], method: &str) -> String {
         let hex = |parts: &[&[u8]]| format!("{:032x}", u128::from_be_bytes(hash(parts)));
         let mut session = vec![secret, self.nonce, self.client_nonce];
         session.extend(self.acts_as);

@@ -159,7 +159,7 @@ impl Frame {
     /// # Errors
     ///
     /// The frame is malformed.
-    pub fn of(frame: &[u8]) -> Result<Self, Error> {
+    pub fn parse(frame: &[u8]) -> Result<Self, Error> {
         let mut frame = Reader(frame);
         Ok(match frame.int()? {
             PING => Self::Ping,
@@ -201,7 +201,7 @@ impl<'a> Reply<'a> {
     /// # Errors
     ///
     /// The request has failed.
-    pub fn of(frame: &'a [u8]) -> Result<Self, Error> {
+    pub fn parse(frame: &'a [u8]) -> Result<Self, Error> {
         let mut body = Reader(frame);
         let (_id, zxid) = (body.int()?, body.long()?);
         check(body.int()?).map(|()| Self { zxid, body })

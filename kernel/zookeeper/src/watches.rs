@@ -484,7 +484,7 @@ mod tests {
             let documents = [before, now].map(reading);
             let rights = documents
                 .each_ref()
-                .map(|of| Rights::of(Some(of), "zookeeper"));
+                .map(|of| Rights::new(Some(of), "zookeeper"));
             let mut watches = Watches::default();
             watches.add(ANN, "/zk/a", kinds);
             assert_eq!(watches.become_readable(ANN, &rights), expected, "{now}");

@@ -341,5 +341,5 @@ impl Report<'_> {
 
 /// Returns whether a client without a certificate may read all of ZooKeeper's nodes.
 fn reads_everything(access: Option<&Access>) -> bool {
-    Rights::of(access, ZOOKEEPER).has(Right::Read, Target::Path(ROOT))
+    Rights::new(access, ZOOKEEPER).has(Right::Read, Target::Path(ROOT))
 }

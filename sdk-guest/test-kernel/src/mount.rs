@@ -101,7 +101,7 @@ impl Mount {
     pub fn in_host(host: Box<dyn PluginHost>, component: &[u8], configuration: &[u8]) -> Self {
         let mut server = Server::start(host);
         let mut admin = server.open();
-        let digest = Digest::of(component);
+        let digest = Digest::sha256(component);
         assert_eq!(
             server.install(&mut admin, component),
             Ok(Outcome::Installed)
@@ -150,7 +150,7 @@ impl Mount {
         assert_eq!(installed, Ok(Outcome::Installed));
         let mount = self.server.state().mount_at(PATH);
         let configuration = mount.map_or_else(Vec::new, |mount| mount.config.clone());
-        self.change(Digest::of(&component), &configuration)
+        self.change(Digest::sha256(&component), &configuration)
     }
 
     #[track_caller]

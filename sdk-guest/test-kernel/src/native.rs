@@ -76,7 +76,7 @@ impl Recipes {
         let mut recipes = self.0.borrow_mut();
         // Two versions of a recipe can have the same name in Rust.
         let component = format!("native recipe {}", recipes.len()).into_bytes();
-        recipes.insert(Digest::of(&component), make_instance);
+        recipes.insert(Digest::sha256(&component), make_instance);
         component
     }
 

@@ -334,7 +334,7 @@ impl Server {
     /// Uploads and installs a component, and returns the result of its examination.
     #[track_caller]
     pub fn install(&mut self, client: &mut Client, component: &[u8]) -> Reply {
-        let digest = Digest::of(component);
+        let digest = Digest::sha256(component);
         let count = |bytes: usize| u32::try_from(bytes).unwrap_or(u32::MAX);
         for (place, chunk) in component.chunks(CHUNK_BYTES_MAX).enumerate() {
             let upload = Operation::UploadChunk {

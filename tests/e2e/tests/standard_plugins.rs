@@ -254,7 +254,7 @@ fn dev_can_start_with_all_standard_plugins() {
             true => guest(name),
             false => guest(&format!("policies/{name}")),
         };
-        let digest = folkmoot_client::Digest::of(&fs::read(file).unwrap());
+        let digest = folkmoot_client::Digest::sha256(&fs::read(file).unwrap());
         assert_eq!(plugin["digest"], json!(digest), "{name}");
     }
     cli.run_ok(&words(

@@ -42,7 +42,7 @@ impl Compiled {
             let path = directory.join(format!("{name}.wasm"));
             let bytes =
                 std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-            let digest = Digest::of(&bytes);
+            let digest = Digest::sha256(&bytes);
             let prepared = components.prepare(digest, &bytes, &|| false);
             assert!(prepared.is_ok(), "{name} does not compile: {prepared:?}");
             (*stands_for, digest)

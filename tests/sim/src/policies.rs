@@ -40,7 +40,7 @@ impl Planner {
     }
 
     pub(crate) fn digest(self) -> Digest {
-        Digest::of(self.bytes())
+        Digest::sha256(self.bytes())
     }
 
     fn of(digest: Digest) -> Option<Self> {
@@ -72,7 +72,7 @@ impl Detector {
     }
 
     pub(crate) fn digest(self) -> Digest {
-        Digest::of(self.bytes())
+        Digest::sha256(self.bytes())
     }
 
     fn of(digest: Digest) -> Option<Self> {

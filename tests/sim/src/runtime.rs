@@ -112,7 +112,7 @@ impl Known {
     }
 
     pub(crate) fn digest(self) -> Digest {
-        Digest::of(self.bytes())
+        Digest::sha256(self.bytes())
     }
 
     fn is_standard(self) -> bool {
@@ -141,7 +141,7 @@ impl Known {
 
 /// Returns the operations that install a component: its upload in one chunk, and the installation.
 pub(crate) fn installation(bytes: &[u8], name: &str) -> [Operation; 2] {
-    let digest = Digest::of(bytes);
+    let digest = Digest::sha256(bytes);
     [
         Operation::UploadChunk {
             digest,

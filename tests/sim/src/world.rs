@@ -632,7 +632,7 @@ fn limits(seed: u64, yard: Option<Yard>) -> Limits {
 
 fn first_servers(bootstrap: &[u8]) -> Servers {
     let bootstrap = Bootstrap::from_bytes(bootstrap);
-    Servers::of_bootstrap(&bootstrap.expect("a world has a valid bootstrap entry"))
+    Servers::from_bootstrap(&bootstrap.expect("a world has a valid bootstrap entry"))
 }
 
 pub(crate) fn bootstrap(voters: u64) -> Bytes {

@@ -67,7 +67,7 @@ impl Spare {
     }
 
     pub(crate) fn digest(self) -> Digest {
-        Digest::of(self.bytes())
+        Digest::sha256(self.bytes())
     }
 
     /// Returns whether a digest is that of a spare component that passes the examination.

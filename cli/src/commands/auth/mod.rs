@@ -7,7 +7,7 @@ use std::time::Duration;
 use folkmoot_admin::Admin;
 use folkmoot_admin::access::{Report, Secret, files, first_document, in_use, items_of_role};
 use folkmoot_admin::certificates::root_config;
-use folkmoot_admin::inspect::sessions::of_read;
+use folkmoot_admin::inspect::sessions::read_failure;
 use folkmoot_client::Session;
 use folkmoot_client::access::{AccessControl, Decision, Proof};
 use folkmoot_proto::access::{Access, ROOT, Right, Rights, Target};
@@ -142,7 +142,7 @@ async fn whoami(session: &Session, out: Output) -> Result<(), Failure> {
         facts.push(("role", format!("{name}: {items}")));
     }
     if own.version == 0 || own.credential.identity == ROOT {
-        let rights = Rights::of(None, &own.credential.identity);
+        let rights = Rights::new(None, &own.credential.identity);
         let reason = rights.explain(Right::Manage, Target::Path("/")).reason;
         facts.push(("rights", reason));
     }
@@ -151,7 +151,11 @@ async fn whoami(session: &Session, out: Output) -> Result<(), Failure> {
 }
 
 async fn sessions(session: &Session, out: Output) -> Result<(), Failure> {
-    let mut sessions = session.linearizable().sessions().await.map_err(of_read)?;
+    let mut sessions = session
+        .linearizable()
+        .sessions()
+        .await
+        .map_err(read_failure)?;
     sessions.retain(|info| info.id != session.id());
     let headings = ["IDENTITY", "SESSIONS", "CUT OFF", "KEY OR TOKEN", "HOSTS"];
     out.list(headings, &in_use(sessions), |used| {
@@ -173,7 +177,7 @@ async fn decide(global: &Global, auth: &Auth, question: &CanI) -> Result<Decisio
         let access = Access::new(1, files::read(&question.file, &note)?);
         let access = access.map_err(Failure::configuration)?;
         let target = Target::parse(&question.target).map_err(Failure::configuration)?;
-        return Ok(Rights::of(Some(&access), identity).explain(right, target));
+        return Ok(Rights::new(Some(&access), identity).explain(right, target));
     }
     let explain = async |_: &Admin<'_>, session: &Session| {
         let control = AccessControl::new(session);

@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn only_a_later_state_version_can_have_no_way_back() {
         let plugin = |description: Value| PluginInfo {
-            digest: Digest::of(b""),
+            digest: Digest::sha256(b""),
             name: "counter".to_owned(),
             size: 1,
             description: description.to_string(),

@@ -91,7 +91,7 @@ fn print(
         TreeOutcome::Set { version } => format!("set {path}, version {version}"),
         TreeOutcome::Deleted => format!("deleted {path}"),
     });
-    let results = done().map(|(path, of)| Changed::of(path, of)).collect();
+    let results = done().map(|(path, of)| Changed::new(path, of)).collect();
     let facts = Done { results };
     out.print_lines(lines, &At { zxid, facts })
 }

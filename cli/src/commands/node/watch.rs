@@ -51,7 +51,7 @@ pub(crate) async fn run(session: &Session, arguments: Watch, out: Output) -> Res
     let mut watch = if arguments.read {
         let (snapshot, watch) = session.watch_and_read(options).await?;
         for node in &snapshot.nodes {
-            let change = Change::of_snapshot(node, arguments.data);
+            let change = Change::from_snapshot(node, arguments.data);
             out.print_at(&line(snapshot.zxid, &change), snapshot.zxid, change)?;
         }
         watch

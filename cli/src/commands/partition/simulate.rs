@@ -163,7 +163,7 @@ fn load(files: &[PathBuf], configuration: &str) -> Result<Vec<Own>, Failure> {
             Code::ComponentRefused.because(text)
         };
         let bytes = components::read(file)?;
-        let digest = Digest::of(&bytes);
+        let digest = Digest::sha256(&bytes);
         let bytes_max = Limits::default().component_bytes_max as usize;
         components
             .examine(digest, &bytes, bytes_max, &|| false)

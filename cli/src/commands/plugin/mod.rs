@@ -79,7 +79,7 @@ async fn list(session: &Session, out: Output) -> Result<(), Failure> {
     if plugins.is_empty() && out.format == Format::Text {
         note("no plugin is installed yet: see `folkmoot plugin install --help`");
     }
-    let listed = plugins.iter().map(|plugin| Listed::of(plugin, &mounts));
+    let listed = plugins.iter().map(|plugin| Listed::new(plugin, &mounts));
     let headings = ["NAME", "WORLD", "VERSION", "BYTES", "MOUNTED AT", "DIGEST"];
     out.list(headings, &listed.collect::<Vec<_>>(), |listed| {
         let plugin = listed.plugin;
@@ -103,7 +103,7 @@ async fn install(
     if let (Some(plugin), None) = (standard_instead_of(file), &name) {
         let name = plugin.name;
         let digest = find_or_install(session, &file.to_string_lossy()).await?;
-        if digest != Digest::of(plugin.component) {
+        if digest != Digest::sha256(plugin.component) {
             note(format!(
                 "the cluster keeps its own plugin {name}: add --name NAME to install the one of \
                  this program beside it"

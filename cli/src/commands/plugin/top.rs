@@ -82,7 +82,7 @@ fn show(now: &Sample, before: Option<&Sample>, names: &Names, out: Output) -> Re
     usages.sort_by_key(|usage| std::cmp::Reverse(usage.nanos));
     let rows: Vec<_> = usages
         .iter()
-        .filter_map(|usage| Some(row(usage, names.of(usage.plugin)?, period)))
+        .filter_map(|usage| Some(row(usage, names.mount_and_plugin(usage.plugin)?, period)))
         .collect();
     let (rate, time) = match period {
         Period::SinceElection => ("", "SECONDS"),

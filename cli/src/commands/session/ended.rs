@@ -2,19 +2,22 @@
 
 use folkmoot_client::{EndedSession, Session, SessionId};
 
-use super::{of_read, time};
+use super::{read_failure, time};
 use crate::failure::{Code, Failure};
 use crate::ui::Output;
 
 pub(super) async fn list(session: &Session, limit: usize, out: Output) -> Result<(), Failure> {
-    let sessions = session.ended_sessions(None, limit).await.map_err(of_read)?;
+    let sessions = session
+        .ended_sessions(None, limit)
+        .await
+        .map_err(read_failure)?;
     let headings = facts(&EndedSession::default()).map(|(name, _)| name.to_uppercase());
     let row = |ended: &EndedSession| facts(ended).map(|(_, fact)| fact);
     out.list(headings.each_ref().map(String::as_str), &sessions, row)
 }
 
 pub(super) async fn show(session: &Session, id: SessionId, out: Output) -> Result<(), Failure> {
-    let Some(ended) = session.ended_session(id).await.map_err(of_read)? else {
+    let Some(ended) = session.ended_session(id).await.map_err(read_failure)? else {
         return Err(Code::UnknownSession.because(format!(
             "session {id} is not open, and this server does not remember its end: see `folkmoot \
              session list`, with or without --ended"

@@ -5,7 +5,7 @@ mod ended;
 use std::time::Duration;
 
 use clap::Subcommand;
-use folkmoot_admin::inspect::sessions::{host, of_read, state_of};
+use folkmoot_admin::inspect::sessions::{host, read_failure, state_of};
 use folkmoot_client::{Session, SessionId, SessionInfo, WallTime};
 use tokio::time::Instant;
 
@@ -97,7 +97,7 @@ async fn until_ended(
     loop {
         match session.session_info(id).await {
             Ok(None) => return Ok(()),
-            Err(error) if !error.is_retryable() => return Err(of_read(error)),
+            Err(error) if !error.is_retryable() => return Err(read_failure(error)),
             _ if wait.is_some_and(|wait| began.elapsed() >= wait) => {
                 let text = format!("session {id} is still open, and expires later");
                 return Err(Code::Pending.because(text));
@@ -108,7 +108,7 @@ async fn until_ended(
 }
 
 async fn list(session: &Session, out: Output) -> Result<(), Failure> {
-    let mut sessions = session.sessions().await.map_err(of_read)?;
+    let mut sessions = session.sessions().await.map_err(read_failure)?;
     sessions.retain(|info| info.id != session.id());
     let headings = facts(&SessionInfo::default()).map(|(name, _)| name.to_uppercase());
     let row = |info: &SessionInfo| facts(info).map(|(_, fact)| fact);
@@ -116,7 +116,7 @@ async fn list(session: &Session, out: Output) -> Result<(), Failure> {
 }
 
 async fn show(session: &Session, id: SessionId, out: Output) -> Result<(), Failure> {
-    let Some(info) = session.session_with_paths(id).await.map_err(of_read)? else {
+    let Some(info) = session.session_with_paths(id).await.map_err(read_failure)? else {
         return ended::show(session, id, out).await;
     };
     let address = info.process.address.clone().unwrap_or_default();

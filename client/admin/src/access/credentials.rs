@@ -31,7 +31,7 @@ impl Secret {
     pub fn find(argument: &str) -> Result<Self, Failure> {
         let token = |text: &str| {
             let text = Some(text.trim()).filter(|text| text.starts_with(BearerToken::PREFIX));
-            text.map(|text| Self::Token(Digest::of(text.as_bytes())))
+            text.map(|text| Self::Token(Digest::sha256(text.as_bytes())))
         };
         let file = Path::new(argument);
         if file.is_dir() {
@@ -152,7 +152,7 @@ impl Admin<'_> {
         let edit = |former: Option<&Document>| {
             let mut next = existing(former)?;
             let access = Access::new(0, next.clone()).ok();
-            if Rights::of(access.as_ref(), &identity).roles().count() == 0 {
+            if Rights::new(access.as_ref(), &identity).roles().count() == 0 {
                 (self.note)(format!(
                     "warning: {identity} has no role, so its token opens no session yet"
                 ));

@@ -179,11 +179,11 @@ mod tests {
     fn files_neither_remove_nor_revive_tokens_and_revocations() {
         let token = |name: &str, expires| {
             let (identity, expires) = (name.to_owned(), WallTime(expires));
-            (Digest::of(name.as_bytes()), Token { identity, expires })
+            (Digest::sha256(name.as_bytes()), Token { identity, expires })
         };
         let cluster = Document {
             token: [token("new", 20), token("expired", 5)].into(),
-            revoked: [Digest::of(b"lost")].into(),
+            revoked: [Digest::sha256(b"lost")].into(),
             ..first_document()
         };
         let old_export = Document {

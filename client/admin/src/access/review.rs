@@ -116,7 +116,7 @@ fn items_of_quota(quota: &Quota) -> Vec<String> {
 /// Returns the effects of a document that its author may not expect.
 pub(super) fn warnings(former: Option<&Access>, next: &Access) -> Vec<String> {
     let has_role = |access, identity| {
-        let rights = Rights::of(access, identity);
+        let rights = Rights::new(access, identity);
         rights.is_unlimited() || rights.roles().next().is_some()
     };
     let mut all = Vec::new();
@@ -144,7 +144,7 @@ pub(super) fn warnings(former: Option<&Access>, next: &Access) -> Vec<String> {
             ));
         }
     }
-    for (name, role) in Rights::of(Some(next), ZOOKEEPER).roles() {
+    for (name, role) in Rights::new(Some(next), ZOOKEEPER).roles() {
         if role.members.iter().any(|member| member == "*") {
             all.push(format!(
                 "role {name} has the member *, which includes ZooKeeper's clients without a \

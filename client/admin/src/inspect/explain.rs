@@ -30,7 +30,7 @@ pub async fn explain(
     map: &MapChanges,
     id: PartitionId,
 ) -> Result<Explained, Failure> {
-    let view = map.read(|full| MapView::of_some(full, full.partitions.range(id..=id)))?;
+    let view = map.read(|full| MapView::with_partitions(full, full.partitions.range(id..=id)))?;
     let group = &view.group;
     let missing = || MapError::NoPartition {
         group: group.clone(),

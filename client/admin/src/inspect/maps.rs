@@ -173,7 +173,7 @@ pub fn page(
         }
     }
     let next = end_page(&mut chosen, limit, |(id, _)| **id);
-    let mut view = MapView::of_some(full, chosen.into_iter())?;
+    let mut view = MapView::with_partitions(full, chosen.into_iter())?;
     let named: BTreeSet<_> = view.partitions.iter().flat_map(named_members).collect();
     view.members.retain(|member| named.contains(&member.id));
     Some(Page {

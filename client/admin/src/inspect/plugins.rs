@@ -46,7 +46,7 @@ pub struct Listed<'a> {
 }
 
 impl<'a> Listed<'a> {
-    pub fn of(plugin: &'a PluginInfo, mounts: &'a [MountInfo]) -> Self {
+    pub fn new(plugin: &'a PluginInfo, mounts: &'a [MountInfo]) -> Self {
         let mounted = mounts.iter().filter(|mount| mount.digest == plugin.digest);
         Self {
             plugin,
@@ -106,7 +106,7 @@ pub struct Total {
 
 pub fn totals(sample: &Sample, names: &Names) -> Totals {
     let plugins = sample.plugins.iter().filter_map(|&usage| {
-        let (mount, plugin) = names.of(usage.plugin)?;
+        let (mount, plugin) = names.mount_and_plugin(usage.plugin)?;
         let mount = matches!(usage.plugin, CalledPlugin::Mount(_)).then_some(mount);
         Some(Total {
             mount,
@@ -129,7 +129,7 @@ pub struct Names {
 impl Names {
     /// Returns the path of the mount, or the kind of the policy, and the name of the plugin. Returns
     /// `None` if the mount was removed in the meantime.
-    pub fn of(&self, called: CalledPlugin) -> Option<(String, String)> {
+    pub fn mount_and_plugin(&self, called: CalledPlugin) -> Option<(String, String)> {
         let plugin = |digest| with_digest(&self.plugins, digest);
         let name = |digest| plugin(digest).map_or_else(String::new, |found| found.name.clone());
         match called {

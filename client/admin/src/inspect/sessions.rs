@@ -65,7 +65,7 @@ pub async fn list(
 ) -> Result<Sessions<SessionInfo, SessionId>, Failure> {
     let (mut sessions, mut examined) = (Vec::new(), 0);
     let next = loop {
-        let mut page = session.sessions_after(after).await.map_err(of_read)?;
+        let mut page = session.sessions_after(after).await.map_err(read_failure)?;
         let Some(last) = page.last() else {
             break None;
         };
@@ -94,7 +94,7 @@ pub async fn list_ended(
     let (mut sessions, mut wanted) = (Vec::new(), limit as usize + 1);
     let next = loop {
         let page = session.ended_sessions(before, wanted).await;
-        let mut page = page.map_err(of_read)?;
+        let mut page = page.map_err(read_failure)?;
         let Some(last) = page.last() else {
             break None;
         };
@@ -143,7 +143,7 @@ pub struct Membership {
 impl OpenSession {
     /// Returns `None` if the session is not open, or if this identity may not see it.
     pub async fn read(session: &Session, id: SessionId) -> Result<Option<Self>, Failure> {
-        let Some(info) = session.session_with_paths(id).await.map_err(of_read)? else {
+        let Some(info) = session.session_with_paths(id).await.map_err(read_failure)? else {
             return Ok(None);
         };
         let (mounts, paths) = (session.mounts().await?, info.paths.as_deref());
@@ -207,11 +207,18 @@ pub async fn describe(
     Ok(open.map(|info| (info.id, info)).collect())
 }
 
-pub fn of_read(error: ReadError) -> Failure {
+/// Converts the error of a read about sessions. An earlier release answers with a missing node.
+pub fn read_failure(error: ReadError) -> Failure {
     match error {
         ReadError::Refused(ReadRefusal::NoNode { .. }) => upgrade_needed(),
         error => error.into(),
     }
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `read_failure`")]
+pub fn of_read(error: ReadError) -> Failure {
+    read_failure(error)
 }
 
 /// Returns the host of a session's process, or else the address from which it connected.

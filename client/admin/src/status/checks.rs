@@ -20,7 +20,11 @@ impl Check {
     }
 
     /// Creates a check that passes if it has no findings.
-    fn of(name: &'static str, passed: &str, findings: impl Iterator<Item = String>) -> Self {
+    fn from_findings(
+        name: &'static str,
+        passed: &str,
+        findings: impl Iterator<Item = String>,
+    ) -> Self {
         match findings.collect::<Vec<_>>().as_slice() {
             [] => Self::new(name, true, passed.to_owned()),
             findings => Self::new(name, false, findings.join("; ")),
@@ -42,11 +46,11 @@ impl ClusterStatus {
                 format!("server {} is {entries} entries behind", own.server)
             });
             let passed = "the reachable servers have applied the log";
-            checks.push(Check::of("caught-up", passed, behind));
+            checks.push(Check::from_findings("caught-up", passed, behind));
         }
         let full = self.servers().filter(|own| own.disk_full);
         let full = full.map(|own| format!("the disk of server {} is full", own.server));
-        checks.push(Check::of("disks", "no disk is full", full));
+        checks.push(Check::from_findings("disks", "no disk is full", full));
         checks.extend(self.has_room());
         checks.extend([self.no_problems(), self.same_state(), self.same_version()]);
         checks
@@ -66,7 +70,7 @@ impl ClusterStatus {
         let servers = self.listed().iter().map(|listed| listed.server);
         let missing = servers.filter(|server| self.answer_of(*server).is_none());
         let missing = missing.map(|server| format!("server {server} cannot be reached"));
-        Check::of("reachable", "all servers answer", missing)
+        Check::from_findings("reachable", "all servers answer", missing)
     }
 
     /// Fails once the state takes nine tenths of the room on the smallest server.
@@ -82,7 +86,7 @@ impl ClusterStatus {
             let present = health.problems.iter().filter(|problem| problem.is_present);
             present.map(|problem| format!("server {}: {}", own.server, problem.message))
         });
-        Check::of("problems", "no server reports a present problem", problems)
+        Check::from_findings("problems", "no server reports a present problem", problems)
     }
 
     /// Compares the servers that happen to be at the same entry (rule R27).
@@ -97,7 +101,7 @@ impl ClusterStatus {
             Some(format!("servers {one} and {other} differ at zxid {zxid}"))
         };
         let passed = "servers at the same zxid have the same state";
-        Check::of("same-state", passed, self.servers().filter_map(differs))
+        Check::from_findings("same-state", passed, self.servers().filter_map(differs))
     }
 
     fn same_version(&self) -> Check {

@@ -98,7 +98,7 @@ impl World {
             panics: Mutex::new(panics.iter().map(|name| (*name).to_owned()).collect()),
         });
         let (session, mut inbox) = crate::session::tests::unattended(None);
-        let member = Member::of(Group::new(&session, "g"), "me", INCARNATION);
+        let member = Member::new(Group::new(&session, "g"), "me", INCARNATION);
         let owning = tokio::spawn({
             let handler = Arc::clone(&handler);
             async move { member.partitions(handler).await }

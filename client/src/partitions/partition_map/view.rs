@@ -141,13 +141,13 @@ pub struct Candidate {
 
 impl MapView {
     /// Returns `None` if the group has no map.
-    pub(super) fn of(full: &FullMap) -> Option<Self> {
-        Self::of_some(full, full.partitions.iter())
+    pub(super) fn new(full: &FullMap) -> Option<Self> {
+        Self::with_partitions(full, full.partitions.iter())
     }
 
     /// Creates a view with only these partitions, for `folkmoot-admin`.
     #[doc(hidden)]
-    pub fn of_some<'a>(
+    pub fn with_partitions<'a>(
         full: &FullMap,
         partitions: impl Iterator<Item = (&'a PartitionId, &'a PartitionRecord)>,
     ) -> Option<Self> {
@@ -158,7 +158,7 @@ impl MapView {
             breaker,
             ..
         } = full.map.clone()?;
-        let mut members: Vec<_> = full.members.values().map(MapMember::of).collect();
+        let mut members: Vec<_> = full.members.values().map(MapMember::new).collect();
         members.sort_by(|one, other| one.id.cmp(&other.id));
         Some(Self {
             group,
@@ -169,7 +169,7 @@ impl MapView {
             breaker: breaker.map(|breaker| breaker.reason),
             members,
             partitions: partitions
-                .map(|(partition, record)| PartitionView::of(*partition, record, &full.members))
+                .map(|(partition, record)| PartitionView::new(*partition, record, &full.members))
                 .collect(),
         })
     }
@@ -206,7 +206,7 @@ impl MapView {
 }
 
 impl MapMember {
-    fn of(member: &RoutedMember) -> Self {
+    fn new(member: &RoutedMember) -> Self {
         Self {
             id: member.id.clone(),
             address: member.address.clone(),
@@ -217,7 +217,7 @@ impl MapMember {
 }
 
 impl PartitionView {
-    fn of(
+    fn new(
         partition: PartitionId,
         record: &PartitionRecord,
         members: &BTreeMap<MemberIndex, RoutedMember>,
@@ -411,7 +411,7 @@ mod tests {
 
     #[test]
     fn a_view_names_members_and_shows_which_are_alive() {
-        let view = MapView::of(&full()).expect("a map");
+        let view = MapView::new(&full()).expect("a map");
         let ids: Vec<_> = view
             .members
             .iter()
@@ -431,7 +431,7 @@ mod tests {
             map: None,
             ..full()
         };
-        assert_eq!(MapView::of(&no_map), None);
+        assert_eq!(MapView::new(&no_map), None);
     }
 
     #[test]
@@ -451,7 +451,7 @@ mod tests {
         gone.record.end("session-expired", LogTime(9), WallTime(4));
         let mut unwell = info("w3");
         unwell.record.healthy = false;
-        let view = MapView::of(&full()).expect("a map");
+        let view = MapView::new(&full()).expect("a map");
         let members = [gone, info("w2"), unwell];
         let explained = view.explain(PartitionId(4), &members).expect("it exists");
         let reasons: Vec<_> = explained

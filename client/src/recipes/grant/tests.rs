@@ -88,7 +88,7 @@ fn is_timeout(result: Result<(), CallError>) -> bool {
 #[tokio::test]
 async fn requests_time_out_without_a_reply() {
     let (session, _asked) = unattended(Some(BOUND));
-    let digest = Digest::of(b"");
+    let digest = Digest::sha256(b"");
     let lock = |name| Lock::new(&session, "/locks", name);
     let of_lock = |error| match error {
         GrantError::Call(error) => error,

@@ -67,7 +67,7 @@ pub struct Gate {
 }
 
 impl Gate {
-    pub fn of(view: &impl View) -> Self {
+    pub fn new(view: &impl View) -> Self {
         Self {
             access: view.access().cloned(),
             feature_level: view.feature_level(),
@@ -86,7 +86,7 @@ impl Gate {
     /// It is revoked, its identity has no role, or the cluster cannot have roles yet.
     pub fn admit<'a>(&'a self, credential: &'a Credential) -> Result<Rights<'a>, Denial> {
         if self.feature_level < LEVEL_OF_ACCESS && !is_built_in(&credential.identity) {
-            return Err(Rights::of(None, &credential.identity).denial(&format!(
+            return Err(Rights::new(None, &credential.identity).denial(&format!(
                 "needs feature level {LEVEL_OF_ACCESS}, which this server has not reached: \
                  upgrade and start all servers, and apply an access document"
             )));
@@ -145,7 +145,7 @@ impl Gate {
         status: &mut ServerStatus,
         path_of: impl Fn(MountId) -> Option<&'a str>,
     ) {
-        let rights = Rights::of(self.access(), identity);
+        let rights = Rights::new(self.access(), identity);
         let reads = |target: Target<'_>| rights.has(Right::Read, target);
         let default = Target::Cluster(ClusterPart::Detector);
         status.detectors.retain(|detector| match &*detector.group {
@@ -165,7 +165,7 @@ impl Gate {
     /// messages name files, stores and plugins.
     pub fn filter_health(&self, identity: &str, health: &mut ServerHealth) {
         let servers = Target::Cluster(ClusterPart::Servers);
-        if !Rights::of(self.access(), identity).has(Right::Read, servers) {
+        if !Rights::new(self.access(), identity).has(Right::Read, servers) {
             health.problems.clear();
         }
     }

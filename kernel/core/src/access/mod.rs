@@ -61,7 +61,7 @@ pub(crate) fn party_of(view: &impl View, session: SessionId) -> Option<String> {
 
 /// Returns the rights of a session.
 pub fn rights_of(view: &(impl View + ?Sized), session: SessionId) -> Rights<'_> {
-    Rights::of(
+    Rights::new(
         view.access().map(|access| &**access),
         identity_of(view, session),
     )

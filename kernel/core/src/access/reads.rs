@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 
 use folkmoot_proto::access::{
-    AccessQuery, CLIENT, ClusterPart, Credential, Denial, Right, Rights, Target, is_of_zookeeper,
+    AccessQuery, CLIENT, ClusterPart, Credential, Denial, Right, Rights, Target,
+    is_zookeeper_identity,
 };
 use folkmoot_proto::client::{
     ClientFrame, MapRefusal, Query, ReadRefusal, RecordingPart, ServerFrame, Stat, TtlQuery, Watch,
@@ -58,7 +59,7 @@ pub(crate) struct Reader<'a, V> {
 }
 
 impl<'a, V: View> Reader<'a, V> {
-    pub(crate) fn of(view: &'a V, session: SessionId) -> Self {
+    pub(crate) fn new(view: &'a V, session: SessionId) -> Self {
         let rights = rights_of(view, session);
         Self {
             view,
@@ -180,7 +181,7 @@ impl<'a, V: View> Reader<'a, V> {
     }
 
     fn is_shared_directory(&self, path: &str) -> bool {
-        SHARED_DIRECTORIES.contains(&path) && !is_of_zookeeper(self.rights.identity())
+        SHARED_DIRECTORIES.contains(&path) && !is_zookeeper_identity(self.rights.identity())
     }
 
     fn is_on_way(&self, path: &str) -> bool {
@@ -316,7 +317,7 @@ pub(crate) fn read(
     session: SessionId,
     query: Query,
 ) -> Result<Permitted<(Query, Sight)>, ReadRefusal> {
-    let sight = Reader::of(view, session).query(&query)?;
+    let sight = Reader::new(view, session).query(&query)?;
     Ok(Permitted((query, sight)))
 }
 
@@ -334,7 +335,7 @@ pub(crate) fn zookeeper_read<'a, V: View>(
 pub(crate) fn recording(view: &impl View, session: SessionId, mount: &str) -> Result<(), Denial> {
     let credential = view.credential(session);
     let reader = credential.map_or_else(
-        || Ok(Reader::of(view, session)),
+        || Ok(Reader::new(view, session)),
         |named| Reader::admitted(view, session, named),
     )?;
     reader.needs(Right::Manage, Target::Path(mount)).map(drop)
@@ -346,7 +347,7 @@ pub(crate) fn frame(
     session: SessionId,
     frame: ClientFrame,
 ) -> Result<Permitted<ClientFrame>, Option<Box<ServerFrame>>> {
-    let reader = || Reader::of(view, session);
+    let reader = || Reader::new(view, session);
     match &frame {
         // The stream is closed, because it has a session.
         ClientFrame::Open { secret: _, timeout_ms: _ }

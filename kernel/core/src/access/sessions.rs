@@ -7,7 +7,7 @@ use core::ops::ControlFlow;
 
 use folkmoot_proto::SessionId;
 use folkmoot_proto::access::{
-    Access, Credential, Denial, Right, Rights, Target, is_built_in, is_of_zookeeper,
+    Access, Credential, Denial, Right, Rights, Target, is_built_in, is_zookeeper_identity,
 };
 use folkmoot_proto::group::{GROUPS, member_of_live_path};
 
@@ -79,7 +79,7 @@ pub(crate) fn cut_by(
 /// Returns whether an identity may have an ephemeral node at a path.
 pub(crate) fn may_own(rights: &Rights<'_>, path: &str) -> bool {
     let (right, target) = needed_to_own(path);
-    rights.has(right, target) || (is_of_zookeeper(rights.identity()) && is_result(path))
+    rights.has(right, target) || (is_zookeeper_identity(rights.identity()) && is_result(path))
 }
 
 fn needed_to_own(path: &str) -> (Right, Target<'_>) {

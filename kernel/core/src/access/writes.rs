@@ -1,6 +1,8 @@
 //! The rights that writes need.
 
-use folkmoot_proto::access::{ClusterPart, Right, Rights, Target, is_of_join, is_of_zookeeper};
+use folkmoot_proto::access::{
+    ClusterPart, Right, Rights, Target, is_join_identity, is_zookeeper_identity,
+};
 use folkmoot_proto::client::{
     Guard, KernelOperation, NodeKind, NodeWrite, Operation, Request, TreeOperation, WriteMode,
 };
@@ -220,7 +222,7 @@ impl<V: View> Writer<'_, V> {
     }
 
     fn is_own_join_secret(&self, path: &str) -> bool {
-        is_of_join(self.rights.identity())
+        is_join_identity(self.rights.identity())
             && path.starts_with(JOIN_SECRET_PREFIX)
             && self.rights.has(Right::Read, Target::Path(path))
     }
@@ -295,7 +297,7 @@ impl<V: View> Writer<'_, V> {
         };
         is_own
             && !new.sequential
-            && is_of_zookeeper(self.rights.identity())
+            && is_zookeeper_identity(self.rights.identity())
             && identities.iter().any(|identity| identity.scheme == SUPER)
     }
 
@@ -304,7 +306,7 @@ impl<V: View> Writer<'_, V> {
     fn is_own_result(&self, path: &str) -> bool {
         let is_own = |node: crate::state::Node<'_>| node.stat.ephemeral_owner == Some(self.session);
         is_result(path)
-            && is_of_zookeeper(self.rights.identity())
+            && is_zookeeper_identity(self.rights.identity())
             && self.view.node(path).is_none_or(is_own)
     }
 

@@ -37,12 +37,12 @@ pub(super) fn group_target(group: &str) -> String {
 pub(crate) fn describe(request: &Operation, intent: &mut Intent) {
     let mut set = |operation, name: &str, target: Option<&str>| intent.set(operation, name, target);
     match request {
-        Operation::Tree(one) => set(of_tree(one), "", Some(one.path())),
+        Operation::Tree(one) => set(tree_operation_name(one), "", Some(one.path())),
         Operation::Multi(all) => intent.set("multi", "", all.iter().map(TreeOperation::path)),
         Operation::ZooKeeper(write) => {
-            let described = write.operations.iter().map(of_zookeeper);
+            let described = write.operations.iter().map(zookeeper_name_and_path);
             let operation = match write.operations.as_slice() {
-                [one] => of_zookeeper(one).0,
+                [one] => zookeeper_name_and_path(one).0,
                 _ => "multi",
             };
             intent.set(operation, "", described.filter_map(|(_, path)| path));
@@ -71,20 +71,28 @@ pub(crate) fn describe(request: &Operation, intent: &mut Intent) {
             group,
             member,
             operation,
-        } => set(of_group(operation), member, Some(&group_target(group))),
+        } => set(
+            group_operation_name(operation),
+            member,
+            Some(&group_target(group)),
+        ),
         Operation::Map { group, operation } => {
-            set("partitions", of_map(operation), Some(&group_target(group)));
+            set(
+                "partitions",
+                map_operation_name(operation),
+                Some(&group_target(group)),
+            );
         }
         Operation::SetDetector { group, choice } => {
             let digest = choice.as_ref().map(|choice| choice.digest.to_string());
-            let target = of_detector(group);
+            let target = detector_target(group);
             set("set-detector", &digest.unwrap_or_default(), Some(&target));
         }
         Operation::CheckPolicy { choice } => set("check-policy", &choice.digest.to_string(), None),
         Operation::Shadow { mount, digest, .. } => {
             let target = match mount.starts_with('/') {
                 true => mount.clone(),
-                false => of_detector(mount),
+                false => detector_target(mount),
             };
             set("shadow", &digest.to_string(), Some(&target));
         }
@@ -124,14 +132,14 @@ fn describe_kernel_operation(operation: &KernelOperation, intent: &mut Intent) {
 }
 
 /// Returns the target of a group, where an empty name stands for the default detector.
-fn of_detector(group: &str) -> String {
+fn detector_target(group: &str) -> String {
     match group {
         "" => Target::Cluster(ClusterPart::Detector).text().into_owned(),
         group => group_target(group),
     }
 }
 
-fn of_tree(operation: &TreeOperation) -> &'static str {
+fn tree_operation_name(operation: &TreeOperation) -> &'static str {
     match operation {
         TreeOperation::Check { .. } => "check",
         TreeOperation::Create { .. } => "create",
@@ -144,7 +152,7 @@ fn of_tree(operation: &TreeOperation) -> &'static str {
     }
 }
 
-fn of_zookeeper(operation: &WriteOperation) -> (&'static str, Option<&str>) {
+fn zookeeper_name_and_path(operation: &WriteOperation) -> (&'static str, Option<&str>) {
     match operation {
         WriteOperation::Create(new) => ("create", Some(&new.path)),
         WriteOperation::Delete { path, .. } => ("delete", Some(path)),
@@ -157,7 +165,7 @@ fn of_zookeeper(operation: &WriteOperation) -> (&'static str, Option<&str>) {
     }
 }
 
-const fn of_group(operation: &GroupOperation) -> &'static str {
+const fn group_operation_name(operation: &GroupOperation) -> &'static str {
     match operation {
         GroupOperation::Join { .. } => "join",
         GroupOperation::Leave => "leave",
@@ -168,7 +176,7 @@ const fn of_group(operation: &GroupOperation) -> &'static str {
     }
 }
 
-const fn of_map(operation: &MapOperation) -> &'static str {
+const fn map_operation_name(operation: &MapOperation) -> &'static str {
     match operation {
         MapOperation::Create { .. } => "create",
         MapOperation::Configure { .. } => "configure",

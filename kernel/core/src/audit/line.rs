@@ -82,7 +82,7 @@ pub struct EndedWait {
 
 /// Appends the line of a transaction. The auditor has the zxid of the previous one.
 pub(super) fn write(auditor: &Auditor, zxid: Zxid, time: &str, txn: &Txn, out: &mut Vec<u8>) {
-    let summary = Summary::of(zxid, txn);
+    let summary = Summary::new(zxid, txn);
     put(out, b"{\"zxid\":", &zxid);
     if auditor.zxid.next() != zxid {
         put(out, b",\"after\":", &auditor.zxid);

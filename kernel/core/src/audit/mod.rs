@@ -51,7 +51,7 @@ struct Client {
 }
 
 impl Client {
-    fn of(credential: Option<&Credential>) -> Self {
+    fn new(credential: Option<&Credential>) -> Self {
         Self {
             identity: credential.map_or(CLIENT, |of| &of.identity).to_owned(),
             address: credential.and_then(|of| of.address.clone()),
@@ -73,7 +73,7 @@ impl Auditor {
     /// 1.
     #[must_use]
     pub fn after(state: &State) -> Self {
-        let session = |id| (id, Client::of(state.credential(id)));
+        let session = |id| (id, Client::new(state.credential(id)));
         let mounts = state.mounts().into_iter();
         let map = |id| Some((id, intent::group_target(&state.map(id)?.group)));
         Self {
@@ -146,12 +146,16 @@ impl Auditor {
         for effect in &txn.effects {
             match effect {
                 Effect::OpenSession { .. } => {
-                    self.sessions.insert(SessionId(zxid.0), Client::of(None));
+                    self.sessions.insert(SessionId(zxid.0), Client::new(None));
                 }
                 Effect::IdentifySession {
                     session,
                     credential,
-                } => _ = self.sessions.insert(*session, Client::of(Some(credential))),
+                } => {
+                    _ = self
+                        .sessions
+                        .insert(*session, Client::new(Some(credential)))
+                }
                 Effect::PutMount { mount, path, .. } => {
                     self.mounts.insert(*mount, path.clone());
                 }

@@ -30,7 +30,7 @@ pub(super) struct Summary<'a> {
 }
 
 impl<'a> Summary<'a> {
-    pub(super) fn of(zxid: Zxid, txn: &'a Txn) -> Self {
+    pub(super) fn new(zxid: Zxid, txn: &'a Txn) -> Self {
         let mut summary = Self::default();
         for effect in &txn.effects {
             match effect {
@@ -48,9 +48,12 @@ impl<'a> Summary<'a> {
         match (&txn.origin, summary.intent) {
             (_, Some(intent)) => summary.operation = &intent.operation,
             (Some(origin), None) => {
-                (summary.operation, summary.is_plain) = of_reply(&origin.reply, &txn.effects);
+                (summary.operation, summary.is_plain) =
+                    operation_from_reply(&origin.reply, &txn.effects);
             }
-            (None, None) => (summary.operation, summary.session) = of_kernel(zxid, &txn.effects),
+            (None, None) => {
+                (summary.operation, summary.session) = kernel_operation(zxid, &txn.effects)
+            }
         }
         if let Some(origin) = &txn.origin {
             summary.session = Some(origin.session);
@@ -61,7 +64,7 @@ impl<'a> Summary<'a> {
 
 /// Returns the operation of a request without an intent, and whether it is a plain write. Below
 /// feature level 2, no request has an intent.
-fn of_reply(reply: &Reply, effects: &[Effect]) -> (&'static str, bool) {
+fn operation_from_reply(reply: &Reply, effects: &[Effect]) -> (&'static str, bool) {
     let operation = match reply {
         Ok(Outcome::Tree(TreeOutcome::Created { .. })) => return ("create", true),
         Ok(Outcome::Tree(TreeOutcome::Set { .. })) => return ("set", true),
@@ -83,7 +86,7 @@ fn of_reply(reply: &Reply, effects: &[Effect]) -> (&'static str, bool) {
 }
 
 /// Returns the operation of a transaction without a request, and the session that it is about.
-fn of_kernel(zxid: Zxid, effects: &[Effect]) -> (&'static str, Option<SessionId>) {
+fn kernel_operation(zxid: Zxid, effects: &[Effect]) -> (&'static str, Option<SessionId>) {
     let ending = |expired| match expired {
         true => "expire-session",
         false => "close-session",

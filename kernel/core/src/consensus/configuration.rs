@@ -33,11 +33,11 @@ impl Configuration {
     }
 
     pub(super) fn from_bootstrap(bootstrap: &Bootstrap) -> Self {
-        Self::new(Servers::of_bootstrap(bootstrap))
+        Self::new(Servers::from_bootstrap(bootstrap))
     }
 
     /// Returns the servers that an entry defines, or none if it leaves them as they are.
-    pub(super) fn of_entry(entry: &Entry) -> Result<Option<Self>, BadServers> {
+    pub(super) fn from_entry(entry: &Entry) -> Result<Option<Self>, BadServers> {
         match entry.kind {
             EntryKind::Bootstrap => match Bootstrap::from_bytes(&entry.payload) {
                 Ok(bootstrap) => Ok(Some(Self::from_bootstrap(&bootstrap))),
@@ -52,7 +52,7 @@ impl Configuration {
     }
 
     /// Returns the servers of a checkpoint or snapshot.
-    pub(super) fn of_state(meta: &StateMeta) -> Result<Self, BadServers> {
+    pub(super) fn from_state(meta: &StateMeta) -> Result<Self, BadServers> {
         if !meta.members.is_empty() {
             let servers = Servers::from_bytes(&meta.members).map_err(|_| BadServers)?;
             return Ok(Self::new(servers));
@@ -202,7 +202,7 @@ mod tests {
     use super::*;
     use crate::consensus::{ConsensusConfig, Leadership};
 
-    fn of_roles(roles: &[ServerRole]) -> Configuration {
+    fn with_roles(roles: &[ServerRole]) -> Configuration {
         let record = |(id, role): (u64, &ServerRole)| ServerRecord {
             id: ServerId(id),
             peer_address: String::new(),
@@ -218,14 +218,14 @@ mod tests {
         })
     }
 
-    fn of(voters: usize) -> Configuration {
-        of_roles(&vec![ServerRole::Voter; voters])
+    fn with_voters(voters: usize) -> Configuration {
+        with_roles(&vec![ServerRole::Voter; voters])
     }
 
     #[test]
     fn a_majority_is_a_quorum() {
         for (voters, enough) in [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3)] {
-            let configuration = of(voters);
+            let configuration = with_voters(voters);
             assert!(configuration.has_quorum(|server| server.0 <= enough));
             assert!(!configuration.has_quorum(|server| server.0 < enough));
         }
@@ -233,16 +233,22 @@ mod tests {
 
     #[test]
     fn no_voters_form_no_quorum() {
-        assert!(!of(0).has_quorum(|_| true));
-        assert_eq!(of(0).quorum_value(|server| Some(server.0)), None);
+        assert!(!with_voters(0).has_quorum(|_| true));
+        assert_eq!(with_voters(0).quorum_value(|server| Some(server.0)), None);
     }
 
     #[test]
     fn the_quorum_value_is_reached_by_a_majority() {
-        assert_eq!(of(1).quorum_value(|_| Some(7)), Some(7));
-        assert_eq!(of(3).quorum_value(|server| Some(server.0 * 10)), Some(20));
-        assert_eq!(of(5).quorum_value(|server| Some(server.0 * 10)), Some(30));
-        let two_of_five = of(5).quorum_value(|server| (server.0 <= 2).then_some(9));
+        assert_eq!(with_voters(1).quorum_value(|_| Some(7)), Some(7));
+        assert_eq!(
+            with_voters(3).quorum_value(|server| Some(server.0 * 10)),
+            Some(20)
+        );
+        assert_eq!(
+            with_voters(5).quorum_value(|server| Some(server.0 * 10)),
+            Some(30)
+        );
+        let two_of_five = with_voters(5).quorum_value(|server| (server.0 <= 2).then_some(9));
         assert_eq!(two_of_five, None);
     }
 
@@ -250,15 +256,15 @@ mod tests {
     fn r45_a_voter_without_progress_does_not_count_as_the_leader() {
         let config = ConsensusConfig::new(ServerId(1), Incarnation(1), 1);
         let leader = Leadership::new(&config, LogIndex(2), &[], Tick::ZERO);
-        assert_eq!(leader.quorum_value(&of(1), 9, |_| 9), Some(9));
-        assert_eq!(leader.quorum_value(&of(3), 9, |_| 9), None);
+        assert_eq!(leader.quorum_value(&with_voters(1), 9, |_| 9), Some(9));
+        assert_eq!(leader.quorum_value(&with_voters(3), 9, |_| 9), None);
     }
 
     /// Rule R45: servers 1 to 3 are replaced by 3 to 5.
     #[test]
     fn r45_a_change_needs_both_majorities() {
         use ServerRole::{Joining, Learner, Leaving, Observer, Voter};
-        let change = of_roles(&[Leaving, Leaving, Voter, Joining, Joining, Learner, Observer]);
+        let change = with_roles(&[Leaving, Leaving, Voter, Joining, Joining, Learner, Observer]);
         let agree = |servers: &[u64]| change.has_quorum(|server| servers.contains(&server.0));
         assert!(!agree(&[1, 2, 3]));
         assert!(!agree(&[3, 4, 5, 6, 7]));
@@ -271,17 +277,17 @@ mod tests {
     fn a_truncation_restores_the_servers() {
         let mut servers = Configurations::default();
         for (at, voters) in [(1, 1), (5, 2), (9, 3)] {
-            servers.append(LogIndex(at), of(voters));
+            servers.append(LogIndex(at), with_voters(voters));
         }
-        assert_eq!(servers.committed(LogIndex(8)), Some(&of(2)));
+        assert_eq!(servers.committed(LogIndex(8)), Some(&with_voters(2)));
         assert!(!servers.truncate(LogIndex(9)));
         assert!(servers.truncate(LogIndex(8)));
         assert_eq!(
             (servers.latest(), servers.latest_at()),
-            (&of(2), LogIndex(5))
+            (&with_voters(2), LogIndex(5))
         );
         servers.forget(LogIndex(4));
         assert!(servers.truncate(LogIndex(4)));
-        assert_eq!(servers.latest(), &of(1));
+        assert_eq!(servers.latest(), &with_voters(1));
     }
 }

@@ -82,12 +82,12 @@ impl Membership {
         let configurations = &mut membership.configurations;
         match &log.base {
             Some(meta) => {
-                configurations.append(meta.index, Configuration::of_state(meta).map_err(bad)?)
+                configurations.append(meta.index, Configuration::from_state(meta).map_err(bad)?)
             }
             None => configurations.append(LogIndex(1), bootstrap),
         }
         for entry in &log.servers {
-            if let Some(configuration) = Configuration::of_entry(entry).map_err(bad)? {
+            if let Some(configuration) = Configuration::from_entry(entry).map_err(bad)? {
                 configurations.append(entry.index, configuration);
             }
         }

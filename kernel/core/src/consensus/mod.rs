@@ -595,7 +595,7 @@ impl Consensus {
     }
 
     fn append_to_log(&mut self, entry: Entry) {
-        match Configuration::of_entry(&entry) {
+        match Configuration::from_entry(&entry) {
             Ok(Some(servers)) => {
                 if entry.index == LogIndex(1) {
                     self.admission.set_founders(servers.voters().to_vec());

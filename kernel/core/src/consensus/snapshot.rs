@@ -41,7 +41,7 @@ impl Consensus {
             return self.out.push(Action::DiscardSnapshot { meta });
         }
         let (Ok(configuration), Ok(bootstrap)) = (
-            Configuration::of_state(&meta),
+            Configuration::from_state(&meta),
             Bootstrap::from_bytes(&meta.bootstrap),
         ) else {
             return self.out.push(Action::DiscardSnapshot { meta });

@@ -51,7 +51,7 @@ pub(super) fn are_of_leader(led: Term, previous: (LogIndex, Term), entries: &[En
             follows
                 && is_possible((index, term))
                 && (entry.kind == EntryKind::Bootstrap) == (index == LogIndex(1))
-                && Configuration::of_entry(entry).is_ok()
+                && Configuration::from_entry(entry).is_ok()
         })
 }
 

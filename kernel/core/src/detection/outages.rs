@@ -103,7 +103,7 @@ impl Outages {
 
     /// Returns whether an outage can be the cause of a session's silence.
     pub(super) fn affects(&self, subject: &Subject, now: Tick) -> bool {
-        self.of_server(subject, now) || self.of_cluster(subject, now)
+        self.affects_server(subject, now) || self.affects_cluster(subject, now)
     }
 
     /// Returns whether an outage can be the cause of the silence of this session and of many others.
@@ -113,8 +113,9 @@ impl Outages {
         subject: &Subject,
         now: Tick,
     ) -> bool {
-        let of_server = self.of_server(subject, now) || mutation::is_on(Mutation::HoldAnyCrowd);
-        let of_cluster = self.of_cluster(subject, now);
+        let of_server =
+            self.affects_server(subject, now) || mutation::is_on(Mutation::HoldAnyCrowd);
+        let of_cluster = self.affects_cluster(subject, now);
         if (of_server || of_cluster) && now >= self.next_count {
             self.count_silent(subjects, now);
         }
@@ -127,7 +128,7 @@ impl Outages {
     }
 
     /// Returns whether the session's server has sent nothing, or all its clients were silent.
-    fn of_server(&self, subject: &Subject, now: Tick) -> bool {
+    fn affects_server(&self, subject: &Subject, now: Tick) -> bool {
         let timeout_ms = u64::from(subject.timeout_ms);
         // A session that was on time survives a shorter absence without help.
         let absent = match self.reports.get(&subject.server) {
@@ -150,7 +151,7 @@ impl Outages {
 
     /// Returns whether all clients of all servers were silent, or are still returning to a leader
     /// that is new or has paused.
-    fn of_cluster(&self, subject: &Subject, now: Tick) -> bool {
+    fn affects_cluster(&self, subject: &Subject, now: Tick) -> bool {
         let silent = self.all.last_silence(subject, now);
         let silent = silent.filter(|_| !mutation::is_on(Mutation::IgnoreSilentCluster));
         let may_return = self.is_awaited(subject) && !mutation::is_on(Mutation::IgnoreReturns);

@@ -117,7 +117,7 @@ impl Recorder {
         from: ServerId,
         (reader, part): (RecordingReader, RecordingPart),
     ) -> Option<FrontendMessage> {
-        let team = Team::of(view, reader.session, Target::Path(&part.mount));
+        let team = Team::inspecting(view, reader.session, Target::Path(&part.mount));
         if self.reads.iter().filter(|read| read.team == team).count() < WAITING_READS_MAX {
             self.reads.push_back(Read {
                 team,
@@ -171,7 +171,7 @@ impl Recorder {
         }
         crate::access::recording(view, session, &part.mount)?;
         let refused = |reason| Err(ReadRefusal::NotRecorded { reason });
-        let team = Team::of(view, session, Target::Path(&part.mount));
+        let team = Team::inspecting(view, session, Target::Path(&part.mount));
         let reader = (session, part.recording);
         let is_own = |recording: &Recording| recording.reader.0 == session;
         let own = self.recordings.iter().find(|recording| is_own(recording));
@@ -203,7 +203,7 @@ impl Recorder {
     /// Records the session of a call that begins. Returns whether the call is recorded.
     pub(crate) fn calling(&mut self, view: &impl View, call: &Call<'_>) -> bool {
         let mut is_recorded = false;
-        for recording in self.of_calls(call.mount.id) {
+        for recording in self.recording_calls(call.mount.id) {
             recording.meet(view, call.subject());
             is_recorded = true;
         }
@@ -232,11 +232,11 @@ impl Recorder {
             done,
         });
         let item = Item::Call { call };
-        for recording in self.of_calls(mount) {
+        for recording in self.recording_calls(mount) {
             // With a document, the call cannot have changed a session that is new to the recording.
             recording.meet(draft.view(), seen.iter().copied());
             if recording.recipe.replace(recipe) != Some(recipe) {
-                let layout = NodeLayout::of(draft.view(), recipe);
+                let layout = NodeLayout::installed(draft.view(), recipe);
                 recording.push(&Item::Layout { layout });
             }
             recording.calls += 1;
@@ -257,7 +257,7 @@ impl Recorder {
     }
 
     /// Returns the recordings that take the calls of a mount.
-    fn of_calls(&mut self, mount: MountId) -> impl Iterator<Item = &mut Recording> {
+    fn recording_calls(&mut self, mount: MountId) -> impl Iterator<Item = &mut Recording> {
         let recordings = self.recordings.iter_mut();
         recordings.filter(move |recording| recording.records_calls(mount))
     }
@@ -444,7 +444,7 @@ impl Recording {
             let record = |id: &SessionId| encode_recorded(view, &Key::Session(*id));
             self.push_records(sessions.iter().map(record).collect());
         }
-        let caller = |id| (id, Caller::of(view, id, &self.path));
+        let caller = |id| (id, Caller::new(view, id, &self.path));
         self.push(&Item::Callers {
             has_document: self.has_document,
             callers: sessions.into_iter().map(caller).collect(),

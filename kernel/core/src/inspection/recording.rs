@@ -102,7 +102,7 @@ pub(super) struct Items<'a> {
 }
 
 impl<'a> Items<'a> {
-    pub(super) fn of(recording: &'a [u8]) -> Result<Self, BadRecording> {
+    pub(super) fn parse(recording: &'a [u8]) -> Result<Self, BadRecording> {
         let mut rest = Input::new(recording);
         if rest.take(MAGIC.len()) != Ok(MAGIC) {
             return Err(BadRecording::OtherFile);

@@ -57,7 +57,7 @@ fn compare(
     recorded: Option<Compiled>,
     plugins: &mut dyn PluginRuntime,
 ) -> Result<serde_json::Value, BadRecording> {
-    let mut items = Items::of(recording)?;
+    let mut items = Items::parse(recording)?;
     let Some(Item::Begin { bootstrap, mount }) = items.next()? else {
         return Err(BadRecording::Empty);
     };

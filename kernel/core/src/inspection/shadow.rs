@@ -89,7 +89,7 @@ impl Shadow {
         name: &str,
         (candidate, millis): (Digest, u32),
     ) -> Result<Outcome, Refusal> {
-        let team = Team::of(draft.view(), session, target_of(name));
+        let team = Team::inspecting(draft.view(), session, target_of(name));
         let subject = subject_of(draft.view(), name, candidate)?;
         check_count(
             "milliseconds of a shadow",
@@ -317,7 +317,12 @@ impl Comparison {
     fn layouts(&mut self, view: &impl View, active: Digest) -> [NodeLayout; 2] {
         self.layouts.take_if(|(known, _)| *known != active);
         let digests = [active, self.candidate];
-        let read = || (active, digests.map(|digest| NodeLayout::of(view, digest)));
+        let read = || {
+            (
+                active,
+                digests.map(|digest| NodeLayout::installed(view, digest)),
+            )
+        };
         self.layouts.get_or_insert_with(read).1
     }
 

@@ -14,7 +14,7 @@ pub(super) struct Team(Option<String>);
 
 impl Team {
     /// Returns the team for which a session inspects a target.
-    pub(super) fn of(view: &impl View, session: SessionId, target: Target<'_>) -> Self {
+    pub(super) fn inspecting(view: &impl View, session: SessionId, target: Target<'_>) -> Self {
         let role = rights_of(view, session).granting_role(Right::Manage, target);
         Self(role.map(str::to_owned))
     }

@@ -26,7 +26,7 @@ pub(super) fn plan(
         let count = view.held_by(map, *member).len();
         (*member, taker.zone(), count)
     });
-    let mut counts = Counts::of(takers);
+    let mut counts = Counts::new(takers);
     let mut plan = Plan::new();
     for partition in view.partitions(map) {
         let Some(stored) = view.partition(map, partition) else {
@@ -143,7 +143,7 @@ struct Counts<'a> {
 }
 
 impl<'a> Counts<'a> {
-    fn of(takers: impl Iterator<Item = (MemberIndex, &'a str, usize)>) -> Self {
+    fn new(takers: impl Iterator<Item = (MemberIndex, &'a str, usize)>) -> Self {
         let mut counts = Self {
             by_count: BTreeSet::new(),
             by_member: BTreeMap::new(),

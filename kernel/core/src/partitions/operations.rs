@@ -302,7 +302,7 @@ fn move_partition(
     let mut target = Vec::with_capacity(members.len());
     for name in members {
         let member = number(record, name)?;
-        let facts = run.roster().of(draft.view(), record, member);
+        let facts = run.roster().member(draft.view(), record, member);
         if !facts.lives() || facts.draining {
             return Err(busy(
                 record,
@@ -496,7 +496,7 @@ fn ready(
     let Some(before) = run.assignment(draft, partition) else {
         return Ok(false);
     };
-    if !is_of(&before, movement) {
+    if !is_current_move(&before, movement) {
         return Ok(false);
     }
     let mut changed = before.clone();
@@ -525,7 +525,7 @@ fn released(
         return Ok(false);
     };
     let is_revoked = revoking(&before).is_some() && before.owner == Some(owner);
-    if !is_revoked || !is_of(&before, movement) {
+    if !is_revoked || !is_current_move(&before, movement) {
         return Ok(false);
     }
     if before.is_dropping() {
@@ -538,7 +538,7 @@ fn released(
 }
 
 /// Returns whether a report refers to the current move.
-fn is_of(assignment: &Assignment, movement: Zxid) -> bool {
+fn is_current_move(assignment: &Assignment, movement: Zxid) -> bool {
     let id = assignment.movement.as_ref().map(|movement| movement.id);
     id == Some(movement) || (id.is_some() && mutation::is_on(Mutation::LateReportTaken))
 }

@@ -77,7 +77,7 @@ fn reasons(
     let mut more = 0;
     let mut seen = BTreeSet::new();
     for member in asked {
-        let name = roster.of(view, record, *member).name.clone();
+        let name = roster.member(view, record, *member).name.clone();
         for partition in view.held_by(map, *member) {
             let held = view.partition(map, partition);
             let Some(held) = held.filter(|held| !held.assignment.is_dropping()) else {
@@ -85,7 +85,7 @@ fn reasons(
             };
             let mut stays = |member: MemberIndex| {
                 let replica = replica_on(&held.assignment, member);
-                let incarnation = roster.of(view, record, member).incarnation;
+                let incarnation = roster.member(view, record, member).incarnation;
                 let ready =
                     replica.is_some_and(|it| it.ready && Some(it.incarnation) == incarnation);
                 ready && !stopping.contains(&member)

@@ -193,7 +193,7 @@ impl<'a, V: View> InState<'a, V> {
     }
 
     fn facts(&mut self, member: MemberIndex) -> &MemberView {
-        self.roster.of(self.view, self.record, member)
+        self.roster.member(self.view, self.record, member)
     }
 
     fn owns(&mut self, owner: Option<Owner>) -> bool {

@@ -164,7 +164,7 @@ impl Search {
         let is_crowded = count(view, &members) > CROWDED;
         let mut times = Vec::new();
         for id in ids {
-            let Some(gone) = Gone::of(view, &self.group, &id) else {
+            let Some(gone) = Gone::find(view, &self.group, &id) else {
                 continue;
             };
             let at = gone.removal(is_crowded);
@@ -193,8 +193,9 @@ impl Search {
 
 impl Gone {
     /// Returns none if the member is alive, or its group keeps all members.
-    fn of(view: &impl View, group: &str, id: &str) -> Option<Self> {
-        let retention_ms = GroupConfig::of_node(view.node(&group_path(group))?.data).retention_ms?;
+    fn find(view: &impl View, group: &str, id: &str) -> Option<Self> {
+        let retention_ms =
+            GroupConfig::from_node(view.node(&group_path(group))?.data).retention_ms?;
         if view.incarnation(group, id).is_some() {
             return None;
         }
@@ -252,7 +253,7 @@ fn remove(
     for (id, number) in ids {
         let view = draft.view();
         let is_crowded = count(view, &members_path(group)) > CROWDED;
-        let at = Gone::of(view, group, id).and_then(|gone| gone.removal(is_crowded));
+        let at = Gone::find(view, group, id).and_then(|gone| gone.removal(is_crowded));
         if at.is_none_or(|at| at > now) {
             continue;
         }

@@ -79,7 +79,7 @@ pub(super) struct MemberCache {
 
 impl MemberCache {
     /// Returns the state of a member, which is empty for a number that is not in use.
-    pub(super) fn of(
+    pub(super) fn member(
         &mut self,
         view: &impl View,
         map: &MapRecord,
@@ -103,7 +103,7 @@ impl MemberCache {
         now: LogTime,
     ) -> bool {
         owner.is_some_and(|owner| {
-            let facts = self.of(view, map, owner.member);
+            let facts = self.member(view, map, owner.member);
             let owns = facts.incarnation == Some(owner.incarnation);
             !owns && (facts.lives() || facts.is_within_offline_delay(now))
         })
@@ -117,7 +117,7 @@ impl MemberCache {
     ) -> &BTreeMap<MemberIndex, MemberView> {
         for (number, name) in (0..).zip(&map.members) {
             if !name.is_empty() {
-                self.of(view, map, MemberIndex(number));
+                self.member(view, map, MemberIndex(number));
             }
         }
         &self.facts

@@ -212,7 +212,7 @@ impl Run {
             return false;
         }
         let (roster, record) = (&mut self.roster, &self.record);
-        let mut lives = |member| roster.of(draft.view(), record, member).lives();
+        let mut lives = |member| roster.member(draft.view(), record, member).lives();
         let mut replicas = assignment.replicas.iter().map(|replica| replica.member);
         assignment.replicas.len() == planned.len()
             && replicas.all(|member| planned.contains(&member) && lives(member))
@@ -241,7 +241,7 @@ impl Run {
         let Some(owner) = assignment.owner else {
             return true;
         };
-        let facts = self.roster.of(draft.view(), &self.record, owner.member);
+        let facts = self.roster.member(draft.view(), &self.record, owner.member);
         active.millis_since(*since) >= u64::from(facts.timeout_ms)
     }
 
@@ -336,7 +336,7 @@ impl Run {
         let (roster, record) = (&mut self.roster, &self.record);
         incarnations.all(|(member, incarnation)| {
             let has = replica_on(before, *member).is_some();
-            let facts = roster.of(draft.view(), record, *member);
+            let facts = roster.member(draft.view(), record, *member);
             facts.incarnation == Some(*incarnation) && (has || facts.accepts_partitions())
         })
     }

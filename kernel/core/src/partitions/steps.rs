@@ -115,7 +115,7 @@ impl<V: View> Steps<'_, V> {
     }
 
     fn facts(&mut self, member: MemberIndex) -> &MemberView {
-        self.roster.of(self.view, self.map, member)
+        self.roster.member(self.view, self.map, member)
     }
 
     fn incarnation(&mut self, member: MemberIndex) -> Option<Zxid> {

@@ -25,7 +25,7 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    pub(crate) fn of(view: &impl View, session: SessionId, mount: &str) -> Self {
+    pub(crate) fn new(view: &impl View, session: SessionId, mount: &str) -> Self {
         let rights = rights_of(view, session);
         Self {
             identity: rights.identity().to_owned(),

@@ -92,7 +92,7 @@ impl State {
     pub fn new(bootstrap: Bytes) -> Result<Self, BootstrapError> {
         let cluster = Bootstrap::from_bytes(&bootstrap)?;
         let mut state = Self::empty(cluster.clone(), bootstrap, cluster.supported_level()?);
-        if Bootstrap::is_of_first_release(&state.bootstrap_bytes) {
+        if Bootstrap::is_from_first_release(&state.bootstrap_bytes) {
             kernel_nodes::make_first(&mut state, &cluster, kernel_nodes::MEMBERS);
             state.add_missing_servers();
         } else {
@@ -122,7 +122,7 @@ impl State {
         self.feature_level = self.feature_level.max(self.bootstrap.supported_level()?);
         self.bootstrap_hash = xxh3_64(&bootstrap);
         self.bootstrap_bytes = bootstrap;
-        self.servers = Servers::of_bootstrap(&self.bootstrap);
+        self.servers = Servers::from_bootstrap(&self.bootstrap);
         self.servers_bytes = Bytes::new();
         self.position.zxid = zxid;
         if !mutation::is_on(Mutation::RestoredSecrets) {
@@ -210,7 +210,7 @@ impl State {
         Self {
             feature_level,
             views: Views::new(bootstrap.limits.views_max as usize),
-            servers: Servers::of_bootstrap(&bootstrap),
+            servers: Servers::from_bootstrap(&bootstrap),
             servers_bytes: Bytes::new(),
             bootstrap,
             bootstrap_hash: xxh3_64(&bootstrap_bytes),

@@ -23,7 +23,7 @@ impl NodeLayout {
     }
 
     /// Returns the layout of an installed recipe.
-    pub(crate) fn of(view: &impl View, digest: Digest) -> Self {
+    pub(crate) fn installed(view: &impl View, digest: Digest) -> Self {
         let component = view.component(digest);
         component.map_or_else(Self::default, Component::layout)
     }

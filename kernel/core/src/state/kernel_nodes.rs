@@ -55,7 +55,7 @@ pub fn is_reserved(path: &str) -> bool {
 /// holds for all of the kernel's nodes except those of servers, groups, failure detectors,
 /// revocations and suspended work.
 #[must_use]
-pub(super) fn is_of_records(path: &str) -> bool {
+pub(super) fn mirrors_records(path: &str) -> bool {
     let is_of_groups = path != GROUPS && is_within(path, GROUPS);
     let is_below = |directory| path != directory && is_within(path, directory);
     let is_of_servers = is_below(SERVERS) || is_below(MEMBERS);

@@ -151,7 +151,7 @@ pub fn sessions_of(view: &impl View, role: &str) -> u64 {
 
 /// Returns a role of an identity that has room for no further session, with its limit.
 pub fn full_role<'a>(view: &'a impl View, identity: &'a str) -> Option<(&'a str, u64)> {
-    let rights = Rights::of(Some(&**view.access()?), identity);
+    let rights = Rights::new(Some(&**view.access()?), identity);
     let mut limits = rights
         .roles()
         .filter_map(|(name, role)| Some((name, role.sessions?)));
@@ -380,7 +380,7 @@ fn change<S: Store>(store: &mut S, quotas: Vec<Arc<str>>, before: Space, after: 
 
 /// Returns the roles of an identity that limit their sessions.
 fn counting_roles<'a>(access: &'a Access, identity: &'a str) -> Vec<&'a str> {
-    let rights = Rights::of(Some(access), identity);
+    let rights = Rights::new(Some(access), identity);
     let limited = rights.roles().filter(|(_, role)| role.sessions.is_some());
     limited.map(|(name, _)| name).collect()
 }

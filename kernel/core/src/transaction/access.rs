@@ -13,7 +13,7 @@ use folkmoot_proto::reply::{KernelRefusal, Outcome, Refusal, Reply};
 use super::bounds::Bounds;
 use super::groups::json;
 use super::policies::memo_of;
-use super::revocations::{check_level, let_expire, of_session};
+use super::revocations::{check_level, demands_on, let_expire};
 use super::sessions::end_session;
 use super::{KERNEL_MOUNT, TransactionBuilder};
 use crate::access::{cut, identity_of, may_own, rights_of};
@@ -90,7 +90,7 @@ fn end_inquiries(draft: &mut TransactionBuilder, next: &Access) -> Result<(), Re
             continue;
         };
         let before = rights_of(view, wait.session);
-        let after = Rights::of(Some(next), before.identity());
+        let after = Rights::new(Some(next), before.identity());
         let managed = |rights: &Rights<'_>| -> BTreeSet<String> {
             rights
                 .roles()
@@ -141,5 +141,5 @@ pub(super) fn accepts_node(view: &impl View, owner: SessionId, path: &str) -> bo
     view.access().is_none()
         || may_own(&rights_of(view, owner), path)
         || cut(view, owner).is_some()
-        || of_session(view, owner).expiring
+        || demands_on(view, owner).expiring
 }

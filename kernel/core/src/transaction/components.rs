@@ -103,7 +103,7 @@ fn key_of(view: &impl View, session: SessionId, digest: Digest) -> Digest {
 /// Returns a key that other clients cannot guess, if the cluster has an access document.
 fn spare_key(view: &impl View, session: SessionId, digest: Digest) -> Option<Digest> {
     view.access()?;
-    let key = Digest::of(&[view.session(session)?.secret.0, digest.0].concat());
+    let key = Digest::sha256(&[view.session(session)?.secret.0, digest.0].concat());
     view.component(key).is_none().then_some(key)
 }
 
@@ -266,7 +266,9 @@ pub(crate) fn world_of_policy(view: &impl View, digest: Digest) -> Result<Policy
             digest: digest.to_string(),
         });
     };
-    let world = component.world().and_then(|name| PolicyWorld::of(&name));
+    let world = component
+        .world()
+        .and_then(|name| PolicyWorld::from_name(&name));
     world.ok_or_else(|| Refusal::WrongWorld {
         digest: digest.to_string(),
         world: "policy".to_owned(),

@@ -156,7 +156,7 @@ fn present(view: &impl View, copied: &CopiedNode) -> Option<Present> {
         has_same_acl: attributes.acl == copied.acl,
         is_ephemeral: node.is_ephemeral(),
         acl_version: attributes.acl_version,
-        history: History::of(&node.stat),
+        history: History::from_stat(&node.stat),
         life: attributes.life,
         next_child: children.wrapping_add(attributes.earlier_children),
     })

@@ -38,7 +38,7 @@ pub(crate) fn revoke(
     };
     let session = holder.id;
     let due = draft.clock().plus_millis(u64::from(holder.timeout_ms));
-    let mut revocations = of_session(draft.view(), session);
+    let mut revocations = demands_on(draft.view(), session);
     // A repeated revocation does not give the holder more time.
     if !revocations.covers(&path, token) {
         revocations.grants.push(Revocation { path, token, due });
@@ -72,7 +72,7 @@ pub(crate) fn let_expire(
 ) -> Result<(), Refusal> {
     let revocations = Revocations {
         expiring: true,
-        ..of_session(draft.view(), session)
+        ..demands_on(draft.view(), session)
     };
     store(draft, session, &revocations)
 }
@@ -93,7 +93,7 @@ fn store(
 }
 
 /// Returns the demands on a session, without the grants that have ended.
-pub(crate) fn of_session(view: &impl View, session: SessionId) -> Revocations {
+pub(crate) fn demands_on(view: &impl View, session: SessionId) -> Revocations {
     let Some(path) = node_of(view, session) else {
         return Revocations::default();
     };
@@ -106,7 +106,7 @@ pub(crate) fn of_session(view: &impl View, session: SessionId) -> Revocations {
 
 /// Returns whether the leader must let the lease of a session run out.
 pub(crate) fn is_cut_off(view: &impl View, session: SessionId, now: LogTime) -> bool {
-    let Revocations { expiring, grants } = of_session(view, session);
+    let Revocations { expiring, grants } = demands_on(view, session);
     let is_cut_off = expiring || grants.iter().any(|grant| grant.due <= now);
     is_cut_off && !mutation::is_on(Mutation::RevokedKeepsLease)
 }

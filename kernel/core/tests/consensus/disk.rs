@@ -40,7 +40,7 @@ pub(crate) struct Replayed {
 
 impl Disk {
     /// Creates the disk of an admitted server with these records.
-    pub(crate) fn of(mut synced: Vec<LogRecord>) -> Self {
+    pub(crate) fn with_records(mut synced: Vec<LogRecord>) -> Self {
         synced.insert(0, LogRecord::Admitted);
         Self {
             synced,
@@ -113,7 +113,7 @@ impl Disk {
         let of_base = base.map_or(Bytes::new(), |meta| meta.members);
         let payload = changed.map_or(of_base, |entry| entry.payload.clone());
         match payload.is_empty() {
-            true => Servers::of_bootstrap(&Bootstrap::from_bytes(&bootstrap(voters)).unwrap()),
+            true => Servers::from_bootstrap(&Bootstrap::from_bytes(&bootstrap(voters)).unwrap()),
             false => Servers::from_bytes(&payload).unwrap(),
         }
     }

@@ -21,7 +21,7 @@ fn cluster(in_term: u64, logs: &[&[u64]]) -> Cluster {
             vote: None,
         }];
         records.extend(entries(voters, terms).into_iter().map(LogRecord::Entry));
-        Disk::of(records)
+        Disk::with_records(records)
     };
     let disks = logs
         .iter()

@@ -54,7 +54,7 @@ proptest! {
                 _ => {}
             }
         }
-        let seen = Seen::of(&leader.state);
+        let seen = Seen::capture(&leader.state);
         leader.cut();
         leader.apply_all();
         for entry in &leader.entries {
@@ -62,8 +62,8 @@ proptest! {
         }
         prop_assert_eq!(leader.state.overlay_txns(), 0);
         prop_assert_eq!(leader.state.base().state_hash(), replica.state_hash());
-        prop_assert_eq!(seen, Seen::of(&replica));
-        prop_assert_eq!(Seen::of(&leader.state), Seen::of(&replica));
+        prop_assert_eq!(seen, Seen::capture(&replica));
+        prop_assert_eq!(Seen::capture(&leader.state), Seen::capture(&replica));
     }
 
     /// The tree equals a simple model of it, including listings and stats.
@@ -100,7 +100,7 @@ proptest! {
                 plain.apply_all();
             }
         }
-        let seen = Seen::of(&leader.state);
+        let seen = Seen::capture(&leader.state);
         let savepoint = leader.state.savepoint();
         for &step in &inside {
             if let Some(txn) = leader.transaction(step) {
@@ -109,7 +109,7 @@ proptest! {
             }
         }
         leader.state.rollback(savepoint);
-        prop_assert_eq!(seen, Seen::of(&leader.state));
+        prop_assert_eq!(seen, Seen::capture(&leader.state));
         for &step in &after {
             leader.execute(step);
             plain.execute(step);
@@ -144,7 +144,7 @@ proptest! {
         let mut restored = State::from_records(&meta, stored.clone()).expect("it is valid");
         prop_assert_eq!(restored.state_hash(), leader.state.base().state_hash());
         prop_assert_eq!(restored.position(), leader.state.base().position());
-        prop_assert_eq!(Seen::of(&restored), Seen::of(leader.state.base()));
+        prop_assert_eq!(Seen::capture(&restored), Seen::capture(leader.state.base()));
         let base = leader.entries.len();
         for &step in &after {
             leader.execute(step);
@@ -340,7 +340,7 @@ fn expected_of(state: &mut State, span: &Span) -> BTreeMap<Bytes, Bytes> {
 struct Seen(Vec<String>);
 
 impl Seen {
-    fn of(state: &impl View) -> Self {
+    fn capture(state: &impl View) -> Self {
         let mut seen = vec![
             format!("{:?} {:?}", state.zxid(), state.log_time()),
             format!("{:?}", state.counters()),

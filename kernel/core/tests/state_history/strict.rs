@@ -39,7 +39,7 @@ fn delete(path: &str, parent_cversion: u64) -> Effect {
     }
 }
 
-fn of(effects: Vec<Effect>) -> Txn {
+fn txn_with(effects: Vec<Effect>) -> Txn {
     Txn {
         effects,
         ..Txn::default()
@@ -68,9 +68,9 @@ fn leader() -> Leader {
         completions: vec![],
     };
     for txn in [
-        of(vec![open]),
-        of(vec![create("/a", None, root + 1), create("/a/b", None, 1)]),
-        of(vec![create("/e", Some(SessionId(1)), root + 2)]),
+        txn_with(vec![open]),
+        txn_with(vec![create("/a", None, root + 1), create("/a/b", None, 1)]),
+        txn_with(vec![create("/e", Some(SessionId(1)), root + 2)]),
         begin_wait,
     ] {
         leader.execute_txn(txn);
@@ -218,7 +218,7 @@ fn wrong(root: u64) -> Vec<(Txn, ApplyError)> {
         ),
     ];
     let effects = effects.into_iter();
-    let mut wrong: Vec<_> = effects.map(|(it, why)| (of(vec![it]), why)).collect();
+    let mut wrong: Vec<_> = effects.map(|(it, why)| (txn_with(vec![it]), why)).collect();
     wrong.extend(wrong_beside_effects());
     wrong
 }
@@ -286,7 +286,7 @@ fn invalid_transactions_are_refused_and_leave_nothing() {
         assert_eq!(leader.state.counters(), counters, "{txn:?}");
     }
     // A valid transaction is applied as if the others had not been tried.
-    leader.execute_txn(of(vec![set("/a", 1), delete("/a/b", 2)]));
+    leader.execute_txn(txn_with(vec![set("/a", 1), delete("/a/b", 2)]));
     leader.cut();
     leader.apply_all();
     let mut replica = new_state();
@@ -313,7 +313,7 @@ fn an_invalid_entry_is_an_error() {
 fn overlay_zxids_are_consecutive_and_time_does_not_go_back() {
     let mut leader = leader();
     let stamp = leader.stamp();
-    let txn = of(vec![set("/a", 1)]);
+    let txn = txn_with(vec![set("/a", 1)]);
     for (zxid, log_time) in [(6, stamp.log_time), (4, stamp.log_time), (5, LogTime(1))] {
         let wrong = Stamp {
             zxid: Zxid(zxid),

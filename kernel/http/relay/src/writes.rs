@@ -29,7 +29,7 @@ impl Numbered {
         let (bytes, encoded) = match &write {
             Write::Operation(operation, guards) => {
                 let encoded = [frame::to_bytes(operation), frame::to_bytes(guards)];
-                let encoded = encoded.iter().flatten().map(|part| Digest::of(part).0);
+                let encoded = encoded.iter().flatten().map(|part| Digest::sha256(part).0);
                 (request_bytes(operation, guards), Vec::from_iter(encoded))
             }
             Write::Acknowledge(waits) if waits.len() > WAITS_MAX => {
@@ -39,7 +39,7 @@ impl Numbered {
             }
             Write::Acknowledge(waits) => {
                 let encoded = Vec::from_iter(waits.iter().flat_map(|wait| wait.0.to_le_bytes()));
-                (encoded.len(), vec![Digest::of(&encoded).0])
+                (encoded.len(), vec![Digest::sha256(&encoded).0])
             }
         };
         if bytes > REQUEST_BYTES_MAX {
@@ -50,7 +50,7 @@ impl Numbered {
         Ok(Self {
             number,
             write,
-            digest: Digest::of(encoded.as_flattened()),
+            digest: Digest::sha256(encoded.as_flattened()),
         })
     }
 }

@@ -40,7 +40,7 @@ pub(super) fn respond(
                 _ => StatusCode::OK,
             };
             let path = written_path(operation, &outcome);
-            (status, at(zxid, Changed::of(&path, &outcome))).into_response()
+            (status, at(zxid, Changed::new(&path, &outcome))).into_response()
         }
         (Operation::Multi(operations), Ok(Outcome::Multi(outcomes))) => {
             let paths = operations.iter().zip(&outcomes);
@@ -48,7 +48,7 @@ pub(super) fn respond(
                 .map(|(of, outcome)| written_path(of, outcome))
                 .collect();
             let results = paths.iter().zip(&outcomes);
-            let results = results.map(|(path, of)| Changed::of(path, of)).collect();
+            let results = results.map(|(path, of)| Changed::new(path, of)).collect();
             at(zxid, Done::Multi { results })
         }
         (Operation::Group { group, member, .. }, Ok(Outcome::GroupChanged)) => {

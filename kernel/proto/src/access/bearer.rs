@@ -22,7 +22,7 @@ impl BearerToken {
     /// Returns the hash of its text, which the document contains.
     #[must_use]
     pub fn hash(&self) -> Digest {
-        Digest::of(self.reveal().as_bytes())
+        Digest::sha256(self.reveal().as_bytes())
     }
 }
 

@@ -353,7 +353,7 @@ mod tests {
             let refusal = refusal(json);
             assert!(refusal.contains(expected), "{json}: {refusal}");
         }
-        let hash = Digest::of(b"token");
+        let hash = Digest::sha256(b"token");
         for identity in ["root", "client", "join", "zookeeper:CN=a"] {
             let token = format!(r#"{{"identity":"{identity}","expires_ms":1}}"#);
             assert!(refusal(&format!(r#"{{"token":{{"{hash}":{token}}}}}"#)).contains("built in"));

@@ -69,19 +69,21 @@ pub fn check_identity(name: &str) -> Result<(), BadIdentity> {
 /// Returns whether only the kernel gives out this identity: no token or named certificate has it.
 #[must_use]
 pub fn is_built_in(identity: &str) -> bool {
-    [CLIENT, ROOT].contains(&identity) || is_of_join(identity) || is_of_zookeeper(identity)
+    [CLIENT, ROOT].contains(&identity)
+        || is_join_identity(identity)
+        || is_zookeeper_identity(identity)
 }
 
 /// Returns whether this is the identity of a join token.
 #[must_use]
-pub fn is_of_join(identity: &str) -> bool {
+pub fn is_join_identity(identity: &str) -> bool {
     let rest = identity.strip_prefix(JOIN);
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
 }
 
 /// Returns whether this is the identity of a ZooKeeper client.
 #[must_use]
-pub fn is_of_zookeeper(identity: &str) -> bool {
+pub fn is_zookeeper_identity(identity: &str) -> bool {
     let rest = identity.strip_prefix(ZOOKEEPER);
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'))
 }

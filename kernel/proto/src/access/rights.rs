@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::document::IndexedRole;
 use super::{
-    Access, CLIENT, ClusterPart, Credential, JOIN, Proof, ROOT, Right, Role, Target, is_of_join,
-    is_of_zookeeper,
+    Access, CLIENT, ClusterPart, Credential, JOIN, Proof, ROOT, Right, Role, Target,
+    is_join_identity, is_zookeeper_identity,
 };
 use crate::client::ReadRefusal;
 use crate::detector::{DETECTORS, group_of_node};
@@ -89,10 +89,10 @@ pub struct Rights<'a> {
 impl<'a> Rights<'a> {
     /// Returns the rights of an identity in a cluster with or without a document.
     #[must_use]
-    pub fn of(access: Option<&'a Access>, identity: &'a str) -> Self {
+    pub fn new(access: Option<&'a Access>, identity: &'a str) -> Self {
         let mut roles = Vec::new();
         // A pattern such as `*` must neither limit `root` nor give rights to a join token.
-        if let Some(access) = access.filter(|_| identity != ROOT && !is_of_join(identity)) {
+        if let Some(access) = access.filter(|_| identity != ROOT && !is_join_identity(identity)) {
             let positions = access.members.matching(identity);
             roles.extend(positions.filter_map(|position| access.roles.get(*position)));
             roles.sort_unstable_by_key(|role| &role.name);
@@ -113,7 +113,7 @@ impl<'a> Rights<'a> {
     ///
     /// It is revoked, or its identity has no role.
     pub fn admit(access: Option<&'a Access>, credential: &'a Credential) -> Result<Self, Denial> {
-        let rights = Self::of(access, &credential.identity);
+        let rights = Self::new(access, &credential.identity);
         let Some(document) = access.map(Access::document) else {
             return match rights.is_unlimited {
                 true => Ok(rights),
@@ -131,7 +131,7 @@ impl<'a> Rights<'a> {
             Proof::Token(hash) if is_revoked(hash) || owner(hash) != Some(&credential.identity) => {
                 "uses a revoked token: get a new one"
             }
-            _ if rights.roles.is_empty() && !is_of_join(rights.identity) => {
+            _ if rights.roles.is_empty() && !is_join_identity(rights.identity) => {
                 "has no role: add it to the members of one in the access document"
             }
             Proof::None | Proof::Key(_) | Proof::Token(_) => return Ok(rights),
@@ -293,7 +293,7 @@ impl<'a> Rights<'a> {
         if self.is_unlimited {
             return Some(Source::Rule(match self.identity {
                 ROOT => "root has all rights",
-                other if other == CLIENT || is_of_join(other) => {
+                other if other == CLIENT || is_join_identity(other) => {
                     "the cluster has no access document, so this identity has all rights"
                 }
                 _ => "the cluster has no access document",
@@ -334,7 +334,7 @@ impl<'a> Rights<'a> {
             let is_public = tops.iter().any(is_within) && !self.roles.is_empty();
             is_public.then_some(Source::Rule("every role can read this"))
         };
-        if is_of_zookeeper(self.identity) {
+        if is_zookeeper_identity(self.identity) {
             // Access control lists protect the results of calls.
             return public(&[CONFIG, CALL_RESULTS]);
         }
@@ -356,7 +356,7 @@ mod tests {
     use crate::Digest;
 
     fn access() -> Access {
-        let (revoked, token) = (Digest::of(b"lost"), Digest::of(b"token"));
+        let (revoked, token) = (Digest::sha256(b"lost"), Digest::sha256(b"token"));
         let json = format!(
             r#"{{"revoked": ["{revoked}"],
                 "token": {{"{token}": {{"identity": "pay/ann", "expires_ms": 1}}}},
@@ -393,7 +393,7 @@ mod tests {
             };
             let (right, target) = (right.parse().unwrap(), Target::parse(target).unwrap());
             let Decision { permitted, reason } =
-                Rights::of(Some(&access), identity).explain(right, target);
+                Rights::new(Some(&access), identity).explain(right, target);
             let answer = if permitted { "yes" } else { "no" };
             assert_eq!(format!("{question}: {answer}: {reason}"), case);
         }
@@ -409,7 +409,7 @@ mod tests {
             };
             Rights::admit(access, &credential).is_ok()
         };
-        let (lost, token) = (Digest::of(b"lost"), Digest::of(b"token"));
+        let (lost, token) = (Digest::sha256(b"lost"), Digest::sha256(b"token"));
         assert!(admits(Some(&access), "pay/api", Proof::Key(token)));
         assert!(!admits(Some(&access), "pay/api", Proof::Key(lost)));
         assert!(admits(Some(&access), ROOT, Proof::Key(lost)));
@@ -423,7 +423,7 @@ mod tests {
     #[test]
     fn an_ancestor_shows_only_the_way_to_grants() {
         let access = access();
-        let rights = Rights::of(Some(&access), "shop/web");
+        let rights = Rights::new(Some(&access), "shop/web");
         let names = |path| Vec::from_iter(rights.names_towards_grants(path));
         assert_eq!((names("/"), names("/t/pay")), (vec!["t"], vec!["orders"]));
         for other in ["/t/pay/orders", "/t/pa", "/j", ""] {

@@ -19,7 +19,7 @@ pub struct Usages {
 impl Usages {
     /// Creates an empty list.
     #[must_use]
-    pub fn of(server: ServerId) -> Self {
+    pub fn new(server: ServerId) -> Self {
         Self {
             server,
             quotas: BTreeMap::new(),

@@ -80,7 +80,7 @@ pub(crate) fn open(
         (&config.bootstrap, !bootstrap.voters().contains(&config.id)),
     )?;
     let servers = servers_file::read(&config.bootstrap);
-    let servers = servers.unwrap_or_else(|| Servers::of_bootstrap(bootstrap));
+    let servers = servers.unwrap_or_else(|| Servers::from_bootstrap(bootstrap));
     let damaged = |reason: String| StartError::damaged(&config.data, reason);
     let is_first_start = directory.is_fresh() && directory.origin() == Origin::Bootstrap;
     if is_first_start && bootstrap.restored.is_some() {

@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn a_report_names_a_new_user_before_the_next_attempt() {
         let mut reports = Reports::default();
-        let failures = || Failures::from([(Digest::of(b"lock"), (1, "it fails".to_owned()))]);
+        let failures = || Failures::from([(Digest::sha256(b"lock"), (1, "it fails".to_owned()))]);
         for _ in 0..2 {
             assert!(!reports.update(failures(), |_| None));
             assert_eq!(reports.problems.list()[0].count, 1);

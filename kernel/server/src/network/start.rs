@@ -78,7 +78,7 @@ impl NetworkThread {
             cluster: data.bootstrap.cluster,
             server: config.id,
             incarnation: data.directory.incarnation(),
-            bootstrap: Digest::of(&data.bootstrap_bytes),
+            bootstrap: Digest::sha256(&data.bootstrap_bytes),
             address: config.peer.advertise.clone(),
             process: PeerProcess {
                 starts: data.directory.count_start(),

@@ -419,14 +419,14 @@ mod tests {
             cluster: ClusterId([1; 16]),
             server: ServerId(1),
             incarnation: Incarnation(1),
-            bootstrap: Digest::of(b"three servers"),
+            bootstrap: Digest::sha256(b"three servers"),
             address: "localhost:1".to_owned(),
             process: PeerProcess { starts: 1, run: 1 },
         };
         let mut hello = own.hello(StreamPurpose::Ordered);
         hello.from = ServerId(2);
         assert_eq!(own.check(&hello), Ok(()));
-        hello.bootstrap = Digest::of(b"five servers");
+        hello.bootstrap = Digest::sha256(b"five servers");
         let server = ServerId(2);
         assert_eq!(own.check(&hello), Err(Close::OtherBootstrap { server }));
     }

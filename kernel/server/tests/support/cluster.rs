@@ -188,7 +188,7 @@ impl Drop for Cluster {
 /// Derives a cluster id from the random name of the temporary directory.
 fn random_bytes(directory: &TempDir) -> [u8; 16] {
     let name = directory.path().as_os_str().as_encoded_bytes();
-    let digest = folkmoot_proto::Digest::of(name);
+    let digest = folkmoot_proto::Digest::sha256(name);
     *digest.0.first_chunk().expect("32 bytes")
 }
 

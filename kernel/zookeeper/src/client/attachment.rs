@@ -41,7 +41,7 @@ impl Client {
                 stream: self.id,
                 credential: self.credential.clone(),
                 secret: secret_of(&password).hash(),
-                timeout_ms: Lease::of_kernel(hello.timeout_ms),
+                timeout_ms: Lease::kernel_timeout_ms(hello.timeout_ms),
                 process: Box::new(ClientProcess::default().at(self.address)),
             }));
         } else {

@@ -22,7 +22,7 @@ impl Client {
             hello.session = FIRST_ID | (self.id.0 & u64::from(u32::MAX));
         }
         self.is_read_only = true;
-        self.lease.begin(Lease::of_kernel(hello.timeout_ms));
+        self.lease.begin(Lease::kernel_timeout_ms(hello.timeout_ms));
         self.phase = Phase::Attaching(hello, now.plus_millis(ATTACH_MS));
         // The reply shows whether the client has seen a later state.
         self.find_root(cx);

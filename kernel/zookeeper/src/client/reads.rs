@@ -368,7 +368,7 @@ impl Client {
                 return;
             }
             Err(ReadRefusal::TooManyReads) => return self.postpone(cx),
-            Err(refusal) => Err(errors::of_read_refusal(&refusal)),
+            Err(refusal) => Err(errors::read_error(&refusal)),
             Ok(ReadOutcome::ZooKeeper(found)) => Ok(*found),
             Ok(_) => Err(errors::RUNTIME_INCONSISTENCY),
         };

@@ -61,7 +61,7 @@ impl Client {
             if reply.as_ref().is_err_and(Refusal::is_internal_error) {
                 return self.close(cx);
             }
-            let error = reply.map_or_else(|refusal| errors::of_refusal(&refusal).0, |_| 0);
+            let error = reply.map_or_else(|refusal| errors::write_error(&refusal).0, |_| 0);
             if error == 0 || error == errors::NODE_EXISTS {
                 let tickets = vec![result.ticket];
                 self.write(Operation::AcknowledgeCompletions { tickets }, cx);
@@ -125,12 +125,12 @@ impl Client {
                 }
             }
             (Kind::Write(change), Err(refusal)) if change.is_multi => {
-                let (code, index) = errors::of_refusal(&refusal);
+                let (code, index) = errors::write_error(&refusal);
                 records::write_refused(change, code, index, &mut body);
             }
             (Kind::Write(_), Ok(_)) => error = errors::RUNTIME_INCONSISTENCY,
             (Kind::Close | Kind::CreateRoot, _) => {}
-            (_, Err(refusal)) => error = errors::of_refusal(&refusal).0,
+            (_, Err(refusal)) => error = errors::write_error(&refusal).0,
             (Kind::Reads(_) | Kind::Local(_), Ok(_)) => {}
         }
         let zxid = zxid.0;

@@ -74,9 +74,12 @@ fn proofs_are_those_of_the_example_in_the_rfc() {
         uri: b"imap/elwood.innosoft.com",
         acts_as: None,
     };
-    let of_client = proof.of(&secret, "AUTHENTICATE");
+    let of_client = proof.response(&secret, "AUTHENTICATE");
     assert_eq!(of_client, "d388dad90d4bbd760a152321f2143af7");
-    assert_eq!(proof.of(&secret, ""), "ea40f60335c427b5527b84dbabcdfffd");
+    assert_eq!(
+        proof.response(&secret, ""),
+        "ea40f60335c427b5527b84dbabcdfffd"
+    );
 }
 
 /// Returns a response to the nonce of zeros.
@@ -88,7 +91,7 @@ fn response(password: &[u8], acts_as: &str) -> String {
         uri: URI.as_bytes(),
         acts_as: Some(acts_as.as_bytes()),
     };
-    let proof = proof.of(&hash(&[b"ann", REALM.as_bytes(), password]), "AUTHENTICATE");
+    let proof = proof.response(&hash(&[b"ann", REALM.as_bytes(), password]), "AUTHENTICATE");
     format!(
         r#"charset=utf-8, Username = "ann",realm="{REALM}",nonce="{nonce}",nc=00000001,
         cnonce="a\",b",digest-uri="{URI}",response={proof},qop=auth,authzid="{acts_as}""#

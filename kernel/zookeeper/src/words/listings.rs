@@ -46,7 +46,7 @@ impl Report<'_> {
                     Some((at, kind, zxid)) => (wall(at), operations::abbreviation(kind), zxid),
                     None => (0, "NA", u64::MAX),
                 };
-                let Latency { min, max, .. } = Latency::of(&counts.latency);
+                let Latency { min, max, .. } = Latency::new(&counts.latency);
                 let average = counts.latency.sum.checked_div(counts.latency.count);
                 write!(
                     text,

@@ -14,7 +14,7 @@ pub(super) struct Latency {
 }
 
 impl Latency {
-    pub(super) fn of(micros: &Summary) -> Self {
+    pub(super) fn new(micros: &Summary) -> Self {
         let average = micros.sum.checked_div(micros.count).unwrap_or(0);
         Self {
             min: micros.min / 1000,
@@ -46,7 +46,7 @@ fn put_sizes(text: &mut String, key: &str, bytes: &Summary) -> fmt::Result {
 }
 
 fn put_latency(text: &mut String, key: &str, micros: &Summary) -> fmt::Result {
-    let Latency { min, average, max } = Latency::of(micros);
+    let Latency { min, average, max } = Latency::new(micros);
     put(text, &format!("avg_{key}"), average)?;
     put(text, &format!("max_{key}"), max)?;
     put(text, &format!("min_{key}"), min)
@@ -59,7 +59,7 @@ impl Report<'_> {
 
     pub(super) fn write_summary(&self, mode: Mode, text: &mut String) -> fmt::Result {
         let (totals, execution) = (&self.gateway.shared.totals, &self.facts.execution);
-        let Latency { min, average, max } = Latency::of(&totals.latency);
+        let Latency { min, average, max } = Latency::new(&totals.latency);
         writeln!(text, "Latency min/avg/max: {min}/{average}/{max}")?;
         writeln!(text, "Received: {}", totals.received.count)?;
         writeln!(text, "Sent: {}", totals.sent.count)?;

@@ -34,7 +34,7 @@ impl Server {
         let installed = self.install(client, description.as_bytes());
         assert!(installed.is_ok(), "the policy is refused: {installed:?}");
         PolicyConfig {
-            digest: Digest::of(description.as_bytes()),
+            digest: Digest::sha256(description.as_bytes()),
             configuration: String::new(),
         }
     }

@@ -94,7 +94,7 @@ impl Client {
         let name = name_of(self.id);
         let key = format!("key {} of {name}", self.identity.keys);
         self.identity.credential = Arc::new(Credential {
-            proof: Proof::Key(Digest::of(key.as_bytes())),
+            proof: Proof::Key(Digest::sha256(key.as_bytes())),
             ..Credential::named(&name)
         });
     }

@@ -204,7 +204,7 @@ impl Session {
         let handle = handle.fold(Guards::default(), |handle, guard| handle.with(guard));
         let id = self
             .core
-            .submit(operation.clone(), handle.of_write(Vec::new()));
+            .submit(operation.clone(), handle.followed_by(Vec::new()));
         let asked = Asked {
             operation,
             guards,

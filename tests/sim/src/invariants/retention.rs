@@ -36,7 +36,7 @@ pub(crate) fn check(oracle: &Oracle, zxid: Zxid, txn: &Txn) -> Result<Vec<Event>
 /// Returns a reason to keep a member.
 fn keeps(oracle: &Oracle, path: &str, member: &str) -> Option<&'static str> {
     let value = |path: &str| oracle.tree.now(path).map(|node| &node.data[..]);
-    let config = GroupConfig::of_node(value(&group_path(GROUP))?);
+    let config = GroupConfig::from_node(value(&group_path(GROUP))?);
     let stored: serde_json::Value = serde_json::from_slice(value(path)?).ok()?;
     let record: MemberRecord = serde_json::from_value(stored.clone()).ok()?;
     let until = record.offline_until.max(record.fenced_until);

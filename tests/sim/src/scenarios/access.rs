@@ -55,7 +55,7 @@ fn with_key(key: Digest) -> Arc<Credential> {
 /// reach the other. The leader checks only the key in the log. A stream with another key could thus
 /// write after its revocation, for as long as its server has not applied that.
 pub(super) fn a_stream_does_not_write_under_another_key() -> Result<(), String> {
-    let (valid, lost) = (Digest::of(b"valid"), Digest::of(b"lost"));
+    let (valid, lost) = (Digest::sha256(b"valid"), Digest::sha256(b"lost"));
     // The stream with the lost key waits for the session too, or has it already.
     for is_served in [false, true] {
         let (mut leader, mut root) = with_document(&writing("/"))?;

@@ -12,7 +12,7 @@ use crate::runtime::{Known, NativeRuntime};
 /// A component that fails its examination is not installed, and its upload is dropped.
 pub(super) fn an_invalid_component_is_refused() -> Result<(), String> {
     let bytes = b"not a component";
-    let digest = Digest::of(bytes);
+    let digest = Digest::sha256(bytes);
     let mut leader = Leader::new()?;
     let mut client = leader.open(1)?;
     let chunk = Operation::UploadChunk {

@@ -21,7 +21,7 @@ const OWN: Incarnation = Incarnation(1);
 fn first_servers() -> Result<Servers, String> {
     let bootstrap = Bootstrap::from_bytes(&bootstrap(3));
     bootstrap
-        .map(|bootstrap| Servers::of_bootstrap(&bootstrap))
+        .map(|bootstrap| Servers::from_bootstrap(&bootstrap))
         .map_err(|error| error.to_string())
 }
 

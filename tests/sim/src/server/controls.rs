@@ -13,7 +13,7 @@ impl Server {
     /// Returns the gate of the applied state, and the zxid of that state.
     pub(crate) fn gate(&mut self) -> Option<(Gate, Zxid)> {
         let state = self.real_engine()?.execution.state();
-        Some((Gate::of(state), state.position().zxid))
+        Some((Gate::new(state), state.position().zxid))
     }
 
     /// Asks the leader to log a request (rule R57).

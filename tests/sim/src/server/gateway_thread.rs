@@ -58,7 +58,7 @@ impl Server {
                 ToGateway::Connected(stream, subject) => {
                     let key = subject
                         .as_ref()
-                        .map(|subject| Digest::of(subject.as_bytes()));
+                        .map(|subject| Digest::sha256(subject.as_bytes()));
                     gateway.connected(
                         now,
                         stream,

@@ -139,7 +139,7 @@ async fn receive(
         // ZooKeeper does not limit its replies: a list of children can have any size.
         let frame = timeout(patience, read_frame(&mut input, i32::MAX.cast_unsigned()));
         let frame = frame.await.ok()?.ok()?;
-        match Frame::of(&frame).ok()? {
+        match Frame::parse(&frame).ok()? {
             Frame::Reply => replies.send(frame).ok()?,
             Frame::Event(path) => events.send(path).ok()?,
             Frame::Ping => {}

@@ -50,7 +50,7 @@ impl Live {
         let (servers, root) = plain.split_at(plain.find('/').unwrap_or(plain.len()));
         let mut connection = open(servers, auth).await?;
         let probe = connection.ask(Request::Reads(&[(Read::Data, "/")])).await;
-        let has_multi_read = probe.is_ok_and(|reply| Reply::of(&reply).is_ok());
+        let has_multi_read = probe.is_ok_and(|reply| Reply::parse(&reply).is_ok());
         if !has_multi_read {
             // An unknown operation ends the connection.
             connection = open(servers, auth).await?;
@@ -74,7 +74,7 @@ impl Live {
         }
         let root = self.whole("/");
         let reply = self.connection.ask(Request::Watch(&root)).await?;
-        let watched = Reply::of(&reply).map(drop);
+        let watched = Reply::parse(&reply).map(drop);
         watched.map_err(|error| failed("cannot follow changes", error))
     }
 
@@ -98,7 +98,7 @@ impl Live {
         // The connected server may be behind the others.
         let root = self.whole("/");
         let synced = self.connection.ask(Request::Sync(&root)).await?;
-        let synced = Reply::of(&synced).map(|reply| reply.zxid);
+        let synced = Reply::parse(&synced).map(|reply| reply.zxid);
         let began = synced.map_err(|error| failed("cannot read the last changes", error))?;
         let mut tree = Tree::at(began);
         let (mut pending, mut progress) = (vec!["/".to_owned()], Progress::new());
@@ -191,7 +191,7 @@ impl Live {
         let replies = self.connection.ask_all(requests).await?;
         let (mut begun, mut closed) = (Vec::with_capacity(paths.len()), Vec::new());
         for ((path, whole), reply) in paths.iter().zip(wholes).zip(&replies) {
-            let list = Reply::of(reply).and_then(|mut reply| {
+            let list = Reply::parse(reply).and_then(|mut reply| {
                 tree.see(reply.zxid);
                 reply.acl()
             });
@@ -211,7 +211,7 @@ impl Live {
         let requests = closed.iter().map(|(_, whole)| (Request::Stat(whole), 0));
         let replies = self.connection.ask_all(requests).await?;
         for ((path, _), reply) in closed.iter().zip(&replies) {
-            match Reply::of(reply).and_then(|mut reply| reply.stat()) {
+            match Reply::parse(reply).and_then(|mut reply| reply.stat()) {
                 Ok(stat) if stat.is_ephemeral => tree.ephemeral.push(kernel_path(path)),
                 stat => leave_out(tree, path, stat.err().unwrap_or(Error::NoAuth))?,
             }
@@ -245,7 +245,7 @@ impl Live {
         let replies = self.connection.ask_all(requests.iter().copied()).await?;
         let mut results = Vec::with_capacity(reads.len());
         for ((request, _), reply) in requests.into_iter().zip(replies) {
-            match (request, Reply::of(&reply)) {
+            match (request, Reply::parse(&reply)) {
                 (Request::Read(read, _), reply) => {
                     results.push(reply.and_then(|mut reply| reply.found(read)));
                 }
@@ -282,7 +282,7 @@ async fn open(servers: &str, auth: Option<&str>) -> Result<Connection, Failure> 
             Ok(mut connection) => {
                 if let Some(credentials) = auth {
                     let reply = connection.ask(Request::Digest(credentials)).await?;
-                    Reply::of(&reply).map_err(|error| failed("cannot use --auth", error))?;
+                    Reply::parse(&reply).map_err(|error| failed("cannot use --auth", error))?;
                 }
                 return Ok(connection);
             }

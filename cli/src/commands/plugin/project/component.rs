@@ -272,7 +272,7 @@ impl Component {
                 bytes.len().div_ceil(1000)
             ));
         }
-        let manifest = components.examine(Digest::of(bytes), bytes, bytes_max, &|| false);
+        let manifest = components.examine(Digest::sha256(bytes), bytes, bytes_max, &|| false);
         let manifest = manifest.map_err(|error| self.refused(error))?;
         Ok(Examined {
             component: self,
@@ -288,7 +288,7 @@ impl Examined {
         let (file, world) = (self.component.file.display(), self.manifest.world);
         match world {
             World::Recipe => Ok(Compiled {
-                digest: Digest::of(&self.component.bytes),
+                digest: Digest::sha256(&self.component.bytes),
                 layout: serde_json::from_str::<NodeLayout>(&self.manifest.json).unwrap_or_default(),
             }),
             _ => {

@@ -82,7 +82,7 @@ async fn install(session: &Session, component: &Component, arguments: &Dev) -> R
     let namesakes = plugins.iter().filter(|other| other.name == *name);
     let digests = namesakes.map(|other| other.digest);
     let former: Vec<_> = digests.filter(|other| *other != digest).collect();
-    let place = match PolicyWorld::of(&plugin.world()) {
+    let place = match PolicyWorld::from_name(&plugin.world()) {
         None => mount(session, plugin, arguments).await?,
         Some(PolicyWorld::Rebalancer) => use_in_maps(session, plugin, &former, arguments).await?,
         Some(PolicyWorld::FailureDetector) => {

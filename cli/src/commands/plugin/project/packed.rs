@@ -63,7 +63,7 @@ pub(super) fn unpack_crates(project: &Path) -> Result<(), Failure> {
         .iter()
         .flat_map(|(path, text)| [*path, *text])
         .collect();
-    let digest = Digest::of(packed.as_bytes()).to_string();
+    let digest = Digest::sha256(packed.as_bytes()).to_string();
     let marked = project.join(DIGEST);
     if directory.exists() && std::fs::read_to_string(&marked).ok().as_ref() != Some(&digest) {
         // The other version can have files that this one does not replace.

@@ -46,7 +46,7 @@ pub(crate) async fn run(session: &Session, options: &Shadow, out: Output) -> Res
         false => None,
     };
     let candidate = match &component {
-        Some(component) => Digest::of(component),
+        Some(component) => Digest::sha256(component),
         None => tokio::select! {
             found = components::find_or_install(session, &options.plugin) => found?,
             () = interrupt() => return Err(Failure::interrupted()),
@@ -123,10 +123,12 @@ fn text(report: &Value, options: &Shadow) -> Vec<String> {
 
 /// Returns the name of a policy's calls, or none if the report is about recipes.
 fn policy_call(report: &Value) -> Option<&'static str> {
-    Some(match PolicyWorld::of(report.get("kind")?.as_str()?)? {
-        PolicyWorld::Rebalancer => "plan",
-        PolicyWorld::FailureDetector => "assessment",
-    })
+    Some(
+        match PolicyWorld::from_name(report.get("kind")?.as_str()?)? {
+            PolicyWorld::Rebalancer => "plan",
+            PolicyWorld::FailureDetector => "assessment",
+        },
+    )
 }
 
 /// Describes the first differences of two policies.

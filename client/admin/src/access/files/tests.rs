@@ -106,7 +106,7 @@ fn an_error_names_its_file_and_line() {
 
 #[test]
 fn an_export_is_read_as_the_same_document() {
-    let (revoked, token) = (Digest::of(b"lost"), Digest::of(b"token"));
+    let (revoked, token) = (Digest::sha256(b"lost"), Digest::sha256(b"token"));
     let text = format!(
         "revoked = [\"{revoked}\"]\n{PAY}sessions = 5\n[role.empty]\n\
          [quota.pay]\non = [\"/pay\"]\nbytes = \"256 MiB\"\n\

@@ -59,7 +59,7 @@ impl Activity {
 
     /// Returns the usages that a session may see.
     pub(super) fn usages(&self, cx: &Context, session: SessionId) -> Usages {
-        let (state, mut usages) = (cx.state(), Usages::of(cx.server()));
+        let (state, mut usages) = (cx.state(), Usages::new(cx.server()));
         let Some(document) = state.access().map(|access| access.document()) else {
             return usages;
         };
@@ -86,7 +86,7 @@ impl Activity {
             let writes = self.writes.get(name).and_then(|of| of.get(&last_second));
             let usage = RoleUsage {
                 sessions: gauge(usage::sessions_of(state, name), role.sessions),
-                watches: gauge(self.watches.of_role(name), role.watches),
+                watches: gauge(self.watches.count_for_role(name), role.watches),
                 writes_per_second: gauge(writes.copied().unwrap_or(0), role.writes_per_second),
             };
             let is_visible = || sees_all || rights.roles().any(|(own, _)| own == name);

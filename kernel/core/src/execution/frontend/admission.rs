@@ -68,14 +68,18 @@ impl Frontend {
                 .unwrap_or_default()
         };
         self.listings.end_denied(cx, |state, stream, path| {
-            Reader::of(state, session_of(stream)).check_read(path).err()
+            Reader::new(state, session_of(stream))
+                .check_read(path)
+                .err()
         });
         self.maps.end_denied(cx, |state, stream, group| {
-            Reader::of(state, session_of(stream)).check_map(group).err()
+            Reader::new(state, session_of(stream))
+                .check_map(group)
+                .err()
         });
         self.watches
             .end_denied(cx.state_mut(), |state, stream, path, ends_with_node| {
-                !Reader::of(state, session_of(stream)).keeps_watch(path, ends_with_node)
+                !Reader::new(state, session_of(stream)).keeps_watch(path, ends_with_node)
             });
         self.with_watches(cx, |_, _| ());
     }

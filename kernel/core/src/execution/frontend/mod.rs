@@ -186,7 +186,7 @@ impl Frontend {
             }
             ClientEvent::ConnectionClosed { connection } => {
                 self.heartbeats.forget(connection);
-                for stream in self.streams.of_connection(connection) {
+                for stream in self.streams.all_on_connection(connection) {
                     self.stream_closed(cx, stream, false);
                 }
             }

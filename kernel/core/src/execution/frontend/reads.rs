@@ -308,7 +308,7 @@ impl Frontend {
             Query::Children { path, after, limit } if sight != Sight::All => {
                 let path = parse(path)?;
                 state.node(path.as_str()).ok_or_else(|| no_node(&path))?;
-                let names = Reader::of(state, session)
+                let names = Reader::new(state, session)
                     .children_on_way(path.as_str())
                     .into_iter();
                 let names = names.filter(|name| after.as_ref().is_none_or(|after| name > after));
@@ -328,7 +328,7 @@ impl Frontend {
                 self.listings.list(cx, stream, id, &path, after, limit)
             }
             Query::Sessions(query) => {
-                let reader = (sight != Sight::All).then(|| Reader::of(state, session));
+                let reader = (sight != Sight::All).then(|| Reader::new(state, session));
                 Ok(sessions::answer(
                     state,
                     &self.ended,

@@ -59,7 +59,7 @@ pub(super) fn answer(
         } => {
             let identity = identity.as_deref().unwrap_or(identity_of(state, session));
             json(&match Target::parse(&target) {
-                Ok(target) => Rights::of(access, identity).explain(right, target),
+                Ok(target) => Rights::new(access, identity).explain(right, target),
                 Err(error) => Decision {
                     permitted: false,
                     reason: error.to_string(),

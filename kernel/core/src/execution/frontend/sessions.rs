@@ -110,7 +110,7 @@ fn describe(view: &impl View, session: &Session) -> SessionInfo {
         (info.identity, info.proof) = (Some(credential.identity.clone()), credential.proof);
     }
     info.cut = access::cut(view, session.id).map(|denial| denial.to_string());
-    let revocations = revocations::of_session(view, session.id);
+    let revocations = revocations::demands_on(view, session.id);
     info.expiring = revocations.expiring;
     let revoked = revocations.grants.into_iter().take(LISTED_PATHS_MAX);
     info.revoked = revoked.map(|grant| grant.path).collect();

@@ -297,7 +297,7 @@ impl Streams {
         under(&self.opening, secret).collect()
     }
 
-    pub(super) fn of_connection(&self, connection: ConnectionId) -> Vec<StreamId> {
+    pub(super) fn all_on_connection(&self, connection: ConnectionId) -> Vec<StreamId> {
         under(&self.of_connection, connection).collect()
     }
 

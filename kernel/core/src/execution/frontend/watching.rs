@@ -24,7 +24,7 @@ impl Frontend {
             let (watch, reason) = (watch.id, WatchEnd::TooMany);
             return cx.send_frame(stream, ServerFrame::WatchEnded { watch, reason });
         }
-        let ends_with_node = !Reader::of(cx.state(), session).may_read(&watch.path);
+        let ends_with_node = !Reader::new(cx.state(), session).may_read(&watch.path);
         self.with_watches(cx, |watches, state| {
             watches.begin(state, stream, watch, ends_with_node)
         });

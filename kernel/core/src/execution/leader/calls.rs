@@ -136,7 +136,7 @@ impl Leader {
             Ok(mount) => mount,
             Err(refusal) => return (draft, Err(refusal)),
         };
-        let account = Account::of(draft.view(), mount.id, &mount.path);
+        let account = Account::new(draft.view(), mount.id, &mount.path);
         if self.is_throttled(cx, &account, identity_of(draft.view(), session)) {
             return (draft, Err(Refusal::MountThrottled { mount: mount.path }));
         }
@@ -271,7 +271,7 @@ impl Leader {
         {
             return (draft, Err(Refusal::PluginLoading { mount: mount.path }));
         }
-        let account = Account::of(draft.view(), MOUNTING, &mount.path);
+        let account = Account::new(draft.view(), MOUNTING, &mount.path);
         if self.is_throttled(cx, &account, identity_of(draft.view(), session)) {
             return (draft, Err(Refusal::MountThrottled { mount: mount.path }));
         }
@@ -457,7 +457,7 @@ fn new_mount(draft: &TransactionBuilder, path: &NodePath, zxid: Zxid) -> Result<
 /// Returns the calls with which a mount gets its component and configuration. If the state version
 /// changes, either the present component converts the nodes back, or the new one migrates them.
 fn takeover(draft: &TransactionBuilder, mount: &Mount) -> Vec<(Mount, GuestCall)> {
-    let layout = |digest| NodeLayout::of(draft.view(), digest);
+    let layout = |digest| NodeLayout::installed(draft.view(), digest);
     let new = (mount.clone(), GuestCall::Configure);
     let Some(present) = draft.view().mount(mount.id) else {
         return vec![new];

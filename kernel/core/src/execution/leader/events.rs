@@ -94,7 +94,7 @@ impl Leader {
         let faulted = dequeued.is_err()
             || !cx.fits_event(&draft)
             || !matches!(result, Ok(Ok(GuestOutcome::Done)));
-        let account = Account::of(draft.view(), mount.id, &mount.path);
+        let account = Account::new(draft.view(), mount.id, &mount.path);
         self.health
             .event_handled(&account, cx.tick(), cost, faulted);
         let ended = if faulted { Ended::Faulted } else { Ended::Well };
@@ -112,7 +112,7 @@ impl Leader {
     }
 
     fn event_due(&self, cx: &Context, mount: &Mount) -> Tick {
-        let account = Account::of(cx.overlay(), mount.id, &mount.path);
+        let account = Account::new(cx.overlay(), mount.id, &mount.path);
         self.health.event_due(&account, cx.tick())
     }
 

@@ -176,7 +176,7 @@ impl Leader {
     }
 
     fn cause_of_expiry(&self, cx: &Context, session: SessionId, timeout_ms: u32) -> EndCause {
-        let demands = revocations::of_session(cx.overlay(), session);
+        let demands = revocations::demands_on(cx.overlay(), session);
         if demands.expiring {
             return EndCause::Operator { now: false };
         }

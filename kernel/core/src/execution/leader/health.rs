@@ -51,7 +51,7 @@ pub(super) struct Account {
 }
 
 impl Account {
-    pub(super) fn of(view: &impl View, mount: MountId, path: &str) -> Self {
+    pub(super) fn new(view: &impl View, mount: MountId, path: &str) -> Self {
         let team = view.access().and_then(|access| access.team_at(path));
         let team = team.cloned();
         Self { team, mount }

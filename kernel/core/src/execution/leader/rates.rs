@@ -38,7 +38,7 @@ enum Kind {
 }
 
 impl Kind {
-    fn of(operation: &Operation) -> Self {
+    fn classify(operation: &Operation) -> Self {
         let removes = match operation {
             Operation::Invoke { operation, .. } => RELEASES.contains(&operation.as_str()),
             Operation::ZooKeeperCall(call) => RELEASES.contains(&call.operation.as_str()),
@@ -115,7 +115,7 @@ impl Buckets {
     /// Takes the tokens of a request. A large one leaves a debt, and thus never starves.
     fn take(&mut self, party: &Party, request: &Request, now: Tick) {
         for (role, nanos) in party.iter() {
-            let bucket = (role.clone(), Kind::of(&request.operation));
+            let bucket = (role.clone(), Kind::classify(&request.operation));
             let full_at = self.0.entry(bucket).or_default();
             let from = now.0.saturating_mul(1000).max(*full_at);
             *full_at = from.saturating_add(nanos * tokens_of(request));
@@ -169,7 +169,7 @@ impl Rates {
             Some(_) => self.remove(sender.session),
             None => {}
         }
-        let kind = Kind::of(&request.operation);
+        let kind = Kind::classify(&request.operation);
         if self.buckets.due(&party, kind) <= now {
             self.buckets.take(&party, &request, now);
             return self.decided.push_back((sender, Ok(request)));
@@ -190,7 +190,7 @@ impl Rates {
 
     /// Returns the tokens that a request gets back if it removes something.
     pub(super) fn deposit_of(&self, request: &Request) -> Option<u64> {
-        let has_paid = self.applies && Kind::of(&request.operation) == Kind::Removal;
+        let has_paid = self.applies && Kind::classify(&request.operation) == Kind::Removal;
         has_paid.then(|| tokens_of(request))
     }
 
@@ -219,7 +219,7 @@ impl Rates {
         if let Some(party) = self.parties.get(&session) {
             return party.clone();
         }
-        let rights = Rights::of(self.access.as_deref(), identity_of(view, session));
+        let rights = Rights::new(self.access.as_deref(), identity_of(view, session));
         let limited = rights.roles().filter_map(|(name, role)| {
             let nanos = 1_000_000_000_u64.checked_div(role.writes_per_second?)?;
             Some((Arc::from(name), nanos))
@@ -329,7 +329,11 @@ impl Rates {
         }
         self.buckets.take(&party, &request, now);
         self.decided.push_back((held.sender, Ok(request)));
-        match held.requests.front().map(|next| Kind::of(&next.operation)) {
+        match held
+            .requests
+            .front()
+            .map(|next| Kind::classify(&next.operation))
+        {
             Some(kind) => self.line_up(&party, kind, session),
             None => _ = self.held.remove(&session),
         }

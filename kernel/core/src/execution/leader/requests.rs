@@ -90,7 +90,7 @@ impl Leader {
             && self.executor.may_execute_requests(cx)
             && let Some(command) = self.queue.pop(guest_allowed && !called, |path| {
                 let mount = cx.overlay().mount_at(path);
-                let account = mount.map(|mount| Account::of(cx.overlay(), mount.id, path));
+                let account = mount.map(|mount| Account::new(cx.overlay(), mount.id, path));
                 account.is_some_and(|account| self.health.yields(&account, cx.tick()))
             })
         {

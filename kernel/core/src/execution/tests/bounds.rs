@@ -15,7 +15,7 @@ use folkmoot_proto::reply::{Outcome, Refusal, TreeOutcome};
 use folkmoot_proto::{Digest, LogIndex, ReadId, RequestId, Ticket, frame};
 
 use super::clients::{
-    Client, completed, create, invoke, invoke_with, mount, of_map, replies, upload_chunk,
+    Client, completed, create, invoke, invoke_with, map_write, mount, replies, upload_chunk,
 };
 use super::cluster::{Cluster, Proposals, server};
 use crate::consensus::ConsensusEvent;
@@ -54,7 +54,7 @@ fn full_disks_refuse_writes() {
         member: "m".to_owned(),
         reports: Vec::new(),
     };
-    let reported = cluster.call(&mut other, of_map("g", report));
+    let reported = cluster.call(&mut other, map_write("g", report));
     assert_ne!(
         reported,
         Err(Refusal::DiskFull),
@@ -200,7 +200,7 @@ fn r2_forwarded_requests_fit_into_a_frame() {
 }
 
 fn upload(cluster: &mut Cluster, client: &mut Client, bytes: &[u8]) -> Operation {
-    let digest = Digest::of(bytes);
+    let digest = Digest::sha256(bytes);
     let chunk = upload_chunk(
         digest,
         u32::try_from(bytes.len()).expect("small"),
@@ -234,7 +234,7 @@ fn r31_a_component_that_cannot_be_installed_is_refused() {
     cluster.hold_examinations = true;
     let install = upload(&mut cluster, &mut client, b"lock");
     cluster.call_waiting(&mut client, install);
-    let (now, digest) = (cluster.now(), Digest::of(b"lock"));
+    let (now, digest) = (cluster.now(), Digest::sha256(b"lock"));
     let ticket = folkmoot_proto::Ticket(cluster.last_zxid().0);
     let execution = &mut cluster.server(server(1)).execution;
     execution.handle_examined(now, (digest, ticket), Ok("x".repeat(1024 * 1024)));

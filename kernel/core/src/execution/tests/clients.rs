@@ -225,7 +225,7 @@ impl Cluster {
 
     pub(super) fn install(&mut self, client: &mut Client, name: &str) -> Digest {
         let bytes = name.as_bytes().to_vec();
-        let digest = Digest::of(&bytes);
+        let digest = Digest::sha256(&bytes);
         let size = u32::try_from(bytes.len()).expect("a small component");
         let chunk = upload_chunk(digest, size, 0, bytes);
         assert_eq!(self.call(client, chunk), Ok(Outcome::ChunkStored));
@@ -280,7 +280,7 @@ pub(super) fn upload_chunk(digest: Digest, size: u32, offset: u32, data: Vec<u8>
     }
 }
 
-pub(super) fn of_member(group: &str, member: &str, operation: GroupOperation) -> Operation {
+pub(super) fn member_write(group: &str, member: &str, operation: GroupOperation) -> Operation {
     Operation::Group {
         group: group.to_owned(),
         member: member.to_owned(),
@@ -293,7 +293,7 @@ pub(super) fn join_at(address: &str, predecessor: Option<SessionSecret>) -> Grou
     GroupOperation::Join { spec, predecessor }
 }
 
-pub(super) fn of_map(group: &str, operation: MapOperation) -> Operation {
+pub(super) fn map_write(group: &str, operation: MapOperation) -> Operation {
     let group = group.to_owned();
     Operation::Map { group, operation }
 }

@@ -105,7 +105,7 @@ impl Plugins for TestPlugins {
         let name = String::from_utf8_lossy(bytes);
         let version = name.rsplit('-').next().and_then(|last| last.parse().ok());
         let version: u64 = version.unwrap_or(1);
-        if bytes.starts_with(b"bad") || Digest::of(bytes) != digest {
+        if bytes.starts_with(b"bad") || Digest::sha256(bytes) != digest {
             Err("it is bad".to_owned())
         } else if name.starts_with("rebalancer-by-load") {
             let needs = "[\"members.key\",\"partitions.load\"]";

@@ -6,7 +6,7 @@ use folkmoot_proto::session::{ClientProcess, SessionQuery};
 use folkmoot_proto::{SessionId, Zxid};
 use serde_json::json;
 
-use super::clients::{Client, create_ephemeral, join_at, local_read, of_member};
+use super::clients::{Client, create_ephemeral, join_at, local_read, member_write};
 use super::cluster::{Cluster, server};
 use super::r49_r50_revocations::{kernel, with_holder};
 
@@ -117,9 +117,9 @@ fn an_operator_and_a_successor_are_causes() {
         assert_eq!(cause, EndCause::Operator { now });
     }
     let (mut cluster, mut holder, mut successor) = with_holder();
-    cluster.call_ok(&mut holder, of_member("g", "m", join_at("a", None)));
+    cluster.call_ok(&mut holder, member_write("g", "m", join_at("a", None)));
     let join = join_at("b", Some(holder.secret));
-    cluster.call_ok(&mut successor, of_member("g", "m", join));
+    cluster.call_ok(&mut successor, member_write("g", "m", join));
     let cause = cluster.cause(&successor, holder.session);
     assert_eq!(cause, EndCause::Replaced);
 }

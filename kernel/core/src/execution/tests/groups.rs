@@ -6,7 +6,7 @@ use folkmoot_proto::limits::Limits;
 use folkmoot_proto::reply::{Outcome, Refusal};
 use folkmoot_proto::{SessionSecret, Zxid};
 
-use super::clients::{created, join_at, of_member};
+use super::clients::{created, join_at, member_write};
 use super::cluster::{Cluster, assert_same_state, server};
 use crate::state::View;
 
@@ -14,7 +14,7 @@ const RECORD: &str = "/folkmoot/groups/workers/members/w1";
 const LIVE: &str = "/folkmoot/groups/workers/live/w1";
 
 fn group(operation: GroupOperation) -> Operation {
-    of_member("workers", "w1", operation)
+    member_write("workers", "w1", operation)
 }
 
 fn join_with(predecessor: Option<SessionSecret>) -> Operation {
@@ -196,7 +196,7 @@ fn names_and_specs_are_checked_and_a_refusal_leaves_nothing() {
         },
         predecessor: None,
     });
-    let bad_name = of_member("a/b", "w1", GroupOperation::Leave);
+    let bad_name = member_write("a/b", "w1", GroupOperation::Leave);
     for bad in [bad_spec, bad_name] {
         let refused = cluster.call(&mut worker, bad);
         assert_matches!(refused, Err(Refusal::BadMember { .. }));
@@ -269,7 +269,7 @@ fn joined_until_refused(limits: Limits) -> usize {
         };
         let predecessor = None;
         let join = GroupOperation::Join { spec, predecessor };
-        of_member(&format!("{name}{number}"), &name, join)
+        member_write(&format!("{name}{number}"), &name, join)
     };
     let mut joined = 0;
     let refused = loop {

@@ -90,7 +90,7 @@ fn a_copy_keeps_its_stat_in_checkpoints_and_can_be_repeated() {
     let restored = State::from_records(&state.meta(), records).unwrap();
     for node in nodes {
         let stat = restored.node(&node.path).unwrap().stat;
-        assert_eq!(History::of(&stat), node.history);
+        assert_eq!(History::from_stat(&stat), node.history);
     }
 }
 

@@ -15,7 +15,7 @@ use folkmoot_proto::zookeeper::{AclEntry, Identity, NewNode, Write, WriteOperati
 use folkmoot_proto::{Digest, RequestId};
 
 use super::clients::{
-    Client, create, create_sized, invoke, invoke_with, join_at, mount, of_member, replies,
+    Client, create, create_sized, invoke, invoke_with, join_at, member_write, mount, replies,
 };
 use super::cluster::{Cluster, Proposals, assert_same_state, server};
 use super::zookeeper::node;
@@ -85,7 +85,7 @@ fn long_paths_need_all_servers_to_have_this_release() {
     let refused = cluster.call(&mut client, create(&format!("{longest}n")));
     assert_refused(refused, "at most 32768 bytes");
     cluster.install(&mut client, "lock");
-    let refused = cluster.call(&mut client, mount(&name, Digest::of(b"lock"), b""));
+    let refused = cluster.call(&mut client, mount(&name, Digest::sha256(b"lock"), b""));
     assert_refused(refused, "a mount's path");
     assert_restores(&mut cluster);
 }
@@ -248,7 +248,7 @@ fn with_large_session() -> (Cluster, Client, Client) {
     let mut other = cluster.open_for(server(2), 300_000);
     cluster.install_and_mount(&mut other, "lock", "/lock");
     cluster.call_ok(&mut client, invoke("/lock", "acquire"));
-    cluster.call_ok(&mut client, of_member("g", "m", join_at("host:1", None)));
+    cluster.call_ok(&mut client, member_write("g", "m", join_at("host:1", None)));
     cluster.call_ok(&mut client, create("/z"));
     let long = format!("/z/{}", "n".repeat(4000));
     cluster.call_ok(&mut client, ephemerals(&long, 400));

@@ -197,7 +197,7 @@ fn record(active: &str, requests: Vec<Operation>) -> Vec<u8> {
 
 #[test]
 fn a_replay_migrates_the_calls_before_a_recorded_upgrade() {
-    let upgrade = mount("/t", Digest::of(b"tally-2"), b"");
+    let upgrade = mount("/t", Digest::sha256(b"tally-2"), b"");
     let add = || invoke("/t", "add");
     let recording = record("tally-1", vec![add(), add(), upgrade, add()]);
     let report = replay_after(&recording, ("tally-2", 2), None).expect("a report");

@@ -67,7 +67,7 @@ fn r7_repeated_mounting_is_throttled() {
             0 => "/h".to_owned(),
             _ => format!("/new/{number}"),
         };
-        cluster.send(&mut client, mount(&path, Digest::of(b"hostile"), b""));
+        cluster.send(&mut client, mount(&path, Digest::sha256(b"hostile"), b""));
     }
     cluster.run();
     let calls = cluster.server(server(1)).plugins.calls - before;
@@ -87,7 +87,7 @@ fn r7_a_mount_that_is_throttled_can_be_upgraded() {
     }
     let throttled = cluster.call(&mut client, invoke("/h", "trap"));
     assert!(matches!(throttled, Err(Refusal::MountThrottled { .. })));
-    let mounted = cluster.call(&mut client, mount("/h", Digest::of(b"memory"), b""));
+    let mounted = cluster.call(&mut client, mount("/h", Digest::sha256(b"memory"), b""));
     assert_eq!(mounted, Ok(Outcome::Mounted));
 }
 

@@ -190,7 +190,7 @@ fn r27_an_observer_with_another_state_stops() {
 pub(super) fn r31_a_bad_component_is_refused_and_its_upload_is_dropped() {
     let (mut cluster, mut client) = Cluster::with_client(3, server(2));
     let bytes = b"bad ".repeat(2000);
-    let digest = Digest::of(&bytes);
+    let digest = Digest::sha256(&bytes);
     let chunk = |offset: u32, data: &[u8]| upload_chunk(digest, 8000, offset, data.to_vec());
     let (first, second) = bytes.split_at(5000);
     assert_eq!(
@@ -230,7 +230,7 @@ pub(super) fn r31_mounts_cannot_nest_and_need_an_installed_component() {
     let (mut cluster, mut client) = Cluster::with_mount("lock", "/a");
     cluster.call_ok(&mut client, create("/b"));
     cluster.install_and_mount(&mut client, "hostile", "/b/c");
-    let digest = Digest::of(b"lock");
+    let digest = Digest::sha256(b"lock");
     let mut mount = |path: &str, digest| cluster.call(&mut client, mount(path, digest, b""));
     for path in ["/a/x", "/b"] {
         let refused = mount(path, digest);
@@ -240,7 +240,10 @@ pub(super) fn r31_mounts_cannot_nest_and_need_an_installed_component() {
     assert_matches!(refused, Err(Refusal::Reserved { .. }));
     let refused = mount("/d", Digest([9; 32]));
     assert_matches!(refused, Err(Refusal::UnknownComponent { .. }));
-    assert_eq!(mount("/a", Digest::of(b"hostile")), Ok(Outcome::Mounted));
+    assert_eq!(
+        mount("/a", Digest::sha256(b"hostile")),
+        Ok(Outcome::Mounted)
+    );
 }
 
 #[test]
@@ -274,7 +277,7 @@ pub(super) fn r32_the_largest_session_ends_in_one_entry() {
     cluster.install_and_mount(&mut client, "hostile", "/h");
     for number in 0..mounts {
         client.acked = RequestId(client.next.0 - 1);
-        let (path, digest) = (format!("/m{number}"), Digest::of(b"hostile"));
+        let (path, digest) = (format!("/m{number}"), Digest::sha256(b"hostile"));
         let mount = mount(&path, digest, b"");
         assert_eq!(cluster.call(&mut client, mount), Ok(Outcome::Mounted));
         let followed = cluster.call(&mut client, invoke(&path, "follow"));

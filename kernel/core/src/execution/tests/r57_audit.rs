@@ -11,7 +11,7 @@ use folkmoot_proto::{WallTime, Zxid};
 use serde_json::{Value, json};
 
 use super::clients::{
-    Client, begin_recording, create, create_ephemeral, invoke, invoke_with, join_at, of_member,
+    Client, begin_recording, create, create_ephemeral, invoke, invoke_with, join_at, member_write,
 };
 use super::cluster::{Cluster, Proposals, server};
 use crate::audit::{Auditor, BadEntry, Line, time_text};
@@ -197,7 +197,7 @@ fn history() -> (Cluster, Client) {
     let advance = invoke_with(KERNEL, "import-advance", Zxid(1 << 36).to_compact());
     cluster.call_ok(&mut client, advance);
     cluster.call_ok(&mut client, create_ephemeral("/e"));
-    cluster.call_ok(&mut client, of_member("g", "m", join_at("a:1", None)));
+    cluster.call_ok(&mut client, member_write("g", "m", join_at("a:1", None)));
     cluster.call_ok(&mut client, invoke("/lock", "acquire"));
     let mut waiter = cluster.open_for(server(3), 60_000);
     cluster.call_waiting(&mut waiter, invoke("/lock", "acquire"));
@@ -322,7 +322,7 @@ fn r57_changes_of_partitions_and_removals_of_members_name_their_group() {
         join_at("a", None),
         folkmoot_proto::group::GroupOperation::Leave,
     ] {
-        cluster.call_ok(&mut client, of_member("g", "a", operation));
+        cluster.call_ok(&mut client, member_write("g", "a", operation));
     }
     cluster.pass_ms(2_000);
     let line = lines(&cluster).pop().unwrap();

@@ -190,7 +190,7 @@ pub(super) fn replay_after(
 ) -> Result<Value, BadRecording> {
     let mut plugins = TestPlugins::default();
     let mut compile = |(name, state_version): (&str, u64)| {
-        let digest = Digest::of(name.as_bytes());
+        let digest = Digest::sha256(name.as_bytes());
         plugins.compile(digest, name.as_bytes());
         let layout = NodeLayout {
             state_version,
@@ -224,7 +224,7 @@ fn any_operation(dice: &mut Pcg64) -> Operation {
         5 => Operation::CloseSession,
         6 if number == 0 => Operation::Mount {
             path: "/c".to_owned(),
-            digest: Digest::of(b"census"),
+            digest: Digest::sha256(b"census"),
             config: below(9).to_string().into_bytes(),
         },
         6 if number == 1 => invoke("/c", "trap"),

@@ -15,7 +15,7 @@ const LEADER: ServerId = ServerId(1);
 pub(super) fn shadow(subject: &str, candidate: &str) -> Operation {
     Operation::Shadow {
         mount: subject.to_owned(),
-        digest: Digest::of(candidate.as_bytes()),
+        digest: Digest::sha256(candidate.as_bytes()),
         millis: 1_000,
     }
 }

@@ -23,7 +23,7 @@ impl RoleWatches {
         (stream, identity): (StreamId, &str),
         count: impl FnOnce() -> usize,
     ) -> Option<String> {
-        let rights = Rights::of(Some(access?), identity);
+        let rights = Rights::new(Some(access?), identity);
         let limits = || {
             let roles = rights.roles();
             roles.filter_map(|(name, role)| Some((name, role.watches?)))
@@ -33,7 +33,7 @@ impl RoleWatches {
             self.streams.insert(stream, (roles.collect(), 0));
             self.update(stream, count);
         }
-        let (role, limit) = limits().find(|(name, limit)| self.of_role(name) >= *limit)?;
+        let (role, limit) = limits().find(|(name, limit)| self.count_for_role(name) >= *limit)?;
         Some(format!(
             "the role {role} permits {limit} watches on a server: end some, or have `watches` raised"
         ))
@@ -59,7 +59,7 @@ impl RoleWatches {
     }
 
     #[must_use]
-    pub fn of_role(&self, role: &str) -> u64 {
+    pub fn count_for_role(&self, role: &str) -> u64 {
         self.roles.get(role).copied().unwrap_or_default()
     }
 }

@@ -184,7 +184,7 @@ pub(super) fn set_history<S: Store>(
 }
 
 fn not_reserved(path: &str) -> Result<(), ApplyError> {
-    if kernel_nodes::is_of_records(path) {
+    if kernel_nodes::mirrors_records(path) {
         return Err(refused(path, NodeProblem::Reserved));
     }
     Ok(())

@@ -47,7 +47,7 @@ impl Index {
     }
 
     /// Creates the index of these children. No table grows, which would read nodes in random order.
-    pub(super) fn of<'a>(
+    pub(super) fn build<'a>(
         ids: impl Iterator<Item = NodeId> + Clone,
         key_of: impl Fn(NodeId) -> (NodeId, &'a [u8]),
     ) -> Self {

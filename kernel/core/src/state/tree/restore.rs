@@ -61,7 +61,7 @@ impl Tree {
     /// Adds all restored nodes to the index.
     pub(in crate::state) fn index_restored(&mut self) {
         let children = self.restored().skip(1);
-        self.index = Index::of(children, |id| key_of(&self.chunks, id));
+        self.index = Index::build(children, |id| key_of(&self.chunks, id));
     }
 
     /// Returns all nodes from the root on, as long as none was removed.

@@ -42,7 +42,7 @@ pub(super) async fn list(caller: Caller) -> Result<Response, ApiError> {
     let installed = names.plugins.iter().map(|plugin| {
         let users = policies.iter().filter(|(_, used)| *used == plugin.digest);
         Installed {
-            listed: Listed::of(plugin, &names.mounts),
+            listed: Listed::new(plugin, &names.mounts),
             version: plugin.version(),
             groups: users.map(|(group, _)| group.as_str()).collect(),
         }

@@ -96,7 +96,7 @@ impl Events {
                 zxid, nodes, last, ..
             } => {
                 let changes = nodes.iter().map(|of| Existing {
-                    node: Change::of_snapshot(of, with_data),
+                    node: Change::from_snapshot(of, with_data),
                     stat: with_stat.then_some(of.stat),
                 });
                 let facts = Chunk {

@@ -75,8 +75,8 @@ until folkmoot session show $(value id secrets/silent-$PART) | grep -q '"cause":
 /// Writes state of every kind of level 2 under this name, except that of [`Large`].
 pub(crate) async fn write(clients: &mut Clients, cli: &Cli, home: &Path, name: &str) -> Result<()> {
     // The tokens of `auth token` last for ten years at most.
-    let token = format!("folkmoot_{}", Digest::of(name.as_bytes()));
-    let hash = Digest::of(token.as_bytes()).to_string();
+    let token = format!("folkmoot_{}", Digest::sha256(name.as_bytes()));
+    let hash = Digest::sha256(token.as_bytes()).to_string();
     fs::create_dir_all(home.join("secrets"))?;
     fs::write(home.join(format!("secrets/shop-{name}")), &token)?;
     let teams = home.join(format!("access/{name}.toml"));
@@ -116,7 +116,7 @@ async fn team(clients: &mut Clients, pay: &Session, home: &Path, name: &str) -> 
     let (_, example) = example.context("no example")?;
     let component = fs::read(home.join(format!("components/{example}.wasm")))?;
     let first_chunk = Operation::UploadChunk {
-        digest: Digest::of(&component),
+        digest: Digest::sha256(&component),
         size: component.len().try_into()?,
         offset: 0,
         data: component.iter().copied().take(CHUNK_BYTES_MAX).collect(),

@@ -35,7 +35,7 @@ impl Calls {
             runtime,
         }));
         let mut admin = server.open();
-        let digest = Digest::of(component);
+        let digest = Digest::sha256(component);
         server
             .install(&mut admin, component)
             .and_then(|_| server.mount(&mut admin, MOUNT, digest, b""))

@@ -11,7 +11,7 @@ use folkmoot_proto::limits::{
 use folkmoot_proto::partition::{Layout, MapConfig, MapOperation, PartitionId};
 use folkmoot_proto::reply::{Outcome, Refusal};
 
-use crate::execution::tests::clients::{Client, create, join_at, of_map, of_member, replies};
+use crate::execution::tests::clients::{Client, create, join_at, map_write, member_write, replies};
 use crate::execution::tests::cluster::{Cluster, Proposals, server};
 use crate::state::View;
 
@@ -19,7 +19,7 @@ const LARGEST: u32 = MAP_PARTITIONS_MAX as u32;
 
 fn create_map(group: &str, partitions: u32) -> Operation {
     let (config, layout) = (MapConfig::default(), Layout::Ranges(partitions));
-    of_map(group, MapOperation::Create { config, layout })
+    map_write(group, MapOperation::Create { config, layout })
 }
 
 fn touched(cluster: &mut Cluster) -> u64 {
@@ -35,7 +35,7 @@ fn r7_a_large_map_ends_the_step_and_fills_the_overlay() {
     cluster.proposals = Proposals::Hold;
     for (group, client) in &mut clients {
         cluster.send(client, create_map(group, LARGEST));
-        cluster.send(client, of_map(group, MapOperation::Remove));
+        cluster.send(client, map_write(group, MapOperation::Remove));
     }
     cluster.turn_after(0, server(1));
     assert_eq!(executed(&mut cluster), 1, "in one step");
@@ -53,7 +53,7 @@ fn r7_requests_on_large_maps_do_not_delay_other_clients() {
     let mut other = cluster.open(server(1));
     for _ in 0..100 {
         cluster.send(&mut client, create_map("g", LARGEST));
-        cluster.send(&mut client, of_map("g", MapOperation::Remove));
+        cluster.send(&mut client, map_write("g", MapOperation::Remove));
     }
     cluster.submit(&mut other, create("/b"));
     assert_eq!(replies(&cluster.frames(&other)).len(), 1);
@@ -65,7 +65,10 @@ fn r7_requests_on_large_maps_do_not_delay_other_clients() {
     };
     assert!(frames.iter().any(overloaded), "the client must try again");
     cluster.pass_ms(5_000);
-    let removed = cluster.call_again(&mut at_next(client, 2), of_map("g", MapOperation::Remove));
+    let removed = cluster.call_again(
+        &mut at_next(client, 2),
+        map_write("g", MapOperation::Remove),
+    );
     assert_eq!(removed, Ok(Outcome::MapChanged));
 }
 
@@ -82,7 +85,7 @@ fn r7_a_pause_follows_only_a_small_expensive_request() {
     cluster.submit(&mut client, create_map("g", 16 * 1024));
     assert_eq!(replies(&cluster.frames(&client)).len(), 2);
     cluster.pass_ms(1_000);
-    let plan = || of_map("g", MapOperation::Plan { policy: None });
+    let plan = || map_write("g", MapOperation::Plan { policy: None });
     cluster.send(&mut client, plan());
     cluster.submit(&mut client, plan());
     assert_eq!(replies(&cluster.frames(&client)).len(), 1);
@@ -110,7 +113,7 @@ fn r5_the_partitions_of_all_maps_share_a_limit() {
     let refused = cluster.call(&mut client, create_map("h", 1));
     let actual = limit + 1;
     assert_eq!(refused, Err(Refusal::TooManyPartitions { limit, actual }));
-    let removed = cluster.call(&mut client, of_map("g0", MapOperation::Remove));
+    let removed = cluster.call(&mut client, map_write("g0", MapOperation::Remove));
     assert_eq!(removed, Ok(Outcome::MapChanged));
     let mut client = cluster.open(server(1));
     let created = cluster.call(&mut client, create_map("h", 1));
@@ -133,7 +136,7 @@ fn r7_freezing_a_map_does_not_examine_all_partitions() {
     let before = touched(&mut cluster);
     for number in 0..20 {
         let frozen = number % 2 == 0;
-        let changed = cluster.call(&mut client, of_map("g", MapOperation::Freeze { frozen }));
+        let changed = cluster.call(&mut client, map_write("g", MapOperation::Freeze { frozen }));
         assert_eq!(changed, Ok(Outcome::MapChanged));
     }
     let keys = touched(&mut cluster) - before;
@@ -157,7 +160,7 @@ fn r5_a_member_that_joins_a_large_group_does_not_log_all_names() {
         let before = cluster.log.len();
         let join = join_at("a", None);
         let name = format!("{}{number:03}", "n".repeat(100));
-        let joined = cluster.call(&mut client, of_member("g", &name, join));
+        let joined = cluster.call(&mut client, member_write("g", &name, join));
         assert_eq!(joined, Ok(Outcome::GroupChanged));
         bytes.push(cluster.log[before].payload.len());
     }
@@ -186,7 +189,7 @@ fn r42_permits_leave_room_for_the_steps_of_their_map() {
         for place in 0..SESSION_MEMBERSHIPS_MAX {
             let name = format!("w{number}-{place}");
             let join = join_at("a", None);
-            let joined = cluster.call(&mut worker, of_member("g", &name, join));
+            let joined = cluster.call(&mut worker, member_write("g", &name, join));
             assert_eq!(joined, Ok(Outcome::GroupChanged));
             names.push(name);
         }
@@ -198,7 +201,7 @@ fn r42_permits_leave_room_for_the_steps_of_their_map() {
         ..MapConfig::default()
     };
     let layout = Layout::Ranges(1);
-    let operation = of_map("g", MapOperation::Create { config, layout });
+    let operation = map_write("g", MapOperation::Create { config, layout });
     let created = cluster.call(&mut admin, operation);
     assert_eq!(created, Ok(Outcome::MapChanged));
     cluster.pass_ms(1_000);
@@ -208,13 +211,13 @@ fn r42_permits_leave_room_for_the_steps_of_their_map() {
     for _ in 0..MAP_PERMITS_MAX {
         let members = members.clone();
         let ttl_ms = PERMIT_MS_MAX;
-        let operation = of_map("g", MapOperation::Permit { members, ttl_ms });
+        let operation = map_write("g", MapOperation::Permit { members, ttl_ms });
         let permitted = cluster.call(&mut admin, operation);
         assert_matches!(permitted, Ok(Outcome::Permitted { .. }));
     }
     let place = names.iter().position(|name| *name == first);
     let worker = place.expect("a name") / SESSION_MEMBERSHIPS_MAX;
-    let leave = of_member("g", &first, GroupOperation::Leave);
+    let leave = member_write("g", &first, GroupOperation::Leave);
     let left = cluster.call(&mut workers[worker], leave);
     assert_eq!(left, Ok(Outcome::GroupChanged));
     cluster.pass_ms(3_000);

@@ -42,7 +42,7 @@ fn state_with_every_record() -> State {
     cluster.install_and_mount(admin, "hostile", "/h");
     let mount = Operation::Mount {
         path: "/g".to_owned(),
-        digest: Digest::of(b"hostile"),
+        digest: Digest::sha256(b"hostile"),
         config: Vec::new(),
     };
     assert_eq!(cluster.call(admin, mount), Ok(Outcome::Mounted));
@@ -91,7 +91,7 @@ fn state_with_every_record() -> State {
         &mut client,
         r#"{"role": {"all": {"members": ["client"], "manage": ["*"]}}}"#,
     );
-    let (digest, name) = (Digest::of(b"hostile"), "alias".to_owned());
+    let (digest, name) = (Digest::sha256(b"hostile"), "alias".to_owned());
     cluster.call_ok(&mut client, Operation::Install { digest, name });
     let bootstrap = cluster.state(server(1)).bootstrap_bytes().clone();
     let mut state = State::new(bootstrap).expect("a bootstrap entry");

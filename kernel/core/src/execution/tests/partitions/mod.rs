@@ -25,7 +25,7 @@ use folkmoot_proto::partition::{
 use folkmoot_proto::reply::{Outcome, Refusal, Reply};
 use folkmoot_proto::{MapId, Zxid};
 
-use super::clients::{Client, of_map, of_member};
+use super::clients::{Client, map_write, member_write};
 use super::cluster::{Cluster, server};
 use crate::policy::{PolicyAnswer, PolicyCall};
 use crate::state::View;
@@ -51,7 +51,7 @@ fn config() -> MapConfig {
 }
 
 fn map_operation(operation: MapOperation) -> Operation {
-    of_map(GROUP, operation)
+    map_write(GROUP, operation)
 }
 
 fn move_to(partition: u32, names: &[&str]) -> MapOperation {
@@ -155,7 +155,7 @@ impl Shards {
     }
 
     fn group(&mut self, name: &str, operation: GroupOperation) -> Reply {
-        let group = of_member(GROUP, name, operation);
+        let group = member_write(GROUP, name, operation);
         match self.workers.get_mut(name) {
             Some(worker) => self.cluster.call_again(worker, group),
             None => self.cluster.call(&mut self.admin, group),
@@ -164,7 +164,7 @@ impl Shards {
 
     /// Sends an operator's request about a member.
     fn ask_group(&mut self, name: &str, operation: GroupOperation) -> Reply {
-        let group = of_member(GROUP, name, operation);
+        let group = member_write(GROUP, name, operation);
         self.cluster.call(&mut self.admin, group)
     }
 

@@ -8,7 +8,7 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::reply::{Outcome, Refusal};
 
-use super::super::clients::{create, join_at, of_member};
+use super::super::clients::{create, join_at, member_write};
 use super::super::cluster::{Proposals, assert_same_state, server};
 use super::{GROUP, Shards, config, move_to, other_than, refused_as};
 use crate::state::View;
@@ -126,7 +126,7 @@ fn r34_a_fence_counts_from_its_execution() {
         shards.cluster.submit(&mut admin, create(path));
     }
     shards.cluster.pass_ms(4_000);
-    let join = of_member(GROUP, "a", join_at("a", Some(paused.secret)));
+    let join = member_write(GROUP, "a", join_at("a", Some(paused.secret)));
     shards.cluster.submit(&mut successor, join);
     shards.cluster.proposals = Proposals::Commit;
     shards.cluster.take_all();

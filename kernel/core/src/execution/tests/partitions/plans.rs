@@ -8,7 +8,7 @@ use folkmoot_proto::group::GroupOperation;
 use folkmoot_proto::partition::{Layout, MapConfig, MapOperation, PartitionId};
 use folkmoot_proto::reply::Outcome;
 
-use super::super::clients::of_map;
+use super::super::clients::map_write;
 use super::super::cluster::server;
 use super::super::policies::{self, policy_config, trapped};
 use super::{Shards, config, refused_as};
@@ -308,7 +308,7 @@ fn a_map_accepts_only_installed_rebalancers() {
             config,
             layout: Layout::Ranges(4),
         };
-        let elsewhere = of_map("others", create);
+        let elsewhere = map_write("others", create);
         let refused = shards.call(elsewhere);
         assert!(refused_as(&refused, code), "{refused:?}");
     }

@@ -8,7 +8,7 @@ use folkmoot_proto::group_call::ConfigureGroup;
 use folkmoot_proto::limits::{GROUP_MEMBERS_MAX, RETENTION_MS_MAX};
 use folkmoot_proto::partition::{MapDetail, MapOperation, PartitionChange, PartitionId};
 
-use super::super::clients::{join_at, of_member};
+use super::super::clients::{join_at, member_write};
 use super::super::cluster::{Proposals, assert_same_state, server};
 use super::updates::{routing, updates, watch};
 use super::{GROUP, Shards, config, refused_as};
@@ -163,7 +163,7 @@ fn r60_a_crowded_group_removes_its_oldest_members_early() {
     for age in 0..total {
         client.acked = RequestId(client.next.0 - 1);
         let mut ask =
-            |operation| cluster.call_ok(&mut client, of_member(GROUP, &name(age), operation));
+            |operation| cluster.call_ok(&mut client, member_write(GROUP, &name(age), operation));
         ask(join_at("", None));
         ask(GroupOperation::Leave);
         if age == 0 {

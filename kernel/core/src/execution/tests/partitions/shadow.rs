@@ -20,7 +20,7 @@ fn begin(shards: &mut Shards) {
 }
 
 fn is_candidate(call: &PolicyCall) -> bool {
-    call.digest == Digest::of(CANDIDATE.as_bytes())
+    call.digest == Digest::sha256(CANDIDATE.as_bytes())
 }
 
 fn end(shards: &mut Shards) -> Value {

@@ -9,7 +9,7 @@ use folkmoot_proto::partition::{
 };
 use folkmoot_proto::{Zxid, reply::Outcome};
 
-use super::super::clients::{Client, of_map};
+use super::super::clients::{Client, map_write};
 use super::super::cluster::server;
 use super::{GROUP, Shards, config, move_to, other_than};
 
@@ -206,7 +206,7 @@ fn a_large_map_comes_in_parts() {
 }
 
 fn ask_other(shards: &mut Shards, operation: MapOperation) {
-    let operation = of_map(OTHER, operation);
+    let operation = map_write(OTHER, operation);
     let asked = shards.call(operation);
     assert_eq!(asked, Ok(Outcome::MapChanged));
 }

@@ -15,7 +15,7 @@ mod shadow;
 mod suspicions;
 pub(super) mod verdicts;
 
-use super::clients::{Client, of_member};
+use super::clients::{Client, member_write};
 use super::cluster::{Cluster, assert_same_state, server};
 use super::policies::{policy_config, strings, table, u32s, u64s};
 use crate::policy::{
@@ -149,7 +149,7 @@ impl Watched {
             zone: format!("z-{id}/rack"),
             ..MemberSpec::at("a:1")
         };
-        let join = of_member(
+        let join = member_write(
             group,
             id,
             GroupOperation::Join {

@@ -18,7 +18,7 @@ fn compare(
     watched.join("g", "a", 4_000);
     let others = std::cell::Cell::new(0);
     let answer = |call: &PolicyCall| {
-        if call.digest == Digest::of(CANDIDATE.as_bytes()) {
+        if call.digest == Digest::sha256(CANDIDATE.as_bytes()) {
             return candidate(call);
         }
         others.set(others.get() + 1);

@@ -105,7 +105,7 @@ impl Pair {
         let mut dice = Rng::with_seed(seed);
         let identity = pick(&mut dice, &["pay/api", "pay/api", "zookeeper"]);
         let document = random_document(&mut dice, identity);
-        let rights = Naive::of(&document, identity);
+        let rights = Naive::new(&document, identity);
         let worlds = ["/one", "/two"].map(|path| {
             let (mut cluster, mut root) = Cluster::with_root(1);
             // Everybody knows the components, and learns whether one is in use, but not where.
@@ -206,13 +206,13 @@ impl Pair {
             // A mount at an ancestor would depend on the unseen mounts below it.
             5 if is_apart || reads || (calls && !is_unseen) => {
                 self.ids.push(self.worlds[0].cluster.last_zxid().0 + 1);
-                (mount(path, Digest::of(b"lock"), &value), is_apart)
+                (mount(path, Digest::sha256(b"lock"), &value), is_apart)
             }
             6 | 7 => (
                 invoke(path, pick(&mut self.dice, &["try", "release"])),
                 is_apart,
             ),
-            8..=10 => (self.names().of_group(group).0, is_group_unseen),
+            8..=10 => (self.names().group_write(group).0, is_group_unseen),
             11 => (
                 TreeOperation::create("/folkmoot-join-4", value, NodeKind::PERSISTENT).into(),
                 is_join_secret_unseen,

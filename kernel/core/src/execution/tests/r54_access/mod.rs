@@ -21,7 +21,7 @@ use crate::state::View;
 /// Returns the credential of an identity with the key of this name.
 fn keyed(identity: &str, key: &str) -> Credential {
     Credential {
-        proof: Proof::Key(Digest::of(key.as_bytes())),
+        proof: Proof::Key(Digest::sha256(key.as_bytes())),
         ..Credential::named(identity)
     }
 }

@@ -84,7 +84,7 @@ fn covers(pattern: &str, target: &str) -> bool {
 }
 
 impl Naive {
-    pub(super) fn of(document: &Document, identity: &str) -> Self {
+    pub(super) fn new(document: &Document, identity: &str) -> Self {
         let roles = document.role.values();
         let roles = roles.filter(|role| role.members.iter().any(|member| covers(member, identity)));
         Self(

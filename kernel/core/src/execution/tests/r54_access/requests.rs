@@ -17,7 +17,7 @@ use folkmoot_proto::{Digest, ReadId, RequestId, SessionId, Ticket, WatchId, Zxid
 use serde_json::json;
 
 use super::super::clients::{
-    invoke, invoke_with, join_at, local_read, mount, of_map, of_member, upload_chunk,
+    invoke, invoke_with, join_at, local_read, map_write, member_write, mount, upload_chunk,
 };
 use super::super::policies::policy_config;
 
@@ -167,7 +167,7 @@ impl Names<'_> {
             data: None,
             acl: Vec::new(),
             acl_version: 0,
-            history: History::of(&Default::default()),
+            history: History::from_stat(&Default::default()),
             life: None,
             next_child: None,
         };
@@ -203,29 +203,29 @@ impl Names<'_> {
     }
 
     /// Returns an operation on a group, its map or its detector.
-    pub(super) fn of_group(&mut self, group: &str) -> (Operation, Needed) {
+    pub(super) fn group_write(&mut self, group: &str) -> (Operation, Needed) {
         let member = pick(self.dice, &["m", "n"]);
         let needs = |right| Some((right, format!("group:{group}")));
         let (partition, members) = (PartitionId(0), vec![member.to_owned()]);
         let (config, partitions) = (MapConfig::default(), vec![partition]);
-        let of_member = |operation| of_member(group, member, operation);
+        let member_write = |operation| member_write(group, member, operation);
         let on_map = match self.dice.u8(..21) {
-            0..=2 => return (of_member(join_at("here", None)), needs(Right::Write)),
-            3 => return (of_member(GroupOperation::Leave), needs(Right::Write)),
-            4 => return (of_member(GroupOperation::Drain { drain: true }), None),
+            0..=2 => return (member_write(join_at("here", None)), needs(Right::Write)),
+            3 => return (member_write(GroupOperation::Leave), needs(Right::Write)),
+            4 => return (member_write(GroupOperation::Drain { drain: true }), None),
             5 => {
                 let report = GroupOperation::Report {
                     healthy: false,
                     restart_delay_ms: None,
                 };
-                return (of_member(report), needs(Right::Write));
+                return (member_write(report), needs(Right::Write));
             }
-            6 => return (of_member(GroupOperation::Forget), needs(Right::Manage)),
+            6 => return (member_write(GroupOperation::Forget), needs(Right::Manage)),
             7 => {
                 let choice = self
                     .dice
                     .bool()
-                    .then(|| policy_config(Digest::of(DETECTOR.as_bytes()), ""));
+                    .then(|| policy_config(Digest::sha256(DETECTOR.as_bytes()), ""));
                 return (
                     Operation::SetDetector {
                         group: group.to_owned(),
@@ -239,7 +239,7 @@ impl Names<'_> {
                     member: member.to_owned(),
                     reports: Vec::new(),
                 };
-                return (of_map(group, report), needs(Right::Write));
+                return (map_write(group, report), needs(Right::Write));
             }
             9 => MapOperation::Create {
                 config,
@@ -268,7 +268,7 @@ impl Names<'_> {
                 label: "label".to_owned(),
             },
         };
-        (of_map(group, on_map), needs(Right::Manage))
+        (map_write(group, on_map), needs(Right::Manage))
     }
 
     /// Returns any operation except the end of the session.
@@ -276,7 +276,7 @@ impl Names<'_> {
         let (path, group) = (self.path(), pick(self.dice, &GROUPS));
         let (calls, manages) = (Self::on(Right::Call, &path), Self::on(Right::Manage, &path));
         let name = pick(self.dice, &["lock", "pay.lock", "shop.lock"]);
-        let (digest, lock) = (Digest::of(name.as_bytes()), Digest::of(b"lock"));
+        let (digest, lock) = (Digest::sha256(name.as_bytes()), Digest::sha256(b"lock"));
         let call = pick(self.dice, &["acquire", "try", "release"]);
         let identities = vec![Identity::new(SUPER, "")].into();
         match self.dice.u8(..30) {
@@ -309,7 +309,7 @@ impl Names<'_> {
                 (Operation::ZooKeeperCall(Box::new(call)), calls)
             }
             14 | 15 => self.kernel(),
-            16..=19 => self.of_group(group),
+            16..=19 => self.group_write(group),
             20 => (mount(&path, lock, b""), manages),
             21 => (
                 Operation::CheckMount {
@@ -329,7 +329,7 @@ impl Names<'_> {
                 manages,
             ),
             23 => {
-                let (mount, digest) = (group.to_owned(), Digest::of(DETECTOR.as_bytes()));
+                let (mount, digest) = (group.to_owned(), Digest::sha256(DETECTOR.as_bytes()));
                 (
                     Operation::Shadow {
                         mount,
@@ -353,7 +353,7 @@ impl Names<'_> {
             26 => (Operation::RemoveComponent { digest }, None),
             27 => (
                 Operation::CheckPolicy {
-                    choice: policy_config(Digest::of(DETECTOR.as_bytes()), ""),
+                    choice: policy_config(Digest::sha256(DETECTOR.as_bytes()), ""),
                 },
                 None,
             ),

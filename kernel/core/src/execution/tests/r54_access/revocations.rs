@@ -10,7 +10,7 @@ use folkmoot_proto::peer::{ExecutionMessage, LeaderMessage};
 use folkmoot_proto::{Digest, ReadId, WatchId};
 
 use super::super::clients::{
-    Client, completed, create, create_ephemeral, invoke, join_at, of_member,
+    Client, completed, create, create_ephemeral, invoke, join_at, member_write,
 };
 use super::super::cluster::{Cluster, Proposals, server};
 use super::rights::{TEAMS, teams, watch};
@@ -23,7 +23,7 @@ const LOCK: &str = "/t/pay/lock";
 fn revoking(key: &str) -> String {
     TEAMS.replacen(
         '{',
-        &format!(r#"{{"revoked": ["{}"],"#, Digest::of(key.as_bytes())),
+        &format!(r#"{{"revoked": ["{}"],"#, Digest::sha256(key.as_bytes())),
         1,
     )
 }
@@ -189,7 +189,7 @@ fn r54_watches_and_listings_end_before_the_entry_that_takes_their_right() {
         narrow,
         create("/t/pay/new"),
         create("/t/shop/new"),
-        of_member("pay", "m", join_at("a", None)),
+        member_write("pay", "m", join_at("a", None)),
     ] {
         cluster.send(&mut root, operation);
     }
@@ -242,7 +242,7 @@ fn r54_a_waiter_that_has_lost_call_gets_no_grant_and_expires() {
 fn r54_a_shadow_ends_when_its_identity_loses_a_right() {
     let (mut cluster, mut root) = teams(1);
     let mut pay = cluster.open_with(server(1), Credential::named("pay/api"));
-    let (mount, digest) = (LOCK.to_owned(), Digest::of(b"lock"));
+    let (mount, digest) = (LOCK.to_owned(), Digest::sha256(b"lock"));
     cluster.call_waiting(
         &mut pay,
         Operation::Shadow {

@@ -10,7 +10,7 @@ use folkmoot_proto::reply::{Refusal, Reply};
 use folkmoot_proto::session::{KERNEL, SessionQuery};
 use folkmoot_proto::{WatchId, Zxid};
 
-use super::super::clients::{Client, create, invoke, invoke_with, join_at, of_member};
+use super::super::clients::{Client, create, invoke, invoke_with, join_at, member_write};
 use super::super::cluster::{Cluster, Proposals, server};
 use super::document;
 
@@ -250,8 +250,8 @@ fn r54_only_the_same_identity_takes_over_a_member() {
     let (mut cluster, _) = teams(1);
     let [mut first, mut other, mut second] = ["pay/a", "pay/b", "pay/a"]
         .map(|name| cluster.open_with(server(1), Credential::named(name)));
-    cluster.call_ok(&mut first, of_member("pay", "m", join_at("a", None)));
-    let take_over = || of_member("pay", "m", join_at("b", Some(first.secret)));
+    cluster.call_ok(&mut first, member_write("pay", "m", join_at("a", None)));
+    let take_over = || member_write("pay", "m", join_at("b", Some(first.secret)));
     assert_matches!(
         cluster.call(&mut other, take_over()),
         Err(Refusal::MemberInUse { .. })

@@ -7,7 +7,7 @@ use folkmoot_proto::reply::{Refusal, Reply};
 use serde_json::json;
 
 use super::super::clients::{
-    create, create_sized, invoke, join_at, mount, of_map, of_member, upload_chunk,
+    create, create_sized, invoke, join_at, map_write, member_write, mount, upload_chunk,
 };
 use super::super::cluster::{Proposals, server};
 use super::{Teams, said};
@@ -122,22 +122,22 @@ fn r55_mounts_components_and_groups_count() {
     call(Operation::Unmount { path }).expect("removed");
     call(mount("/pay/b", digest, b"")).expect("mounted");
 
-    let (digest, name) = (Digest::of(&[1; 10_000]), "large".to_owned());
+    let (digest, name) = (Digest::sha256(&[1; 10_000]), "large".to_owned());
     call(upload_chunk(digest, 10_000, 0, vec![1; 10_000])).expect("it has no name yet");
     assert_exceeds(call(Operation::Install { digest, name }), "other");
-    call(of_member("pay.eu", "m", join_at("a:1", None))).expect("joined");
+    call(member_write("pay.eu", "m", join_at("a:1", None))).expect("joined");
     let map = |partitions| {
         let (config, layout) = (MapConfig::default(), Layout::Ranges(partitions));
-        of_map("pay.eu", MapOperation::Create { config, layout })
+        map_write("pay.eu", MapOperation::Create { config, layout })
     };
     assert_exceeds(call(map(100)), "other");
     call(map(4)).expect("created");
     teams.cluster.replace_machine(server(3));
     teams.cluster.run();
-    let leave = of_member("pay.eu", "m", GroupOperation::Leave);
+    let leave = member_write("pay.eu", "m", GroupOperation::Leave);
     teams.call(&mut pay, leave).expect("left");
     teams
-        .call(&mut pay, of_map("pay.eu", MapOperation::Remove))
+        .call(&mut pay, map_write("pay.eu", MapOperation::Remove))
         .expect("removed");
 }
 
@@ -212,7 +212,7 @@ fn r55_the_nodes_of_the_gateway_are_outside_quotas() {
 #[test]
 fn r55_one_role_cannot_begin_all_uploads() {
     let mut teams = Teams::new(json!({}), json!({}));
-    let begin = |number: usize| upload_chunk(Digest::of(&number.to_be_bytes()), 1, 0, vec![0]);
+    let begin = |number: usize| upload_chunk(Digest::sha256(&number.to_be_bytes()), 1, 0, vec![0]);
     for number in 0..=UPLOADS_MAX / 4 {
         let mut pay = teams.open("pay/api");
         let said = said(teams.call(&mut pay, begin(number)));

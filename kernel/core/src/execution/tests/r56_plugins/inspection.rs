@@ -7,7 +7,7 @@ use folkmoot_proto::group::{GroupOperation, MemberSpec};
 use folkmoot_proto::reply::Refusal;
 use folkmoot_proto::{Digest, SessionId};
 
-use super::super::clients::{create_ephemeral, invoke, of_member};
+use super::super::clients::{create_ephemeral, invoke, member_write};
 use super::super::cluster::Proposals;
 use super::super::policies::{policy_config, strings, table, trapped, u64s};
 use super::super::recordings::{Reader, ended};
@@ -107,7 +107,7 @@ fn join(cluster: &mut Cluster, client: &mut Client, group: &str) {
     let predecessor = None;
     let join = GroupOperation::Join { spec, predecessor };
     let member = format!("m{}", client.session);
-    cluster.call_ok(client, of_member(group, &member, join));
+    cluster.call_ok(client, member_write(group, &member, join));
 }
 
 /// Creates a cluster with a default detector, in which a member of `shop` has expired and another one
@@ -139,7 +139,7 @@ fn questions(cluster: &mut Cluster, millis: u64) -> Vec<PolicyCall> {
     for _ in 0..millis / 50 {
         cluster.pass_ms(50);
         for (at, id, call) in cluster.questions() {
-            if call.digest == Digest::of(b"failure-detector") {
+            if call.digest == Digest::sha256(b"failure-detector") {
                 cluster.answer(at, id, super::super::r43_detectors::no_verdicts(&call));
             } else {
                 cluster.answer(at, id, Err(trapped()));
@@ -160,7 +160,7 @@ fn assert_only_of_pay(call: &PolicyCall, member: SessionId) {
 #[test]
 fn r56_the_detector_of_a_group_sees_only_that_group() {
     let (mut cluster, mut root, member) = with_members();
-    let choice = Some(policy_config(Digest::of(b"failure-detector-2"), ""));
+    let choice = Some(policy_config(Digest::sha256(b"failure-detector-2"), ""));
     let group = "pay".to_owned();
     cluster.call_ok(&mut root, Operation::SetDetector { group, choice });
     assert_only_of_pay(&questions(&mut cluster, 500)[0], member);

@@ -10,7 +10,7 @@ use super::*;
 use crate::state::{View, decode_recorded, encode_recorded, usage};
 
 fn lock() -> Digest {
-    Digest::of(b"lock")
+    Digest::sha256(b"lock")
 }
 
 /// Uploads any four bytes as those of the lock.
@@ -206,7 +206,7 @@ fn r31_an_examination_does_not_count_for_a_later_upload() {
 #[test]
 fn a_component_that_imports_callers_needs_feature_level_2() {
     let (mut cluster, mut client) = Cluster::with_client(1, server(1));
-    let (digest, name) = (Digest::of(b"with-callers"), "a".to_owned());
+    let (digest, name) = (Digest::sha256(b"with-callers"), "a".to_owned());
     let chunk = upload_chunk(digest, 12, 0, b"with-callers".to_vec());
     cluster.call_ok(&mut client, chunk);
     cluster.call_waiting(&mut client, Operation::Install { digest, name });
