@@ -18,12 +18,8 @@ pub use folkmoot_proto::MemberId;
 
 // Not type aliases, because `use MemberChange::Add` would not compile with one.
 #[doc(hidden)]
-pub use folkmoot_client_core::FullMap;
-use folkmoot_proto::partition::PartitionRecord;
-
-use crate::{
-    ChangeRefused as MembersRefused, ListedServer as MemberStatus, MapView, PartitionId,
-    ServerChange as MemberChange,
+pub use crate::{
+    ChangeRefused as MembersRefused, ListedServer as MemberStatus, ServerChange as MemberChange,
 };
 
 #[doc(hidden)]

@@ -1,7 +1,7 @@
 //! Planted bugs: panics and wrong sums that a test causes in the kernel, to show what they cost (rules
 //! R62, R63).
 //!
-//! The kernel calls [`strikes`] or [`trip`] at a few places. Without the feature `mutants`, these do
+//! The kernel calls [`strikes`] or [`trip`] at a few sites. Without the feature `mutants`, these do
 //! nothing.
 
 use std::fmt::Debug;
@@ -9,9 +9,9 @@ use std::fmt::Debug;
 /// The message of a planted panic.
 pub const MESSAGE: &str = "a planted bug";
 
-/// A place at which a bug can be planted.
+/// A point in the code at which a bug can be planted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Site {
     /// The leader has just applied an effect to its overlay.
     Execute,
     /// The leader encodes a batch.
@@ -26,8 +26,8 @@ pub enum Place {
 
 /// Panics if a bug is planted for this subject.
 #[inline]
-pub fn trip(place: Place, subject: &dyn Debug) {
-    assert!(!strikes(place, subject), "{MESSAGE}");
+pub fn trip(site: Site, subject: &dyn Debug) {
+    assert!(!strikes(site, subject), "{MESSAGE}");
 }
 
 #[cfg(feature = "mutants")]
@@ -35,12 +35,12 @@ mod switch {
     use std::cell::RefCell;
     use std::sync::LazyLock;
 
-    use super::{Debug, Place};
+    use super::{Debug, Site};
 
-    /// Decides whether a subject meets the bug at a place.
-    type Bug = Box<dyn FnMut(Place, &dyn Debug) -> bool>;
+    /// Decides whether a subject meets the bug at a site.
+    type Bug = Box<dyn FnMut(Site, &dyn Debug) -> bool>;
 
-    /// Plants a bug in all threads of a process: a place, a space, and a text as for [`plant`].
+    /// Plants a bug in all threads of a process: a site, a space, and a text as for [`plant`].
     const VARIABLE: &str = "FOLKMOOT_PLANTED_BUG";
 
     thread_local! {
@@ -50,31 +50,29 @@ mod switch {
     fn from_environment() -> Option<Bug> {
         static VALUE: LazyLock<Option<String>> = LazyLock::new(|| std::env::var(VARIABLE).ok());
         let (name, text) = VALUE.as_ref()?.split_once(' ')?;
-        let places = [
-            Place::Execute,
-            Place::Encode,
-            Place::Apply,
-            Place::Read,
-            Place::Count,
+        let sites = [
+            Site::Execute,
+            Site::Encode,
+            Site::Apply,
+            Site::Read,
+            Site::Count,
         ];
-        let place = places
-            .into_iter()
-            .find(|place| format!("{place:?}") == name);
-        Some(containing(place?, text))
+        let site = sites.into_iter().find(|site| format!("{site:?}") == name);
+        Some(containing(site?, text))
     }
 
-    fn containing(place: Place, text: &str) -> Bug {
+    fn containing(site: Site, text: &str) -> Bug {
         let text = text.to_owned();
-        Box::new(move |at, subject| at == place && format!("{subject:?}").contains(&text))
+        Box::new(move |at, subject| at == site && format!("{subject:?}").contains(&text))
     }
 
-    /// Plants a bug in this thread, which strikes at a place if the subject contains `text` as `{:?}` prints it.
-    pub fn plant(place: Place, text: &str) {
-        BUG.set(Some(containing(place, text)));
+    /// Plants a bug in this thread, which strikes at a site if the subject contains `text` as `{:?}` prints it.
+    pub fn plant(site: Site, text: &str) {
+        BUG.set(Some(containing(site, text)));
     }
 
     /// Plants a bug in this thread, which strikes whenever `trips` returns true.
-    pub fn plant_with(trips: impl FnMut(Place, &dyn Debug) -> bool + 'static) {
+    pub fn plant_with(trips: impl FnMut(Site, &dyn Debug) -> bool + 'static) {
         BUG.set(Some(Box::new(trips)));
     }
 
@@ -84,8 +82,8 @@ mod switch {
     }
 
     /// Returns whether a bug is planted for this subject.
-    pub fn strikes(place: Place, subject: &dyn Debug) -> bool {
-        BUG.with_borrow_mut(|bug| bug.as_mut().is_some_and(|bug| bug(place, subject)))
+    pub fn strikes(site: Site, subject: &dyn Debug) -> bool {
+        BUG.with_borrow_mut(|bug| bug.as_mut().is_some_and(|bug| bug(site, subject)))
     }
 }
 
@@ -96,6 +94,6 @@ pub use switch::{plant, plant_with, strikes, uproot};
 #[cfg(not(feature = "mutants"))]
 #[must_use]
 #[inline]
-pub fn strikes(_place: Place, _subject: &dyn Debug) -> bool {
+pub fn strikes(_site: Site, _subject: &dyn Debug) -> bool {
     false
 }

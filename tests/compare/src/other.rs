@@ -26,7 +26,7 @@ const DEBIAN_JARS: &str = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-l
 
 /// The address of a server, and its ports: for clients, for the others, for elections, and for
 /// clients with TLS.
-type Place = (IpAddr, [u16; 4]);
+type Addresses = (IpAddr, [u16; 4]);
 
 /// How to run another system.
 #[derive(Clone, Debug)]
@@ -103,7 +103,7 @@ impl Program {
     }
 
     /// Returns the command for a server, after creating its files.
-    fn command(&self, server: usize, places: &[Place], home: &Path) -> Result<Command> {
+    fn command(&self, server: usize, places: &[Addresses], home: &Path) -> Result<Command> {
         let (host, [client, peer, _, secure]) = places[server];
         match self {
             Self::ZooKeeper { classpath, has_tls } => {
@@ -171,7 +171,7 @@ pub(crate) struct Other {
 }
 
 struct Server {
-    place: Place,
+    place: Addresses,
     command: Command,
     process: Option<Process>,
 }
@@ -193,7 +193,7 @@ impl Other {
     pub(crate) fn start_all(program: Program, (disk, layout): (&Path, Layout)) -> Result<Self> {
         let directory = directory(disk)?;
         let ports = free_ports(4 * SERVERS);
-        let places: [Place; SERVERS] =
+        let places: [Addresses; SERVERS] =
             std::array::from_fn(|server| (layout.address(server), ports.as_chunks().0[server]));
         let mut servers = Vec::new();
         for (server, place) in places.into_iter().enumerate() {

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use folkmoot_core::execution::{Bug, Work};
-use folkmoot_core::mutation::planted::{self, Place};
+use folkmoot_core::mutation::planted::{self, Site};
 
 use crate::dice::Dice;
 use crate::seen::Event;
@@ -54,8 +54,8 @@ impl PlantedBug {
         let mut spared = dice.below(2_000);
         let is_armed = Rc::new(Cell::new(true));
         let trigger = is_armed.clone();
-        planted::plant_with(move |place, subject| {
-            if place != Place::Execute || IS_SPARED.get() {
+        planted::plant_with(move |site, subject| {
+            if site != Site::Execute || IS_SPARED.get() {
                 return false;
             }
             spared = spared.saturating_sub(1);

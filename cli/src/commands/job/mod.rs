@@ -4,7 +4,7 @@
 pub(crate) mod args;
 pub(crate) mod revoke;
 
-use folkmoot_admin::inspect::mounts::Place;
+use folkmoot_admin::inspect::mounts::MountedName;
 use folkmoot_client::{
     CallError, GrantError, GrantGuard, Guard, NoResponse, Refusal, Session, Zxid,
 };
@@ -150,7 +150,7 @@ async fn split<'a>(session: &Session, lock: &'a str) -> Result<(&'a str, &'a str
     if parent.rfind('/') == Some(0) {
         return Ok((parent, last));
     }
-    let place = Place::find(session, parent).await?;
+    let place = MountedName::find(session, parent).await?;
     let mount = place.map(|place| place.mount.path.len());
     let length = mount.or(standard::mount_of(parent).map(str::len));
     let parts = length.and_then(|length| Some((lock.get(..length)?, lock.get(length + 1..)?)));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use folkmoot_admin::inspect::mounts::{Extent, Place};
+use folkmoot_admin::inspect::mounts::{Extent, MountedName};
 use folkmoot_admin::inspect::sessions::{describe, host};
 use folkmoot_admin::inspect::unless_missing;
 use folkmoot_client::{
@@ -96,8 +96,8 @@ async fn find(session: &Session, path: &str) -> Result<Vec<(Guard, SessionId)>, 
         Some((Guard { path, token }, stat.ephemeral_owner?))
     };
     let mut named = Ok(Vec::new());
-    match Place::find(session, path).await? {
-        Some(Place { name: None, mount }) => {
+    match MountedName::find(session, path).await? {
+        Some(MountedName { name: None, mount }) => {
             let text = format!("{path} is a mount: add a name, as in {}/NAME", mount.path);
             return Err(Failure::configuration(text));
         }

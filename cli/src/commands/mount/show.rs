@@ -1,6 +1,6 @@
 //! `folkmoot mount show`: prints the nodes of a mount as tables.
 
-use folkmoot_admin::inspect::mounts::{Extent, Place, nothing_mounted};
+use folkmoot_admin::inspect::mounts::{Extent, MountedName, nothing_mounted};
 use folkmoot_admin::inspect::tables::{ShownMount, ShownRow, ShownTable};
 use folkmoot_client::{Refusal, Session};
 use serde_json::Value;
@@ -44,8 +44,8 @@ fn cells(row: &ShownRow) -> Vec<(String, String)> {
 }
 
 /// Finds the mount at or above a path.
-pub(super) async fn find(session: &Session, path: &str) -> Result<Place, Failure> {
-    let place = Place::find_readable(session, path).await?;
+pub(super) async fn find(session: &Session, path: &str) -> Result<MountedName, Failure> {
+    let place = MountedName::find_readable(session, path).await?;
     place.ok_or_else(|| match standard::mount_of(path).map(str::to_owned) {
         Some(mount) => Code::UnknownMount.because(Refusal::UnknownMount { mount }),
         None => nothing_mounted(path),

@@ -92,12 +92,16 @@ impl Extent {
 }
 
 /// A mount, and perhaps one name in it, such as that of a lock.
-pub struct Place {
+pub struct MountedName {
     pub mount: MountInfo,
     pub name: Option<String>,
 }
 
-impl Place {
+#[doc(hidden)]
+#[deprecated(note = "use `MountedName`")]
+pub type Place = MountedName;
+
+impl MountedName {
     /// Finds the mount at or above a path. The rest of the path is the name.
     pub async fn find(session: &Session, path: &str) -> Result<Option<Self>, Failure> {
         let place = |mount: MountInfo| {
@@ -110,7 +114,7 @@ impl Place {
         Ok(session.mounts().await?.into_iter().find_map(place))
     }
 
-    /// Does the same as [`Place::find`], but fails for a path that this identity may not read: the
+    /// Does the same as [`MountedName::find`], but fails for a path that this identity may not read: the
     /// list of mounts lacks such paths.
     pub async fn find_readable(session: &Session, path: &str) -> Result<Option<Self>, Failure> {
         let place = Self::find(session, path).await?;

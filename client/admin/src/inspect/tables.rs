@@ -10,7 +10,7 @@ use folkmoot_sdk::fair_queue::QueueName;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::mounts::{Extent, Place, Row};
+use super::mounts::{Extent, MountedName, Row};
 use super::plugins::{label, with_digest};
 use super::sessions::{describe, host, state_of};
 use crate::Failure;
@@ -120,7 +120,11 @@ pub struct ShownRow {
 
 impl ShownMount {
     /// Reads the tables, and describes their sessions.
-    pub async fn read(session: &Session, place: &Place, extent: &Extent) -> Result<Self, Failure> {
+    pub async fn read(
+        session: &Session,
+        place: &MountedName,
+        extent: &Extent,
+    ) -> Result<Self, Failure> {
         let plugins = session.plugins().await?;
         let plugin = with_digest(&plugins, place.mount.digest);
         let description = plugin.map_or("", |plugin| &plugin.description);

@@ -10,7 +10,7 @@ use super::applied::{AppliedTxn, ChangedAcls, NodeChange, Notice, SharedAcl};
 use super::apply::{ApplyError, Stamp, apply_effect, finish_txn};
 use super::committed::{Position, State};
 use super::view::View;
-use crate::mutation::planted::{self, Place};
+use crate::mutation::planted::{self, Site};
 
 /// The number of transactions from which on their nodes are loaded into the cache together.
 const PREFETCH_TXNS_MIN: usize = 8;
@@ -125,7 +125,7 @@ impl State {
                 | Effect::DeleteNode { path, .. } => self.acls(path),
                 _ => None,
             };
-            planted::trip(Place::Apply, effect);
+            planted::trip(Site::Apply, effect);
             apply_effect(self, stamp, effect, &mut changes)?;
             notices.extend(notice_of(stamp, effect));
             changes.extend(change_of(effect, acls));

@@ -20,7 +20,7 @@ use super::store::Store;
 use super::value::{Space, Value};
 use super::view::View;
 use super::{kernel_nodes, progress};
-use crate::mutation::planted::{self, Place};
+use crate::mutation::planted::{self, Site};
 use crate::mutation::{self, Mutation};
 
 /// The usages of a state.
@@ -367,7 +367,7 @@ fn quotas_on<'a>(access: &Access, targets: impl IntoIterator<Item = Target<'a>>)
 
 fn change<S: Store>(store: &mut S, quotas: Vec<Arc<str>>, before: Space, after: Space) {
     for key in quotas.into_iter().map(Key::SpaceOf) {
-        if planted::strikes(Place::Count, &(before, after)) {
+        if planted::strikes(Site::Count, &(before, after)) {
             continue;
         }
         let space = space_in(store.value(&key)).plus(after).minus(before);

@@ -15,7 +15,7 @@ use folkmoot_proto::{LogTime, MountId, RequestId, SessionId};
 
 use super::bounds::Bounds;
 use super::tree::{check_count, check_limit};
-use crate::mutation::planted::{self, Place};
+use crate::mutation::planted::{self, Site};
 use crate::mutation::{self, Mutation};
 use crate::state::{
     Loan, Savepoint, Space, Speculative, Stamp, View, Wait, event_bytes, reply_bytes,
@@ -190,7 +190,7 @@ impl TransactionBuilder {
         self.grow(effect_bytes(&effect))?;
         let applied = self.speculative.apply_effect(self.stamp, &effect);
         assert!(applied.is_ok(), "cannot apply {effect:?}: {applied:?}");
-        planted::trip(Place::Execute, &effect);
+        planted::trip(Site::Execute, &effect);
         self.effects.push(effect);
         Ok(())
     }

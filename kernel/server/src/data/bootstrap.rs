@@ -24,7 +24,7 @@ pub(crate) fn read(config: &ServerConfig) -> Result<(Bytes, Bootstrap), StartErr
         path: path.clone(),
         source,
     })?;
-    let servers = servers_file::read(path).unwrap_or_else(|| Servers::of_bootstrap(&bootstrap));
+    let servers = servers_file::read(path).unwrap_or_else(|| Servers::from_bootstrap(&bootstrap));
     let is_founder = bootstrap.voters().contains(&config.id);
     match servers.get(config.id) {
         Some(own) => check_advertised(config, own)?,

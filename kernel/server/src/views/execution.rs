@@ -34,7 +34,7 @@ impl ExecutionView {
     pub(crate) fn new(execution: &Execution) -> Self {
         Self {
             status: Mutex::new(execution.status()),
-            gate: watch::Sender::new(Gate::of(execution.state())),
+            gate: watch::Sender::new(Gate::new(execution.state())),
             mounts: Mutex::default(),
             dirty_bytes: AtomicU64::new(0),
             busy_since: AtomicU64::new(0),
@@ -99,7 +99,7 @@ impl ExecutionView {
     }
 
     pub(crate) fn end_turn(&self, execution: &Execution) {
-        let (status, gate) = (execution.status(), Gate::of(execution.state()));
+        let (status, gate) = (execution.status(), Gate::new(execution.state()));
         let address = |status: &ExecutionStatus| status.plugins.as_deref().map(<[_]>::as_ptr);
         if gate.access().is_some() && address(&status) != address(&lock(&self.status)) {
             self.name_mounts(

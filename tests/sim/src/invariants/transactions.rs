@@ -7,7 +7,7 @@ use folkmoot_proto::session::REVOCATIONS;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::*;
-use crate::oracle::Place;
+use crate::oracle::TxnPosition;
 
 /// The circumstances under which a leader has executed a batch. The log does not have them.
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +52,7 @@ impl Checks {
         let mut zxid = batch.first_zxid;
         for txn in batch.txns {
             self.learn_txn(
-                Place {
+                TxnPosition {
                     zxid,
                     term: entry.term,
                 },
@@ -64,7 +64,7 @@ impl Checks {
         Ok(())
     }
 
-    fn learn_txn(&mut self, place: Place, proposal: Proposal, mut txn: Txn) -> Checked {
+    fn learn_txn(&mut self, place: TxnPosition, proposal: Proposal, mut txn: Txn) -> Checked {
         let zxid = place.zxid;
         // These change nothing.
         txn.effects.retain(|effect| {

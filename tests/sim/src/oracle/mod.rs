@@ -117,7 +117,7 @@ pub(crate) struct Oracle {
 
 /// The position of a transaction in the log.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct TxnPosition {
     pub(crate) zxid: Zxid,
     pub(crate) term: Term,
 }
@@ -178,7 +178,7 @@ impl Oracle {
 
     /// Applies a transaction. Effects are strict (rule R6), so that their preconditions are checked
     /// here.
-    pub(crate) fn apply(&mut self, place: Place, txn: &Txn) -> Checked {
+    pub(crate) fn apply(&mut self, place: TxnPosition, txn: &Txn) -> Checked {
         (self.zxid, self.term) = (place.zxid, place.term);
         let mut changes = Vec::new();
         for effect in &txn.effects {
@@ -219,7 +219,7 @@ impl Oracle {
 
     fn effect(
         &mut self,
-        place: Place,
+        place: TxnPosition,
         effect: &Effect,
         changes: &mut Vec<Changed>,
     ) -> Result<(), String> {
@@ -447,7 +447,7 @@ fn changed(path: &str, kind: ChangeKind, data: &[u8], version: u64) -> Changed {
     }
 }
 
-fn strict(place: Place, effect: &Effect, what: &str) -> Violation {
+fn strict(place: TxnPosition, effect: &Effect, what: &str) -> Violation {
     violation!(
         "strict_effects",
         "zxid {}: {effect:?}, but {what}",

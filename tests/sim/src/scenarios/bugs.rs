@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use folkmoot_core::mutation::planted::{Place, plant, uproot};
+use folkmoot_core::mutation::planted::{Site, plant, uproot};
 use folkmoot_core::state::View as _;
 use folkmoot_proto::access::{Credential, ROOT};
 use folkmoot_proto::client::{NodeKind, Operation, TreeOperation};
@@ -16,8 +16,8 @@ use super::leader::{Leader, TIMEOUT_MS, create};
 struct Planted;
 
 impl Planted {
-    fn at(place: Place, text: &str) -> Self {
-        plant(place, text);
+    fn at(site: Site, text: &str) -> Self {
+        plant(site, text);
         Self
     }
 }
@@ -53,7 +53,7 @@ pub(super) fn a_wrong_usage_is_recounted() -> Result<(), String> {
     };
     call(&mut leader, set_access)?;
     call(&mut leader, create("/counted", false))?;
-    let bug = Planted::at(Place::Count, "");
+    let bug = Planted::at(Site::Count, "");
     let large = TreeOperation::create("/missed", vec![0; 1000], NodeKind::PERSISTENT);
     call(&mut leader, large.into())?;
     drop(bug);
@@ -69,7 +69,7 @@ pub(super) fn a_wrong_usage_is_recounted() -> Result<(), String> {
 pub(super) fn a_request_that_panics_leaves_only_its_reply() -> Result<(), String> {
     let mut leader = start()?;
     let mut client = leader.open(1)?;
-    let _bug = Planted::at(Place::Execute, "/doomed");
+    let _bug = Planted::at(Site::Execute, "/doomed");
     let steps = ["/half", "/doomed"].map(|at| TreeOperation::create(at, "", NodeKind::PERSISTENT));
     let replies = [
         leader.call(&mut client, Operation::Multi(steps.into()))?,
@@ -85,7 +85,7 @@ pub(super) fn no_later_leader_repeats_an_expiry_that_panics() -> Result<(), Stri
     let mut leader = start()?;
     let mut client = leader.open(1)?;
     let _ = leader.call(&mut client, create("/doomed", true))?;
-    let _bug = Planted::at(Place::Execute, "DeleteNode");
+    let _bug = Planted::at(Site::Execute, "DeleteNode");
     let timeouts = 2 * u64::from(TIMEOUT_MS);
     leader.pass(timeouts)?;
     let first = leader.bugs.len();

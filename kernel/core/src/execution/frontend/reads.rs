@@ -12,7 +12,7 @@ use super::{Frontend, rights, sessions, ttl, zookeeper};
 use crate::access::{self, Permitted, Reader, Sight};
 use crate::execution::StreamId;
 use crate::execution::context::Context;
-use crate::mutation::planted::{self, Place};
+use crate::mutation::planted::{self, Site};
 use crate::state::View;
 
 /// Reads that can wait on one server.
@@ -253,7 +253,7 @@ impl Frontend {
         let result = match read.query {
             _ if cx.read_bytes >= cx.config.read_bytes_max => Err(ReadRefusal::TooManyReads),
             query => cx.contain_read(|cx| {
-                planted::trip(Place::Read, &query);
+                planted::trip(Site::Read, &query);
                 let query = access::read(cx.state(), session, query)?;
                 self.query(cx, (stream, read.id), session, query)
             }),

@@ -10,7 +10,7 @@ use folkmoot_proto::{LogTime, Term, Tick, WallTime, Zxid};
 
 use crate::consensus::ProposedBatch;
 use crate::execution::context::Context;
-use crate::mutation::planted::{self, Place};
+use crate::mutation::planted::{self, Site};
 use crate::mutation::{self, Mutation};
 use crate::state::Stamp;
 use crate::turn::Work;
@@ -259,7 +259,7 @@ impl Unproposable {
 /// Encodes a batch, and checks that it decodes to exactly what was applied to the overlay. A committed
 /// transaction that no server can read would stop all of them, at each start (rule R5).
 fn encode_checked(batch: &Batch) -> (Bytes, Option<Batch>) {
-    planted::trip(Place::Encode, batch);
+    planted::trip(Site::Encode, batch);
     let mut payload = batch.encode();
     if mutation::is_on(Mutation::ProposeUnchecked) {
         payload.pop();

@@ -13,7 +13,7 @@ use super::clients::{
 use super::cluster::{Cluster, Proposals, assert_same_state, server};
 use super::zookeeper::{node, write};
 use crate::execution::{Bug, Work};
-use crate::mutation::planted::{Place, plant, uproot};
+use crate::mutation::planted::{Site, plant, uproot};
 use crate::state::View;
 use crate::state::kernel_nodes::SUSPENDED;
 
@@ -69,7 +69,7 @@ fn half_and_doomed() -> Operation {
 #[test]
 pub(super) fn r63_a_request_that_panics_costs_only_itself() {
     let (mut cluster, mut client) = start();
-    plant(Place::Execute, "/doomed");
+    plant(Site::Execute, "/doomed");
     cluster.proposals = Proposals::Hold;
     let requests = [create("/before"), half_and_doomed(), create("/half")];
     let ids = requests.map(|request| cluster.send(&mut client, request));
@@ -98,7 +98,7 @@ fn r63_a_call_that_panics_leaves_no_warm_instance() {
     cluster.install_and_mount(&mut client, "memory", "/memory");
     let mut add = |cluster: &mut Cluster| cluster.call(&mut client, invoke("/memory", "add"));
     add(&mut cluster).expect("added");
-    plant(Place::Execute, "/memory/");
+    plant(Site::Execute, "/memory/");
     assert_eq!(add(&mut cluster), Err(Refusal::internal_error()));
     uproot();
     let after_panic = add(&mut cluster);
@@ -115,7 +115,7 @@ fn r63_a_call_that_panics_leaves_no_warm_instance() {
 #[test]
 fn r63_a_request_that_cannot_be_encoded_is_refused_when_it_arrives_again() {
     let (mut cluster, mut client) = start();
-    plant(Place::Encode, "CreateNode { path: \"/doomed\"");
+    plant(Site::Encode, "CreateNode { path: \"/doomed\"");
     let requests = || [create("/before"), create("/doomed"), create("/after")];
     let ids = requests().map(|request| cluster.send(&mut client, request));
     cluster.run();
@@ -137,7 +137,7 @@ fn r63_a_request_that_cannot_be_encoded_is_refused_when_it_arrives_again() {
 #[test]
 pub(super) fn r63_no_later_leader_repeats_a_deletion_that_panics() {
     let (mut cluster, mut client) = start();
-    plant(Place::Execute, "DeleteNode { path: \"/doomed\"");
+    plant(Site::Execute, "DeleteNode { path: \"/doomed\"");
     for (path, ttl_ms) in [("/doomed", 100), ("/healthy", 100), ("/later", 900)] {
         cluster.call_ok(&mut client, with_ttl(path, ttl_ms));
     }
@@ -165,7 +165,7 @@ pub(super) fn r63_no_later_leader_repeats_a_deletion_that_panics() {
 #[test]
 fn r63_a_deletion_is_tried_again_after_all_others_that_are_due() {
     let (mut cluster, mut client) = start();
-    plant(Place::Execute, "DeleteNode { path: \"/doomed");
+    plant(Site::Execute, "DeleteNode { path: \"/doomed");
     let paths = ["/doomed1", "/doomed2", "/doomed3"];
     for path in paths {
         cluster.call_ok(&mut client, with_ttl(path, 100));
@@ -181,7 +181,7 @@ fn r63_a_deletion_is_tried_again_after_all_others_that_are_due() {
 #[test]
 fn r63_a_container_whose_deletion_panics_holds_up_no_other() {
     let (mut cluster, mut client) = start();
-    plant(Place::Execute, "DeleteNode { path: \"/doomed\"");
+    plant(Site::Execute, "DeleteNode { path: \"/doomed\"");
     for path in ["/doomed", "/healthy"] {
         let container = NewNode {
             life: Life::Container,
@@ -204,7 +204,7 @@ fn r63_a_container_whose_deletion_panics_holds_up_no_other() {
 #[test]
 fn r63_a_suspension_ends_with_its_subject() {
     let (mut cluster, mut client) = start();
-    plant(Place::Execute, "DeleteNode { path: \"/doomed\"");
+    plant(Site::Execute, "DeleteNode { path: \"/doomed\"");
     cluster.call_ok(&mut client, with_ttl("/doomed", 100));
     cluster.pass_ms(200);
     assert_eq!(suspended(&cluster).len(), 1);
@@ -217,7 +217,7 @@ fn r63_a_suspension_ends_with_its_subject() {
 #[test]
 fn r63_a_session_whose_end_panics_delays_no_other() {
     let (mut cluster, _) = start();
-    plant(Place::Execute, "DeleteNode { path: \"/doomed\"");
+    plant(Site::Execute, "DeleteNode { path: \"/doomed\"");
     let sessions = ["/doomed", "/healthy"].map(|path| {
         let mut client = cluster.open_for(server(1), 2000);
         cluster.call_ok(&mut client, create_ephemeral(path));
@@ -243,7 +243,7 @@ fn r63_a_session_whose_end_panics_delays_no_other() {
 #[test]
 fn r63_below_its_feature_level_only_the_leader_knows_a_suspension() {
     let (mut cluster, _) = start_at_first_level();
-    plant(Place::Execute, "DeleteNode");
+    plant(Site::Execute, "DeleteNode");
     let mut client = cluster.open_for(server(1), 2000);
     cluster.call_ok(&mut client, create_ephemeral("/doomed"));
     cluster.pass_ms(5000);
@@ -259,7 +259,7 @@ fn r63_below_its_feature_level_only_the_leader_knows_a_suspension() {
 fn r63_a_timer_that_panics_becomes_a_resync() {
     let (mut cluster, mut client) = start();
     cluster.install_and_mount(&mut client, "hostile", "/hostile");
-    plant(Place::Execute, "event: Timer");
+    plant(Site::Execute, "event: Timer");
     cluster.call_ok(&mut client, invoke("/hostile", "timer"));
     cluster.pass_ms(600);
     assert_matches!(panics(&mut cluster)[..], [Work::Timer { .. }]);
@@ -280,7 +280,7 @@ fn r63_a_timer_that_panics_becomes_a_resync() {
 fn r63_events_whose_handler_always_panics_are_suspended() {
     let (mut cluster, mut client) = start();
     cluster.install_and_mount(&mut client, "hostile", "/hostile");
-    plant(Place::Execute, "/hostile/handled");
+    plant(Site::Execute, "/hostile/handled");
     cluster.call_ok(&mut client, invoke("/hostile", "timer"));
     cluster.pass_ms(2000);
     assert_matches!(
@@ -299,7 +299,7 @@ fn r63_a_wait_whose_deadline_panics_gets_an_internal_error() {
     let (mut cluster, mut holder) = start();
     cluster.install_and_mount(&mut holder, "lock", "/locks");
     cluster.call_ok(&mut holder, invoke("/locks", "acquire"));
-    plant(Place::Execute, "cause: Deadline");
+    plant(Site::Execute, "cause: Deadline");
     let mut waiter = cluster.open(server(3));
     let deadline = cluster.state(server(1)).log_time().0 + 100;
     cluster.call_waiting(
@@ -321,7 +321,7 @@ fn r63_a_timer_is_not_blamed_for_another_in_its_transaction() {
         let timer = invoke_with("/hostile", "timer", vec![first; 1001]);
         cluster.call_ok(&mut client, timer);
     }
-    plant(Place::Encode, "Timer { name: \"t2\"");
+    plant(Site::Encode, "Timer { name: \"t2\"");
     cluster.pass_ms(600);
     let mount = cluster
         .state(server(1))
@@ -345,7 +345,7 @@ fn r63_a_timer_is_not_blamed_for_another_in_its_transaction() {
 fn r63_a_session_expires_if_even_the_refusal_of_its_request_panics() {
     let (mut cluster, _) = start();
     let mut client = cluster.open_for(server(1), 2000);
-    plant(Place::Encode, "/doomed");
+    plant(Site::Encode, "/doomed");
     let id = cluster.submit(&mut client, create("/doomed"));
     cluster.submit_as(&client, id, create("/doomed"));
     assert_eq!(panics(&mut cluster).len(), 2);
@@ -380,7 +380,7 @@ fn r63_a_plugin_cannot_pass_its_rejection_off_as_a_bug() {
 #[test]
 fn r63_a_read_that_panics_is_refused() {
     let (mut cluster, mut client) = start();
-    plant(Place::Read, "/doomed");
+    plant(Site::Read, "/doomed");
     let path = "/doomed".to_owned();
     cluster.tell(&client, local_read(1, Query::Get { path }));
     cluster.run();
@@ -399,6 +399,6 @@ fn r63_a_read_that_panics_is_refused() {
 #[should_panic = "a planted bug"]
 fn r63_a_panic_in_a_committed_effect_is_not_contained() {
     let (mut cluster, mut client) = start();
-    plant(Place::Apply, "/doomed");
+    plant(Site::Apply, "/doomed");
     cluster.submit(&mut client, create("/doomed"));
 }

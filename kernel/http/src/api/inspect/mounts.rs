@@ -1,6 +1,6 @@
 //! Mounts, and their nodes as tables.
 
-use folkmoot_admin::inspect::mounts::{self, Extent, Mounts, Place, nothing_mounted};
+use folkmoot_admin::inspect::mounts::{self, Extent, MountedName, Mounts, nothing_mounted};
 use folkmoot_admin::inspect::tables::{ShownMount, ShownTable};
 use serde::{Deserialize, Serialize};
 
@@ -53,7 +53,7 @@ pub(super) async fn show(
     Query(rows): Query<Rows>,
 ) -> Result<Json<Tables>, ApiError> {
     let (session, path) = (caller.session().await?, format!("/{path}"));
-    let place = Place::find_readable(&session, &path).await?;
+    let place = MountedName::find_readable(&session, &path).await?;
     let place = place.ok_or_else(|| nothing_mounted(&path))?;
     let extent = Extent {
         limit: rows.limit.0,

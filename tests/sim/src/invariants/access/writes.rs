@@ -153,7 +153,7 @@ fn answered(
         // The request has panicked under an earlier document. The leader then discarded its overlay,
         // and does not execute the repeated request (rule R63).
         (Err(refusal), operation) if refusal.is_internal_error() => {
-            let mut earlier = oracle.documents.between(Zxid::ZERO, zxid);
+            let mut earlier = oracle.documents.between(Zxid(origin.session.0), zxid);
             effects.is_empty()
                 && earlier.any(|rules| permits(oracle, rules, origin.session, operation))
         }
