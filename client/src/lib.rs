@@ -87,8 +87,8 @@ pub use folkmoot_proto::reply::{NodeChanges, TreeOutcome};
 pub use folkmoot_proto::servers::{ChangeRefused, ServerChange};
 pub use folkmoot_proto::session::{ClientProcess, SessionInfo};
 pub use folkmoot_proto::{
-    ClusterId, Digest, ErrorKind, InvalidValue, LogIndex, LogTime, MountId, NodePath, ServerId, SessionId, Term,
-    WallTime, Zxid,
+    ClusterId, Digest, ErrorKind, InvalidValue, LogIndex, LogTime, MountId, NodePath, ServerId,
+    SessionId, Term, WallTime, Zxid,
 };
 pub use groups::detectors::DetectorInfo;
 pub use groups::group::{Discovery, Group, GroupView, Member, MemberInfo};

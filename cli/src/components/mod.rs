@@ -198,7 +198,11 @@ mod tests {
             ("pay.lock", b"3"),
             (&digits[..12], b"3"),
         ] {
-            assert_eq!(find(&plugins, wanted), Ok(Digest::sha256(found)), "{wanted}");
+            assert_eq!(
+                find(&plugins, wanted),
+                Ok(Digest::sha256(found)),
+                "{wanted}"
+            );
         }
         for (wanted, choices) in [("lock", 3), ("lock@2", 2)] {
             let message = find(&plugins, wanted).unwrap_err().to_string();

@@ -39,8 +39,8 @@ pub mod health;
 pub mod ids;
 pub mod import;
 pub mod intent;
-mod kind;
 mod invalid;
+mod kind;
 pub mod limits;
 pub mod partition;
 pub mod path;
@@ -54,7 +54,7 @@ pub mod session;
 pub mod zookeeper;
 
 pub use ids::*;
-pub use kind::ErrorKind;
 pub use invalid::InvalidValue;
+pub use kind::ErrorKind;
 pub use path::{NodePath, PathError, split_last};
 pub use renamed::MemberId;

@@ -421,7 +421,8 @@ impl Server {
                 let ServerFrame::Completion { ticket, reply, .. } = frame else {
                     return true;
                 };
-                self.completions.insert(*ticket, reply.clone().map_err(Into::into));
+                self.completions
+                    .insert(*ticket, reply.clone().map_err(Into::into));
                 self.unacknowledged
                     .entry(*stream)
                     .or_default()

@@ -17,7 +17,6 @@ use folkmoot_client::{
     Digest, Explanation, Group, Layout, MapConfig, MapError, PartitionChange, PartitionMap,
     PartitionView, PolicyConfig, Session, Zxid,
 };
-use folkmoot_proto::partition::MapRecord;
 use serde::Serialize;
 use serde_json::Value;
 

@@ -183,7 +183,7 @@ impl Beat {
             token: grant.token,
         });
         Some(Ok(Renewal {
-            terms: Terms::of(timeout_ms),
+            terms: Terms::for_timeout(timeout_ms),
             members: members.collect::<Option<_>>()?,
             revoked: revoked.collect(),
             lost: self.lost.clone(),

@@ -25,7 +25,7 @@ pub struct Terms {
 impl Terms {
     /// Returns the durations that the Rust client uses for this session timeout.
     #[must_use]
-    pub fn of(timeout_ms: u32) -> Self {
+    pub fn for_timeout(timeout_ms: u32) -> Self {
         let timeout_ms = u64::from(timeout_ms);
         Self {
             lease_ms: timeout_ms * (1000 - CLOCK_DRIFT_PERMILLE) / 1000,

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use folkmoot_mutation::{self as mutation, Mutation};
 use folkmoot_proto::client::{
-    AttachRefused, ClientFrame, Closure, ControlRequest, NotAdmitted, Query, Read, ReadOutcome, ReadRefusal,
-    ServerFrame, Watch,
+    AttachRefused, ClientFrame, Closure, ControlRequest, NotAdmitted, Query, Read, ReadOutcome,
+    ReadRefusal, ServerFrame, Watch,
 };
 use folkmoot_proto::group::check_name;
 use folkmoot_proto::limits::{MAP_NAMED_MAX, STREAM_MAPS_MAX};
@@ -440,7 +440,7 @@ impl Attached {
                     timeout_ms: self.timeout_ms,
                     next: self.writes.next(),
                     zxid: self.zxid,
-                    terms: Terms::of(self.timeout_ms),
+                    terms: Terms::for_timeout(self.timeout_ms),
                 }));
             }
             Task::Heartbeat(beat) => {

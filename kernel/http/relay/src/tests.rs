@@ -437,7 +437,7 @@ fn r58_a_heartbeat_needs_its_own_acknowledgement_that_names_the_session() {
 #[test]
 fn r58_a_list_waits_for_the_revoke_and_does_not_extend_it() {
     let mut bench = Bench::default();
-    let mut leases = Leases::new(Tick::ZERO, Terms::of(TIMEOUT_MS));
+    let mut leases = Leases::new(Tick::ZERO, Terms::for_timeout(TIMEOUT_MS));
     let at = |millis| Tick::ZERO.plus_millis(millis);
     bench.beat_of_member(1).frame(map(None, 20, false));
     let owning = bench.ack(1, vec![(KEY.id, Some(Zxid(20)))]).renewal();
@@ -539,7 +539,7 @@ fn a_watch_waits_until_its_stream_ends_and_gets_no_other_one() {
     for _ in 0..3 {
         assert_eq!(bench.pass(TIMEOUT_MS.into()).outputs, []);
     }
-    bench.step(|relay, now| relay.handle_stream_lost(now, STREAM, "lost"));
+    bench.step(|relay, now| relay.handle_stream_lost(now, STREAM, &"lost".to_owned().into()));
     let lost = Unavailable::Detached("lost".to_owned());
     assert_eq!(bench.responses(), [Err(lost.into())]);
     bench.ask_locally(Ask::Close);

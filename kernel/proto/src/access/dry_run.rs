@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Preview;
+use crate::released::split_rejection;
 use crate::reply::Refusal;
 
 /// The consequences of a document, with the code of the refusal that it would meet.
@@ -21,7 +22,7 @@ impl DryRun {
     pub fn refuse(&mut self, refusal: &Refusal) {
         self.preview.refused = Some(refusal.to_string());
         self.rejection = Some(match refusal {
-            Refusal::Rejected { code, message, .. } => (code.clone(), message.clone()),
+            Refusal::Kernel(own) => (own.kind().code().to_owned(), own.to_string()),
             other => (other.code().to_owned(), other.to_string()),
         });
     }
@@ -32,9 +33,7 @@ impl DryRun {
         if let Some((code, message)) = &self.rejection {
             return Some((code, message));
         }
-        // A server of c9ed6cbd sends only the text, as `CODE: MESSAGE`.
-        let text = self.preview.refused.as_deref()?;
-        Some(text.split_once(": ").unwrap_or(("rejected", text)))
+        self.preview.refused.as_deref().map(split_rejection)
     }
 }
 
@@ -42,7 +41,8 @@ impl DryRun {
 mod tests {
     use super::*;
     use crate::SessionId;
-    use crate::access::{CutSession, LOCK_OUT};
+    use crate::access::CutSession;
+    use crate::reply::KernelRefusal;
 
     #[test]
     fn clients_and_servers_of_both_releases_agree_on_a_rejection() {
@@ -53,18 +53,21 @@ mod tests {
             identity: "a".to_owned(),
             reason: "b".to_owned(),
         });
-        sent.refuse(&Refusal::Rejected {
-            code: LOCK_OUT.to_owned(),
-            message: "no: never".to_owned(),
-            details: Vec::new(),
-        });
+        let reason = "no: never".to_owned();
+        sent.refuse(&KernelRefusal::InvalidDocument { reason }.into());
         let present = serde_json::to_string(&sent).unwrap();
         let former: Preview = serde_json::from_str(&present).unwrap();
-        assert_eq!(former.refused.as_deref(), Some("lock-out: no: never"));
+        assert_eq!(
+            former.refused.as_deref(),
+            Some("invalid-document: no: never")
+        );
         for reply in [present, serde_json::to_string(&former).unwrap()] {
             let received: DryRun = serde_json::from_str(&reply).unwrap();
             assert_eq!(received.preview, sent.preview);
-            assert_eq!(received.rejection(), Some((LOCK_OUT, "no: never")));
+            assert_eq!(
+                received.rejection(),
+                Some(("invalid-document", "no: never"))
+            );
         }
     }
 }

@@ -226,6 +226,11 @@ pub fn rejection_kind(code: &str, details: &[(String, String)]) -> ErrorKind {
     kind.copied().unwrap_or(ErrorKind::Rejected)
 }
 
+/// Returns the code and the message in the text with which c9ed6cbd refuses a previewed document.
+pub(crate) fn split_rejection(text: &str) -> (&str, &str) {
+    text.split_once(": ").unwrap_or(("rejected", text))
+}
+
 /// Returns whether the `reason` of a `MultiRefused` with the code `bad-path` is the path's length.
 #[must_use]
 pub fn is_long_path(reason: &str) -> bool {

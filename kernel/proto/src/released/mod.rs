@@ -11,7 +11,9 @@ pub(crate) mod v1;
 pub(crate) mod v3;
 
 pub use self::calls::malformed_call;
-pub(crate) use self::conversions::{AWAITS_APPROVAL, DENIED, NOT_CAUGHT_UP, OTHER_CLUSTER};
+pub(crate) use self::conversions::{
+    AWAITS_APPROVAL, DENIED, NOT_CAUGHT_UP, OTHER_CLUSTER, split_rejection,
+};
 pub use self::conversions::{
     denial_in, is_kernel_mark, is_long_path, is_not_caught_up, rejection_kind,
 };

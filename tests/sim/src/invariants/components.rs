@@ -38,12 +38,12 @@ pub(crate) fn check(
         return Ok(None);
     };
     let is_mounted = |digest| oracle.mounted.values().any(|of| of == digest);
-    let of_kernel = match &request.operation {
+    let kernel = match &request.operation {
         Operation::Kernel(operation) => Some(&**operation),
         _ => None,
     };
     // The component of a removal, and the names that must be left of it.
-    let removal = match (&request.operation, of_kernel) {
+    let removal = match (&request.operation, kernel) {
         (Operation::RemoveComponent { digest }, _) => {
             Some((digest, foreign(oracle, origin.session, *digest)))
         }

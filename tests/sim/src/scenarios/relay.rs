@@ -99,7 +99,7 @@ pub(super) fn a_relay_keeps_no_session_alive() -> Result<(), String> {
 /// The lease of a partition counts from the last request whose response had no demand to release it.
 pub(super) fn a_partition_lease_ends_with_the_demand_to_release() -> Result<(), String> {
     let at = |second: u64| Tick::ZERO.plus_millis(second * 1000);
-    let (terms, token, movement) = (Terms::of(TIMEOUT_MS), Zxid(5), Zxid(6));
+    let (terms, token, movement) = (Terms::for_timeout(TIMEOUT_MS), Zxid(5), Zxid(6));
     let (group, id) = ("g".to_owned(), "a".to_owned());
     let member = Member { group, id };
     let mut leases = Leases::new(at(0), terms);

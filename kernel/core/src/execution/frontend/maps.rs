@@ -86,7 +86,9 @@ impl MapWatches {
         let is_new = !receiver.watched.contains(&(group.clone(), detail));
         let many = is_new && receiver.watched.len() >= STREAM_MAPS_MAX;
         let refused = match check_name("group", &group) {
-            Err(error) => Some(MapRefusal::BadGroup { reason: error.to_string() }),
+            Err(error) => Some(MapRefusal::BadGroup {
+                reason: error.to_string(),
+            }),
             Ok(()) if many => Some(MapRefusal::TooMany {
                 reason: format!("a stream can watch at most {STREAM_MAPS_MAX} partition maps"),
             }),
