@@ -3,8 +3,7 @@
 
 use folkmoot_proto::Zxid;
 use folkmoot_proto::batch::Batch;
-use folkmoot_proto::client::{Operation, Request};
-use folkmoot_proto::codec::Compact;
+use folkmoot_proto::client::{KernelOperation, Operation, Request};
 use folkmoot_proto::entry::Entry;
 
 use crate::oracle::Oracle;
@@ -17,9 +16,10 @@ const LOG_CLOCK_STEP_MS_MAX: u64 = 60_000;
 /// Returns the zxid beyond which a request asks the cluster to jump.
 pub(crate) fn floor_of(request: &Request) -> Option<Zxid> {
     match &request.operation {
-        Operation::Invoke {
-            operation, payload, ..
-        } if operation == "import-advance" => Zxid::from_compact(payload).ok(),
+        Operation::Kernel(operation) => match **operation {
+            KernelOperation::ImportAdvance(floor) => Some(floor),
+            _ => None,
+        },
         _ => None,
     }
 }

@@ -3,9 +3,8 @@
 //! drift (rule R16).
 
 use folkmoot_proto::batch::Txn;
-use folkmoot_proto::client::{Operation, Request};
+use folkmoot_proto::client::{KernelOperation, Operation, Request};
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::session::Expire;
 use folkmoot_proto::{SessionId, Zxid};
 
 use crate::violation::{Checked, violation};
@@ -14,9 +13,10 @@ use crate::violation::{Checked, violation};
 /// then accepts that its client still has a lease.
 pub(crate) fn expired(txn: &Txn, request: Option<&Request>) -> Vec<SessionId> {
     let forced = request.and_then(|request| match &request.operation {
-        Operation::Invoke {
-            operation, payload, ..
-        } if operation == "expire" => serde_json::from_slice::<Expire>(payload).ok(),
+        Operation::Kernel(operation) => match **operation {
+            KernelOperation::Expire(expire) => Some(expire),
+            _ => None,
+        },
         _ => None,
     });
     let forced = forced.filter(|expire| expire.now).map(|of| of.session);

@@ -149,6 +149,7 @@ fn done(oracle: &Oracle, operation: &Operation, outcome: &Outcome, effects: &[Ef
         (Operation::Sync, Outcome::Synced) => effects.is_empty(),
         (Operation::CloseSession, Outcome::SessionClosed) => true,
         (Operation::Invoke { .. }, Outcome::Invoked(_) | Outcome::Waiting(_)) => true,
+        (Operation::Kernel(_), Outcome::Invoked(_)) => true,
         (Operation::CancelWait { .. }, Outcome::Cancelled | Outcome::AlreadyCompleted) => true,
         (Operation::AcknowledgeCompletions { .. }, Outcome::Acknowledged) => true,
         (Operation::UploadChunk { .. }, Outcome::ChunkStored) => true,

@@ -45,6 +45,14 @@ pub const EXCLUDED: &[Excluded] = &[
         ),
     },
     Excluded {
+        name: "ReadRefusal::InternalError",
+        reason: "the worlds plant their bugs in the leader's effects, and none in reads",
+        test: (
+            "kernel/core/src/execution/tests/r63_panics.rs",
+            "r63_a_read_that_panics_is_refused",
+        ),
+    },
+    Excluded {
         name: "RecordingEnd::TooSlow",
         reason: "it needs 16 MiB of recorded calls",
         test: (

@@ -12,7 +12,8 @@ use std::sync::Arc;
 use folkmoot_core::execution::{ClientEvent, StreamId};
 use folkmoot_proto::access::{AccessQuery, CLIENT, Credential, Right, SetAccess};
 use folkmoot_proto::client::{
-    AttachRefused, ClientFrame, Operation, Query, ReadOutcome, ReadRefusal, ServerFrame, WatchEnd,
+    AttachRefused, ClientFrame, KernelOperation, Operation, Query, ReadOutcome, ReadRefusal,
+    ServerFrame, WatchEnd,
 };
 use folkmoot_proto::group::member_of_live_path;
 use folkmoot_proto::session::Revocations;
@@ -350,9 +351,12 @@ impl Reader<'_> {
         };
         let unanswered = self.requests.iter().filter(|(key, _)| is_unanswered(key));
         let mut changes = unanswered.filter_map(|(_, request)| match &request.operation {
-            Operation::Invoke {
-                operation, payload, ..
-            } if operation == "set-access" => serde_json::from_slice::<SetAccess>(payload).ok(),
+            Operation::Kernel(operation) => match &**operation {
+                KernelOperation::SetAccess { json } => {
+                    serde_json::from_slice::<SetAccess>(json).ok()
+                }
+                _ => None,
+            },
             _ => None,
         });
         documents.between(arrived, now).any(denies)

@@ -136,12 +136,15 @@ fn answered(
             false => Ok(()),
         };
     };
-    let may_guard = |path: &str| {
-        rules.admits(&credential)
-            && (may_read(rules, identity, path) || rules.permits(identity, Right::Call, path))
+    let is_permitted_by = |rules: Rules<'_>| {
+        let may_guard = |path: &str| {
+            rules.admits(&credential)
+                && (may_read(rules, identity, path) || rules.permits(identity, Right::Call, path))
+        };
+        request.guards.iter().all(|guard| may_guard(&guard.path))
+            && permits(oracle, rules, origin.session, &request.operation)
     };
-    let is_permitted = request.guards.iter().all(|guard| may_guard(&guard.path))
-        && permits(oracle, rules, origin.session, &request.operation);
+    let is_permitted = is_permitted_by(rules);
     // A missing right can also look like an existing ancestor.
     let is_masked = match (&origin.reply, &request.operation) {
         (Err(Refusal::NodeExists { path }), _) => rules.leads_to_grant(identity, path),
@@ -152,10 +155,9 @@ fn answered(
         }
         // The request has panicked under an earlier document. The leader then discarded its overlay,
         // and does not execute the repeated request (rule R63).
-        (Err(refusal), operation) if refusal.is_internal_error() => {
+        (Err(refusal), _) if refusal.is_internal_error() => {
             let mut earlier = oracle.documents.between(Zxid(origin.session.0), zxid);
-            effects.is_empty()
-                && earlier.any(|rules| permits(oracle, rules, origin.session, operation))
+            effects.is_empty() && earlier.any(is_permitted_by)
         }
         // A server that is still at level 1 forwards only its refusal, which needs no right.
         (Err(refusal @ Refusal::MultiRefused { .. }), operation) => {
