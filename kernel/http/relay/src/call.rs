@@ -29,6 +29,13 @@ pub enum Call {
         timeout_ms: u32,
         process: ClientProcess,
     },
+    /// Opens a session that holds nothing, and so needs no lease and no heartbeat before its
+    /// [`Response::Opened`].
+    OpenLocal {
+        secret: SessionSecret,
+        timeout_ms: u32,
+        process: ClientProcess,
+    },
     Session(SessionKey, Ask),
     /// A request within a session that this relay has opened, and whose secret has never left this
     /// server. It uses the stream of the opening, and fails once that has ended.

@@ -142,8 +142,14 @@ impl Relay {
     }
 
     fn admit(&mut self, now: Tick, id: CallId, call: Call) -> Result<(), Failure> {
+        let needs_lease = matches!(call, Call::Open { .. });
         let (name, greeting, task) = match call {
             Call::Open {
+                secret,
+                timeout_ms,
+                process,
+            }
+            | Call::OpenLocal {
                 secret,
                 timeout_ms,
                 process,
@@ -153,7 +159,11 @@ impl Relay {
                     timeout_ms,
                     process: Box::new(process),
                 };
-                ((secret.hash(), None), Some(greeting), Task::open())
+                (
+                    (secret.hash(), None),
+                    Some(greeting),
+                    Task::Open(needs_lease.then(Default::default)),
+                )
             }
             Call::Session(SessionKey { id, secret }, ask) => {
                 let greeting = ClientFrame::Resume {

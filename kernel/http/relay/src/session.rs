@@ -31,20 +31,24 @@ type Answer = Result<Response, Failure>;
 /// The work for one call.
 #[derive(Debug)]
 pub(crate) enum Task {
-    Open(Beat),
+    /// With a heartbeat, if the session needs a lease.
+    Open(Option<Beat>),
     Heartbeat(Beat),
     Write(Numbered),
-    Wait { number: RequestId, until: Tick },
+    Wait {
+        number: RequestId,
+        until: Tick,
+    },
     Loads(String, Vec<PartitionLoad>),
-    Watch { unsent: Option<Watch> },
-    Close { tried: Option<RequestId> },
+    Watch {
+        unsent: Option<Watch>,
+    },
+    Close {
+        tried: Option<RequestId>,
+    },
 }
 
 impl Task {
-    pub(crate) fn open() -> Self {
-        Self::Open(Beat::default())
-    }
-
     /// Checks a request. The server would close the stream for some of these faults.
     pub(crate) fn new(now: Tick, ask: Ask) -> Result<Self, Failure> {
         Ok(match ask {
@@ -76,7 +80,7 @@ impl Task {
 
     fn beat(&mut self) -> Option<&mut Beat> {
         match self {
-            Self::Open(beat) | Self::Heartbeat(beat) => Some(beat),
+            Self::Open(Some(beat)) | Self::Heartbeat(beat) => Some(beat),
             _ => None,
         }
     }
@@ -107,7 +111,9 @@ impl Pending {
         Some(match (&self.task, self.check) {
             (Task::Watch { unsent: None }, _) => return None,
             (Task::Wait { until, .. }, Check::Passed { .. }) => *until,
-            (Task::Open(beat) | Task::Heartbeat(beat), _) => beat.due().unwrap_or(self.deadline),
+            (Task::Open(Some(beat)) | Task::Heartbeat(beat), _) => {
+                beat.due().unwrap_or(self.deadline)
+            }
             _ => self.deadline,
         })
     }
@@ -433,9 +439,13 @@ impl Attached {
         }
         let progress = match &mut call.task {
             Task::Open(beat) => {
-                self.beat(outbox, beat);
-                let renewal = beat.finish(now, self.timeout_ms, &self.maps)?;
-                return Some(renewal.map(|_| Response::Opened {
+                if let Some(beat) = beat {
+                    self.beat(outbox, beat);
+                    if let Err(failure) = beat.finish(now, self.timeout_ms, &self.maps)? {
+                        return Some(Err(failure));
+                    }
+                }
+                return Some(Ok(Response::Opened {
                     session: self.id,
                     timeout_ms: self.timeout_ms,
                     next: self.writes.next(),

@@ -504,15 +504,12 @@ fn the_limits_displace_idle_sessions_and_spare_heartbeats() {
 /// Opens a session, and begins a watch as the second call.
 fn watching() -> Bench {
     let mut bench = Bench::default();
-    let open = Call::Open {
+    let open = Call::OpenLocal {
         secret: KEY.secret,
         timeout_ms: TIMEOUT_MS,
         process: Default::default(),
     };
-    let path = String::new();
-    bench.submit(open).attach(0);
-    bench.read(1, Err(ReadRefusal::NoNode { path }));
-    let opened = bench.ack(1, vec![(KEY.id, None)]).responses();
+    let opened = bench.submit(open).attach(0).responses();
     assert!(matches!(
         opened[..],
         [Ok(Response::Opened { zxid: Zxid(50), .. })]
@@ -552,7 +549,7 @@ fn the_heartbeats_of_a_watch_do_not_use_its_stream_and_the_close_does() {
     let mut bench = watching();
     bench.ask_locally(Ask::Heartbeat(Interests::default()));
     assert!(matches!(bench.outputs[..], [Output::Control(_)]));
-    bench.ack(2, vec![(KEY.id, None)]).renewal();
+    bench.ack(1, vec![(KEY.id, None)]).renewal();
 
     bench.step(|relay, now| relay.abandon(now, CallId(2)));
     assert_eq!(bench.ask_locally(Ask::Close).numbers(), [1]);

@@ -251,6 +251,9 @@ fn belongs_to_watch(frame: &ServerFrame) -> bool {
     )
 }
 
+/// The time by which the reason for closing a connection can follow the end of its control stream.
+const REASON_WITHIN: Duration = Duration::from_secs(1);
+
 /// Opens a stream, which lasts until the returned sender is dropped.
 fn open_stream<Out: Frame + Send + 'static, In: Frame + Send>(
     connection: &pipes::Connection,
@@ -260,6 +263,7 @@ fn open_stream<Out: Frame + Send + 'static, In: Frame + Send>(
     event: impl Fn(In) -> Event + Send + Sync + 'static,
 ) -> mpsc::UnboundedSender<Out> {
     let mut stream = FrameStream::open(connection);
+    let controlled = key.is_none().then(|| connection.clone());
     let (sender, mut outgoing) = mpsc::unbounded_channel();
     let _ = sender.send(first);
     tokio::spawn(async move {
@@ -284,6 +288,9 @@ fn open_stream<Out: Frame + Send + 'static, In: Frame + Send>(
         }
         .await;
         if let Err(lost) = passed {
+            if let Some(connection) = controlled {
+                let _ = tokio::time::timeout(REASON_WITHIN, connection.closed()).await;
+            }
             recipients.send(Event::Lost(key, lost)).await;
         }
     });

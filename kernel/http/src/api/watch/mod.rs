@@ -154,7 +154,7 @@ async fn run(
         return Err(Code::Compacted.because(message).into());
     }
     tokio::select! {
-        // The frames that have arrived come before the end of their stream.
+        // The end of the stream can overtake the last event. A resumed watch delivers that again.
         biased;
         () = sink.closed() => Ok(()),
         ended = forward(frames, options, sink) => ended,

@@ -66,7 +66,7 @@ impl WatchSession {
 
     async fn open_with_timeout(&self, timeout_ms: u32) -> Result<Response, Failure> {
         let program = Some("HTTP watch".to_owned());
-        let open = Call::Open {
+        let open = Call::OpenLocal {
             secret: self.secret,
             timeout_ms,
             process: ClientProcess::new(None, std::process::id(), program),
@@ -88,7 +88,7 @@ impl WatchSession {
         let patience = Duration::from_millis(terms.jeopardy_ms);
         let mut ticks = interval(Duration::from_millis(terms.next_ms));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The opening has included the first heartbeat.
+        // The opening has given the session a full timeout.
         ticks.reset();
         // A heartbeat that is lost must not delay the next one.
         let (mut heartbeats, mut renewed) = (FuturesUnordered::new(), Instant::now());
