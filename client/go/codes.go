@@ -92,7 +92,7 @@ const (
 	ErrMemoryFull Code = "memory-full"
 	// A quota is used up: delete something, or raise it.
 	ErrQuotaExceeded Code = "quota-exceeded"
-	// The leader met a bug, and the request had no effect: report it.
+	// A server met a bug, and the request had no effect: report it.
 	ErrInternalError Code = "internal-error"
 	// Too many listings and snapshots are open: try later.
 	ErrTooManyViews Code = "too-many-views"
@@ -284,6 +284,14 @@ const (
 	ErrNoRoute Code = "no-route"
 	// Too many requests are open: wait for their responses.
 	ErrTooManyRequests Code = "too-many-requests"
+	// The plugin does not accept this configuration: correct it.
+	ErrBadConfiguration Code = "bad-configuration"
+	// The plugin cannot convert the mount's nodes: choose another version.
+	ErrNoMigration Code = "no-migration"
+	// The operation needs a calling session, and an event has none: correct the plugin.
+	ErrNoSession Code = "no-session"
+	// A node of the queue has a value that is no item: delete it.
+	ErrBadValue Code = "bad-value"
 	// The session does not have this grant: stop its work.
 	ErrNotHolder Code = "not-holder"
 	// The semaphore has fewer permits in total: ask for fewer.

@@ -9,6 +9,8 @@ use crate::{assert_none, files};
 const SPELLINGS: &[(&str, &str, &[&str])] = &[
     ("kernel/http/src/", ".rs", &["StatusCode::*,"]),
     ("plugins/", "lib.rs", &[".rejects("]),
+    ("plugins/", ".rs", &["Rejection::new("]),
+    ("sdk-guest/src/", ".rs", &["Rejection::new("]),
     (
         "client/go/",
         ".go",

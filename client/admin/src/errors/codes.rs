@@ -221,6 +221,10 @@ pub(super) const FURTHER_SECTIONS: &[(&str, &[(&str, &str)])] = &[
         ("too-many-requests", "Too many requests are open: wait for their responses."),
     ]),
     ("Rejections of the standard recipes", &[
+        ("bad-configuration", "The plugin does not accept this configuration: correct it."),
+        ("no-migration", "The plugin cannot convert the mount's nodes: choose another version."),
+        ("no-session", "The operation needs a calling session, and an event has none: correct the plugin."),
+        ("bad-value", "A node of the queue has a value that is no item: delete it."),
         ("not-holder", "The session does not have this grant: stop its work."),
         ("too-many-permits", "The semaphore has fewer permits in total: ask for fewer."),
         ("full", "The queue is full: try later."),

@@ -6,7 +6,8 @@
 Times are in seconds.
 """
 
-from folkmoot import _native, codes
+from folkmoot import _native
+from folkmoot import codes as codes
 from folkmoot._blocking._base import Stream
 from folkmoot._blocking._grants import Election, Grant, GrantRequest, Lock, Semaphore
 from folkmoot._blocking._groups import Discovery, Group, Member, Router
@@ -124,7 +125,6 @@ __all__ = [
     "Watch",
     "WatchEnded",
     "Written",
-    "codes",
     "connect",
 ]
 
