@@ -342,6 +342,8 @@ impl Delivery {
         self.ended = true;
         loop {
             match self.queue.take_after(Some(&self.grant)).await {
+                // A bug can also end the wait, when the item is already acknowledged.
+                Err(bug) if bug.kind() == crate::ErrorKind::InternalError => return Err(bug),
                 Err(error) => self.pause_after(error, begun).await?,
                 next => return next,
             }
