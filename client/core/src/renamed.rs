@@ -1,8 +1,10 @@
-//! The names that the first release used. `docs/reference/compatibility.md` lists those that Rust cannot
+//! The names that earlier releases used. `docs/reference/compatibility.md` lists those that Rust cannot
 //! alias.
 #![allow(non_upper_case_globals, reason = "the constants stand for variants")]
 
-use crate::{SessionState, WatchError};
+use folkmoot_proto::client::Guard;
+
+use crate::{Guards, SessionState, WatchError};
 
 #[doc(hidden)]
 impl SessionState {
@@ -16,4 +18,13 @@ impl SessionState {
 impl WatchError {
     #[deprecated(note = "use `WatchError::RuntimeStopped`")]
     pub const TaskGone: Self = Self::RuntimeStopped;
+}
+
+#[doc(hidden)]
+impl Guards {
+    #[deprecated(note = "use `Guards::followed_by`")]
+    #[must_use]
+    pub fn of_write(&self, own: Vec<Guard>) -> Vec<Guard> {
+        self.followed_by(own)
+    }
 }
