@@ -281,7 +281,6 @@ fn a_refusal_keeps_its_kind_and_its_facts_in_each_version_and_in_the_log() {
             (shown.kind(), shown.to_string()),
             (refusal.kind(), refusal.to_string())
         );
-        assert_eq!(refusal.to_compact(), shown.to_compact());
         assert_eq!(
             Refusal::from_compact(&shown.to_compact()).as_ref(),
             Ok(&refusal)
@@ -298,6 +297,14 @@ fn a_refusal_keeps_its_kind_and_its_facts_in_each_version_and_in_the_log() {
 fn a_rejection_that_resembles_the_kernels_keeps_its_bytes() {
     let kernel = ("source", "kernel");
     for (shown, kind) in [
+        (
+            rejection("unknown-session", "of c9ed6cbd", &[]),
+            ErrorKind::Rejected,
+        ),
+        (
+            rejection("upgrade-needed", "of a plugin", &[("to", "2")]),
+            ErrorKind::Rejected,
+        ),
         (
             rejection("bad-arguments", "of a plugin", &[]),
             ErrorKind::Rejected,
@@ -486,6 +493,23 @@ fn a_call_that_outgrows_a_request_when_decoded_is_refused() {
     let name = "drop-partitions";
     let refusal = released::malformed_call(name, &payload);
     assert!(refusal.to_string().contains("too large"), "{refusal}");
-    let call = Operation::call("/folkmoot".to_owned(), name.to_owned(), payload);
-    assert!(request_bytes(&call, &[]) <= REQUEST_BYTES_MAX);
+    let (mount, operation) = ("/folkmoot".to_owned(), name.to_owned());
+    let mut call = request(Operation::Invoke {
+        mount,
+        operation,
+        payload,
+    });
+    call.decode_kernel_call();
+    assert!(request_bytes(&call.operation, &[]) <= REQUEST_BYTES_MAX);
+}
+
+#[test]
+fn the_largest_node_of_an_import_is_decoded() {
+    let data = Some(vec![0; REQUEST_BYTES_MAX - 1024]);
+    let copy = KernelOperation::ImportCopy(vec![CopiedNode {
+        data,
+        ..CopiedNode::default()
+    }]);
+    let frame = ClientFrame::Request(request(copy.into()));
+    assert!(carried(&frame, Version::V3) == frame);
 }

@@ -287,12 +287,14 @@ impl Server {
     fn send(&mut self, client: &mut Client, guards: Vec<Guard>, operation: Operation) -> Reply {
         let id = client.next;
         client.next = id.next();
-        let request = Request {
+        let mut request = Request {
             id,
             acked_up_to: RequestId(id.0 - 1),
             guards,
             operation,
         };
+        // A real server does this with each frame.
+        request.decode_kernel_call();
         match self.exchange(client.stream, ClientFrame::Request(request)) {
             Some(ServerFrame::Reply {
                 id: answered,

@@ -314,6 +314,7 @@ impl<V: View> Writer<'_, V> {
         let on = |right, path: &str| self.needs(right, Target::Path(path));
         let manage = |target| self.needs(Right::Manage, target);
         let sessions_and_document = Target::Cluster(ClusterPart::Access);
+        operation.check_items()?;
         match operation {
             KernelOperation::Revoke(Revoke { path, token: _ }) => on(Right::Write, path),
             KernelOperation::Expire(Expire { session, now: _ })

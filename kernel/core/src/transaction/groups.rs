@@ -133,8 +133,8 @@ pub(crate) fn live_node_removed(
         panic!("live node {path} has no member record");
     };
     let stamp = draft.stamp();
-    let map_write = draft.view().map_of(group);
-    let of_group = map_write.map_or(OFFLINE_DELAY_MS, |(_, map)| map.config.offline_delay_ms);
+    let map = draft.view().map_of(group);
+    let of_group = map.map_or(OFFLINE_DELAY_MS, |(_, map)| map.config.offline_delay_ms);
     let delay_ms = record.restart_delay_ms.unwrap_or(of_group);
     let until = stamp.log_time.plus_millis(delay_ms);
     let why = if expired {

@@ -6,7 +6,7 @@
 use folkmoot_proto::client::{KernelOperation, Operation, Request};
 use folkmoot_proto::codec::Compact;
 use folkmoot_proto::effect::Effect;
-use folkmoot_proto::import::{CopiedNode, Difference, History, ITEMS_MAX, Present, ZXID_MAX};
+use folkmoot_proto::import::{CopiedNode, Difference, History, Present, ZXID_MAX};
 use folkmoot_proto::limits::Limits;
 use folkmoot_proto::reply::{KernelRefusal, Outcome, Refusal};
 use folkmoot_proto::zookeeper::{Attributes, ROOT};
@@ -41,15 +41,14 @@ pub(crate) fn floor_of(request: &Request, view: &impl View) -> Option<Zxid> {
     (is_valid && floor <= ZXID_MAX).then_some(floor)
 }
 
-/// Begins an operation with this number of items.
-fn begin(draft: &mut TransactionBuilder, items: usize) -> Result<(), Refusal> {
+fn begin(draft: &mut TransactionBuilder) -> Result<(), Refusal> {
     check_level(draft.view(), LEVEL_OF_IMPORTS)?;
     draft.bounds = Bounds::zookeeper(draft.view().limits());
-    tree::check_count("items of an import", items, ITEMS_MAX)
+    Ok(())
 }
 
 pub(crate) fn advance(draft: &mut TransactionBuilder, floor: Zxid) -> Result<Outcome, Refusal> {
-    begin(draft, 1)?;
+    begin(draft)?;
     if floor >= draft.stamp().zxid {
         let message = format!("this takes a zxid of at most {ZXID_MAX}, and no guards");
         return Err(bad_arguments(message));
@@ -61,7 +60,7 @@ pub(crate) fn copy_nodes(
     draft: &mut TransactionBuilder,
     nodes: Vec<CopiedNode>,
 ) -> Result<Outcome, Refusal> {
-    begin(draft, nodes.len())?;
+    begin(draft)?;
     nodes.into_iter().try_for_each(|node| copy(draft, node))?;
     Ok(Outcome::Invoked(Vec::new()))
 }
@@ -70,7 +69,7 @@ pub(crate) fn remove_nodes(
     draft: &mut TransactionBuilder,
     paths: &[String],
 ) -> Result<Outcome, Refusal> {
-    begin(draft, paths.len())?;
+    begin(draft)?;
     paths.iter().try_for_each(|path| remove(draft, path))?;
     Ok(Outcome::Invoked(Vec::new()))
 }
@@ -79,7 +78,7 @@ pub(crate) fn compare(
     draft: &mut TransactionBuilder,
     nodes: &[CopiedNode],
 ) -> Result<Outcome, Refusal> {
-    begin(draft, nodes.len())?;
+    begin(draft)?;
     let mut reply = Vec::new();
     for (index, node) in (0..).zip(nodes) {
         tree::parse(&node.path)?;

@@ -3,7 +3,8 @@
 use super::Operation;
 use crate::Zxid;
 use crate::group_call::{AddPartitions, ConfigureGroup, DropPartitions};
-use crate::import::CopiedNode;
+use crate::import::{CopiedNode, ITEMS_MAX};
+use crate::reply::Refusal;
 use crate::session::{Expire, KERNEL, RemoveName, Revoke};
 
 /// An operation that the kernel executes itself. The reply is an
@@ -47,6 +48,27 @@ pub enum KernelOperation {
 }
 
 impl KernelOperation {
+    /// Checks the number of items of an import.
+    ///
+    /// # Errors
+    ///
+    /// There are more than [`ITEMS_MAX`].
+    pub fn check_items(&self) -> Result<(), Refusal> {
+        let items = match self {
+            Self::ImportCopy(nodes) | Self::ImportCompare(nodes) => nodes.len(),
+            Self::ImportRemove(paths) => paths.len(),
+            _ => 0,
+        };
+        match items <= ITEMS_MAX {
+            true => Ok(()),
+            false => Err(Refusal::TooLarge {
+                what: "items of an import".to_owned(),
+                limit: ITEMS_MAX as u64,
+                actual: items as u64,
+            }),
+        }
+    }
+
     /// Returns an upper bound of the encoded size in all versions of the protocol, apart from the
     /// fixed part of a request.
     pub(crate) fn bytes(&self) -> usize {

@@ -5,16 +5,12 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::client::{KernelOperation, Operation};
+use crate::client::{KernelOperation, Operation, Request, request_bytes};
 use crate::codec::Compact;
 use crate::import::decode_items;
-use crate::limits::{GUARDS_MAX, PATH_BYTES_MAX, REQUEST_BYTES_MAX};
+use crate::limits::REQUEST_BYTES_MAX;
 use crate::reply::KernelRefusal;
 use crate::session::KERNEL;
-
-/// The size of a decoded operation that fits into a request with any guards. Many small arguments
-/// grow when they are decoded, and a client would resend a request that a server finds too large.
-const DECODED_BYTES_MAX: usize = REQUEST_BYTES_MAX - GUARDS_MAX * (PATH_BYTES_MAX + 1024);
 
 impl Operation {
     /// Returns a call of the recipe at `mount`, or the operation that a call to [`KERNEL`] names.
@@ -35,20 +31,6 @@ impl Operation {
         invalid.into()
     }
 
-    /// Replaces a call to [`KERNEL`] by its operation.
-    pub(crate) fn decode_kernel_call(&mut self) {
-        use core::mem::take;
-        if let Self::Invoke {
-            mount,
-            operation,
-            payload,
-        } = self
-            && mount == KERNEL
-        {
-            *self = Self::call(take(mount), take(operation), take(payload));
-        }
-    }
-
     /// Replaces an operation of the kernel by its call.
     pub(crate) fn encode_kernel_call(&mut self) {
         if let Self::Kernel(operation) = self {
@@ -58,6 +40,32 @@ impl Operation {
                 payload: operation.payload(),
             };
         }
+    }
+}
+
+impl Request {
+    /// Replaces a call to [`KERNEL`] by its operation.
+    pub fn decode_kernel_call(&mut self) {
+        use core::mem::take;
+        let Operation::Invoke {
+            mount,
+            operation,
+            payload,
+        } = &mut self.operation
+        else {
+            return;
+        };
+        if mount != KERNEL {
+            return;
+        }
+        let (operation, payload) = (take(operation), take(payload));
+        let decoded = Operation::call(take(mount), operation.clone(), payload.clone());
+        // Many small arguments grow when they are decoded. The server closes the stream of a request
+        // that is too large, and its client would resend it for ever.
+        self.operation = match request_bytes(&decoded, &self.guards) <= REQUEST_BYTES_MAX {
+            true => decoded,
+            false => KernelOperation::Malformed { operation, payload }.into(),
+        };
     }
 }
 
@@ -103,7 +111,7 @@ impl KernelOperation {
 #[must_use]
 pub fn malformed_call(operation: &str, payload: &[u8]) -> KernelRefusal {
     let error = decode(operation, payload).err();
-    error.unwrap_or_else(|| bad_arguments("the client has marked them as malformed"))
+    error.unwrap_or_else(|| bad_arguments("the arguments are too large: send fewer at a time"))
 }
 
 fn decode(operation: &str, payload: &[u8]) -> Result<KernelOperation, KernelRefusal> {
@@ -112,11 +120,9 @@ fn decode(operation: &str, payload: &[u8]) -> Result<KernelOperation, KernelRefu
         "revoke" => Decoded::Revoke(arguments(payload)?),
         "expire" => Decoded::Expire(arguments(payload)?),
         "remove-name" => Decoded::RemoveName(arguments(payload)?),
-        "set-access" => {
-            return Ok(Decoded::SetAccess {
-                json: payload.to_vec(),
-            });
-        }
+        "set-access" => Decoded::SetAccess {
+            json: payload.to_vec(),
+        },
         "add-partitions" => Decoded::AddPartitions(arguments(payload)?),
         "drop-partitions" => Decoded::DropPartitions(arguments(payload)?),
         "configure-group" => Decoded::ConfigureGroup(arguments(payload)?),
@@ -128,12 +134,7 @@ fn decode(operation: &str, payload: &[u8]) -> Result<KernelOperation, KernelRefu
         "import-compare" => Decoded::ImportCompare(decode_items(payload).map_err(bad_arguments)?),
         _ => return Err(KernelRefusal::UnknownOperation),
     };
-    match decoded.bytes() <= DECODED_BYTES_MAX {
-        true => Ok(decoded),
-        false => Err(bad_arguments(
-            "the arguments are too large: send fewer at a time",
-        )),
-    }
+    Ok(decoded)
 }
 
 fn arguments<T: DeserializeOwned>(payload: &[u8]) -> Result<T, KernelRefusal> {

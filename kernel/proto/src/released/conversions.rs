@@ -144,7 +144,7 @@ conversions! {
     }
     to_released {
         client::ReadRefusal::AccessDenied(denial) => Self::Forbidden { path: denial.into() },
-        // After the other refusals for a busy server, a client would repeat the read at once.
+        // Released clients would repeat the read after `NoLeader`, and meet the bug again.
         client::ReadRefusal::InternalError => Self::TooManyViews,
         // Clients repeat their read after this one.
         client::ReadRefusal::BehindWatch => Self::NoLeader,
@@ -222,7 +222,8 @@ pub fn is_kernel_mark((name, value): &(String, String)) -> bool {
 pub fn rejection_kind(code: &str, details: &[(String, String)]) -> ErrorKind {
     let is_marked = details.iter().any(is_kernel_mark);
     let kind = KernelRefusal::KINDS.iter().find(|kind| kind.code() == code);
-    let kind = kind.filter(|kind| is_marked || **kind == ErrorKind::UpgradeNeeded);
+    let kind =
+        kind.filter(|kind| is_marked || (**kind == ErrorKind::UpgradeNeeded && details.is_empty()));
     kind.copied().unwrap_or(ErrorKind::Rejected)
 }
 

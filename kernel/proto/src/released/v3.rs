@@ -70,7 +70,7 @@ impl Extended for ClientFrame {
 
     fn into_present(mut self) -> Self {
         if let Self::Request(request) = &mut self {
-            request.operation.decode_kernel_call();
+            request.decode_kernel_call();
         }
         self
     }
@@ -91,34 +91,29 @@ impl Extended for PeerMessage {
         if !differs {
             return Cow::Borrowed(self);
         }
-        let former =
-            convert(
-                self.clone(),
-                Operation::encode_kernel_call,
-                |refusal| match ReadRefusal::from(refusal) {
-                    ReadRefusal::Forbidden { path } => client::ReadRefusal::Forbidden { path },
-                    other => other.into(),
-                },
-            );
+        let former = convert(
+            self.clone(),
+            |request| request.operation.encode_kernel_call(),
+            |refusal| match ReadRefusal::from(refusal) {
+                ReadRefusal::Forbidden { path } => client::ReadRefusal::Forbidden { path },
+                other => other.into(),
+            },
+        );
         Cow::Owned(former)
     }
 
     fn into_present(self) -> Self {
-        convert(
-            self,
-            Operation::decode_kernel_call,
-            |refusal| match refusal {
-                client::ReadRefusal::Forbidden { path } => ReadRefusal::Forbidden { path }.into(),
-                other => other,
-            },
-        )
+        convert(self, Request::decode_kernel_call, |refusal| match refusal {
+            client::ReadRefusal::Forbidden { path } => ReadRefusal::Forbidden { path }.into(),
+            other => other,
+        })
     }
 }
 
-/// Converts the operations and the refusals of reads in a message.
+/// Converts the requests and the refusals of reads in a message.
 fn convert(
     mut message: PeerMessage,
-    operation: fn(&mut Operation),
+    request: fn(&mut Request),
     refusal: fn(client::ReadRefusal) -> client::ReadRefusal,
 ) -> PeerMessage {
     match &mut message {
@@ -126,9 +121,7 @@ fn convert(
             requests,
             ..
         })) => {
-            for request in requests {
-                operation(&mut request.operation);
-            }
+            requests.iter_mut().for_each(request);
         }
         PeerMessage::Execution(ExecutionMessage::ToFrontend(FrontendMessage::Recording(
             answer,

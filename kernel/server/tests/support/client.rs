@@ -55,11 +55,12 @@ pub(crate) fn endpoint_with(ca: &str, identity: &Issued, alpn: Vec<Vec<u8>>) -> 
     endpoint
 }
 
-/// Waits until the server closes the connection, and returns its reason.
+/// Waits until the server closes the connection, and returns its reason as a client shows it.
 pub(crate) async fn close_reason(connection: &quinn::Connection) -> String {
     match within(connection.closed()).await {
         quinn::ConnectionError::ApplicationClosed(close) => {
-            String::from_utf8_lossy(&close.reason).into_owned()
+            let text = String::from_utf8_lossy(&close.reason).into_owned();
+            folkmoot_proto::client::Closure::decode(text).to_string()
         }
         other => panic!("not closed by the server: {other}"),
     }

@@ -1,7 +1,8 @@
 //! The parts of replies, and events.
 
 use folkmoot_proto::client::Stat;
-use folkmoot_proto::reply::{Outcome, Refusal, Reply};
+use folkmoot_proto::released;
+use folkmoot_proto::reply::{Outcome, Reply};
 use folkmoot_proto::zookeeper::{AclStat, Found, ReadKind, Written};
 use serde_json::json;
 
@@ -95,11 +96,11 @@ pub(crate) fn result(reply: Reply) -> Vec<u8> {
     let refusal = match reply {
         Ok(Outcome::Invoked(result)) => return result,
         Ok(_) => return Vec::new(),
-        Err(refusal) => refusal,
+        Err(refusal) => released::Refusal::from(refusal),
     };
     let (code, details) = match &refusal {
-        Refusal::Rejected { code, details, .. } => (code.as_str(), details.as_slice()),
-        refusal => (refusal.kind().code(), &[][..]),
+        released::Refusal::Rejected { code, details, .. } => (code.as_str(), details.as_slice()),
+        refusal => (refusal.code(), &[][..]),
     };
     let details: serde_json::Map<_, _> = details
         .iter()

@@ -85,6 +85,7 @@ fn kernel_operation(
     session: SessionId,
     operation: KernelOperation,
 ) -> Result<Outcome, Refusal> {
+    operation.check_items()?;
     match operation {
         KernelOperation::Revoke(revoke) => revocations::revoke(draft, revoke),
         KernelOperation::Expire(expire) => revocations::expire(draft, session, expire),

@@ -158,3 +158,15 @@ fn r13_a_copy_takes_no_future_token_and_no_node_of_others() {
         call("import-copy", &vec![node("/zk"); ITEMS_MAX]),
     );
 }
+
+#[test]
+fn an_operation_has_at_most_a_thousand_items() {
+    use folkmoot_proto::client::KernelOperation::ImportRemove;
+    let (mut cluster, mut client) = advanced();
+    let mut remove = |items| {
+        let paths = vec!["/zk/absent".to_owned(); items];
+        cluster.call(&mut client, ImportRemove(paths).into())
+    };
+    assert_matches!(remove(1000), Ok(_));
+    assert_matches!(remove(1001), Err(Refusal::TooLarge { .. }));
+}
