@@ -137,15 +137,15 @@ impl Port {
     }
 
     async fn accept(self: Arc<Self>, listener: TcpListener) {
-        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        while let Ok(place) = places.clone().acquire_owned().await {
+        let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        while let Ok(slot) = slots.clone().acquire_owned().await {
             let (stream, from) = next_connection(&listener, "peer").await;
             let port = self.clone();
             tokio::spawn(async move {
                 if let Err(error) = port.converse(stream, from).await {
                     tracing::debug!(%from, %error, "could not answer another server");
                 }
-                drop(place);
+                drop(slot);
             });
         }
     }

@@ -12,7 +12,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Waits for the next connection, and returns it with the address of its other end. Cancel safe.
 ///
-/// After a failure, this pauses and tries again. It logs the first failure of a series with `section`,
+/// After a failure, this pauses and tries again. It logs each failure with `section`,
 /// the listener's section in the configuration.
 pub async fn next_connection(listener: &TcpListener, section: &str) -> (TcpStream, SocketAddr) {
     until_accepted(section, || listener.accept()).await
@@ -22,14 +22,11 @@ async fn until_accepted<T, F>(section: &str, mut accept: impl FnMut() -> F) -> T
 where
     F: Future<Output = io::Result<T>>,
 {
-    let mut has_warned = false;
     loop {
         match accept().await {
             Ok(accepted) => return accepted,
-            Err(_) if has_warned => {}
             Err(error) => tracing::warn!(%error, "cannot accept a connection at {section}.listen"),
         }
-        has_warned = true;
         tokio::time::sleep(PAUSE).await;
     }
 }

@@ -420,9 +420,9 @@ impl ServerConfig {
         }
         let backups = self.backups.as_mut().map(|backups| &mut backups.directory);
         let audit = self.audit.as_mut().map(|audit| &mut audit.directory);
-        for place in backups.into_iter().chain(audit) {
-            if !Store::is_url(place) {
-                *place = directory.join(&*place).to_string_lossy().into_owned();
+        for store in backups.into_iter().chain(audit) {
+            if !Store::is_url(store) {
+                *store = directory.join(&*store).to_string_lossy().into_owned();
             }
         }
         if let Some(sasl) = self

@@ -229,7 +229,7 @@ impl NetworkThread {
     }
 
     /// Handles the queued inputs, up to a limit for each kind. Clients come first, so that no message
-    /// of a peer overtakes a heartbeat that has arrived before it.
+    /// of a peer overtakes a client's heartbeat that is already queued.
     fn take_all(
         &mut self,
         state: &mut Loop,

@@ -24,7 +24,7 @@ use super::{Client, ClientsContext, HANDSHAKES_MAX, HELLO_TIMEOUT, Handle, has_r
 use crate::transport::tcp::Arrivals;
 use crate::transport::{CLIENT_WINDOW_BYTES_MIN, SESSION_STREAMS_MAX};
 
-/// The time that a client without an identity keeps its place while others wait for one.
+/// The time that a client without an identity keeps its slot while others wait for one.
 const CROWDED_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time in which a client reads why its connection is closed. Closing the socket earlier could
 /// discard the reason.
@@ -154,7 +154,7 @@ impl Connection {
 pub(crate) async fn accept(mut arrivals: Arrivals, quic: quinn::Endpoint, context: ClientsContext) {
     let strangers = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     // Further clients wait in the socket's backlog.
-    while let Ok(place) = strangers.clone().acquire_owned().await {
+    while let Ok(slot) = strangers.clone().acquire_owned().await {
         let (socket, from) = arrivals.next().await;
         let port = &context.services.tcp;
         let Some(counted) = has_room(&quic, &context).then(|| port.count()).flatten() else {
@@ -166,7 +166,7 @@ pub(crate) async fn accept(mut arrivals: Arrivals, quic: quinn::Endpoint, contex
             let state = watch::Sender::default();
             let ended = tokio::select! {
                 ended = connect(socket, from, tls, &state, own) => ended,
-                () = stays_a_stranger(place, &state) => Err(io::ErrorKind::TimedOut.into()),
+                () = stays_a_stranger(slot, &state) => Err(io::ErrorKind::TimedOut.into()),
             };
             end(&state, End::Lost);
             drop(counted);
@@ -177,12 +177,12 @@ pub(crate) async fn accept(mut arrivals: Arrivals, quic: quinn::Endpoint, contex
     }
 }
 
-/// Returns when a client has had its time to prove an identity. Frees its place if it does.
-async fn stays_a_stranger(place: OwnedSemaphorePermit, state: &watch::Sender<State>) {
+/// Returns when a client has had its time to prove an identity. Frees its slot if it does.
+async fn stays_a_stranger(slot: OwnedSemaphorePermit, state: &watch::Sender<State>) {
     let waited = async move {
         let until = Instant::now() + 2 * HELLO_TIMEOUT;
         sleep(CROWDED_TIMEOUT).await;
-        while Instant::now() < until && place.semaphore().available_permits() > 0 {
+        while Instant::now() < until && slot.semaphore().available_permits() > 0 {
             sleep(CROWDED_TIMEOUT).await;
         }
     };
