@@ -19,7 +19,7 @@ jobs:
     timeout-minutes: 90
     # `.ci/run` installs Debian's packages as root, and its chaos test creates network namespaces.
     container:
-      image: rust:bookworm
+      image: rust:1.95-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v4
@@ -44,5 +44,5 @@ jobs:
       - uses: Swatinem/rust-cache@v2
         with:
           save-if: ${{ github.ref == 'refs/heads/main' }}
-      - run: cargo install --locked cargo-nextest
+      - run: cargo install --locked cargo-nextest --version 0.9.143
       - run: bash .ci/run
