@@ -218,6 +218,7 @@ pub(super) const FURTHER_SECTIONS: &[(&str, &[(&str, &str)])] = &[
         ("unauthenticated", "The credential is missing, invalid or revoked: send a valid one."),
         ("other-site", "A page of another web site has caused the request: use the dashboard."),
         ("no-route", "The path or its method does not exist: see `/v1/openapi.json`."),
+        ("too-many-connections", "The server has too many connections: reuse yours, or try another server."),
         ("too-many-requests", "Too many requests are open: wait for their responses."),
     ]),
     ("Rejections of the standard recipes", &[
