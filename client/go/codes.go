@@ -282,6 +282,8 @@ const (
 	ErrOtherSite Code = "other-site"
 	// The path or its method does not exist: see `/v1/openapi.json`.
 	ErrNoRoute Code = "no-route"
+	// The server has too many connections: reuse yours, or try another server.
+	ErrTooManyConnections Code = "too-many-connections"
 	// Too many requests are open: wait for their responses.
 	ErrTooManyRequests Code = "too-many-requests"
 	// The plugin does not accept this configuration: correct it.
