@@ -181,7 +181,12 @@ export interface MapSummary {
 }
 
 export interface GroupDetail extends Group, Paged<string> {
-  config: { policy: object | null; offline_delay_ms: number; revoke_timeout_ms: number; balance_per_minute: number } | null;
+  config: {
+    policy: object | null;
+    offline_delay_ms: number;
+    revoke_timeout_ms: number;
+    balance_per_minute: number;
+  } | null;
   detector: string | null;
   members: Member[];
 }
