@@ -2,7 +2,7 @@
 
 use folkmoot_core::consensus::LogRead;
 use folkmoot_core::driver::ConsensusInput;
-use folkmoot_core::log::{DiskError, DiskOpKind};
+use folkmoot_core::log::{DiskError, DiskOpKind, LogRecord};
 
 use super::start::LogPort;
 use super::{Server, Thread, ToLog};
@@ -13,6 +13,9 @@ use crate::violation::Checked;
 
 /// Time after which a full disk is asked for space again, in microseconds.
 const SPACE_PAUSE: u64 = 1_000_000;
+
+/// Holds the largest transaction of a world.
+const LARGE_SEGMENT_BYTES: u64 = 2 * folkmoot_proto::limits::TXN_BYTES_MIN as u64;
 
 impl Server {
     pub(super) fn log_turn(&mut self, ctx: &mut Ctx) -> Checked {
@@ -42,8 +45,28 @@ impl Server {
         Ok(())
     }
 
+    /// Ends the process if a record exceeds its segments, and gives the next one larger ones. A real
+    /// server's segments hold any transaction, but those of worlds are small, so that they fill often.
+    fn check_segment_size(&mut self, records: &[LogRecord]) -> Result<(), String> {
+        let bytes_max = self.log_config().entry_bytes_max(self.bootstrap.len());
+        let is_large = |record: &LogRecord| matches!(record, LogRecord::Entry(entry) if entry.payload.len() > bytes_max);
+        let is_real =
+            matches!(&self.process, Some(process) if matches!(process.log, LogPort::Real(_)));
+        if is_real
+            && self.personality.segment_bytes < LARGE_SEGMENT_BYTES
+            && records.iter().any(is_large)
+        {
+            self.personality.segment_bytes = LARGE_SEGMENT_BYTES;
+            return Err("it needs larger segments".to_owned());
+        }
+        Ok(())
+    }
+
     /// Handles an input. An error ends the process (rule R22).
     fn log_input(&mut self, ctx: &mut Ctx, input: ToLog) -> Result<(), String> {
+        if let ToLog::Append(_, records) = &input {
+            self.check_segment_size(records)?;
+        }
         let Self {
             process,
             disk,
