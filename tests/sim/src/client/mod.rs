@@ -179,6 +179,10 @@ impl Client {
                 Some(None) => {}
             }
         } else {
+            // The administrator can still owe the last document, which permits everything.
+            if self.credential().identity == folkmoot_proto::access::ROOT {
+                self.replace_sessions();
+            }
             self.release_all();
         }
         for place in 0..self.sessions.len() {
