@@ -167,6 +167,6 @@ fn an_operation_has_at_most_a_thousand_items() {
         let paths = vec!["/zk/absent".to_owned(); items];
         cluster.call(&mut client, ImportRemove(paths).into())
     };
-    assert_matches!(remove(1000), Ok(_));
+    assert_matches!(remove(1000), Ok(Outcome::Invoked(_)));
     assert_matches!(remove(1001), Err(Refusal::TooLarge { .. }));
 }
