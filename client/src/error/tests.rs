@@ -1,5 +1,7 @@
 //! Tests of which errors can be retried, and which leave the outcome unknown.
 
+use folkmoot_proto::ClusterId;
+use folkmoot_proto::client::AttachRefused;
 use folkmoot_proto::released::WatchEnd;
 use folkmoot_proto::{PathError, Zxid};
 
