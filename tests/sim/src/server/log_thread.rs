@@ -3,6 +3,7 @@
 use folkmoot_core::consensus::LogRead;
 use folkmoot_core::driver::ConsensusInput;
 use folkmoot_core::log::{DiskError, DiskOpKind, LogRecord};
+use folkmoot_proto::limits::BATCH_BYTES_TARGET;
 
 use super::start::LogPort;
 use super::{Server, Thread, ToLog};
@@ -14,8 +15,10 @@ use crate::violation::Checked;
 /// Time after which a full disk is asked for space again, in microseconds.
 const SPACE_PAUSE: u64 = 1_000_000;
 
-/// Holds the largest transaction of a world.
-const LARGE_SEGMENT_BYTES: u64 = 2 * folkmoot_proto::limits::TXN_BYTES_MIN as u64;
+/// Holds a batch of the size at which the leader closes it.
+const LARGE_SEGMENT_BYTES: u64 = 2 * BATCH_BYTES_TARGET as u64;
+/// The reason why a process ends before it gets such segments.
+const SMALL_SEGMENTS: &str = "it needs larger segments";
 
 impl Server {
     pub(super) fn log_turn(&mut self, ctx: &mut Ctx) -> Checked {
@@ -45,21 +48,22 @@ impl Server {
         Ok(())
     }
 
-    /// Ends the process if a record exceeds its segments, and gives the next one larger ones. A real
-    /// server's segments hold any transaction, but those of worlds are small, so that they fill often.
+    /// Ends the process if an entry of an ordinary size exceeds its segments, and gives the next one
+    /// larger ones. The segments of worlds are small, so that they fill often. An entry above the size
+    /// of a full batch still fails the log's assertion.
     fn check_segment_size(&mut self, records: &[LogRecord]) -> Result<(), String> {
-        let bytes_max = self.log_config().entry_bytes_max(self.bootstrap.len());
-        let is_large = |record: &LogRecord| matches!(record, LogRecord::Entry(entry) if entry.payload.len() > bytes_max);
-        let is_real =
-            matches!(&self.process, Some(process) if matches!(process.log, LogPort::Real(_)));
-        if is_real
-            && self.personality.segment_bytes < LARGE_SEGMENT_BYTES
-            && records.iter().any(is_large)
-        {
-            self.personality.segment_bytes = LARGE_SEGMENT_BYTES;
-            return Err("it needs larger segments".to_owned());
+        let sizes = records.iter().filter_map(|record| match record {
+            LogRecord::Entry(entry) => Some(entry.payload.len()),
+            _ => None,
+        });
+        let largest = sizes.max().unwrap_or(0);
+        let fits = largest <= self.log_config().entry_bytes_max(self.bootstrap.len());
+        let log = self.process.as_ref().map(|process| &process.log);
+        if fits || largest > BATCH_BYTES_TARGET || !matches!(log, Some(LogPort::Real(_))) {
+            return Ok(());
         }
-        Ok(())
+        self.personality.segment_bytes = LARGE_SEGMENT_BYTES;
+        Err(SMALL_SEGMENTS.to_owned())
     }
 
     /// Handles an input. An error ends the process (rule R22).
@@ -217,7 +221,7 @@ impl Server {
     /// Ends the process because its disk failed (rule R22), and schedules its restart.
     fn end_process(&mut self, ctx: &mut Ctx, reason: &str) {
         let is_full = reason.contains(&DiskError::Full.to_string());
-        if !is_full {
+        if !is_full && reason != SMALL_SEGMENTS {
             ctx.seen.count(Event::SyncFailed);
         }
         ctx.trace.note(ctx.now, "fails", [self.id.0], || {
