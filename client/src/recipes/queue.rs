@@ -342,8 +342,12 @@ impl Delivery {
         self.ended = true;
         loop {
             match self.queue.take_after(Some(&self.grant)).await {
-                // A bug can also end the wait, when the item is already acknowledged.
-                Err(bug) if bug.kind() == crate::ErrorKind::InternalError => return Err(bug),
+                // A bug can also end the wait, when the item is already acknowledged. If it is not, the
+                // drop gives it back.
+                Err(bug) if bug.kind() == crate::ErrorKind::InternalError => {
+                    self.ended = false;
+                    return Err(bug);
+                }
                 Err(error) => self.pause_after(error, begun).await?,
                 next => return next,
             }
@@ -528,6 +532,20 @@ mod tests {
         let done = Ok((Zxid(10), Outcome::Invoked(b"{}".to_vec())));
         request(&mut inbox).await.1.answer(done);
         assert_eq!(releasing.await.unwrap(), Ok(()));
+    }
+
+    #[tokio::test]
+    async fn an_item_is_given_back_if_the_call_for_the_next_meets_a_bug() {
+        let (session, mut inbox) = unattended(None);
+        let queue = Queue::new(&session, "/queues", "mail");
+        let working = tokio::spawn(async move { queue.take().await?.next().await });
+        request(&mut inbox).await.1.answer(delivered(&[7]));
+        let bug = Err(folkmoot_proto::reply::Refusal::internal_error().into());
+        request(&mut inbox).await.1.answer(bug);
+        let error = working.await.unwrap().unwrap_err();
+        assert_eq!(error.kind(), crate::ErrorKind::InternalError);
+        let (asks, _) = request(&mut inbox).await;
+        assert_eq!(asks, r#"release {"token":9,"guard":"hidden/7"}"#);
     }
 
     #[tokio::test]
