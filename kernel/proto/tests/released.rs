@@ -500,6 +500,8 @@ fn a_call_that_outgrows_a_request_when_decoded_is_refused() {
         payload,
     });
     call.decode_kernel_call();
+    assert!(matches!(&call.operation, Operation::Kernel(decoded)
+        if matches!(**decoded, KernelOperation::Malformed { .. })));
     assert!(request_bytes(&call.operation, &[]) <= REQUEST_BYTES_MAX);
 }
 
