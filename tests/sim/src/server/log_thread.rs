@@ -3,7 +3,8 @@
 use folkmoot_core::consensus::LogRead;
 use folkmoot_core::driver::ConsensusInput;
 use folkmoot_core::log::{DiskError, DiskOpKind, LogRecord};
-use folkmoot_proto::limits::BATCH_BYTES_TARGET;
+use folkmoot_proto::batch::Batch;
+use folkmoot_proto::limits::{BATCH_BYTES_TARGET, TXN_BYTES_MIN};
 
 use super::start::LogPort;
 use super::{Server, Thread, ToLog};
@@ -15,8 +16,8 @@ use crate::violation::Checked;
 /// Time after which a full disk is asked for space again, in microseconds.
 const SPACE_PAUSE: u64 = 1_000_000;
 
-/// Holds a batch of the size at which the leader closes it.
-const LARGE_SEGMENT_BYTES: u64 = 2 * BATCH_BYTES_TARGET as u64;
+/// Holds the largest transaction of a world.
+const LARGE_SEGMENT_BYTES: u64 = 2 * TXN_BYTES_MIN as u64;
 /// The reason why a process ends before it gets such segments.
 const SMALL_SEGMENTS: &str = "it needs larger segments";
 
@@ -48,18 +49,24 @@ impl Server {
         Ok(())
     }
 
-    /// Ends the process if an entry of an ordinary size exceeds its segments, and gives the next one
-    /// larger ones. The segments of worlds are small, so that they fill often. An entry above the size
-    /// of a full batch still fails the log's assertion.
+    /// Ends the process if a legal entry exceeds its segments, and gives the next one larger ones. The
+    /// segments of worlds are small, so that they fill often. Several transactions above the size of a
+    /// full batch still fail the log's assertion.
     fn check_segment_size(&mut self, records: &[LogRecord]) -> Result<(), String> {
-        let sizes = records.iter().filter_map(|record| match record {
-            LogRecord::Entry(entry) => Some(entry.payload.len()),
+        let payloads = records.iter().filter_map(|record| match record {
+            LogRecord::Entry(entry) => Some(&entry.payload),
             _ => None,
         });
-        let largest = sizes.max().unwrap_or(0);
-        let fits = largest <= self.log_config().entry_bytes_max(self.bootstrap.len());
+        let Some(largest) = payloads.max_by_key(|payload| payload.len()) else {
+            return Ok(());
+        };
+        let is_legal = || {
+            largest.len() <= BATCH_BYTES_TARGET
+                || Batch::decode(largest).is_ok_and(|batch| batch.txns.len() == 1)
+        };
+        let fits = largest.len() <= self.log_config().entry_bytes_max(self.bootstrap.len());
         let log = self.process.as_ref().map(|process| &process.log);
-        if fits || largest > BATCH_BYTES_TARGET || !matches!(log, Some(LogPort::Real(_))) {
+        if fits || !is_legal() || !matches!(log, Some(LogPort::Real(_))) {
             return Ok(());
         }
         self.personality.segment_bytes = LARGE_SEGMENT_BYTES;
