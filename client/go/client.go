@@ -110,6 +110,7 @@ func ClusterTLS(caFile, certificateFile, keyFile string) (*tls.Config, error) {
 type Client struct {
 	config Config
 	now    func() instant
+	after  func(time.Duration) <-chan time.Time
 
 	mu       sync.Mutex
 	sessions map[*Session]struct{}
@@ -147,7 +148,7 @@ func New(config Config) (*Client, error) {
 	config.SessionTimeout = cmp.Or(config.SessionTimeout, 10*time.Second)
 	config.ConnectTimeout = cmp.Or(config.ConnectTimeout, 10*time.Second)
 	config.RequestTimeout = cmp.Or(config.RequestTimeout, 30*time.Second)
-	return &Client{config: config, now: systemClock, sessions: map[*Session]struct{}{}}, nil
+	return &Client{config: config, now: systemClock, after: time.After, sessions: map[*Session]struct{}{}}, nil
 }
 
 // Close closes all sessions, as [Session.Close] does.

@@ -285,6 +285,38 @@ func TestAWatchMissesNothingWhenItsConnectionsBreak(t *testing.T) {
 	Is(t, errorOf(s.Watch(ctx, "/watched", WithAfter(1<<60))), ErrCompacted)
 }
 
+func TestASessionReturnsToItsHomeWithItsLockAndItsWatch(t *testing.T) {
+	server(t, "lock")
+	var down, beats, watches atomic.Int64
+	endpoint := func(number int64) *httptest.Server {
+		return proxy(t, func(r *http.Response) bool {
+			isDown := down.Load() == number
+			if path := r.Request.URL.Path; !isDown && path == "/v1/session/heartbeat" {
+				beats.Store(number)
+			} else if !isDown && path == "/v1/watch/returned" {
+				watches.Store(number)
+			}
+			return isDown
+		})
+	}
+	one, two := endpoint(1), endpoint(2)
+	client := Must(New(Config{Endpoints: []string{one.URL, two.URL}}))
+	defer client.Close()
+	ShortenLongPauses(client)
+	s := Must(client.NewSession(ctx))
+	grant := Must(NewLock(s, Locks, "returned").Acquire(ctx))
+	watch := Must(s.Watch(ctx, "/returned"))
+	home := Home(s) + 1
+	down.Store(home)
+	one.CloseClientConnections()
+	two.CloseClientConnections()
+	Eventually(t, "the failover", func() bool { return beats.Load() == 3-home && watches.Load() == 3-home })
+	down.Store(0)
+	Eventually(t, "the return", func() bool { return beats.Load() == home && watches.Load() == home })
+	created := Must(s.Create(grant, "/returned", nil, WithGuard(grant.Guard())))
+	Equal(t, Receive(t, watch.Events()).Zxid, created.Zxid)
+}
+
 func TestNoGoroutineOutlivesClose(t *testing.T) {
 	other := server(t, "lock").Session(t)
 	stacks := func() string {

@@ -171,7 +171,7 @@ var errReleased = ErrReleased.because("it was released")
 // releaseLost releases a grant whose lease has ended, after a moment in which its holder can react. The
 // session may live on, and would then block the others for ever.
 func (g *Grant) releaseLost() {
-	if s := g.session; sleep(s.ctx, s.timeout/10) {
+	if s := g.session; s.sleep(s.ctx, s.timeout/10) {
 		g.release.start(s, g.giveUp(s.ctx, g.claim.releaseWith))
 	}
 }

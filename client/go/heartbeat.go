@@ -29,6 +29,8 @@ type renewal struct {
 func (s *Session) keepAlive(sent instant, every time.Duration) {
 	servers := len(s.client.config.Endpoints)
 	var pause backoff
+	// latency is the time that the slowest of the recent responses has taken. The opening is the first.
+	latency := sent.until(s.client.now())
 	for failures, named := 0, 0; ; {
 		if failures == 0 {
 			select {
@@ -37,16 +39,20 @@ func (s *Session) keepAlive(sent instant, every time.Duration) {
 			case <-s.ctx.Done():
 				return
 			}
-		} else if !pause.wait(s.ctx, min(every/4, retryPause)) {
+		} else if !s.sleep(s.ctx, pause.next(min(every/4, retryPause))) {
 			return
 		}
-		if link := s.currentLink(); servers > 1 && link.hasFailed.Load() {
+		if link := s.currentLink(); link.isHomeReady.Load() {
+			s.moveTo(s.home)
+		} else if servers > 1 && link.hasFailed.Load() {
 			s.moveTo(link.server + 1)
 		}
 		link := s.currentLink()
 		beat, owners := s.nextHeartbeat(&named)
-		// If no server was quick enough, the network may be slow.
-		patience := min(every, writePatience+every/2) * time.Duration(min(1+failures/servers, 3))
+		// If no server was quick enough, all may be slow. The latency keeps the longer patience after a
+		// success, because each heartbeat would otherwise connect to all servers again.
+		least := min(every, writePatience+every/2)
+		patience := min(max(least*time.Duration(1+failures/servers), 2*latency), 3*least)
 		sent = s.client.now()
 		result := s.client.send(s.ctx, s.heartbeats, link.server, beat, patience)
 		var renewed renewal
@@ -55,6 +61,7 @@ func (s *Session) keepAlive(sent instant, every time.Duration) {
 			err = ErrBadReply.because("the response to a heartbeat is incomplete")
 		}
 		if err == nil {
+			latency = max(sent.until(s.client.now()), latency/2)
 			s.renew(sent, renewed, owners)
 			failures, pause, every = 0, backoff{}, millis(renewed.Next)
 		} else if s.ctx.Err() == nil {

@@ -84,6 +84,14 @@ func Async[T any](call func() (T, error)) func(*testing.T) (T, error) {
 	}
 }
 
+// ShortenLongPauses lets the sessions of a client return to their homes quickly.
+func ShortenLongPauses(client *Client) {
+	client.after = func(length time.Duration) <-chan time.Time { return time.After(min(length, retryPause)) }
+}
+
+// Home returns the index of a session's home.
+func Home(s *Session) int64 { return int64(s.home) }
+
 // mock is a cluster whose every answer the test gives. The clock of its session moves only on demand.
 // The session has a timeout of 900 s, so that it sends a heartbeat only when it is asked to.
 type mock struct {
@@ -93,6 +101,30 @@ type mock struct {
 	others, beats, watching chan *exchange
 	// answersBeats lets heartbeats succeed without the test.
 	answersBeats atomic.Bool
+	// With holdsPauses, each pause appears in pauses, or in longPauses from one timeout on.
+	holdsPauses        atomic.Bool
+	pauses, longPauses chan *pause
+}
+
+// pause is a timer that only the test ends.
+type pause struct {
+	length time.Duration
+	over   chan time.Time
+}
+
+func (p *pause) end() { close(p.over) }
+
+func (m *mock) after(length time.Duration) <-chan time.Time {
+	if !m.holdsPauses.Load() {
+		return time.After(length)
+	}
+	p := &pause{length, make(chan time.Time)}
+	if length < m.timeout {
+		m.pauses <- p
+	} else {
+		m.longPauses <- p
+	}
+	return p.over
 }
 
 const mockTerms = `"lease_ms":891000,"jeopardy_ms":600000,"next_ms":180000`
@@ -107,6 +139,7 @@ type exchange struct {
 
 func newMock(t *testing.T, servers int) *mock {
 	m := &mock{t: t, others: make(chan *exchange), beats: make(chan *exchange), watching: make(chan *exchange)}
+	m.pauses, m.longPauses = make(chan *pause, 100), make(chan *pause, 100)
 	var config Config
 	for server := range servers {
 		listener := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { m.serve(server, w, r) }))
@@ -116,6 +149,7 @@ func newMock(t *testing.T, servers int) *mock {
 	config.RequestTimeout, config.ConnectTimeout = Patience, Patience
 	client := Must(New(config))
 	client.now = func() instant { return instant{time.Duration(m.monotonic.Load()), time.Duration(m.wall.Load())} }
+	client.after = m.after
 	m.Session = Must(client.NewSession(background))
 	t.Cleanup(func() { client.Close() })
 	return m

@@ -309,7 +309,7 @@ func (o *Owner) prepare(ctx context.Context, slot *slot, current duty) {
 		if ctx.Err() == nil {
 			o.session.client.warn("cannot prepare a partition", "partition", slot.id, "error", err)
 		}
-		if !pause.wait(ctx, 10*time.Second) {
+		if !o.session.sleep(ctx, pause.next(10*time.Second)) {
 			return
 		}
 	}
@@ -372,7 +372,7 @@ func (o *Owner) followMap() {
 			o.session.beatNow.raise()
 			return nil
 		})
-		if err == nil || !sleep(o.ctx, o.session.timeout) {
+		if err == nil || !o.session.sleep(o.ctx, jitter(o.session.timeout)) {
 			return
 		}
 	}

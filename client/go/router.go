@@ -130,7 +130,7 @@ func (r *Router) refresh(ctx context.Context, g *Group, isOutdated signal) *Erro
 		case err != nil || zxid != 0 && zxid < r.Zxid():
 			// A server that lags behind must not bring back former owners.
 			isOutdated.raise()
-			sleep(ctx, retryPause)
+			g.session.sleep(ctx, jitter(retryPause))
 			continue
 		}
 		var index keyIndex[Route]
@@ -147,7 +147,7 @@ func (r *Router) refresh(ctx context.Context, g *Group, isOutdated signal) *Erro
 		}
 		r.begun.raise()
 		// A large map that changes continuously must not keep the server busy.
-		sleep(ctx, min(time.Since(began), time.Second))
+		g.session.sleep(ctx, min(time.Since(began), time.Second))
 	}
 }
 

@@ -42,6 +42,8 @@ type Session struct {
 	id      uint64
 	header  string
 	timeout time.Duration
+	// home is the server to which the session returns. It is random, which spreads the clients.
+	home int
 	// Heartbeats have a connection of their own, so that they never wait for another request.
 	requests, heartbeats *http.Transport
 
@@ -56,6 +58,8 @@ type Session struct {
 	beatNow, checkNow signal
 	// A caller has the first turn until it gives up or releases, and its requests have the second.
 	callerTurns, requestTurns turns
+	// slowLinks counts the links that have failed with ErrNoAnswer since the last successful attempt.
+	slowLinks atomic.Int64
 
 	mu      sync.Mutex
 	failure *Error
@@ -71,17 +75,20 @@ type Session struct {
 // link is the time in which a session uses one server. All its requests go there, because a request at
 // another server would take the session away.
 type link struct {
-	server    int
-	ctx       context.Context
-	cancel    context.CancelFunc
-	hasFailed atomic.Bool
+	server int
+	ctx    context.Context
+	cancel context.CancelFunc
+	// With hasFailed, the next heartbeat goes to the next server. With isHomeReady, it goes to the home.
+	hasFailed, isHomeReady atomic.Bool
+	// isUrgent is true once a failure has asked for an early heartbeat.
+	isUrgent atomic.Bool
 }
 
 // NewSession opens a session. The context limits only the opening: the session lasts until
 // [Session.Close], or until it expires.
 func (c *Client) NewSession(ctx context.Context) (*Session, error) {
 	s := &Session{
-		client: c, requests: c.newTransport(), heartbeats: c.newTransport(),
+		client: c, home: mathrand.N(len(c.config.Endpoints)), requests: c.newTransport(), heartbeats: c.newTransport(),
 		finished: make(chan struct{}), number: make(chan uint64, 1), renewed: make(chan struct{}),
 		beatNow: newSignal(), checkNow: newSignal(),
 		tenures: map[*tenure]struct{}{}, members: map[membership]*Member{},
@@ -130,8 +137,7 @@ func (s *Session) open(caller context.Context) *Error {
 	count := len(config.Endpoints)
 	failures := make([]*Error, count)
 	var pause backoff
-	// A random start spreads the clients over the servers.
-	for attempt, first := 0, mathrand.N(count); ; attempt++ {
+	for attempt := 0; ; attempt++ {
 		var opened struct {
 			terms
 			Session string
@@ -139,7 +145,7 @@ func (s *Session) open(caller context.Context) *Error {
 			Timeout uint64 `json:"timeout_ms"`
 			Number  uint64 `json:"next_request"`
 		}
-		server, sent := (first+attempt)%count, s.client.now()
+		server, sent := (s.home+attempt)%count, s.client.now()
 		// A silent server must leave time for the others.
 		patience := min(config.ConnectTimeout/time.Duration(count), writePatience)
 		result := s.client.send(ctx, s.heartbeats, server, open, patience)
@@ -152,7 +158,7 @@ func (s *Session) open(caller context.Context) *Error {
 			s.until = opened.from(sent)
 			s.number <- opened.Number
 			s.moveTo(server)
-			if !s.spawn(func() { s.keepAlive(sent, millis(opened.Next)) }) || !s.spawn(s.watchClock) {
+			if !s.spawn(func() { s.keepAlive(sent, millis(opened.Next)) }) || !s.spawn(s.watchClock) || !s.spawn(s.returnHome) {
 				return s.ended()
 			}
 			return nil
@@ -167,7 +173,7 @@ func (s *Session) open(caller context.Context) *Error {
 		for _, failure := range failures {
 			isHopeless = isHopeless && failure != nil && !failure.Retryable
 		}
-		if isHopeless || !pause.wait(ctx, retryPause) {
+		if isHopeless || !s.sleep(ctx, pause.next(retryPause)) {
 			if ended := s.ended(); ended != nil {
 				return ended
 			}
@@ -305,7 +311,7 @@ func (s *Session) sendClose() *Error {
 		if result.err == nil || !result.err.Retryable && result.status != 0 {
 			return result.err
 		}
-		if !pause.wait(ctx, retryPause) {
+		if !s.sleep(ctx, pause.next(retryPause)) {
 			return gaveUp(ctx.Err(), true, result.err)
 		}
 	}
@@ -370,11 +376,26 @@ func (s *Session) attempt(caller context.Context, r request, patience time.Durat
 	defer cancel()
 	r.session = s.header
 	result := s.client.send(ctx, s.requests, link.server, r, patience)
-	if result.isServerFailure() && ctx.Err() == nil && !link.hasFailed.Swap(true) {
-		s.beatNow.raise()
+	if result.err == nil || result.isReply() {
+		s.slowLinks.Store(0)
+	} else if result.isServerFailure() && ctx.Err() == nil {
+		s.noticeFailure(link, result.err)
 	}
 	s.noticeEnd(result)
 	return result
+}
+
+// noticeFailure asks for a move to the next server. Each move is a write, which adds to an overload. So
+// once all servers were too slow, the move waits for the next regular heartbeat.
+func (s *Session) noticeFailure(link *link, err *Error) {
+	isSlow := err.Code == ErrNoAnswer
+	if !link.hasFailed.Swap(true) && isSlow {
+		s.slowLinks.Add(1)
+	}
+	isOverload := isSlow && s.slowLinks.Load() >= int64(len(s.client.config.Endpoints))
+	if !isOverload && !link.isUrgent.Swap(true) {
+		s.beatNow.raise()
+	}
 }
 
 func (s *Session) noticeEnd(result response) {
@@ -409,7 +430,7 @@ func (s *Session) read(caller context.Context, path string, into any) *Error {
 		if ctx.Err() == nil {
 			last = result.err
 		}
-		if !pause.wait(ctx, retryPause) {
+		if !s.sleep(ctx, pause.next(retryPause)) {
 			return s.interrupted(ctx, last)
 		}
 		server = (server + 1) % len(s.client.config.Endpoints)

@@ -4,11 +4,18 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"errors"
 	"time"
 )
 
 // streamSilence is the time after which a stream counts as broken. Servers send something every 15 s.
 const streamSilence = 20 * time.Second
+
+// streamSteady is the age from which a stream resets the backoff. Events do not, because a server sends one
+// at the start of each stream, even if it ends the stream immediately afterwards.
+const streamSteady = 5 * time.Second
+
+var errMoved = errors.New("the stream continues at the server of the session")
 
 // stream is a stream of server-sent events that continues at any server.
 type stream struct {
@@ -24,13 +31,19 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 	servers := len(s.client.config.Endpoints)
 	var pause backoff
 	var compacted *Error
-	for server, tried := s.currentLink().server, 0; ; server = (server + 1) % servers {
-		hasEvents, err := s.listen(ctx, server, events)
+	for server, tried := s.currentLink().server, 0; ; {
+		began := s.client.now()
+		attempt, cancel := s.accompany(ctx, server)
+		hasEvents, err := s.listen(attempt, server, events)
+		cancel()
 		if ctx.Err() != nil {
 			return nil
 		}
 		if hasEvents {
-			pause, compacted, tried = backoff{}, nil, 0
+			compacted, tried = nil, 0
+			if began.until(s.client.now()) >= streamSteady {
+				pause = backoff{}
+			}
 		}
 		if err.Code == ErrCompacted {
 			compacted = err
@@ -43,15 +56,48 @@ func (s *Session) follow(ctx context.Context, events stream) *Error {
 				return compacted
 			}
 		}
-		if !pause.wait(ctx, retryPause) {
+		if !s.sleep(ctx, pause.next(retryPause)) {
 			return nil
+		}
+		// The search for a longer history must not skip a server.
+		if context.Cause(attempt) == errMoved && compacted == nil {
+			server = s.currentLink().server
+		} else {
+			server = (server + 1) % servers
 		}
 	}
 }
 
+// accompany returns the context for a stream at a server. It ends with errMoved when the session leaves
+// that server, or after the stream has been apart from the session for a time.
+func (s *Session) accompany(ctx context.Context, server int) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	go func(link *link) {
+		defer cancel(errMoved)
+		// A stream detects a broken connection first, so it can arrive before the session.
+		for ; link.server != server; link = s.currentLink() {
+			select {
+			case <-link.ctx.Done():
+				if s.ctx.Err() != nil {
+					return
+				}
+			case <-s.client.after(s.returnPause()):
+				return
+			case <-ctx.Done():
+				return
+			}
+		}
+		select {
+		case <-link.ctx.Done():
+		case <-ctx.Done():
+		}
+	}(s.currentLink())
+	return ctx, func() { cancel(nil) }
+}
+
 // listen reads the events of one connection until it fails.
 func (s *Session) listen(ctx context.Context, server int, events stream) (hasEvents bool, _ *Error) {
-	ctx, cancel := s.at(ctx, server)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	silence := time.AfterFunc(streamSilence, cancel)
 	defer silence.Stop()

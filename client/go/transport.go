@@ -57,9 +57,11 @@ func (c *Client) newTransport() *http.Transport {
 		config = &tls.Config{}
 	}
 	config.NextProtos = []string{"http/1.1"}
+	// Each request and stream has its own limit of silence, so keep-alives of TCP would only add packets.
+	dialer := &net.Dialer{Timeout: writePatience, KeepAlive: -1}
 	return &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
-		DialContext:         (&net.Dialer{Timeout: writePatience}).DialContext,
+		DialContext:         dialer.DialContext,
 		TLSClientConfig:     config,
 		TLSHandshakeTimeout: writePatience,
 		MaxIdleConnsPerHost: 32,
@@ -245,19 +247,22 @@ func putValue(body object, data []byte) {
 // backoff is the growing pause between attempts.
 type backoff struct{ last time.Duration }
 
-// wait pauses for at most limit. It returns false if the context has ended.
-func (b *backoff) wait(ctx context.Context, limit time.Duration) bool {
+// next returns the next pause, which is at most limit.
+func (b *backoff) next(limit time.Duration) time.Duration {
 	b.last = min(max(2*b.last, 20*time.Millisecond), limit)
-	return sleep(ctx, b.last/2+rand.N(b.last/2+1))
+	return jitter(b.last / 2)
 }
+
+// jitter returns a random time between least and twice that, so that clients do not act together.
+func jitter(least time.Duration) time.Duration { return least + rand.N(least+1) }
 
 // retryPause is the longest pause between two attempts of a request.
 const retryPause = 500 * time.Millisecond
 
 // sleep returns false if the context has ended.
-func sleep(ctx context.Context, duration time.Duration) bool {
+func (s *Session) sleep(ctx context.Context, duration time.Duration) bool {
 	select {
-	case <-time.After(duration):
+	case <-s.client.after(duration):
 	case <-ctx.Done():
 	}
 	return ctx.Err() == nil

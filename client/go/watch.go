@@ -152,6 +152,7 @@ func (s *Session) watch(ctx context.Context, path string, o options, receive fun
 
 // mirror is a watch with values that begins with a snapshot, and with another one after a compaction.
 func (s *Session) mirror(ctx context.Context, path, scope string, receive func(Event)) *Error {
+	var pause backoff
 	for {
 		err := s.watch(ctx, path, options{scope: scope, data: true, snapshot: true}, func(event Event) {
 			if event.IsSnapshot || len(event.Changes) > 0 {
@@ -160,6 +161,9 @@ func (s *Session) mirror(ctx context.Context, path, scope string, receive func(E
 		})
 		if err == nil || err.Code != ErrCompacted {
 			return err
+		}
+		if !s.sleep(ctx, pause.next(retryPause)) {
+			return nil
 		}
 	}
 }

@@ -118,7 +118,7 @@ func (s *Session) exchange(w *write) response {
 	defer func() { s.number <- next }()
 
 	var pause backoff
-	for isUncertain := false; ; pause.wait(s.ctx, retryPause) {
+	for isUncertain := false; ; s.sleep(s.ctx, pause.next(retryPause)) {
 		if err := s.ended(); err != nil {
 			if isUncertain {
 				err = err.unknown()
@@ -179,7 +179,7 @@ func (s *Session) poll(ctx context.Context, path string) (response, bool) {
 		case result.err != nil && result.err.Code == ErrUnknownWait:
 			return response{err: result.err.unknown()}, true
 		default:
-			pause.wait(ctx, retryPause)
+			s.sleep(ctx, pause.next(retryPause))
 		}
 	}
 }
@@ -195,11 +195,11 @@ func (s *Session) insist(wanted context.Context, r request) (result response) {
 		s.execute(&write{request: r, wanted: wanted, isOwed: true}, func(reply response) { result = reply })
 		// A bug of the leader may depend on the state, or be gone with the next leader.
 		isBug := result.isReply() && result.status == http.StatusInternalServerError
-		if isBug && sleep(s.ctx, bugPause) {
+		if isBug && s.sleep(s.ctx, jitter(bugPause)) {
 			continue
 		}
 		isTemporary := result.isReply() && result.err != nil && (result.err.Retryable || result.err.Code == ErrPluginFault)
-		if !isTemporary || !pause.wait(s.ctx, retryPause) {
+		if !isTemporary || !s.sleep(s.ctx, pause.next(retryPause)) {
 			return result
 		}
 	}
