@@ -339,17 +339,17 @@ impl Delivery {
     /// See [`Delivery::ack`] and [`Queue::take`].
     pub async fn next(mut self) -> Result<Self, CallError> {
         let begun = Instant::now();
-        self.ended = true;
         loop {
+            // After an error or a drop, the item may not be acknowledged, so it is given back. The
+            // plugin rejects that if it is.
             match self.queue.take_after(Some(&self.grant)).await {
-                // A bug can also end the wait, when the item is already acknowledged. If it is not, the
-                // drop gives it back.
-                Err(bug) if bug.kind() == crate::ErrorKind::InternalError => {
-                    self.ended = false;
-                    return Err(bug);
-                }
+                // A bug can also end the wait, when the item is already acknowledged.
+                Err(bug) if bug.kind() == crate::ErrorKind::InternalError => return Err(bug),
                 Err(error) => self.pause_after(error, begun).await?,
-                next => return next,
+                next => {
+                    self.ended = true;
+                    return next;
+                }
             }
         }
     }
