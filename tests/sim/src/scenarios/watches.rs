@@ -1,9 +1,10 @@
 //! Scenarios of watches.
 
+use folkmoot_core::execution::{ClientEvent, ConnectionId};
 use folkmoot_core::state::View as _;
-use folkmoot_proto::WatchId;
 use folkmoot_proto::client::{ClientFrame, ServerFrame, Watch, WatchEnd, WatchScope};
 use folkmoot_proto::limits::Limits;
+use folkmoot_proto::{Tick, WatchId};
 
 use super::leader::{Leader, create};
 
@@ -82,8 +83,15 @@ pub(super) fn progress_does_not_overtake_history() -> Result<(), String> {
     };
     leader.frame(client.stream, ClientFrame::Watch(watch));
     let mut received = Vec::new();
-    for _ in 0..expected.len() {
-        // Servers report progress about once a second.
+    for sequence in 0..expected.len() as u64 {
+        // Servers report progress when they acknowledge a heartbeat.
+        leader.client_event(ClientEvent::Heartbeat {
+            connection: ConnectionId(client.stream.0),
+            sequence,
+            arrived: Tick::ZERO,
+            rtt_micros: 0,
+            sessions: vec![(client.session, client.epoch)],
+        });
         leader.pass(2_000)?;
         for frame in leader.frames(client.stream) {
             match &frame {

@@ -339,6 +339,9 @@ impl Frontend {
         let Some((connection, sequence)) = self.heartbeats.acknowledged(number) else {
             return;
         };
+        for &session in &sessions {
+            self.mark_watches_with_heartbeat(cx, session);
+        }
         let with_position = |session| {
             let position = self.streams.serving(session).and_then(|stream| {
                 let is_resuming = self.watches.holds_back(stream);

@@ -104,9 +104,17 @@ impl Frontend {
         self.serve_released(cx);
     }
 
-    /// Sends progress notifications to idle watches.
+    /// Sends progress notifications to the idle watches that cannot wait for a heartbeat.
     pub(super) fn mark_watches(&mut self, cx: &mut Context) {
-        self.with_watches(cx, |watches, _| watches.mark_progress());
+        self.with_watches(cx, |watches, _| watches.mark_progress_if_urgent());
+    }
+
+    /// Sends progress notifications to the idle watches of a session whose heartbeat is acknowledged.
+    /// They thus need no packet of their own.
+    pub(super) fn mark_watches_with_heartbeat(&mut self, cx: &mut Context, session: SessionId) {
+        if let Some(stream) = self.streams.serving(session) {
+            self.with_watches(cx, |watches, _| watches.mark_progress_on(stream));
+        }
     }
 
     /// Calls `with`, and sends the frames that result.

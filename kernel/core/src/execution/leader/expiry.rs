@@ -202,9 +202,9 @@ impl Leader {
 
     /// Returns the sessions whose deadline has passed, earliest deadline first. A waiting touch or
     /// a queued attachment delays the expiry, because it arrived earlier.
-    /// Other heartbeats may still be held up in a stalled thread of this process. A session
-    /// therefore expires only after a quorum round that began after its deadline: that round has
-    /// passed through the same threads.
+    /// The heartbeats of other servers may still be held up in a stalled thread of this process. A
+    /// session therefore expires only after a quorum round that began after its deadline: that round
+    /// has passed through the same threads. A stalled listener is an outage (rule R53).
     fn silent_sessions(&self, cx: &Context) -> Vec<SessionId> {
         if !self.executor.may_execute(cx) {
             return Vec::new();

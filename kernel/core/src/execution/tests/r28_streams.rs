@@ -62,6 +62,30 @@ pub(super) fn r28_events_come_before_the_reply_that_reflects_them() {
     assert_eq!(events, zxid);
 }
 
+#[test]
+fn an_idle_watch_gets_its_progress_with_heartbeats_unless_the_history_runs_away() {
+    let limits = Limits {
+        watch_history_bytes_max: 64 * 1024,
+        ..Limits::default()
+    };
+    let mut cluster = Cluster::with_limits(3, limits);
+    let (idle, mut writer) = (cluster.open(server(2)), cluster.open(server(1)));
+    cluster.tell(&idle, watch("/quiet"));
+    cluster.frames(&idle);
+    cluster.call_ok(&mut writer, create("/a"));
+    cluster.pass_ms(1_500);
+    assert_eq!(summary(&cluster.frames(&idle)), []);
+    cluster.heartbeat(&idle, 1);
+    cluster.pass_ms(100);
+    let progress = ("progress", cluster.last_zxid().0);
+    assert_eq!(summary(&cluster.frames(&idle)), [progress]);
+
+    cluster.call_ok(&mut writer, create_sized("/b", 8 * 1024));
+    cluster.pass_ms(1_000);
+    let progress = ("progress", cluster.last_zxid().0);
+    assert_eq!(summary(&cluster.frames(&idle)), [progress]);
+}
+
 /// A client waits for a lock, is disconnected while the lock is granted, and returns. The events
 /// that its watch missed come before the grant, and before what it reads. A completion that arrives
 /// while it resumes its watches is also held back.

@@ -17,6 +17,8 @@ use crate::state::{AppliedTxn, NodeChange};
 const FIXED_BYTES: usize = 64;
 /// The size of a block. A larger transaction gets a block of its own size.
 const BLOCK_BYTES: usize = 64 * 1024;
+/// The history is divided by this number for the distance that an idle watch's client may fall behind.
+const IDLE_LAG_DIVISOR: usize = 8;
 
 /// A queue of recent transactions that changed nodes, limited in bytes.
 #[derive(Debug)]
@@ -25,6 +27,8 @@ pub(super) struct History {
     bytes: usize,
     bytes_max: usize,
     floor: Zxid,
+    /// The bytes that were added since [`History::take_advance`] returned true.
+    advance_bytes: usize,
     /// The unused rest of the newest block. A block is freed with its last transaction.
     block: BytesMut,
     /// The encoding of the last transaction, kept for its memory.
@@ -46,6 +50,7 @@ impl History {
             bytes: 0,
             bytes_max,
             floor,
+            advance_bytes: 0,
             block: BytesMut::new(),
             buffer: Vec::new(),
         }
@@ -54,6 +59,15 @@ impl History {
     /// Returns the oldest zxid after which the history is complete.
     pub(super) fn floor(&self) -> Zxid {
         self.floor
+    }
+
+    /// Returns whether an eighth of the history is new since this last returned true.
+    pub(super) fn take_advance(&mut self) -> bool {
+        let has_advanced = self.advance_bytes >= self.bytes_max / IDLE_LAG_DIVISOR;
+        if has_advanced {
+            self.advance_bytes = 0;
+        }
+        has_advanced
     }
 
     /// Adds a transaction, and removes the oldest ones beyond the limit.
@@ -65,6 +79,7 @@ impl History {
         let bytes = changes.map(|change| FIXED_BYTES + change.path.len() + change.data.len());
         let bytes = FIXED_BYTES + bytes.sum::<usize>();
         self.bytes += bytes;
+        self.advance_bytes = self.advance_bytes.saturating_add(bytes);
         let changes = self.store(&txn.changes);
         self.txns.push_back(Recent {
             zxid: txn.zxid,

@@ -349,6 +349,24 @@ impl Watches {
             self.send_progress(key);
         }
     }
+
+    /// Does the same if the history advances so fast that their clients could soon not resume them.
+    pub(super) fn mark_progress_if_urgent(&mut self) {
+        if self.history.take_advance() {
+            self.mark_progress();
+        }
+    }
+
+    /// Does the same for the watches of one stream.
+    pub(super) fn mark_progress_on(&mut self, stream: StreamId) {
+        let following = self.watchers.range((stream, WatchId::ZERO)..);
+        let own = following
+            .map(|(key, _)| *key)
+            .take_while(|key| key.0 == stream);
+        for key in own.collect::<Vec<_>>() {
+            self.send_progress(key);
+        }
+    }
 }
 
 /// Other frames on the streams of watches.
