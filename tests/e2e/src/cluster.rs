@@ -77,6 +77,7 @@ pub struct Status {
     pub server: u64,
     /// `leader`, `follower` or `candidate`.
     pub role: String,
+    pub term: u64,
     pub applied_zxid: u64,
     /// The hash of the state at `applied_zxid`.
     pub state_hash: String,

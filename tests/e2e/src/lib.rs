@@ -17,6 +17,7 @@ pub mod monitor;
 pub mod network;
 mod process;
 pub mod projects;
+pub mod release;
 pub mod zookeeper;
 
 use std::path::{Path, PathBuf};

@@ -3,7 +3,6 @@
 //! upgraded. The cluster has an access document throughout.
 
 mod load;
-mod release;
 mod rights;
 
 use std::collections::BTreeMap;
@@ -13,12 +12,12 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
 use folkmoot_client::NodeKind;
+use folkmoot_e2e::release::{self, RELEASE, RELEASE_LEVEL};
 use folkmoot_e2e::{Cli, Cluster, Process, Ran, program, use_folkmoot, wait_until};
 use folkmoot_proto::servers::FEATURE_LEVEL;
 use serde_json::Value;
 
 use crate::load::Load;
-use crate::release::{RELEASE, RELEASE_LEVEL};
 
 /// Nodes of 1 MB each. More than 4 MiB of changed state cause a checkpoint.
 const BALLAST: [&str; 5] = ["/a", "/b", "/c", "/d", "/e"];

@@ -1,4 +1,4 @@
-//! Builds the program of the release from git.
+//! Builds programs of the last release from git.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,41 +7,57 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 
 /// The release that the servers run first.
-pub(crate) const RELEASE: &str = "c9ed6cbd";
+pub const RELEASE: &str = "c9ed6cbd";
 /// The feature level of that release.
-pub(crate) const RELEASE_LEVEL: u32 = 2;
+pub const RELEASE_LEVEL: u32 = 2;
 
-/// Builds the program below the target directory, unless it is already there. Returns its path.
-pub(crate) fn build(target: &Path) -> Result<PathBuf> {
-    let directory = target.join("released").join(RELEASE);
-    let program = directory.join("debug/folkmoot");
-    if program.is_file() {
-        return Ok(program);
+/// Returns the place for the release's sources and programs, below the target directory.
+#[must_use]
+pub fn directory(target: &Path) -> PathBuf {
+    target.join("released").join(RELEASE)
+}
+
+/// Builds `folkmoot`, unless it is already there. Returns its path.
+pub fn build(target: &Path) -> Result<PathBuf> {
+    let program = directory(target).join("debug/folkmoot");
+    if !program.is_file() {
+        unpack_sources(target)?;
+        // `--workspace` gives the dependencies the features that they have in the tests.
+        cargo_build(target, &["--workspace", "--bin", "folkmoot"])?;
     }
+    Ok(program)
+}
+
+/// Unpacks the sources, and returns their directory.
+pub fn unpack_sources(target: &Path) -> Result<PathBuf> {
+    let directory = directory(target);
     let (archive, sources) = (directory.join("sources.tar"), directory.join("sources"));
     fs::create_dir_all(&sources)?;
     let mut git = Command::new("git");
     git.args(["archive", RELEASE, "--output"]).arg(&archive);
     run(git.current_dir(root())).with_context(|| {
-        format!("cannot read release {RELEASE}: fetch the whole history, or pass --old")
+        format!("cannot read release {RELEASE}: fetch the whole history, or pass --old to `cargo xtask upgrade`")
     })?;
     unpack(&archive, &sources, &[])?;
+    Ok(sources)
+}
 
+/// Runs `cargo build` on the unpacked sources.
+pub fn cargo_build(target: &Path, arguments: &[&str]) -> Result<()> {
+    let directory = directory(target);
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    // `--workspace` gives the dependencies the features that they have in the tests.
-    cargo.args(["build", "--locked", "--workspace", "--bin", "folkmoot"]);
+    cargo.args(["build", "--locked"]).args(arguments);
     // Both builds share their dependencies, but each has its own programs.
     cargo.env("CARGO_BUILD_BUILD_DIR", target);
     cargo.env("CARGO_TARGET_DIR", &directory);
     // The crates of both workspaces would get the same file names, and cargo would take those of
     // one for those of the other. The name of a wrapper is part of their hashes.
     cargo.env("RUSTC_WORKSPACE_WRAPPER", "env");
-    run(cargo.current_dir(&sources))?;
-    Ok(program)
+    run(cargo.current_dir(directory.join("sources")))
 }
 
 /// Unpacks the components of the release to `components` in this directory.
-pub(crate) fn unpack_components(directory: &Path) -> Result<()> {
+pub fn unpack_components(directory: &Path) -> Result<()> {
     let archive = root().join(format!("tests/released/{RELEASE}/files.tar.xz"));
     unpack(&archive, directory, &["components"])
 }
