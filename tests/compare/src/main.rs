@@ -21,6 +21,7 @@ mod report;
 mod scale;
 mod servers;
 mod situation;
+mod storm;
 mod zones;
 mod zookeeper;
 
@@ -47,6 +48,9 @@ use zookeeper::ZooKeeper;
 
 /// The shortest measurement for the page. In less, one pause of the machine decides a figure.
 const SECONDS_MIN: u64 = 3;
+/// The name for `--only` of the storms, which have clusters and tables of their own.
+const STORM: &str = "storm";
+const FLEETS: &str = "current:4500,current:10000,released:4500,gateway:4500,zookeeper:4500";
 
 /// Measure Folkmoot, ZooKeeper and etcd beside each other, and update the tables in
 /// `docs/reference/performance.md`.
@@ -80,6 +84,15 @@ struct Arguments {
     /// Number of connections that these share at most. One thread keeps up with a few thousand.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     connections: u32,
+    /// Number of idle clients for `--only clients`.
+    #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u32).range(1..))]
+    clients: u32,
+    /// Idle clients for `--only storm`, each as LIBRARY:CLIENTS. `gateway` and `zookeeper` use the Java client.
+    #[arg(long, value_delimiter = ',', default_value = FLEETS)]
+    fleets: Vec<storm::Fleet>,
+    /// Events of a storm. [default: all]
+    #[arg(long, value_delimiter = ',')]
+    events: Vec<storm::Event>,
     /// Number of partitions in the map. Each client keeps a copy.
     #[arg(long, default_value_t = 256)]
     partitions: u32,
@@ -118,6 +131,7 @@ fn names() -> Vec<PossibleValue> {
     let workloads = workloads.filter_map(ValueEnum::to_possible_value);
     workloads
         .chain(situations.filter_map(ValueEnum::to_possible_value))
+        .chain([PossibleValue::new(STORM)])
         .collect()
 }
 
@@ -159,7 +173,7 @@ impl Arguments {
             // The other systems have no such figures.
             Access | Monitor | Backup | Replacement | Neighbours if self.updates_page() => 0,
             Situation::Routers | Situation::Checkpoints if self.updates_page() => 0,
-            Watch | Failover | Neighbours => self.repeats,
+            Watch | Failover | Neighbours | Situation::Connections => self.repeats,
             // They take long, or fill the servers.
             _ => 1,
         }
@@ -225,6 +239,17 @@ async fn compare(arguments: &Arguments) -> Result<()> {
         let program = Program::zookeeper(arguments.zookeeper.as_deref(), false)?;
         return answers::compare(program, disk, requests, arguments.seed);
     }
+    // Each of thousands of clients needs a socket, also in the servers.
+    let mut files = getrlimit(Resource::Nofile);
+    files.current = files.maximum;
+    setrlimit(Resource::Nofile, files)?;
+    if arguments.only.iter().any(|name| name == STORM) {
+        ensure!(
+            arguments.only.len() == 1,
+            "storms run alone: pass only {STORM} to --only"
+        );
+        return storm::compare(arguments, disk).await;
+    }
     // They all run until the end, so that the systems can be measured in turn.
     let mut clusters = start(arguments, disk)?;
     let plain = clusters
@@ -239,6 +264,7 @@ async fn compare(arguments: &Arguments) -> Result<()> {
             format!("median (range) of {repeats} × {seconds} s"),
         ),
         ("watchers", report::number(arguments.watchers.into())),
+        ("idle clients", report::number(arguments.clients.into())),
         match arguments.layout() {
             Layout::Loopback => (
                 "nodes, for memory and restarts",
@@ -280,11 +306,6 @@ async fn compare(arguments: &Arguments) -> Result<()> {
 
 /// Starts a cluster of each system that is installed.
 fn start(arguments: &Arguments, disk: &Path) -> Result<Vec<Box<dyn Servers>>> {
-    // Each of thousands of clients needs a socket, also in the servers.
-    let mut files = getrlimit(Resource::Nofile);
-    files.current = files.maximum;
-    setrlimit(Resource::Nofile, files)?;
-
     eprintln!("starting Folkmoot");
     let place = (disk, arguments.layout());
     let own = Own::start_all(place, |plugin| arguments.needs(plugin), arguments.gateway)?;

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use folkmoot_e2e::{Process, free_ports, wait_until};
+use folkmoot_e2e::{Process, Signal, free_ports, wait_until};
 use tempfile::TempDir;
 
 use crate::servers::{SERVERS, Servers, System, directory};
@@ -215,25 +215,6 @@ impl Other {
         Ok(cluster)
     }
 
-    fn wait_for_all(&mut self) {
-        let name = self.system().name();
-        for server in 0..self.servers.len() {
-            wait_until(
-                name,
-                || {
-                    if let Some(process) = &mut self.servers[server].process
-                        && process.has_ended()
-                    {
-                        panic!("a server of {name} has stopped: {}", process.stderr());
-                    }
-                    let serves = self.program.dialect().serves;
-                    self.status(server)?.contains(serves).then_some(())
-                },
-                || "a server does not follow a leader".to_owned(),
-            );
-        }
-    }
-
     /// Asks a server for its state. Returns none if it does not answer.
     fn status(&self, server: usize) -> Option<String> {
         let patience = Some(Duration::from_secs(1));
@@ -286,10 +267,49 @@ impl Servers for Other {
         drop(process.map(Process::kill));
     }
 
-    fn start(&mut self, server: usize) {
+    fn terminate(&mut self, server: usize) {
+        if let Some(mut process) = self.servers[server].process.take() {
+            process.signal(Signal::TERM);
+            drop(process.end());
+        }
+    }
+
+    fn launch(&mut self, server: usize) {
         let own = &mut self.servers[server];
         own.process = Some(self.layout.on(server, || Process::start(&mut own.command)));
-        self.wait_for_all();
+    }
+
+    fn wait_for_all(&mut self) {
+        let name = self.system().name();
+        for server in 0..self.servers.len() {
+            wait_until(
+                name,
+                || {
+                    if let Some(process) = &mut self.servers[server].process
+                        && process.has_ended()
+                    {
+                        panic!("a server of {name} has stopped: {}", process.stderr());
+                    }
+                    let serves = self.program.dialect().serves;
+                    self.status(server)?.contains(serves).then_some(())
+                },
+                || "a server does not follow a leader".to_owned(),
+            );
+        }
+    }
+
+    /// The epoch is the upper half of a zxid. No storm uses etcd.
+    fn term(&self) -> u64 {
+        let epoch = |server| {
+            let status = self.status(server)?;
+            let zxid = status.split_once("Zxid: 0x")?.1.lines().next()?;
+            Some(u64::from_str_radix(zxid, 16).ok()? >> 32)
+        };
+        wait_until(
+            "an epoch",
+            || (0..self.servers.len()).filter_map(epoch).max(),
+            || format!("{} reports none", self.system().name()),
+        )
     }
 
     fn leader(&self) -> usize {

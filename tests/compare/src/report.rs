@@ -180,7 +180,7 @@ impl Report {
 }
 
 /// Returns a table in Markdown and an empty line, or nothing if it has no rows.
-fn table(headings: &[&str], rows: Vec<Vec<String>>) -> String {
+pub(crate) fn table(headings: &[&str], rows: Vec<Vec<String>>) -> String {
     if rows.is_empty() {
         return String::new();
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use folkmoot_bench::connection::PERMITS;
-use folkmoot_e2e::{Address, Cluster, wait_until};
+use folkmoot_e2e::{Address, Cluster, Status, monitor, wait_until};
 use tempfile::TempDir;
 
 use crate::clients::use_context;
@@ -39,8 +39,23 @@ pub(crate) trait Servers {
     fn leader(&self) -> usize;
     /// Kills a server with SIGKILL, and waits until it has ended.
     fn kill(&mut self, server: usize);
-    /// Starts a server that was killed, and waits until all follow a leader.
-    fn start(&mut self, server: usize);
+    /// Stops a server with SIGTERM, and waits until it has ended.
+    fn terminate(&mut self, server: usize);
+    /// Starts a server that has ended.
+    fn launch(&mut self, server: usize);
+    /// Waits until all servers follow a leader.
+    fn wait_for_all(&mut self);
+    /// Starts a server that has ended, and waits until all follow a leader.
+    fn start(&mut self, server: usize) {
+        self.launch(server);
+        self.wait_for_all();
+    }
+    /// The highest term of the running servers, or ZooKeeper's epoch.
+    fn term(&self) -> u64;
+    /// The number of a server's connections, if it has a monitor.
+    fn connections(&self, _server: usize) -> Option<u64> {
+        None
+    }
     /// Stops the servers, if killing them would lose something.
     fn stop(&mut self) {}
 }
@@ -73,6 +88,17 @@ impl Own {
             endpoints,
             layout,
         }
+    }
+
+    /// Starts a cluster with monitors. `for_zookeeper` makes clients use the gateway.
+    pub(crate) fn with_monitors(disk: &Path, for_zookeeper: bool) -> Result<Self> {
+        let mut cluster = Cluster::init_in(directory(disk)?, SERVERS, &[]);
+        cluster.serve_monitor();
+        let gateways = for_zookeeper.then(|| cluster.serve_zookeeper());
+        use_context(cluster.folder().join("context.toml"));
+        let mut own = Self::of(cluster.start_all());
+        own.endpoints = gateways.unwrap_or(own.endpoints);
+        Ok(own)
     }
 
     /// Starts a cluster with some of the standard recipes. `for_zookeeper` makes clients use the
@@ -170,10 +196,28 @@ impl Servers for Own {
         self.cluster.kill(server as u64 + 1);
     }
 
-    fn start(&mut self, server: usize) {
+    fn terminate(&mut self, server: usize) {
+        drop(self.cluster.stop(server as u64 + 1));
+    }
+
+    fn launch(&mut self, server: usize) {
         let cluster = &mut self.cluster;
         (self.layout).on(server, || cluster.start_server(server as u64 + 1));
+    }
+
+    fn wait_for_all(&mut self) {
         self.cluster.leader_of(SERVERS);
+    }
+
+    fn term(&self) -> u64 {
+        let highest = |statuses: &[Status]| statuses.iter().map(|status| status.term).max();
+        self.cluster.wait_for("a term", highest)
+    }
+
+    fn connections(&self, server: usize) -> Option<u64> {
+        let address = self.cluster.monitor(server as u64 + 1);
+        let (_, metrics) = monitor::get(&address, "/metrics").ok()?;
+        monitor::value(&metrics, "folkmoot_connections", &[]).map(|count| count as u64)
     }
 
     /// Sends SIGTERM, so that the servers of `cargo xtask release` write their profiles.

@@ -22,6 +22,7 @@ pub(crate) enum Situation {
     Failover,
     Idle,
     Clients,
+    Connections,
     Sessions,
     Routers,
     Nodes,
@@ -37,8 +38,8 @@ pub(crate) enum Situation {
 pub(crate) const CHANGES: usize = 11;
 /// The pause before each. Without it, a change would compete with the acknowledgements of the last.
 pub(crate) const BETWEEN_CHANGES: Duration = Duration::from_millis(200);
-/// The number of idle clients.
-const CLIENTS: usize = 2000;
+/// The number of connections that are opened and closed again.
+const CONNECTIONS: usize = 2000;
 /// The number of idle sessions on one server.
 const SESSIONS: usize = 10_000;
 /// The number of them that are opened at the same time, within ZooKeeper's backlog of connections.
@@ -61,6 +62,7 @@ pub(crate) async fn observe<C: Dial>(
     let (nodes, duration) = (arguments.nodes, Duration::from_secs(arguments.seconds));
     match (situation, cluster.system()) {
         (Situation::Watch, _) => watch::<C>(cluster, arguments).await,
+        (Situation::Connections, _) => connections::<C>(cluster).await,
         // The other situations take minutes, and are measured only without TLS.
         (_, System::ZooKeeperTls) => Ok(Vec::new()),
         (Situation::Failover, _) => failover::<C>(cluster).await,
@@ -68,7 +70,9 @@ pub(crate) async fn observe<C: Dial>(
             let name = "% of a processor without clients, all servers";
             Ok(vec![(name, idle_percent(&cluster.processes()).await)])
         }
-        (Situation::Clients, _) => clients::<C>(restarted(cluster)).await,
+        (Situation::Clients, _) => {
+            clients::<C>(restarted(cluster), arguments.clients as usize).await
+        }
         // It has leases instead.
         (Situation::Sessions, System::Etcd) => Ok(Vec::new()),
         (Situation::Sessions, _) => sessions::<C>(restarted(cluster)).await,
@@ -101,7 +105,7 @@ pub(crate) fn resident_kib(processes: &[u32]) -> f64 {
 }
 
 /// Measures the time from sending a write until the last watch has reported it.
-async fn watch<C: Dial>(cluster: &dyn Servers, arguments: &Arguments) -> Result<Vec<Figure>> {
+async fn watch<C: Dial>(cluster: &mut dyn Servers, arguments: &Arguments) -> Result<Vec<Figure>> {
     let (count, shared) = (arguments.watchers, arguments.connections);
     let connections = open_sessions::<C>(&cluster.endpoints(), count, shared).await?;
     let path = new_node(&connections).await?;
@@ -110,6 +114,8 @@ async fn watch<C: Dial>(cluster: &dyn Servers, arguments: &Arguments) -> Result<
         watches.extend(try_join_all(some.iter().map(|one| one.watch(&path))).await?);
     }
     let mut times = Vec::with_capacity(CHANGES);
+    let processes = cluster.processes();
+    let before = Usage::of(&processes);
     for _ in 0..CHANGES {
         sleep(BETWEEN_CHANGES).await;
         let began = Instant::now();
@@ -122,10 +128,18 @@ async fn watch<C: Dial>(cluster: &dyn Servers, arguments: &Arguments) -> Result<
             watch.renew().await?;
         }
     }
+    let events = (CHANGES * watches.len()) as f64;
+    let micros = 1e6 * Usage::of(&processes).since(before).cpu / events;
     drop(watches);
     close(&connections).await;
     let name = "ms from a write until all watchers are notified";
-    Ok(vec![(name, Values::of(times).median)])
+    Ok(vec![
+        (name, Values::of(times).median),
+        (
+            "µs of processor time for each of these events, all servers",
+            micros,
+        ),
+    ])
 }
 
 /// Kills the leader, and measures the time until a write succeeds that was sent afterwards.
@@ -170,21 +184,32 @@ async fn first_write<C: Dial>(mut connection: C, endpoint: String, path: String)
 }
 
 /// Measures the cost of clients that hold a lock each, and do nothing else.
-async fn clients<C: Dial>(cluster: &mut dyn Servers) -> Result<Vec<Figure>> {
+async fn clients<C: Dial>(cluster: &mut dyn Servers, count: usize) -> Result<Vec<Figure>> {
     let processes = cluster.processes();
     let before = resident_kib(&processes);
-    let connections = connect::<C>(&cluster.endpoints(), CLIENTS).await?;
+    let connections = connect::<C>(&cluster.endpoints(), count).await?;
     let acquire = async |connection: &C| connection.acquire(Recipe::Lock, &new_path()).await;
     // The sessions hold the locks until they end.
     std::mem::forget(try_join_all(connections.iter().map(acquire)).await?);
     let percent = idle_percent(&processes).await;
-    let memory = (resident_kib(&processes) - before) / CLIENTS as f64;
+    let memory = (resident_kib(&processes) - before) / count as f64;
     close(&connections).await;
-    let name = "% of a processor for 2,000 idle clients, all servers";
+    let name = "% of a processor for the idle clients, all servers";
     Ok(vec![
         (name, percent),
         ("KiB of memory for each idle client, all servers", memory),
     ])
+}
+
+/// Measures the processor time for opening a connection with its session, and for closing both.
+async fn connections<C: Dial>(cluster: &mut dyn Servers) -> Result<Vec<Figure>> {
+    let (endpoints, processes) = (cluster.endpoints(), cluster.processes());
+    let before = Usage::of(&processes);
+    let opened = connect::<C>(&endpoints, CONNECTIONS).await?;
+    close(&opened).await;
+    let millis = 1000.0 * Usage::of(&processes).since(before).cpu / CONNECTIONS as f64;
+    let name = "ms of processor time for a new connection with its session, all servers";
+    Ok(vec![(name, millis)])
 }
 
 /// Measures the memory of idle sessions on the leader, which keeps the most about them.

@@ -1,0 +1,145 @@
+//! The processes with the idle clients, one for each server.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use folkmoot_e2e::{Process, program, release};
+
+use super::{Fleet, Library};
+use crate::other::Program;
+
+/// The counts of one process.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Counts {
+    /// The sessions that were opened, those that are usable now, and those that have expired.
+    pub(super) opened: u64,
+    pub(super) active: u64,
+    pub(super) lost: u64,
+    /// The connections so far, and the Unix time of the last one.
+    pub(super) connections: u64,
+    pub(super) connected_at_ms: u64,
+    /// The longest delay of the process's timer since [`Generators::reset_lags`].
+    pub(super) lag_ms: u64,
+}
+
+pub(super) struct Generators(Vec<Generator>);
+
+struct Generator {
+    process: Process,
+    read_bytes: usize,
+    counts: Counts,
+}
+
+impl Generators {
+    /// Starts all clients. `folder` has the certificates.
+    pub(super) fn start(
+        fleet: Fleet,
+        endpoints: &[String],
+        folder: &Path,
+        zookeeper: Option<&Path>,
+    ) -> Result<Self> {
+        let mut generators = Vec::new();
+        for (server, endpoint) in endpoints.iter().enumerate() {
+            let share = (fleet.clients as usize + server) / endpoints.len();
+            let mut command = command(fleet.library, zookeeper)?;
+            match fleet.library {
+                Library::Current | Library::Released => {
+                    command.arg(folder).arg(endpoint).arg(share.to_string())
+                }
+                Library::Gateway | Library::ZooKeeper => {
+                    let (before, from) = endpoints.split_at(server);
+                    command.arg(share.to_string()).args(from).args(before)
+                }
+            };
+            generators.push(Generator {
+                process: Process::start(&mut command),
+                read_bytes: 0,
+                counts: Counts::default(),
+            });
+        }
+        Ok(Self(generators))
+    }
+
+    pub(super) fn processes(&self) -> Vec<u32> {
+        self.0.iter().map(|one| one.process.id()).collect()
+    }
+
+    /// Returns the latest counts, by the server at which the clients began.
+    pub(super) fn counts(&mut self) -> Result<Vec<Counts>> {
+        self.0.iter_mut().map(Generator::read).collect()
+    }
+
+    pub(super) fn reset_lags(&mut self) {
+        self.0.iter_mut().for_each(|one| one.counts.lag_ms = 0);
+    }
+}
+
+impl Generator {
+    fn read(&mut self) -> Result<Counts> {
+        let has_ended = self.process.has_ended();
+        ensure!(!has_ended, "clients have ended: {}", self.process.stderr());
+        let lines = self.process.lines_after(self.read_bytes);
+        self.read_bytes += lines.len();
+        for line in lines.lines() {
+            let numbers: Result<Vec<u64>, _> = line.split(' ').map(str::parse).collect();
+            let Ok(&[opened, active, lost, connections, connected_at_ms, lag_ms]) =
+                numbers.as_deref()
+            else {
+                bail!("clients have printed {line:?}");
+            };
+            self.counts = Counts {
+                opened,
+                active,
+                lost,
+                connections,
+                connected_at_ms,
+                lag_ms: lag_ms.max(self.counts.lag_ms),
+            };
+        }
+        Ok(self.counts)
+    }
+}
+
+/// Returns the command for clients with this library, and builds its program if necessary.
+pub(super) fn command(library: Library, zookeeper: Option<&Path>) -> Result<Command> {
+    Ok(match library {
+        Library::Current => Command::new(program("idle-clients")),
+        Library::Released => Command::new(build_released()?),
+        Library::Gateway | Library::ZooKeeper => {
+            let Program::ZooKeeper { classpath, .. } = Program::zookeeper(zookeeper, false)? else {
+                bail!("ZooKeeper has no jars");
+            };
+            // Each client has two threads.
+            let mut java = Command::new("java");
+            java.args(["-Xss256k", "-cp", &classpath]);
+            java.arg(source("IdleClients.java"));
+            java
+        }
+    })
+}
+
+fn source(name: &str) -> PathBuf {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+    package.join("src/storm").join(name)
+}
+
+/// Builds `idle-clients` with the library of the last release, as a program of its client's package.
+fn build_released() -> Result<PathBuf> {
+    let this = std::env::current_exe()?;
+    let target = this.ancestors().nth(2).context("a target directory")?;
+    let directory = release::directory(target);
+    let (built, own) = (
+        directory.join("release/idle-clients"),
+        source("idle_clients.rs"),
+    );
+    let modified = |file: &Path| file.metadata().and_then(|meta| meta.modified()).ok();
+    if modified(&built) < modified(&own) {
+        let sources = release::unpack_sources(target)?;
+        std::fs::create_dir_all(sources.join("client/src/bin"))?;
+        std::fs::copy(own, sources.join("client/src/bin/idle-clients.rs"))?;
+        let selected = ["--package=folkmoot-client", "--bin=idle-clients"];
+        release::cargo_build(target, &[&["--release"], &selected[..]].concat())?;
+    }
+    Ok(built)
+}

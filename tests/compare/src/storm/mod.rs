@@ -1,0 +1,394 @@
+//! `--only storm`: thousands of idle clients, one that writes, and servers that fail.
+
+mod generators;
+mod writer;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::str::FromStr;
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context as _, Result, ensure};
+use clap::ValueEnum;
+use folkmoot_bench::Folkmoot;
+use folkmoot_bench::machine::Usage;
+use folkmoot_e2e::Signal;
+use rustix::process::{Pid, kill_process};
+use tokio::time::sleep;
+
+use self::generators::{Counts, Generators};
+use self::writer::Writer;
+use crate::clients::context;
+use crate::other::{Other, Program};
+use crate::report::{Values, number, table};
+use crate::servers::{Own, SERVERS, Servers};
+use crate::zones::Layout;
+use crate::zookeeper::ZooKeeper;
+use crate::{Arguments, name};
+
+/// The time after which a client that has not noticed an event is no longer active: two thirds of the
+/// default timeout.
+const NOTICED_MS: u64 = 7_000;
+/// The time without a new connection that ends a storm.
+const CALM_MS: u64 = 2_000;
+/// The time after which a storm counts as endless, or clients as not spread.
+const ENDLESS_MS: u64 = 60_000;
+const SPREAD_MS: u64 = 120_000;
+/// The time after the last reconnection in which the writes must be back.
+const RECOVERY_MS: u64 = 10_000;
+/// The part of the former rate that counts as back. The rate of a calm cluster varies by a quarter.
+const BACK: f64 = 0.7;
+const BASELINE: Duration = Duration::from_secs(3);
+const IDLE: Duration = Duration::from_secs(6);
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// The library of the idle clients, and so the system that they use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Library {
+    Current,
+    Released,
+    /// ZooKeeper's Java client, with Folkmoot's gateway.
+    Gateway,
+    #[value(name = "zookeeper")]
+    ZooKeeper,
+}
+
+/// The idle clients of a run, as `LIBRARY:CLIENTS`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Fleet {
+    library: Library,
+    clients: u64,
+}
+
+impl FromStr for Fleet {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let form = "write LIBRARY:CLIENTS, with current, released, gateway or zookeeper";
+        let (library, clients) = text.split_once(':').context(form)?;
+        Ok(Self {
+            library: Library::from_str(library, false).ok().context(form)?,
+            clients: clients.parse().context(form)?,
+        })
+    }
+}
+
+/// The events, in their order. Those of a follower come first, while the clients of each process are
+/// still at one server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub(crate) enum Event {
+    /// All clients start at once. Each run begins with this.
+    Start,
+    PauseFollower,
+    KillFollower,
+    KillLeader,
+    RestartAll,
+    RollingRestart,
+    /// The current clients spread over the servers again.
+    Spread,
+}
+
+const FIGURES: [&str; 8] = [
+    "new terms",
+    "sessions lost",
+    "clients of other servers that reconnect",
+    "s until the last connection",
+    "writes per second until then",
+    "s more until the writes are back",
+    "ms of the generators' longest delay",
+    "% of a processor in the generators",
+];
+const COSTS: [&str; 3] = [
+    "% of a processor in all servers, when idle",
+    "% of a processor in the generators, when idle",
+    "KiB for each client, all servers",
+];
+
+/// The [`FIGURES`] of an event, of which some can be NaN, and whether they are as required.
+struct Outcome {
+    figures: [f64; FIGURES.len()],
+    holds: bool,
+}
+
+fn now_ms() -> u64 {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    now.as_millis() as u64
+}
+
+fn seconds(from_ms: u64, to_ms: u64) -> f64 {
+    to_ms.saturating_sub(from_ms) as f64 / 1000.0
+}
+
+/// Runs all storms, and prints their tables. Fails if Folkmoot has missed a requirement.
+pub(crate) async fn compare(arguments: &Arguments, disk: &Path) -> Result<()> {
+    let (mut rows, mut cost_rows, mut holds) = (Vec::new(), Vec::new(), true);
+    for &fleet in &arguments.fleets {
+        let title = format!("{} {}", number(fleet.clients as f64), name(&fleet.library));
+        generators::command(fleet.library, arguments.zookeeper.as_deref())?;
+        let (mut outcomes, mut costs) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        for round in 1..=arguments.repeats {
+            let mut record = |event, outcome: Outcome| {
+                let figures = outcome.figures.map(number).join(" | ");
+                let verdict = if outcome.holds { "holds" } else { "FAILS" };
+                let event_name = name(&event);
+                eprintln!("round {round}, {title}, {event_name}: {figures} | {verdict}");
+                holds &= outcome.holds || fleet.library == Library::ZooKeeper;
+                outcomes.entry(event).or_default().push(outcome);
+            };
+            costs.push(Storm::run(fleet, arguments, disk, &mut record).await?);
+        }
+        let cell = |values: Vec<f64>| Values::of(values).to_string();
+        for (event, outcomes) in outcomes {
+            let held = outcomes.iter().filter(|outcome| outcome.holds).count();
+            let held = format!("{held} of {}", outcomes.len());
+            let mut row = vec![title.clone(), name(&event), held];
+            let column = |at: usize| cell(outcomes.iter().map(|one| one.figures[at]).collect());
+            row.extend((0..FIGURES.len()).map(column));
+            rows.push(row);
+        }
+        let column = |at: usize| cell(costs.iter().map(|cost| cost[at]).collect());
+        let columns = (0..COSTS.len()).map(column);
+        cost_rows.push([title].into_iter().chain(columns).collect());
+    }
+    let headings = [&["clients", "event", "holds in"], &FIGURES[..]].concat();
+    print!("{}", table(&headings, rows));
+    print!("{}", table(&[&["clients"], &COSTS[..]].concat(), cost_rows));
+    ensure!(holds, "an event has not ended as required");
+    Ok(())
+}
+
+/// One cluster with its clients.
+struct Storm {
+    fleet: Fleet,
+    generators: Generators,
+    cluster: Box<dyn Servers>,
+    /// The server that the events of a follower concern.
+    follower: usize,
+}
+
+/// The state before an event.
+struct Before {
+    at_ms: u64,
+    term: u64,
+    counts: Vec<Counts>,
+    generators: Usage,
+    rate: f64,
+}
+
+impl Storm {
+    /// Runs the selected events on a new cluster. Returns the [`COSTS`] of its clients.
+    async fn run(
+        fleet: Fleet,
+        arguments: &Arguments,
+        disk: &Path,
+        record: &mut impl FnMut(Event, Outcome),
+    ) -> Result<[f64; COSTS.len()]> {
+        let zookeeper = arguments.zookeeper.as_deref();
+        let cluster: Box<dyn Servers> = match fleet.library {
+            Library::ZooKeeper => {
+                let program = Program::zookeeper(zookeeper, false)?;
+                Box::new(Other::start_all(program, (disk, Layout::Loopback))?)
+            }
+            library => Box::new(Own::with_monitors(disk, library == Library::Gateway)?),
+        };
+        let (mut cluster, context) = (cluster, context());
+        let endpoints = cluster.endpoints();
+        let start_writer = || match fleet.library {
+            Library::Current | Library::Released => {
+                Writer::start::<Folkmoot>(endpoints.clone(), context.clone())
+            }
+            _ => Writer::start::<ZooKeeper>(endpoints.clone(), context.clone()),
+        };
+        let writer = start_writer();
+        let (rate, term) = (baseline(&writer).await, cluster.term());
+        let empty = Usage::of(&cluster.processes());
+        let folder = context.parent().unwrap_or(disk);
+        let mut storm = Self {
+            fleet,
+            follower: (cluster.leader() + 1) % SERVERS,
+            generators: Generators::start(fleet, &endpoints, folder, zookeeper)?,
+            cluster,
+        };
+        let before = Before {
+            at_ms: now_ms(),
+            term,
+            counts: vec![Counts::default(); SERVERS],
+            generators: Usage::default(),
+            rate,
+        };
+        let started = storm.settle(Event::Start, 0, &before, &writer).await?;
+        record(Event::Start, started);
+        drop(writer);
+        let costs = storm.costs(empty).await;
+        let writer = start_writer();
+        for &event in Event::value_variants() {
+            let is_selected = arguments.events.is_empty() || arguments.events.contains(&event);
+            match event {
+                _ if !is_selected => {}
+                Event::Start => {}
+                Event::Spread if fleet.library != Library::Current => {}
+                Event::Spread => record(event, storm.spread().await?),
+                _ => record(event, storm.undergo(event, &writer).await?),
+            }
+        }
+        Ok(costs)
+    }
+
+    async fn costs(&mut self, empty: Usage) -> [f64; COSTS.len()] {
+        let processes = [self.cluster.processes(), self.generators.processes()];
+        let before = processes.each_ref().map(|ids| Usage::of(ids));
+        sleep(IDLE).await;
+        let [servers, generators] = [0, 1].map(|at| Usage::of(&processes[at]).since(before[at]));
+        let percent = |usage: Usage| 100.0 * usage.cpu / IDLE.as_secs_f64();
+        let bytes = servers.resident.saturating_sub(empty.resident) / self.fleet.clients.max(1);
+        [percent(servers), percent(generators), bytes as f64 / 1024.0]
+    }
+
+    async fn before(&mut self, rate: f64) -> Result<Before> {
+        let (term, counts) = (self.cluster.term(), self.generators.counts()?);
+        self.generators.reset_lags();
+        Ok(Before {
+            at_ms: now_ms(),
+            term,
+            counts,
+            generators: Usage::of(&self.generators.processes()),
+            rate,
+        })
+    }
+
+    async fn undergo(&mut self, event: Event, writer: &Writer) -> Result<Outcome> {
+        let before = self.before(baseline(writer).await).await?;
+        let (cluster, mut leaders_gone) = (&mut self.cluster, 0);
+        let killed = match event {
+            Event::KillFollower => Some(self.follower),
+            Event::KillLeader => Some(cluster.leader()),
+            _ => None,
+        };
+        killed.inspect(|server| cluster.kill(*server));
+        match event {
+            Event::PauseFollower => {
+                let id = cluster.processes()[self.follower].try_into()?;
+                let id = Pid::from_raw(id).context("a process")?;
+                kill_process(id, Signal::STOP)?;
+                sleep(Duration::from_secs(1)).await;
+                kill_process(id, Signal::CONT)?;
+            }
+            Event::KillLeader => leaders_gone = 1,
+            Event::RestartAll => {
+                (0..SERVERS).for_each(|server| cluster.kill(server));
+                (0..SERVERS).for_each(|server| cluster.launch(server));
+                cluster.wait_for_all();
+                leaders_gone = 1;
+            }
+            Event::RollingRestart => {
+                for server in 0..SERVERS {
+                    leaders_gone += u64::from(cluster.leader() == server);
+                    cluster.terminate(server);
+                    cluster.start(server);
+                }
+            }
+            Event::Start | Event::KillFollower | Event::Spread => {}
+        }
+        let outcome = self.settle(event, leaders_gone, &before, writer).await?;
+        killed.inspect(|server| self.cluster.start(*server));
+        Ok(outcome)
+    }
+
+    /// Waits until the clients are calm and the writes are back.
+    async fn settle(
+        &mut self,
+        event: Event,
+        leaders_gone: u64,
+        before: &Before,
+        writer: &Writer,
+    ) -> Result<Outcome> {
+        let caused_at = now_ms();
+        let (counts, last, has_ended) = loop {
+            sleep(LOOK_EVERY).await;
+            let (counts, now) = (self.generators.counts()?, now_ms());
+            let last = counts.iter().map(|one| one.connected_at_ms);
+            let last = last.fold(before.at_ms, u64::max);
+            let has_ended = sum(&counts, |one| one.opened) == self.fleet.clients
+                && sum(&counts, |one| one.active + one.lost) == self.fleet.clients
+                && now >= (last + CALM_MS).max(caused_at + NOTICED_MS);
+            if has_ended || now >= caused_at + ENDLESS_MS {
+                break (counts, last, has_ended);
+            }
+        };
+        let generators = Usage::of(&self.generators.processes()).since(before.generators);
+        let generators_percent = 100.0 * generators.cpu / seconds(before.at_ms, now_ms());
+        let back = writes_are_back(writer, before.rate, last).await;
+        let growth = |count: fn(&Counts) -> u64, without: Option<usize>| {
+            let servers = (0..SERVERS).filter(|server| Some(*server) != without);
+            let grown = servers.map(|at| count(&counts[at]) - count(&before.counts[at]));
+            grown.sum::<u64>()
+        };
+        let is_follower = matches!(event, Event::PauseFollower | Event::KillFollower);
+        let others = is_follower.then(|| growth(|one| one.connections, Some(self.follower)));
+        let (terms, lost) = (
+            self.cluster.term() - before.term,
+            growth(|one| one.lost, None),
+        );
+        let lag_ms = counts.iter().map(|one| one.lag_ms).max();
+        Ok(Outcome {
+            figures: [
+                terms as f64,
+                lost as f64,
+                others.map_or(f64::NAN, |count| count as f64),
+                seconds(before.at_ms, last),
+                writer.rate(before.at_ms, last.max(before.at_ms + 1000)),
+                back.map_or(f64::NAN, |at| seconds(last, at)),
+                lag_ms.unwrap_or(0) as f64,
+                generators_percent,
+            ],
+            holds: has_ended
+                && terms <= leaders_gone
+                && lost == 0
+                && others.unwrap_or(0) == 0
+                && back.is_some(),
+        })
+    }
+
+    /// Waits until each server has nine tenths of its share of the clients.
+    async fn spread(&mut self) -> Result<Outcome> {
+        let before = self.before(0.0).await?;
+        let share = self.fleet.clients * 9 / 10 / SERVERS as u64;
+        let is_spread = |cluster: &dyn Servers| {
+            (0..SERVERS).all(|server| cluster.connections(server) >= Some(share))
+        };
+        while !is_spread(&*self.cluster) && now_ms() < before.at_ms + SPREAD_MS {
+            sleep(5 * LOOK_EVERY).await;
+        }
+        let lost = |counts: &[Counts]| sum(counts, |one| one.lost);
+        let lost = lost(&self.generators.counts()?) - lost(&before.counts);
+        let terms = self.cluster.term() - before.term;
+        let mut figures = [f64::NAN; FIGURES.len()];
+        figures[..2].copy_from_slice(&[terms as f64, lost as f64]);
+        figures[3] = seconds(before.at_ms, now_ms());
+        let holds = is_spread(&*self.cluster) && terms == 0 && lost == 0;
+        Ok(Outcome { figures, holds })
+    }
+}
+
+fn sum(counts: &[Counts], count: impl Fn(&Counts) -> u64) -> u64 {
+    counts.iter().map(count).sum()
+}
+
+/// Measures the rate of writes.
+async fn baseline(writer: &Writer) -> f64 {
+    let began = now_ms();
+    sleep(BASELINE).await;
+    writer.rate(began, now_ms())
+}
+
+/// Returns the beginning of the first second after `from_ms` in which the writes have their former
+/// rate, or none if it comes too late.
+async fn writes_are_back(writer: &Writer, rate: f64, from_ms: u64) -> Option<u64> {
+    for at in (from_ms..=from_ms + RECOVERY_MS).step_by(500) {
+        sleep(Duration::from_millis((at + 1000).saturating_sub(now_ms()))).await;
+        if writer.rate(at, at + 1000) > BACK * rate {
+            return Some(at);
+        }
+    }
+    None
+}
